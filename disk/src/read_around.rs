@@ -51,9 +51,23 @@ impl<'a> Around<'a> {
     /// # Errors
     /// The device fails, here and elsewhere.
     pub(crate) async fn read(self, offset: u64, length: usize) -> Result<Bytes, DiskError> {
+        self.read_telling(offset, length)
+            .await
+            .map(|(bytes, _)| bytes)
+    }
+
+    /// The same, and what of the file is lost.
+    ///
+    /// # Errors
+    /// As of [`Around::read`].
+    pub(crate) async fn read_telling(
+        self,
+        offset: u64,
+        length: usize,
+    ) -> Result<(Bytes, Vec<Range<u64>>), DiskError> {
         let failure = match self.file.read_at(offset, length).await {
             Err(failure @ DiskError::Device { .. }) => failure,
-            outcome => return outcome,
+            outcome => return outcome.map(|bytes| (bytes, Vec::new())),
         };
         let files = [self.file, self.witness];
         let ends = [files[0].length().await?, files[1].length().await?];
@@ -88,7 +102,7 @@ pub(crate) fn fill_around(
         ready(read.map(|()| Bytes::from(bytes)))
     };
     let around = by_pages(&ends, offset, buffer.len(), failure, read).now_or_never();
-    let around = around.expect("blocking files do not wait")?;
+    let (around, _) = around.expect("blocking files do not wait")?;
     if around.len() < buffer.len() {
         // It ends before: that is no matter of sectors.
         return file.read_at(offset, buffer);
@@ -97,14 +111,14 @@ pub(crate) fn fill_around(
     Ok(())
 }
 
-/// Reads the first of several files, which end at `ends`, page by page.
+/// Reads the first of several files, which end at `ends`, page by page; and what of it is lost.
 async fn by_pages<F>(
     ends: &[u64],
     offset: u64,
     length: usize,
     failure: DiskError,
     read: impl Fn(usize, u64, usize) -> F,
-) -> Result<Bytes, DiskError>
+) -> Result<(Bytes, Vec<Range<u64>>), DiskError>
 where
     F: Future<Output = Result<Bytes, DiskError>>,
 {
@@ -139,7 +153,7 @@ where
     if lost.len() > 1 && !works_elsewhere(ends, &lost, &read).await {
         return Err(failure);
     }
-    Ok(bytes.freeze())
+    Ok((bytes.freeze(), lost))
 }
 
 /// Whether some page that is not lost can be read [`PROOFS`] times in a row.

@@ -21,6 +21,7 @@ use super::{
     create_segment, driver, rewrite,
 };
 use crate::codec::narrow;
+use crate::read_around::Around;
 
 /// Why a journal did not open.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -74,10 +75,9 @@ impl Opening {
         for number in numbers {
             let path = segment_path(directory, number);
             let file = env.disk().open(&path, OpenMode::Existing).await?;
-            // Not around what cannot be read: at the end that may have been a vote, and would pass for a write that
-            // was never finished.
-            let bytes = file.read_at(0, narrow(config.segment_bytes)).await?;
-            scanner.segment(number, &bytes);
+            let around = Around::alone(&*file);
+            let (bytes, unread) = around.read_telling(0, narrow(config.segment_bytes)).await?;
+            scanner.segment(number, &bytes, &unread);
             files.insert(number, file);
         }
         Ok(Self {
@@ -207,7 +207,8 @@ impl Opening {
         (*number < self.scan.head).then_some(*number)
     }
 
-    /// Frames above the watermark were read, but perhaps from a cache: write them again and sync.
+    /// Frames above the watermark were read, but perhaps from a cache: write them again and sync. What could not be read stays
+    /// so, since it tells of what is lost.
     async fn secure_tail(&mut self) -> Result<(), DiskError> {
         let segment_bytes = self.config.segment_bytes;
         if active(Mutant::TailNotSecured) {
@@ -216,7 +217,18 @@ impl Opening {
         let mut position = self.scan.watermark.max(self.scan.head * segment_bytes);
         while position < self.scan.end {
             let (segment, offset) = locate(position, segment_bytes);
-            let end = self.scan.end.min((segment + 1) * segment_bytes);
+            let mut end = self.scan.end.min((segment + 1) * segment_bytes);
+            let unread = self.scan.unread.iter();
+            if let Some(next) = unread
+                .filter(|range| range.end > position)
+                .min_by_key(|range| range.start)
+            {
+                if next.start <= position {
+                    position = next.end;
+                    continue;
+                }
+                end = end.min(next.start);
+            }
             let file = self
                 .files
                 .get(&segment)

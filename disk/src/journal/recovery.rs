@@ -5,11 +5,14 @@
 //! At or above it the journal ends at the first invalid byte (a torn tail), the next session starts
 //! there, and frames left behind it are foreign because their session is lower.
 //!
+//! Where the device cannot read what stands there, that may have been a frame that was durable: it is damaged, too.
+//!
 //! Invariants: pure; the same bytes give the same answer. A frame is taken only if it continues the
 //! one before it (next sequence number, session not lower) or follows damage below the watermark.
 //! Does not: read files (`driver` does), or repair anything.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use hedgerow_env::StoreId;
@@ -28,6 +31,8 @@ pub(super) struct Scanner {
     segment_bytes: u64,
     alignment: u32,
     frames: Vec<DecodedFrame>,
+    /// What the device cannot read.
+    unread: Vec<Range<u64>>,
 }
 
 /// What a scan concluded.
@@ -53,6 +58,9 @@ pub(super) struct Scan {
     pub(super) last_headers: Vec<HeaderCopy>,
     /// Whether any frame of this store was found.
     pub(super) found: bool,
+    /// What the device cannot read, in the journal's positions. It tells that something is damaged until the next session has
+    /// begun, so that nothing may be written there before.
+    pub(super) unread: Vec<Range<u64>>,
 }
 
 impl Scanner {
@@ -62,12 +70,16 @@ impl Scanner {
             segment_bytes,
             alignment,
             frames: Vec::new(),
+            unread: Vec::new(),
         }
     }
 
-    /// Takes every frame out of the bytes of segment `number`.
-    pub(super) fn segment(&mut self, number: u64, bytes: &Bytes) {
+    /// Takes every frame out of the bytes of segment `number`, of which the device could not read what is `unread`.
+    pub(super) fn segment(&mut self, number: u64, bytes: &Bytes, unread: &[Range<u64>]) {
         let base = number * self.segment_bytes;
+        let unread = unread.iter();
+        self.unread
+            .extend(unread.map(|range| base + range.start..base + range.end));
         let step = narrow(u64::from(self.alignment));
         let mut offset = 0;
         while offset + step <= bytes.len() {
@@ -95,35 +107,86 @@ impl Scanner {
             .max()
             .unwrap_or(0);
         let frames = without_overwritten(self.frames);
-        let walk = |head| {
-            let mut walk = Walk {
-                segment_bytes: self.segment_bytes,
-                watermark,
-                scan: Scan {
-                    head,
-                    watermark,
-                    highest_session: highest_session(&frames),
-                    found: !frames.is_empty(),
-                    ..Scan::default()
-                },
-                copies: BTreeMap::new(),
-                pending: Vec::new(),
-            };
-            walk.run(&frames);
-            walk.scan
-        };
-        // A frame beyond the end may name a head that never became durable: it must not count.
-        let first = walk(highest_head(&frames, u64::MAX));
-        let head = highest_head(&frames, first.end);
-        let mut scan = if head == first.head {
-            first
-        } else {
-            walk(head)
-        };
+        let mut scan = judge(&frames, self.segment_bytes, watermark);
+        while let Some(end) = behind_unread(&frames, &self.unread, scan.end, self.segment_bytes) {
+            scan = judge(&frames, self.segment_bytes, end);
+        }
+        scan.watermark = watermark;
         let notes = frames.iter().map(|frame| frame.header.note);
         scan.note = notes.max().unwrap_or(0);
+        scan.unread = self.unread;
         scan
     }
+}
+
+/// What the frames come to when everything below `watermark` was durable.
+fn judge(frames: &[DecodedFrame], segment_bytes: u64, watermark: u64) -> Scan {
+    let walk = |head| {
+        let mut walk = Walk {
+            segment_bytes,
+            watermark,
+            scan: Scan {
+                head,
+                highest_session: highest_session(frames),
+                found: !frames.is_empty(),
+                ..Scan::default()
+            },
+            copies: BTreeMap::new(),
+            pending: Vec::new(),
+        };
+        walk.run(frames);
+        walk.scan
+    };
+    // A frame beyond the end may name a head that never became durable: it must not count.
+    let first = walk(highest_head(frames, u64::MAX));
+    let head = highest_head(frames, first.end);
+    if head == first.head {
+        first
+    } else {
+        walk(head)
+    }
+}
+
+/// Where the journal goes on if it does not end at `end`: what comes next there, at once or in the next segment, is `unread`, and
+/// may have been durable.
+fn behind_unread(
+    frames: &[DecodedFrame],
+    unread: &[Range<u64>],
+    end: u64,
+    segment_bytes: u64,
+) -> Option<u64> {
+    let next = [end, end.next_multiple_of(segment_bytes)];
+    let begins_there = unread
+        .iter()
+        .filter(|range| next.iter().any(|at| range.contains(at)));
+    let overlaps = |frame: &&DecodedFrame| {
+        let (start, end) = (frame.header.position, frame.end);
+        !frame.intact()
+            && next.contains(&start)
+            && unread
+                .iter()
+                .any(|range| range.start < end && start < range.end)
+    };
+    let reaches_there = frames.iter().filter(overlaps).map(|frame| frame.end);
+    let behind = begins_there
+        .map(|range| range.end)
+        .chain(reaches_there)
+        .max()?;
+    let last = frames
+        .iter()
+        .rfind(|frame| frame.intact() && frame.end <= end);
+    let last = last.map_or((0, 0), |frame| {
+        (frame.header.session, frame.header.sequence)
+    });
+    let follows = |frame: &&DecodedFrame| {
+        let header = &frame.header;
+        frame.intact()
+            && header.position >= behind
+            && header.session >= last.0
+            && header.sequence > last.1
+    };
+    let following = frames.iter().find(follows);
+    Some(following.map_or(behind, |frame| frame.header.position))
 }
 
 fn highest_head(frames: &[DecodedFrame], end: u64) -> u64 {

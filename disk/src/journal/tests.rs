@@ -239,19 +239,54 @@ fn a_damaged_frame_below_the_watermark_is_reported_with_its_record() {
     );
 }
 
-/// At its end nobody could tell it from a write that was never finished.
+/// What of a journal the records that are there do not tell of.
+fn is_told(recovery: &JournalRecovery, position: Position) -> bool {
+    let mut damaged = recovery.damaged.iter();
+    damaged.any(|range| (range.start..range.end).contains(&position))
+}
+
+/// At its end, too, where a write that was never finished is none.
 #[test]
-fn a_journal_with_a_page_that_cannot_be_read_stays_closed() {
-    let world = World::new(5);
-    let positions = write_and_close(&world, 20, 600);
-    let (path, offset) = file_of(positions[19]);
-    world.disk().lose_page(&path, offset);
-    let env = world.env();
-    let error = world.run(async move { try_open(&env).await.err() });
-    assert!(
-        matches!(error, Some(JournalOpenError::Disk(_))),
-        "{error:?}"
-    );
+fn a_page_that_cannot_be_read_costs_what_stood_there_and_is_told() {
+    for victim in [0, 9, 19] {
+        let world = World::new(5);
+        let positions = write_and_close(&world, 20, 600);
+        let (path, offset) = file_of(positions[victim]);
+        world.disk().lose_page(&path, offset);
+        let page = |position: &Position| file_of(*position).1 / 4096;
+        let apart =
+            |at: &u64| page(&positions[crate::codec::narrow(*at)]).abs_diff(offset / 4096) > 1;
+        for later in 0..3 {
+            let recovery = recover(&world);
+            assert!(is_told(&recovery, positions[victim]), "{victim}, {later}");
+            let found = numbers(&recovery);
+            let whole = (0..20).filter(apart);
+            assert!(
+                whole.into_iter().all(|number| found.contains(&number)),
+                "{found:?}"
+            );
+            world.power_cut();
+        }
+    }
+}
+
+/// The page is left alone until the next session has begun, behind it.
+#[test]
+fn a_start_that_is_cut_off_does_not_hide_what_could_not_be_read() {
+    let mut cut_off = 0;
+    for calls in 1..60 {
+        let world = World::new(calls);
+        let positions = write_and_close(&world, 20, 600);
+        let (path, offset) = file_of(positions[19]);
+        world.disk().lose_page(&path, offset);
+        world.disk().crash_in(calls);
+        let env = world.env();
+        let opened = world.run_or_crash(async move { try_open(&env).await.is_ok() });
+        cut_off += u64::from(opened != Some(true));
+        world.power_cut();
+        assert!(is_told(&recover(&world), positions[19]), "{calls}");
+    }
+    assert!(cut_off > 10, "{cut_off}");
 }
 
 #[test]

@@ -154,12 +154,10 @@ pub(super) fn draw_full(random: &mut Random, ground: Ground) -> Vec<TimedFault> 
 }
 
 /// One place rots in what a node holds in an area: a bit, or in one case of four a page that cannot be read any more. Not
-/// of journals, which stay closed then, nor of superblocks, where it would be one copy.
+/// of superblocks, where it would be one copy.
 pub(super) fn spoil(node: NodeIndex, area: DiskArea, choice: u64) -> FaultAction {
     match choice % 4 {
-        0 if !matches!(area, DiskArea::Journal | DiskArea::Superblock) => {
-            FaultAction::Unreadable(node, area, choice)
-        }
+        0 if area != DiskArea::Superblock => FaultAction::Unreadable(node, area, choice),
         _ => FaultAction::RotIn(node, area, choice),
     }
 }
