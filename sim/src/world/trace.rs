@@ -288,6 +288,10 @@ impl Trace {
     /// Keeps (and prints, if asked) one log line.
     fn log(&self, at_ns: u64, node: Option<NodeIndex>, text: String) {
         let mut state = self.state.lock().expect("no panic while tracing");
+        // Nodes that are torn down complain, and nothing is wrong.
+        if state.frozen {
+            return;
+        }
         let event = TraceEvent {
             number: state.events,
             at_ns,
