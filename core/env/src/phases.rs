@@ -96,6 +96,8 @@ phases! {
     Membership = "membership change",
     /// The root's leader that changes something of itself: ends a lease, judges a node, drops a disk.
     RootWork = "root work",
+    /// A Raft replica that makes its vote durable: for a candidate, or for a leader of whom it has heard.
+    Vote = "vote",
 }
 
 /// A phase under way; dropping it ends the phase.

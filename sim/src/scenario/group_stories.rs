@@ -153,7 +153,7 @@ fn led_in_haste(pause: Duration) -> (Work, Setting) {
 }
 
 impl Draw<'_> {
-    fn others(&self, nodes: &[NodeIndex]) -> Vec<NodeIndex> {
+    pub(super) fn others(&self, nodes: &[NodeIndex]) -> Vec<NodeIndex> {
         let all = self.all().into_iter();
         all.filter(|node| !nodes.contains(node)).collect()
     }

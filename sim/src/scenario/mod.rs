@@ -9,6 +9,7 @@ mod additions;
 mod ambush;
 mod attendance;
 mod availability;
+mod ballot_stories;
 mod beyond;
 mod blows;
 mod catch_up_stories;

@@ -254,7 +254,7 @@ impl Draw<'_> {
                 let paused = self.numbers.standing(at_ns, until_ns, pause);
                 self.aims.faults.extend(paused);
             }
-            (Phase::Truncation, _) => self.leave_unheard(at_ns),
+            (Phase::Truncation | Phase::Vote, _) => self.leave_unheard(at_ns),
             _ => {}
         }
     }

@@ -23,9 +23,10 @@ use super::specialists::{self, Specialist};
 use super::splits::{self, Split};
 use super::upgrades::{self, Release};
 use super::{
-    beyond, catch_up_stories, client_links, crash_loops, damage_stories, deep_damage, disk_nemesis,
-    group_stories, late_stories, lease_stories, lulls, nemesis, phase_aims, phase_nemesis,
-    place_nemesis, power_stories, scattered_rot, several_disks, stories, survival,
+    ballot_stories, beyond, catch_up_stories, client_links, crash_loops, damage_stories,
+    deep_damage, disk_nemesis, group_stories, late_stories, lease_stories, lulls, nemesis,
+    phase_aims, phase_nemesis, place_nemesis, power_stories, scattered_rot, several_disks, stories,
+    survival,
 };
 
 /// Of so many seeds that might tell a story one has the mix all the same.
@@ -560,6 +561,7 @@ fn draw_story(seed: u64, ground: &mut nemesis::Ground) -> Option<stories::Story>
         .or_else(|| group_stories::draw(&mut stream(seed, 41), ground))
         .or_else(|| stories::draw_moved(&mut stream(seed, 121), ground))
         .or_else(|| group_stories::draw_interrupted(&mut stream(seed, 122), ground))
+        .or_else(|| ballot_stories::draw(&mut stream(seed, 126), ground))
 }
 
 /// Damage below the blobs to a node that is damaged already, or to one if that is survivable.

@@ -513,6 +513,7 @@ impl RaftLogStorage<Types> for LogHandle {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        let _phase = self.0.env.phase(Phase::Vote);
         let tell = |core: &mut LogCore, placed, _| core.set_vote(*vote, placed);
         let (superseded, receipt) = self.0.write(&Body::Vote(*vote), tell).await?;
         let by = receipt.position();
