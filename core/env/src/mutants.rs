@@ -369,6 +369,10 @@ catalogue! {
     HalfChangedVotersLeft = "half-changed-voters-left",
     /// A leader whom this node does not reach is asked by itself alone, never through another member.
     UnreachedLeaderAwaited = "unreached-leader-awaited",
+    /// A replica of which nothing is left but its state may be started once more, as a new one.
+    UnregisteredStateIgnored = "unregistered-state-ignored",
+    /// A page at the end of a journal that cannot be read passes for a write that was never finished.
+    LostPageTakenForTail = "lost-page-taken-for-tail",
 }
 
 #[cfg(feature = "mutants")]

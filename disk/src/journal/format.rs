@@ -21,6 +21,8 @@ const FLAG_MARK: u16 = 1;
 /// Bytes before the first record.
 pub(super) const FRAME_HEADER_BYTES: usize = 72;
 const FRAME_CHECKSUM_AT: usize = 64;
+const FRAME_POSITION_AT: usize = 32;
+const FRAME_BODY_BYTES_AT: usize = 56;
 /// Bytes before a record's own header.
 pub(super) const RECORD_HEADER_BYTES: usize = 32;
 /// Records begin at multiples of this.
@@ -250,6 +252,18 @@ impl DecodedFrame {
     pub(super) fn intact(&self) -> bool {
         self.records.iter().all(|record| record.intact)
     }
+}
+
+/// Where a frame ends by its own word, if `bytes` begin like one that lies at `position`. Nothing is verified: the checksum
+/// of a header takes parts of the whole frame.
+pub(super) fn claimed_end(bytes: &[u8], position: u64, alignment: u32) -> Option<u64> {
+    let field = |at| bytes.get(at..).map(Reader);
+    if field(0)?.u32()? != MAGIC || field(FRAME_POSITION_AT)?.u64()? != position {
+        return None;
+    }
+    let length = wide(FRAME_HEADER_BYTES) + u64::from(field(FRAME_BODY_BYTES_AT)?.u32()?);
+    let length = length.next_multiple_of(u64::from(alignment));
+    Some(position + length.min(wide(bytes.len())))
 }
 
 /// Decodes the frame at `offset` of a segment's bytes, which lies at `position` of the journal.

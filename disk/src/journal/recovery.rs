@@ -20,7 +20,7 @@ use hedgerow_env::mutants::{Mutant, active};
 
 use super::core::Live;
 use super::format::{
-    DecodedFrame, DecodedRecord, decode_copies, decode_frame, in_memory, record_bytes,
+    DecodedFrame, DecodedRecord, claimed_end, decode_copies, decode_frame, in_memory, record_bytes,
 };
 use super::record::{Class, DamagedRange, HeaderCopy, Position, Record, RecoveredRecord};
 use crate::codec::{narrow, wide};
@@ -33,6 +33,8 @@ pub(super) struct Scanner {
     frames: Vec<DecodedFrame>,
     /// What the device cannot read.
     unread: Vec<Range<u64>>,
+    /// What begins like a frame and reaches into that.
+    half_read: Vec<Range<u64>>,
 }
 
 /// What a scan concluded.
@@ -71,6 +73,7 @@ impl Scanner {
             alignment,
             frames: Vec::new(),
             unread: Vec::new(),
+            half_read: Vec::new(),
         }
     }
 
@@ -85,6 +88,9 @@ impl Scanner {
         while offset + step <= bytes.len() {
             let position = base + wide(offset);
             let frame = decode_frame(self.store, bytes, offset, position, self.alignment);
+            if !frame.as_ref().is_some_and(DecodedFrame::intact) {
+                self.note_half_read(&bytes[offset..], position);
+            }
             let Some(frame) = frame else {
                 offset += step;
                 continue;
@@ -99,6 +105,17 @@ impl Scanner {
         }
     }
 
+    /// The `bytes` at `position` are no whole frame, which may be for what cannot be read behind.
+    fn note_half_read(&mut self, bytes: &[u8], position: u64) {
+        let Some(end) = claimed_end(bytes, position, self.alignment) else {
+            return;
+        };
+        let is_within = |range: &Range<u64>| (position..end).contains(&range.start);
+        if self.unread.iter().any(is_within) {
+            self.half_read.push(position..end);
+        }
+    }
+
     /// Judges what was found.
     pub(super) fn finish(self) -> Scan {
         let watermark = self.frames.iter().filter(|frame| frame.intact());
@@ -108,7 +125,10 @@ impl Scanner {
             .unwrap_or(0);
         let frames = without_overwritten(self.frames);
         let mut scan = judge(&frames, self.segment_bytes, watermark);
-        while let Some(end) = behind_unread(&frames, &self.unread, scan.end, self.segment_bytes) {
+        let unknown = [self.unread.as_slice(), &self.half_read].concat();
+        while let Some(end) = behind_unread(&frames, &unknown, scan.end, self.segment_bytes)
+            && !active(Mutant::LostPageTakenForTail)
+        {
             scan = judge(&frames, self.segment_bytes, end);
         }
         scan.watermark = watermark;
@@ -147,8 +167,8 @@ fn judge(frames: &[DecodedFrame], segment_bytes: u64, watermark: u64) -> Scan {
     }
 }
 
-/// Where the journal goes on if it does not end at `end`: what comes next there, at once or in the next segment, is `unread`, and
-/// may have been durable.
+/// Where the journal goes on if it does not end at `end`: what comes next there, at once or in the next segment, is `unread` in whole
+/// or in part, and may have been durable.
 fn behind_unread(
     frames: &[DecodedFrame],
     unread: &[Range<u64>],
@@ -159,19 +179,7 @@ fn behind_unread(
     let begins_there = unread
         .iter()
         .filter(|range| next.iter().any(|at| range.contains(at)));
-    let overlaps = |frame: &&DecodedFrame| {
-        let (start, end) = (frame.header.position, frame.end);
-        !frame.intact()
-            && next.contains(&start)
-            && unread
-                .iter()
-                .any(|range| range.start < end && start < range.end)
-    };
-    let reaches_there = frames.iter().filter(overlaps).map(|frame| frame.end);
-    let behind = begins_there
-        .map(|range| range.end)
-        .chain(reaches_there)
-        .max()?;
+    let behind = begins_there.map(|range| range.end).max()?;
     let last = frames
         .iter()
         .rfind(|frame| frame.intact() && frame.end <= end);

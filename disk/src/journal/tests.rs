@@ -270,12 +270,35 @@ fn a_page_that_cannot_be_read_costs_what_stood_there_and_is_told() {
     }
 }
 
+/// Of a frame with the header of a record there not even the beginning can be verified.
+#[test]
+fn a_last_frame_that_reaches_into_such_a_page_is_no_unfinished_write() {
+    for count in 40..110 {
+        let world = World::new(count);
+        let env = world.env();
+        let last = world.run(async move {
+            let (journal, _) = open(&env).await;
+            let append = |number| journal.append(record(number, 40)).unwrap();
+            let mut receipts: Vec<_> = (0..count).map(append).collect();
+            let last = receipts.pop().unwrap();
+            let position = last.position();
+            last.durable().await.unwrap();
+            position
+        });
+        world.power_cut();
+        let (path, offset) = file_of(last);
+        world.disk().lose_page(&path, offset);
+        assert!(is_told(&recover(&world), last), "{count}");
+    }
+}
+
 /// The page is left alone until the next session has begun, behind it.
 #[test]
 fn a_start_that_is_cut_off_does_not_hide_what_could_not_be_read() {
     let mut cut_off = 0;
-    for calls in 1..60 {
-        let world = World::new(calls);
+    for seed in 0..64 {
+        // A start changes the disk by five calls.
+        let (world, calls) = (World::new(seed), seed % 8);
         let positions = write_and_close(&world, 20, 600);
         let (path, offset) = file_of(positions[19]);
         world.disk().lose_page(&path, offset);
@@ -286,7 +309,7 @@ fn a_start_that_is_cut_off_does_not_hide_what_could_not_be_read() {
         world.power_cut();
         assert!(is_told(&recover(&world), positions[19]), "{calls}");
     }
-    assert!(cut_off > 10, "{cut_off}");
+    assert!((11..64).contains(&cut_off), "{cut_off}");
 }
 
 #[test]

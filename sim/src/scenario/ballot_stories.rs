@@ -17,7 +17,7 @@ use super::shape::Tunables;
 use super::stories::{SETTLED_NS, Setting, Story, Work};
 
 /// Of so many seeds that tell no other story one tells such a one.
-const ONE_TELLS_OF: u64 = 10;
+const ONE_TELLS_OF: u64 = 6;
 /// The shortest safety phase.
 const SHORTEST_MS: u64 = 28_000;
 /// By how much it may be longer.
@@ -37,7 +37,7 @@ pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
     ground.safety = Duration::from_millis(SHORTEST_MS + random.below(LONGER_MS));
     let mut moves = Vec::new();
     let mut draw = Draw::new(random, *ground, &mut moves);
-    let pause_ms = match draw.random.chance(1, 2) {
+    let pause_ms = match draw.random.chance(2, 3) {
         true => {
             draw.spoil_votes();
             400
@@ -80,10 +80,12 @@ impl Draw<'_> {
         FaultAction::Partition(vec![nodes.to_vec(), self.others(nodes)])
     }
 
-    /// Two nodes after the other two are cut off. So is a voter, as it votes; that rots, and it starts.
+    /// Two nodes after the other two are cut off. So is a voter, as it votes; that rots, or cannot be read any more, and
+    /// it starts.
     fn spoil_votes(&mut self) {
         let holder = self.settle();
         let victim = self.beside(holder);
+        let rots = self.random.chance(3, 5);
         let mut others = self.others(&[victim]);
         for at in self.rounds() {
             let until = at + self.milliseconds(2_800, 700);
@@ -93,13 +95,17 @@ impl Draw<'_> {
             let dies = self.milliseconds(270, 150);
             let cut_off = self.apart(&[victim]);
             let mut then = Vec::from(self.numbers.standing(1, dies, cut_off));
-            for _ in 0..ROTTEN_BITS {
-                let choice = self.random.bits();
-                then.push(timed(dies, FaultAction::RotSettled(victim, choice)));
-            }
             then.push(timed(dies + 1, FaultAction::Crash(victim, Crash::KILL)));
+            match rots {
+                true => then.extend(
+                    (0..ROTTEN_BITS)
+                        .map(|_| timed(dies, FaultAction::RotSettled(victim, self.random.bits()))),
+                ),
+                false => then.push(timed(dies + 2, FaultAction::UnreadableEnd(victim))),
+            }
             let starts = dies + self.milliseconds(20, 200);
             then.push(timed(starts, FaultAction::Restart(victim)));
+            then.sort_by_key(|fault| fault.at_ns);
             let votes = Phase::Vote.name().to_owned();
             self.push(at, FaultAction::AtPhase(victim, votes, then));
         }

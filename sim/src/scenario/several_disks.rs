@@ -78,6 +78,7 @@ fn narrow(random: &mut Random, pools: u16, action: &mut FaultAction) {
         | FaultAction::Rot(..)
         | FaultAction::RotIn(..)
         | FaultAction::Unreadable(..)
+        | FaultAction::UnreadableEnd(_)
         | FaultAction::RotSettled(..)
         | FaultAction::WipeDisk(_) => {}
         _ => return,

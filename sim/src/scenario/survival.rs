@@ -116,7 +116,9 @@ impl Survival {
             FaultAction::RotIn(node, area, _)
             | FaultAction::Unreadable(node, area, _)
             | FaultAction::RestoreFiles(node, area) => self.damage(*node, *area),
-            FaultAction::RotSettled(node, _) => self.note(*node, true),
+            FaultAction::RotSettled(node, _) | FaultAction::UnreadableEnd(node) => {
+                self.note(*node, true)
+            }
             // Another copy is whole, on a disk that is not damaged.
             FaultAction::RotAt(node, ..) => drop(self.misread.insert(*node)),
             FaultAction::SwapDisks(one, other) => {
@@ -251,7 +253,7 @@ impl Survival {
     }
 
     /// The deeply damaged nodes that may not know what they have lost: all but those where only the state of Pages was
-    /// struck, or something rotted that had settled in a journal, or one copy of the superblock.
+    /// struck, or something rotted that had settled in a journal, or its end cannot be read, or one copy of the superblock.
     #[must_use]
     pub fn forgetful(&self) -> &BTreeSet<NodeIndex> {
         &self.forgetful

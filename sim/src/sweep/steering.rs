@@ -89,6 +89,8 @@ fn kinds(deed: &FaultAction) -> Vec<FaultKind> {
         FaultAction::Rot(..)
         | FaultAction::RotIn(..)
         | FaultAction::RotSettled(..)
+        | FaultAction::Unreadable(..)
+        | FaultAction::UnreadableEnd(_)
         | FaultAction::RotCopies(_) => vec![FaultKind::Rot],
         FaultAction::Drift(..) => vec![FaultKind::Drift],
         FaultAction::StepWall(..) => vec![FaultKind::WallStep],

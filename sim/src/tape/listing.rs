@@ -324,6 +324,7 @@ fn action_words(action: &FaultAction) -> (String, String) {
         | FaultAction::Rot(node, _)
         | FaultAction::RotIn(node, ..)
         | FaultAction::Unreadable(node, ..)
+        | FaultAction::UnreadableEnd(node)
         | FaultAction::RotSettled(node, _)
         | FaultAction::RotAt(node, ..)
         | FaultAction::WipeDisk(node)
@@ -370,6 +371,7 @@ fn disk_deed_words(action: &FaultAction) -> String {
         FaultAction::Unreadable(_, area, _) => {
             format!("a page of its disk cannot be read any more: {area:?}")
         }
+        FaultAction::UnreadableEnd(_) => "the end of its journal cannot be read any more".into(),
         FaultAction::RotSettled(..) => "a bit rots in the midst of its journal".into(),
         FaultAction::RotAt(_, path, offset) => format!("a bit of {path} rots, at {offset}"),
         FaultAction::WipeDisk(_) => "its disk is wiped".into(),

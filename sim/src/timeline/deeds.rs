@@ -105,6 +105,10 @@ fn changes_contents(action: &FaultAction) -> Option<Breakage> {
             let text = format!("a page cannot be read any more: {area:?}");
             ("rot", vec![*node], text)
         }
+        FaultAction::UnreadableEnd(node) => {
+            let text = "the end of its journal cannot be read any more".to_owned();
+            ("rot", vec![*node], text)
+        }
         FaultAction::RotSettled(node, _) => {
             let text = "a bit rots in the midst of its journal".to_owned();
             ("rot", vec![*node], text)

@@ -340,6 +340,17 @@ impl World {
         lost
     }
 
+    /// The same of the page that a journal on these disks wrote to last; false when none has since the power came on, or
+    /// that is the only one.
+    pub fn lose_last_page(&self, disks: impl Into<Disks>) -> bool {
+        let Disks { node, only } = disks.into();
+        let lost = self.node(node).disks.rot(only, 0, Device::lose_last_page);
+        if lost {
+            self.struck(FaultKind::Rot, node);
+        }
+        lost
+    }
+
     /// Flips a bit of something that a journal on these disks wrote not long ago, and has since written
     /// more behind; false when there is no such thing, or the node is down.
     pub fn rot_settled(&self, disks: impl Into<Disks>, choice: u64) -> bool {

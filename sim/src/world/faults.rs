@@ -270,6 +270,8 @@ pub enum FaultAction {
     RotIn(NodeIndex, DiskArea, u64),
     /// [`World::lose_page_somewhere`], in an area and where the number chooses.
     Unreadable(NodeIndex, DiskArea, u64),
+    /// [`World::lose_last_page`], of a node that is down: its next write would mend it.
+    UnreadableEnd(NodeIndex),
     /// [`World::rot_settled`], where the number chooses.
     RotSettled(NodeIndex, u64),
     /// [`World::rot`] at this place of a file.
@@ -326,6 +328,7 @@ impl FaultAction {
             | Self::Rot(node, _)
             | Self::RotIn(node, ..)
             | Self::Unreadable(node, ..)
+            | Self::UnreadableEnd(node)
             | Self::RotSettled(node, _)
             | Self::RotAt(node, ..)
             | Self::WipeDisk(node)
@@ -384,6 +387,7 @@ impl FaultAction {
                 | Self::Rot(..)
                 | Self::RotIn(..)
                 | Self::Unreadable(..)
+                | Self::UnreadableEnd(_)
                 | Self::RotSettled(..)
                 | Self::RotAt(..)
                 | Self::WipeDisk(_)
@@ -501,6 +505,7 @@ impl World {
             | FaultAction::Rot(..)
             | FaultAction::RotIn(..)
             | FaultAction::Unreadable(..)
+            | FaultAction::UnreadableEnd(_)
             | FaultAction::RotSettled(..)
             | FaultAction::WipeDisk(_) => return self.apply_to_disks(action, None),
             FaultAction::OnDisk(disk, action) => return self.apply_to_disks(action, Some(*disk)),
@@ -552,6 +557,7 @@ impl World {
             FaultAction::Unreadable(node, area, choice) => {
                 self.lose_page_somewhere(of(node), *area, *choice)
             }
+            FaultAction::UnreadableEnd(node) => self.lose_last_page(of(node)),
             FaultAction::RotSettled(node, choice) => self.rot_settled(of(node), *choice),
             FaultAction::WipeDisk(node) => self.wipe_disk(of(node)),
             FaultAction::SwapDisks(one, other) => self.swap_disks(*one, *other, only),

@@ -4,7 +4,8 @@
 //! followed by more writes than a journal has on the way at a time, or by the mark that a journal writes when it
 //! has nothing to do. So whatever it held was called durable by something that is still to be read, and nobody can
 //! take it for a write that was never finished. What stands beside something that has rotted so does not rot so:
-//! it tells what was lost there.
+//! it tells what was lost there. Nor does the first thing that a journal ever wrote, which may be all that it holds:
+//! without that its store is lost as a whole.
 
 use std::collections::VecDeque;
 
@@ -26,6 +27,8 @@ const WITNESSES: usize = 2;
 const QUIET_NS: u64 = 250_000_000;
 /// How far behind the last write that has settled the one may be of which a bit rots: one is drawn for each.
 const DEPTHS: [usize; 3] = [3, 16, REMEMBERED];
+/// The name of the segment with which a journal begins.
+const FIRST_SEGMENT: &str = "0000000000000000.journal";
 
 /// Where journals were written to, the latest last.
 #[derive(Debug, Default)]
@@ -40,6 +43,11 @@ struct Place {
 }
 
 impl Place {
+    /// Whether it begins within the first `bytes` that its journal ever wrote.
+    fn is_among_first(&self, bytes: u64) -> bool {
+        self.offset < bytes && self.path.ends_with(FIRST_SEGMENT)
+    }
+
     fn overlaps(&self, other: &Self) -> bool {
         let (end, other_end) = (self.offset + self.bytes, other.offset + other.bytes);
         self.offset < other_end && other.offset < end && self.path == other.path
@@ -88,7 +96,9 @@ impl WrittenPlaces {
         let places = self.0.iter().rev().enumerate();
         let settled = places
             .filter(move |(later, place)| *later >= FOLLOWING || now_ns - place.at_ns >= QUIET_NS);
-        settled.map(|(_, place)| place)
+        settled
+            .map(|(_, place)| place)
+            .filter(|place| !place.is_among_first(1))
     }
 }
 
@@ -150,6 +160,16 @@ impl Device {
         let dice = self.dice.of(TAG_PLACE).of(choice);
         let mut state = self.lock();
         let (path, page) = written_page(&mut state.files, area, dice)?;
+        let lost = state.files.named(&path)?.lose_page(page);
+        lost.then_some((path, page))
+    }
+
+    /// Has the page in which the last write of a journal begins fail every read until it is written; the path and offset.
+    pub(super) fn lose_last_page(&self) -> Option<(String, u64)> {
+        let mut state = self.lock();
+        let last = state.written.0.back();
+        let last = last.filter(|last| !last.is_among_first(PAGE_BYTES))?;
+        let (path, page) = (last.path.clone(), last.offset / PAGE_BYTES * PAGE_BYTES);
         let lost = state.files.named(&path)?.lose_page(page);
         lost.then_some((path, page))
     }

@@ -388,6 +388,28 @@ pub(crate) fn state_name(group: GroupId, replica: ReplicaNumber) -> String {
     format!("{group}-{replica}{STATE_SUFFIX}")
 }
 
+/// Whose state a file is, by its [`state_name`].
+fn state_owner(name: &str) -> Option<(GroupId, ReplicaNumber)> {
+    let numbers = name.strip_prefix('g')?.strip_suffix(STATE_SUFFIX)?;
+    let (group, replica) = numbers.split_once("-r")?;
+    Some((
+        GroupId(group.parse().ok()?),
+        ReplicaNumber(replica.parse().ok()?),
+    ))
+}
+
+/// The newest replica that has written to a stream, if that is the log of a group.
+fn last_writer(
+    (stream, records): (&StreamTag, &Vec<RecoveredRecord>),
+) -> Option<(GroupId, ReplicaNumber)> {
+    let group = u32::try_from(stream.id).ok();
+    let group = group.filter(|_| stream.kind == StreamTag::RAFT_KIND)?;
+    let headers = records
+        .iter()
+        .filter_map(|found| Header::decode(&found.record.header));
+    Some((GroupId(group), headers.map(|header| header.replica).max()?))
+}
+
 /// Every replica of one node.
 pub struct PagesHost(pub(super) Arc<Shared>);
 
@@ -454,23 +476,20 @@ impl PagesHost {
         Ok(host)
     }
 
-    /// Logs without a registration: it is lost, for a replica is registered before it writes. None
-    /// of their numbers may run again as if it were new.
+    /// Logs without a registration: it is lost, for a replica is registered before it writes. Where registrations may be
+    /// lost without a trace, so may the whole of a young log, and its state alone tells of it. None of their numbers may
+    /// run again as if it were new.
     async fn judge_orphans(
         &self,
         recovered: &BTreeMap<StreamTag, Vec<RecoveredRecord>>,
     ) -> Result<(), HostError> {
-        for (stream, records) in recovered {
-            let group = u32::try_from(stream.id).map(GroupId);
-            let (StreamTag::RAFT_KIND, Ok(group)) = (stream.kind, group) else {
-                continue;
-            };
-            let headers = records
-                .iter()
-                .map(|found| Header::decode(&found.record.header));
-            let Some(replica) = headers.flatten().map(|header| header.replica).max() else {
-                continue;
-            };
+        let mut traces: BTreeSet<_> = recovered.iter().filter_map(last_writer).collect();
+        if self.0.registry.is_in_doubt() && !active(Mutant::UnregisteredStateIgnored) {
+            let names = self.0.env.disk().list(&self.0.directory).await?;
+            traces.extend(names.iter().filter_map(|name| state_owner(name)));
+        }
+        // In ascending order, so that the newest of a group stands in the end.
+        for (group, replica) in traces {
             let known = self.0.registry.record(group);
             if known.is_some_and(|known| known.member.member.replica >= replica) {
                 continue;

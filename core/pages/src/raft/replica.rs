@@ -19,7 +19,7 @@ use openraft::{Raft, ReadPolicy, ServerState};
 use super::log::Log;
 use super::machine::StateHandle;
 use super::quiet::Quiet;
-use super::types::{Batch, LogId, Types};
+use super::types::{Batch, LogId, Types, Vote};
 use crate::replica::ReadJob;
 use crate::{GroupReplica, Leadership, ProposeError, Proposed};
 
@@ -159,9 +159,11 @@ impl GroupReplica for ReplicaHandle {
         let metrics = self.0.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
-        let leader = metrics.current_leader.filter(|_| runs);
+        let vote = &metrics.vote;
+        let is_known = |leader: &MemberId| runs && leads_under(vote, *leader, self.0.me.member);
+        let leader = metrics.current_leader.filter(is_known);
         Leadership {
-            term: metrics.vote.leader_id.term,
+            term: vote.leader_id.term,
             leader: leader.and_then(|leader| membership.get_node(&leader).cloned()),
             is_leader: leader == Some(self.0.me.member) && metrics.state == ServerState::Leader,
             members: membership
@@ -246,5 +248,33 @@ impl GroupReplica for ReplicaHandle {
         let replica = Arc::clone(&self.0);
         let voters = voters.into_iter().collect();
         self.inside(async move { replica.set_voters(add, voters).await })
+    }
+}
+
+/// Whether `leader`, of whom the replica `me` has heard last, leads in the term of its durable `vote`, which may lag behind.
+/// Nobody leads before its vote for itself is durable.
+fn leads_under(vote: &Vote, leader: MemberId, me: MemberId) -> bool {
+    vote.leader_id.voted_for == leader && (vote.committed || leader == me)
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::StoreId;
+
+    use super::*;
+
+    #[test]
+    fn a_new_leader_is_not_named_under_the_term_before() {
+        let [me, former, new] = [1, 2, 3].map(|store| MemberId {
+            store: StoreId(store),
+            ..MemberId::default()
+        });
+        assert!(!leads_under(&Vote::new_committed(1, former), new, me));
+        assert!(
+            !leads_under(&Vote::new(1, new), new, me),
+            "it may have lost"
+        );
+        assert!(leads_under(&Vote::new_committed(2, new), new, me));
+        assert!(leads_under(&Vote::new(2, me), me, me));
     }
 }
