@@ -17,6 +17,7 @@ mod maintenance;
 pub mod os;
 mod read_around;
 mod store;
+mod store_config;
 mod store_open;
 pub mod superblock;
 #[cfg(any(test, feature = "testing"))]
@@ -31,8 +32,9 @@ pub use journal::{
 pub use life::Life;
 pub use store::{
     BLOB_BYTES_MAX, BLOB_HEADER_BYTES_MAX, BLOBS_PAGE_MAX, Others, ReadError, ScrubReport, Store,
-    StoreConfig, StoreError, Usage,
+    StoreError, Usage,
 };
+pub use store_config::StoreConfig;
 pub use store_open::Recovery;
 pub use superblock::{
     JournalGeometry, PeerKnowledge, Superblock, SuperblockContent, SuperblockError,

@@ -24,7 +24,8 @@ use crate::journal::{
 };
 use crate::life::{Life, Tombstones};
 use crate::maintenance::{self, Worker};
-use crate::store::{Capacity, Inner, Others, Store, StoreConfig, StoreError};
+use crate::store::{Capacity, Inner, Others, Store, StoreError};
+use crate::store_config::StoreConfig;
 use crate::superblock::{Superblock, SuperblockContent};
 
 /// What an open found.

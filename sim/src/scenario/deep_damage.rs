@@ -265,20 +265,7 @@ impl Draw<'_> {
             Class::LostPages => self.lose(DiskArea::Pages, at_ns),
             Class::OldState => self.restore_state(at_ns),
             Class::LostSuperblock => self.lose(DiskArea::Superblock, at_ns),
-            Class::LyingSyncs => {
-                let rules = DiskFaults {
-                    sync: SyncMode::FailThenLie,
-                    ..DiskFaults::default()
-                };
-                // The first sync that fails stops the node: the next life is the one that is lied to.
-                let back_ns = at_ns + self.milliseconds(50, 600);
-                let until_ns = back_ns + self.milliseconds(200, 3_000);
-                self.stand(at_ns, until_ns, rules);
-                self.push(back_ns, FaultAction::Restart(self.node));
-                if self.random.chance(2, 3) {
-                    self.restart(until_ns + QUIET_NS, Crash::POWER);
-                }
-            }
+            Class::LyingSyncs => self.lie(at_ns),
             Class::LostDisk => {
                 let rules = DiskFaults {
                     lost: true,
@@ -324,6 +311,21 @@ impl Draw<'_> {
             | Class::RollingUpgrade => {
                 assert!(!class.is_damage(), "only damage is drawn here");
             }
+        }
+    }
+
+    fn lie(&mut self, at_ns: u64) {
+        let rules = DiskFaults {
+            sync: SyncMode::FailThenLie,
+            ..DiskFaults::default()
+        };
+        // The first sync that fails stops the node: the next life is the one that is lied to.
+        let back_ns = at_ns + self.milliseconds(50, 600);
+        let until_ns = back_ns + self.milliseconds(200, 3_000);
+        self.stand(at_ns, until_ns, rules);
+        self.push(back_ns, FaultAction::Restart(self.node));
+        if self.random.chance(2, 3) {
+            self.restart(until_ns + QUIET_NS, Crash::POWER);
         }
     }
 

@@ -334,15 +334,7 @@ fn action_words(action: &FaultAction) -> (String, String) {
         FaultAction::SwapDisks(one, other) => {
             (one.to_string(), format!("exchanges its disk with {other}"))
         }
-        FaultAction::AtPhase(node, phase, faults) => {
-            let then = |fault: &TimedFault| {
-                let (place, what) = action_words(&fault.action);
-                format!("{}: {place} {what}", milliseconds(fault.at_ns))
-            };
-            let then: Vec<String> = faults.iter().map(then).collect();
-            let what = format!("when its next {phase} begins, {}", then.join("; "));
-            (node.to_string(), what)
-        }
+        FaultAction::AtPhase(node, phase, faults) => (node.to_string(), phase_words(phase, faults)),
         FaultAction::Begin(number, begun) => {
             let (place, what) = action_words(begun);
             (place, format!("{what} (fault {})", number.0))
@@ -360,6 +352,16 @@ fn action_words(action: &FaultAction) -> (String, String) {
             (node.to_string(), what)
         }
     }
+}
+
+/// What waits for a phase.
+fn phase_words(phase: &str, faults: &[TimedFault]) -> String {
+    let then = |fault: &TimedFault| {
+        let (place, what) = action_words(&fault.action);
+        format!("{}: {place} {what}", milliseconds(fault.at_ns))
+    };
+    let then: Vec<String> = faults.iter().map(then).collect();
+    format!("when its next {phase} begins, {}", then.join("; "))
 }
 
 /// What is done to the disks of one node.
