@@ -33,6 +33,8 @@ use crate::{html, jobs, signals};
 const SAVE_PAUSE: Duration = Duration::from_secs(60);
 /// Saving takes one part in so many of the time at most: there may be a hundred thousand seeds.
 const SAVE_SHARE: u32 = 100;
+/// The process of second runs is a new one for one seed of so many: what earlier seeds left behind is not the same in both.
+const SECOND_RUNS: u64 = 7;
 
 /// `hedgerow-sim sweep`
 #[derive(Args, Debug)]
@@ -171,17 +173,17 @@ impl Sweep {
     }
 
     fn work(&self, progress: &Progress) {
-        let mut worker: Option<Worker> = None;
+        let (mut worker, mut other): (Option<Worker>, Option<Worker>) = (None, None);
         loop {
             let over = self.is_over(progress);
             let Some(seed) = self.next(progress).filter(|_| !over) else {
-                worker.into_iter().for_each(Worker::end);
+                worker.into_iter().chain(other).for_each(Worker::end);
                 return;
             };
             let mut outcome = self.run_seed(seed, &mut worker);
             progress.steering.learn(outcome.coverage());
             if self.twice && outcome.code == 0 {
-                self.run_again(&mut outcome);
+                self.run_again(&mut outcome, &mut other);
             }
             if outcome.code != 0 {
                 progress.failures.fetch_add(1, Ordering::Relaxed);
@@ -237,11 +239,12 @@ impl Sweep {
         *due = ended + SAVE_PAUSE.max((ended - began) * SAVE_SHARE);
     }
 
-    /// Runs a seed that passed once more, in a new process with another address layout: the trace has to be the same.
-    fn run_again(&self, outcome: &mut Outcome) {
-        let mut other = None;
-        let again = self.run_seed(outcome.seed, &mut other);
-        other.into_iter().for_each(Worker::end);
+    /// Runs a seed that passed once more, in the `other` process with another address layout: the trace has to be the same.
+    fn run_again(&self, outcome: &mut Outcome, other: &mut Option<Worker>) {
+        if outcome.seed % SECOND_RUNS == SECOND_RUNS / 2 {
+            other.take().into_iter().for_each(Worker::end);
+        }
+        let again = self.run_seed(outcome.seed, other);
         if again.field("trace") == outcome.field("trace") {
             return;
         }
