@@ -5,7 +5,8 @@
 //! At or above it the journal ends at the first invalid byte (a torn tail), the next session starts
 //! there, and frames left behind it are foreign because their session is lower.
 //!
-//! Where the device cannot read what stands there, that may have been a frame that was durable: it is damaged, too.
+//! Where the device cannot read what stands there, that may have been a frame that was durable: it is damaged, too. What
+//! follows is given up with it, since it may be left of a session before one that lay there as a whole.
 //!
 //! Invariants: pure; the same bytes give the same answer. A frame is taken only if it continues the
 //! one before it (next sequence number, session not lower) or follows damage below the watermark.
@@ -124,14 +125,13 @@ impl Scanner {
             .max()
             .unwrap_or(0);
         let frames = without_overwritten(self.frames);
-        let mut scan = judge(&frames, self.segment_bytes, watermark);
+        let mut scan = judge(&frames, self.segment_bytes, watermark, watermark);
         let unknown = [self.unread.as_slice(), &self.half_read].concat();
-        while let Some(end) = behind_unread(&frames, &unknown, scan.end, self.segment_bytes)
+        while let Some(end) = behind_unread(&unknown, scan.end, self.segment_bytes)
             && !active(Mutant::LostPageTakenForTail)
         {
-            scan = judge(&frames, self.segment_bytes, end);
+            scan = judge(&frames, self.segment_bytes, watermark, end);
         }
-        scan.watermark = watermark;
         let notes = frames.iter().map(|frame| frame.header.note);
         scan.note = notes.max().unwrap_or(0);
         scan.unread = self.unread;
@@ -139,14 +139,15 @@ impl Scanner {
     }
 }
 
-/// What the frames come to when everything below `watermark` was durable.
-fn judge(frames: &[DecodedFrame], segment_bytes: u64, watermark: u64) -> Scan {
+/// What the frames come to when everything below `watermark` was durable, and all below `least_end` may have been.
+fn judge(frames: &[DecodedFrame], segment_bytes: u64, watermark: u64, least_end: u64) -> Scan {
     let walk = |head| {
         let mut walk = Walk {
             segment_bytes,
-            watermark,
+            least_end,
             scan: Scan {
                 head,
+                watermark,
                 highest_session: highest_session(frames),
                 found: !frames.is_empty(),
                 ..Scan::default()
@@ -169,32 +170,12 @@ fn judge(frames: &[DecodedFrame], segment_bytes: u64, watermark: u64) -> Scan {
 
 /// Where the journal goes on if it does not end at `end`: what comes next there, at once or in the next segment, is `unread` in whole
 /// or in part, and may have been durable.
-fn behind_unread(
-    frames: &[DecodedFrame],
-    unread: &[Range<u64>],
-    end: u64,
-    segment_bytes: u64,
-) -> Option<u64> {
+fn behind_unread(unread: &[Range<u64>], end: u64, segment_bytes: u64) -> Option<u64> {
     let next = [end, end.next_multiple_of(segment_bytes)];
     let begins_there = unread
         .iter()
         .filter(|range| next.iter().any(|at| range.contains(at)));
-    let behind = begins_there.map(|range| range.end).max()?;
-    let last = frames
-        .iter()
-        .rfind(|frame| frame.intact() && frame.end <= end);
-    let last = last.map_or((0, 0), |frame| {
-        (frame.header.session, frame.header.sequence)
-    });
-    let follows = |frame: &&DecodedFrame| {
-        let header = &frame.header;
-        frame.intact()
-            && header.position >= behind
-            && header.session >= last.0
-            && header.sequence > last.1
-    };
-    let following = frames.iter().find(follows);
-    Some(following.map_or(behind, |frame| frame.header.position))
+    begins_there.map(|range| range.end).max()
 }
 
 fn highest_head(frames: &[DecodedFrame], end: u64) -> u64 {
@@ -243,7 +224,8 @@ fn without_overwritten(frames: Vec<DecodedFrame>) -> Vec<DecodedFrame> {
 
 struct Walk {
     segment_bytes: u64,
-    watermark: u64,
+    /// The watermark, or the end of what cannot be read there.
+    least_end: u64,
     scan: Scan,
     copies: BTreeMap<Position, HeaderCopy>,
     /// Gaps below the watermark: start, end, sequence numbers missing (none: unknown).
@@ -263,13 +245,13 @@ impl Walk {
             if start < self.scan.end || is_foreign {
                 continue;
             }
-            if !frame.intact() && (start >= self.watermark || active(Mutant::DamageTakenForTail)) {
+            if !frame.intact() && (start >= self.least_end || active(Mutant::DamageTakenForTail)) {
                 break;
             }
             if self.continues(previous, frame) {
                 // Nothing is lost between them.
-            } else if self.scan.end < self.watermark
-                && start <= self.watermark
+            } else if self.scan.end < self.scan.watermark
+                && start <= self.scan.watermark
                 && !active(Mutant::DamageTakenForTail)
             {
                 let missing = previous.and_then(|(_, last)| sequence.checked_sub(last + 1));
@@ -280,9 +262,9 @@ impl Walk {
             previous = Some((session, sequence));
             self.take(frame);
         }
-        if self.scan.end < self.watermark && !active(Mutant::DamageTakenForTail) {
-            self.pending.push((self.scan.end, self.watermark, None));
-            self.scan.end = self.watermark;
+        if self.scan.end < self.least_end && !active(Mutant::DamageTakenForTail) {
+            self.pending.push((self.scan.end, self.least_end, None));
+            self.scan.end = self.least_end;
             self.scan.last_headers.clear();
         }
         // After unknown frames any number would do that was never used: leave a wide margin.
@@ -318,8 +300,8 @@ impl Walk {
                 self.take_copies(record, frame.header.position);
                 continue;
             }
-            self.scan.last_headers.push(record.summary.clone());
             if record.intact {
+                self.scan.last_headers.push(record.summary.clone());
                 self.keep(record);
             } else {
                 let bytes = record_bytes(record.header.len(), record.payload_bytes());
@@ -329,6 +311,7 @@ impl Walk {
                     header: Bytes::new(),
                     ..record.summary.clone()
                 };
+                self.scan.last_headers.push(known.clone());
                 self.copies.entry(start).or_insert(known);
                 self.pending.push((start.0, start.0 + wide(bytes), Some(1)));
             }

@@ -88,6 +88,8 @@ impl ScatteredRot {
                     break;
                 }
                 let (name, mut copies) = spared.swap_remove(random.index(spared.len()));
+                // While a shard is split two of them name it.
+                spared.retain(|(other, _)| *other != name);
                 let copy = copies.swap_remove(random.index(copies.len()));
                 cluster.note_rotten(name, copy.store);
                 let offset = copy.offset + random.below(copy.bytes);

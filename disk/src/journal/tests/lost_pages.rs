@@ -1,6 +1,7 @@
 //! Stories of pages of a journal that cannot be read.
 
 use super::*;
+use crate::codec::{narrow, wide};
 
 /// Whether recovery calls that place damaged.
 fn is_told(recovery: &JournalRecovery, position: Position) -> bool {
@@ -17,8 +18,7 @@ fn a_page_that_cannot_be_read_costs_what_stood_there_and_is_told() {
         let (path, offset) = file_of(positions[victim]);
         world.disk().lose_page(&path, offset);
         let page = |position: &Position| file_of(*position).1 / 4096;
-        let apart =
-            |at: &u64| page(&positions[crate::codec::narrow(*at)]).abs_diff(offset / 4096) > 1;
+        let apart = |at: &u64| page(&positions[narrow(*at)]).abs_diff(offset / 4096) > 1;
         for later in 0..3 {
             let recovery = recover(&world);
             assert!(is_told(&recovery, positions[victim]), "{victim}, {later}");
@@ -73,4 +73,71 @@ fn a_start_that_is_cut_off_does_not_hide_what_could_not_be_read() {
         assert!(is_told(&recover(&world), positions[19]), "{calls}");
     }
     assert!((11..64).contains(&cut_off), "{cut_off}");
+}
+
+/// A frame that outlived a torn one would pass for the witness of all that the next session wrote in that one's place.
+#[test]
+fn what_is_left_of_an_earlier_session_does_not_say_what_was_lost() {
+    let write = |world: &World, sizes: &'static [usize]| {
+        let env = world.env();
+        let positions = world.run(async move {
+            let (journal, _) = open(&env).await;
+            let append = |bytes: &usize| journal.append(record(wide(*bytes), *bytes)).unwrap();
+            let receipts: Vec<_> = sizes.iter().map(append).collect();
+            let positions: Vec<_> = receipts.iter().map(Receipt::position).collect();
+            for receipt in receipts {
+                receipt.durable().await.unwrap();
+            }
+            positions
+        });
+        world.power_cut();
+        positions
+    };
+    let world = World::new(5);
+    // Three frames on the way together, of which the second fills the second page, and is torn.
+    let first = write(&world, &[3300, 3700, 2500]);
+    let sectors: Vec<_> = first.iter().map(|position| position.0 / 512).collect();
+    assert_eq!(sectors, [1, 8, 16]);
+    let (path, _) = file_of(first[1]);
+    world.disk().rot(&path, 4096, 8);
+    let vote = write(&world, &[8])[0];
+    assert_eq!(vote.0 / 4096, 1);
+    world.disk().lose_page(&path, 4096);
+    for _ in 0..2 {
+        let recovery = recover(&world);
+        assert_eq!(numbers(&recovery), [3300]);
+        assert!(is_told(&recovery, vote));
+        assert!(recovery.damaged.iter().all(|range| !range.complete));
+        world.power_cut();
+    }
+}
+
+#[test]
+fn a_header_that_was_read_in_part_is_not_handed_on_as_a_copy() {
+    let world = World::new(5);
+    let env = world.env();
+    let last = world.run(async move {
+        let (journal, _) = open(&env).await;
+        let first = journal.append(record(0, 2800)).unwrap();
+        first.durable().await.unwrap();
+        let long = Record {
+            header: vec![1; 4096].into(),
+            ..record(1, 8)
+        };
+        let receipt = journal.append(long).unwrap();
+        let position = receipt.position();
+        receipt.durable().await.unwrap();
+        position
+    });
+    world.power_cut();
+    world.disk().lose_page(&file_of(last).0, 4096);
+    for _ in 0..2 {
+        let damaged = recover(&world).damaged;
+        let copies = damaged.iter().flat_map(|range| &range.records);
+        let copies: Vec<_> = copies
+            .map(|copy| (copy.position, copy.header.len()))
+            .collect();
+        assert_eq!(copies, [(last, 0)]);
+        world.power_cut();
+    }
 }
