@@ -242,7 +242,7 @@ mod tests {
                 matches!(
                     fault.action.deed(),
                     FaultAction::RotSettled(..)
-                        | FaultAction::RotIn(_, DiskArea::Superblock, _)
+                        | FaultAction::RotIn(_, DiskArea::Superblock | DiskArea::PageState, _)
                         | FaultAction::Disk(..)
                 )
             };
