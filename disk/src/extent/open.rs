@@ -9,13 +9,14 @@
 //! nothing is written back that was not read whole; what a device cannot read is as damaged as what rotted.
 //! Does not: decide which of two copies of a name counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{DiskError, Env, File, OpenMode, Phase, StoreId};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::format::{
     BATCH_ALIGNMENT, DATA_AT, DEAD_SLOT_AT, DEAD_SLOT_BYTES, ENTRIES_MAX, ENTRY_ALIGNMENT,
@@ -31,6 +32,8 @@ const NAMES_LOST: &str = "names-lost";
 
 /// How often what does not read whole is read before it counts as damaged.
 const LOOKS: usize = 3;
+/// The same of a segment that reads otherwise every time.
+const UNSTEADY_LOOKS: usize = 32;
 /// The same of a dead map: it is short, and without it deleted blobs are back.
 const DEAD_LOOKS: usize = 16;
 
@@ -99,7 +102,7 @@ impl Extents {
                 (entries, None)
             }
             None => {
-                let mut scanned = read_scanned(around, self.store, number, length).await?;
+                let mut scanned = read_scanned(around, self.store, (number, noted), length).await?;
                 // Only the last one has no footer yet.
                 names_lost = scanned.has_unnamed() || progress(number, &scanned.found) < noted;
                 self.note_lost_names(names_lost).await?;
@@ -272,21 +275,26 @@ fn end_of(entry: &Found) -> u64 {
 }
 
 /// Reads a segment without a footer, and again where it does not read whole: a device may read wrong
-/// once what it holds well.
+/// what it holds well, and has shown what it holds only when it has said the same twice.
 async fn read_scanned(
     around: Around<'_>,
     store: StoreId,
-    number: u64,
+    (number, noted): (u64, Progress),
     length: u64,
 ) -> Result<Scanned, DiskError> {
     let length = narrow(length);
     let bytes = around.read(0, length).await?;
+    let mut said = BTreeSet::from([xxh3_64(&bytes)]);
     let mut scanned = Scanned::of(store, number, bytes);
-    for _ in 1..LOOKS {
-        if !scanned.has_unnamed() && scanned.found.iter().all(|entry| !entry.bad) {
+    for looks in 1..UNSTEADY_LOOKS {
+        let is_short = number == noted.segment && progress(number, &scanned.found) < noted;
+        let is_bad = scanned.found.iter().any(|entry| entry.bad);
+        let is_steady = looks >= LOOKS && said.len() < looks;
+        if is_steady || !(is_short || is_bad || scanned.has_unnamed()) {
             break;
         }
         let bytes = around.read(0, length).await?;
+        said.insert(xxh3_64(&bytes));
         scanned.mend(Scanned::of(store, number, bytes));
     }
     Ok(scanned)
