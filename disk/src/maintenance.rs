@@ -9,6 +9,7 @@
 //! cannot be read is as damaged as one that reads wrong, any other disk failure stops the pool.
 //! Does not: decide what is deleted, or rate-limit scrubbing (the caller gives the budget).
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -134,7 +135,9 @@ async fn flush(inner: &Inner) -> Result<(), DiskError> {
                     meta: Meta::clone(&meta),
                     payload: record.payload,
                 }),
-                Ok(_) | Err(JournalReadError::Damaged(_)) => lose(inner, &meta, Location::Journal),
+                Ok(_) | Err(JournalReadError::Damaged(_)) => {
+                    lose_and_tell(inner, &meta, Location::Journal)
+                }
                 // Deleted or replaced meanwhile.
                 Err(JournalReadError::Missing(_)) => assert!(
                     !inner.index().is_unflushed(meta.origin),
@@ -188,6 +191,14 @@ fn lose(inner: &Inner, meta: &Meta, from: Location) {
     inner.discard(garbage);
 }
 
+/// The same where nobody has asked for the blob: the next scrub may be days away.
+fn lose_and_tell(inner: &Inner, meta: &Meta, from: Location) {
+    lose(inner, meta, from);
+    let mut untold = inner.untold.lock().expect("no panic under this lock");
+    untold.insert(meta.name);
+    inner.to_tell.notify_one();
+}
+
 /// Makes deletions and replacements durable in the extents, then lets the deletions' records go.
 async fn sync_deletions(inner: &Inner) -> Result<(), DiskError> {
     let durable = inner.journal.durable();
@@ -223,18 +234,20 @@ fn positions(tombstones: Tombstones) -> impl Iterator<Item = Position> {
 
 /// Moves what lives out of mostly dead segments.
 async fn compact(inner: &Inner) -> Result<(), DiskError> {
-    let mut last = None;
-    for _ in 0..COMPACTIONS_PER_ROUND {
-        let Some((segment, live)) = inner.extents.to_compact(inner.is_full(0)) else {
+    let (mut last, mut emptied, mut kept) = (None, 0, BTreeSet::new());
+    while emptied < COMPACTIONS_PER_ROUND {
+        let Some((segment, live)) = inner.extents.to_compact(inner.is_full(0), &kept) else {
             return Ok(());
         };
         // What lives there is not referred to and not dead yet: that takes a later round.
         if last.replace(segment) == Some(segment) {
             return Ok(());
         }
-        if !compact_segment(inner, segment, &live).await? {
-            // Damaged entries keep it: trying again would change nothing until they are repaired.
-            return Ok(());
+        if compact_segment(inner, segment, &live).await? {
+            emptied += 1;
+        } else {
+            // Damaged entries keep it until they are repaired, which may be never: the others do not wait for that.
+            kept.insert(segment);
         }
     }
     inner.work.notify_one();
@@ -267,7 +280,7 @@ async fn compact_segment(
             // members have the blob.
             Err(FetchError::Damaged | FetchError::Disk(_)) => {
                 emptied = false;
-                lose(inner, &meta, Location::Extent(place));
+                lose_and_tell(inner, &meta, Location::Extent(place));
             }
         }
         if bytes >= COPY_BATCH_BYTES {

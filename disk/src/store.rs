@@ -10,6 +10,7 @@
 //! Does not: halt the node (await [`Store::stopped`]), or wait: [`Store::put_delay`] says how long
 //! a writer should, before the room ends.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -174,6 +175,10 @@ pub(crate) struct Inner {
     pub(crate) worker: tokio::sync::Mutex<Worker>,
     /// Wakes the background task before its time.
     pub(crate) work: Notify,
+    /// Damaged blobs that flush and compaction have met, until the owner has heard of them.
+    pub(crate) untold: Mutex<BTreeSet<BlobName>>,
+    /// Wakes the owner for these.
+    pub(crate) to_tell: Notify,
     /// Extent entries to be killed once the record that replaces or deletes them is durable: a dead
     /// map on disk must never be ahead of the journal.
     pub(crate) doomed: Mutex<Vec<(Position, Place)>>,
@@ -565,6 +570,16 @@ impl Store {
     #[must_use]
     pub fn damaged_blobs(&self) -> Vec<BlobName> {
         self.inner.index().lost()
+    }
+
+    /// Completes when flush or compaction have met damaged blobs, with their names: they are to be put again. For one
+    /// caller at a time.
+    ///
+    /// # Panics
+    /// If another thread panicked while it noted one.
+    pub async fn damage_met(&self) -> BTreeSet<BlobName> {
+        self.inner.to_tell.notified().await;
+        std::mem::take(&mut self.inner.untold.lock().expect("no panic under this lock"))
     }
 
     /// Appends a control record of `stream`.

@@ -61,6 +61,40 @@ fn scrub_finds_rot_and_a_new_put_heals_it() {
     });
 }
 
+/// Its segment is the most worth compacting for as long as nobody repairs it.
+#[test]
+fn damage_that_compaction_meets_is_told_and_holds_no_other_segment_up() {
+    let world = World::new(4);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        let (store, _) = open(&env).await;
+        for sequence in 0..100 {
+            put(&env, &store, sequence, 0).await;
+        }
+        store.flush().await.unwrap();
+        let before = store.usage();
+        let path = disk.paths("pool/extents/")[0].clone();
+        let (content, victim) = (disk.content(&path), payload(4, 0));
+        let at = content
+            .windows(64)
+            .position(|window| window == &victim[..64]);
+        disk.rot(&path, u64::try_from(at.unwrap()).unwrap(), 1);
+        for sequence in (0..100).filter(|sequence| sequence % 4 != 0) {
+            let deleted = store.delete_blob(name(sequence)).unwrap();
+            deleted.durable().await.unwrap();
+        }
+        for _ in 0..6 {
+            store.flush().await.unwrap();
+        }
+        assert_eq!(store.damage_met().await, [name(4)].into());
+        let after = store.usage();
+        assert!(
+            after.used < before.used - before.live / 2,
+            "{before:?} to {after:?}"
+        );
+    });
+}
+
 /// A device that reads wrongly once has not lost anything: the same bits flip back.
 #[test]
 fn what_reads_sound_again_is_damaged_no_more() {

@@ -114,6 +114,8 @@ impl Store {
             index: Arc::new(Mutex::new(replay.index)),
             worker: tokio::sync::Mutex::new(Worker::default()),
             work: Notify::new(),
+            untold: Mutex::default(),
+            to_tell: Notify::new(),
             doomed: Mutex::default(),
             tombstones: Arc::new(Mutex::new(replay.tombstones)),
             damage: Arc::default(),

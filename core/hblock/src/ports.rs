@@ -92,6 +92,8 @@ pub trait BlobStore: Send + Sync {
     fn is_durable(&self, name: BlobName) -> Option<bool>;
     /// Blobs whose copies are known to be damaged.
     fn damaged(&self) -> Vec<BlobName>;
+    /// Completes when the store has met damaged copies by itself, as it moved them.
+    fn damage_met(&self) -> BoxFuture<'static, Vec<BlobName>>;
     /// Whether damage found at the start took records that no copy tells of: what was deleted may be
     /// here again.
     fn has_lost_records(&self) -> bool;

@@ -1,4 +1,5 @@
-//! The scrub: reads everything that a store holds, on a budget, and lists what is damaged.
+//! The scrub: reads everything that a store holds, on a budget, and lists what is damaged, as well as
+//! what the store meets by itself.
 //!
 //! Invariant: reading is spaced by the configured rate, so that it never competes with clients.
 //! Does not: check digests (the store does) or repair.
@@ -6,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use hedgerow_env::event;
 
 use crate::budget::Budget;
@@ -18,8 +20,20 @@ const STRETCH_BYTES: u64 = 1 << 20;
 /// Pause after a device failed a read; the stretch is read again then.
 const FAULT_PAUSE: Duration = Duration::from_secs(60);
 
-/// Scrubs one store again and again, for as long as the task lives.
+/// Looks for damage in one store, for as long as the task lives.
 pub(crate) async fn run(context: Arc<Context>, local: Arc<Local>) {
+    join(scrub(&context, &local), listen(&local)).await;
+}
+
+async fn listen(local: &Local) {
+    loop {
+        for name in local.store().damage_met().await {
+            local.wound(name);
+        }
+    }
+}
+
+async fn scrub(context: &Context, local: &Local) {
     let env = &context.env;
     env.sleep(context.config.scrub_delay).await;
     let mut budget = Budget::new(context.config.scrub_bytes_per_second, env.now());

@@ -90,6 +90,7 @@ struct Contents {
     records: BTreeMap<ControlKey, Bytes>,
     full: bool,
     lost_records: bool,
+    damage_met: Vec<BlobName>,
     stopped: Option<String>,
     append_time: Duration,
     record_time: Duration,
@@ -140,6 +141,13 @@ impl FakeStore {
         let mut bytes = payload.to_vec();
         bytes[40] ^= 1;
         *payload = Bytes::from(bytes);
+    }
+
+    /// The same, and the store meets it as it moves the blob.
+    pub(crate) fn meet_damage(&self, name: BlobName) {
+        self.damage(name);
+        self.contents().damage_met.push(name);
+        self.changed.notify_waiters();
     }
 
     pub(crate) fn lose(&self, name: BlobName) {
@@ -231,6 +239,20 @@ impl BlobStore for StoreHandle {
 
     fn damaged(&self) -> Vec<BlobName> {
         Vec::new()
+    }
+
+    fn damage_met(&self) -> BoxFuture<'static, Vec<BlobName>> {
+        let store = Arc::clone(&self.0);
+        Box::pin(async move {
+            loop {
+                let changed = store.changed.notified();
+                let met = std::mem::take(&mut store.contents().damage_met);
+                if !met.is_empty() {
+                    return met;
+                }
+                changed.await;
+            }
+        })
     }
 
     fn has_lost_records(&self) -> bool {

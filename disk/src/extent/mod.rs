@@ -15,7 +15,7 @@ pub(crate) mod format;
 mod open;
 mod segment;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -405,8 +405,12 @@ impl Extents {
             .map(drop)
     }
 
-    /// The finished segment most worth compacting, with its live entries.
-    pub(crate) fn to_compact(&self, is_full: bool) -> Option<(u64, Vec<(u32, BlobName)>)> {
+    /// The finished segment most worth compacting, but for those that are `kept`, with its live entries.
+    pub(crate) fn to_compact(
+        &self,
+        is_full: bool,
+        kept: &BTreeSet<u64>,
+    ) -> Option<(u64, Vec<(u32, BlobName)>)> {
         let percent = if is_full {
             self.config.compact_dead_percent_when_full
         } else {
@@ -417,6 +421,7 @@ impl Extents {
         let candidates = state.segments.iter().filter(|(_, segment)| {
             segment.finished && !segment.is_all_dead() && dead(segment) >= percent.max(1)
         });
+        let candidates = candidates.filter(|(number, _)| !kept.contains(number));
         let (number, segment) = candidates.max_by_key(|(_, segment)| dead(segment))?;
         Some((*number, segment.live_entries()))
     }

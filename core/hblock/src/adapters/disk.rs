@@ -281,6 +281,11 @@ impl BlobStore for DiskStore {
         names
     }
 
+    fn damage_met(&self) -> BoxFuture<'static, Vec<BlobName>> {
+        let store = self.shared.store.clone();
+        Box::pin(async move { Vec::from_iter(store.damage_met().await) })
+    }
+
     fn has_lost_records(&self) -> bool {
         self.lost_records
     }

@@ -293,6 +293,18 @@ async fn a_damaged_copy_is_never_served_and_is_repaired_from_another_member() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn what_a_store_meets_as_it_moves_blobs_is_repaired_before_any_scrub() {
+    let cluster = Cluster::start(3).await;
+    cluster.shard.tell(StoreId(3), placed(1, &[1, 2, 3]));
+    written(cluster.write(blob(1, 1), 1, vec![]).await);
+    cluster.shard.set_state(name(1), NameState::Live);
+    cluster.sleep(1_000).await;
+    cluster.store(3).meet_damage(name(1));
+    cluster.sleep(1_000).await;
+    assert!(cluster.store(3).sound(name(1)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_scrub_finds_damage_that_nobody_reads() {
     let cluster = Cluster::start_with(
         3,
