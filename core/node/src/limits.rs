@@ -116,7 +116,7 @@ impl Limits {
             reads: count(of(1, usual.reads.into(), usual.reads.into())),
             fetches: count(of(1, usual.fetches.into(), 16)),
             quorum_wait_ms: of(50, usual.quorum_wait_ms, 1_500),
-            scrub_ms: of(1_000, usual.scrub_ms, 60_000),
+            scrub_ms: of(1_000, usual.scrub_ms, 45_000),
         }
     }
 

@@ -2,7 +2,7 @@
 //! it is survivable.
 //!
 //! Invariants: of one blob one copy rots, at most; another one is then durable, where it belongs, on a disk that the plan
-//! does not damage.
+//! does not damage; and the blob has so many that this stays so, wherever they move.
 //! Does not: strike journals, nor what the nodes know of each other.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,9 +68,13 @@ impl ScatteredRot {
             FaultAction::RotCopies(choice) => Some((began_ns + fault.at_ns, choice)),
             _ => None,
         });
+        let victims = Survival::of(script).damaged().clone();
+        // Of two copies the whole one may move to a victim, and rot there.
+        let is_spared =
+            victims.is_empty() || usize::from(script.plan.fewest_copies()) > victims.len() + 1;
         Self {
-            due: due.collect(),
-            victims: Survival::of(script).damaged().clone(),
+            due: due.filter(|_| is_spared).collect(),
+            victims,
         }
     }
 
