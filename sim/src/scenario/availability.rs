@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hedgerow_env::{GroupId, StoreId};
+use hedgerow_env::{GroupId, NodeId, StoreId};
 use hedgerow_node::Node;
 use hedgerow_pages::shard::inspect::Held;
 use hedgerow_protocol::{GroupMember, MemberId, PlacementRule, ROOT_GROUP, Roles};
@@ -161,6 +161,7 @@ fn voters(
 /// Where stores stand.
 struct Places<'a> {
     world: &'a World,
+    present: BTreeMap<NodeId, NodeIndex>,
     stores: BTreeMap<StoreId, NodeIndex>,
 }
 
@@ -170,13 +171,27 @@ impl<'a> Places<'a> {
             .iter()
             .map(|(_, node)| node.groups().directory().topology());
         let newest = topologies.max_by_key(|topology| topology.index);
-        let mut stores = BTreeMap::new();
+        let present = present.iter().map(|(index, node)| (node.id(), *index));
+        let mut places = Self {
+            world,
+            present: present.collect(),
+            stores: BTreeMap::new(),
+        };
         for record in newest.iter().flat_map(|topology| &topology.nodes) {
-            if let Some(index) = world.find(&record.name) {
-                stores.extend(record.stores.iter().map(|store| (store.store, index)));
+            if let Some(index) = places.node(record.node, &record.name) {
+                places
+                    .stores
+                    .extend(record.stores.iter().map(|store| (store.store, index)));
             }
         }
-        Self { world, stores }
+        places
+    }
+
+    /// A node is where its disks are. They may have left the `host` at which others know it, if another node runs there.
+    fn node(&self, node: NodeId, host: &str) -> Option<NodeIndex> {
+        let is_away = |index: &NodeIndex| self.present.values().all(|other| other != index);
+        let present = self.present.get(&node).copied();
+        present.or_else(|| self.world.find(host).filter(is_away))
     }
 
     fn store(&self, store: StoreId) -> Option<NodeIndex> {
@@ -187,7 +202,7 @@ impl<'a> Places<'a> {
     fn member(&self, member: &GroupMember) -> Option<NodeIndex> {
         let MemberId { store, .. } = member.member;
         let (host, _) = member.address.rsplit_once(':')?;
-        self.store(store).or_else(|| self.world.find(host))
+        self.store(store).or_else(|| self.node(member.node, host))
     }
 }
 
