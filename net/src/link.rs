@@ -83,7 +83,8 @@ pub(crate) struct Link {
     pub(crate) closed: Signal,
     /// The peer's address of the stream, for logs.
     peer_address: String,
-    outgoing: mpsc::Sender<Outgoing>,
+    /// In boxes: the channel takes its places in turn, so that no cache still holds the next one.
+    outgoing: mpsc::Sender<Box<Outgoing>>,
     keep_alive: Mutex<KeepAlive>,
     handler: Arc<dyn Handler>,
 }
@@ -128,21 +129,18 @@ impl Link {
         if self.closed.fired().is_some() {
             return Err(());
         }
-        self.outgoing.send(outgoing).await.map_err(|_| ())
+        self.outgoing.send(Box::new(outgoing)).await.map_err(|_| ())
     }
 
     /// Queues a frame that may be lost.
     pub(crate) fn hint(&self, kind: Kind, request: RequestId) {
-        // A full queue or a closed link: a hint may be lost.
-        drop(
-            self.outgoing
-                .try_send(Outgoing::bare(kind, self.agreement.session, request)),
-        );
+        self.hint_with(Outgoing::bare(kind, self.agreement.session, request));
     }
 
     /// Queues a small frame with a body that may be lost as well.
     pub(crate) fn hint_with(&self, outgoing: Outgoing) {
-        drop(self.outgoing.try_send(outgoing));
+        // A full queue or a closed link: a hint may be lost.
+        drop(self.outgoing.try_send(Box::new(outgoing)));
     }
 
     /// Ends the connection. The first reason counts.
@@ -246,7 +244,7 @@ impl Link {
     async fn write(
         self: Arc<Self>,
         mut writer: Box<dyn StreamWriter>,
-        mut outgoing: mpsc::Receiver<Outgoing>,
+        mut outgoing: mpsc::Receiver<Box<Outgoing>>,
     ) {
         let mut closed = pin!(self.closed.wait());
         loop {
@@ -254,7 +252,7 @@ impl Link {
                 Either::Right((Some(next), _)) => next,
                 Either::Right((None, _)) | Either::Left(_) => break,
             };
-            let Some((parts, _hold)) = self.ready(next) else {
+            let Some((parts, _hold)) = self.ready(*next) else {
                 continue;
             };
             match select(closed.as_mut(), writer.write(parts)).await {

@@ -3,23 +3,25 @@
 //!
 //! Does not: add any behaviour.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::task::{Poll, ready};
 
 use openraft_rt::mpsc::{SendError, TryRecvError};
 use openraft_rt::{OptionalSend, OptionalSync};
 use tokio::sync::{mpsc, oneshot};
 
-/// The bounded channel.
+/// The bounded channel. Messages are large, and go in boxes: the channel takes its places in turn, so that no cache
+/// still holds the next one.
 pub(crate) struct Mpsc;
 
 /// The sending half of [`Mpsc`].
-pub(crate) struct MpscSender<T>(mpsc::Sender<T>);
+pub(crate) struct MpscSender<T>(mpsc::Sender<Box<T>>);
 
 /// The receiving half of [`Mpsc`].
-pub(crate) struct MpscReceiver<T>(mpsc::Receiver<T>);
+pub(crate) struct MpscReceiver<T>(mpsc::Receiver<Box<T>>);
 
 /// A sender that does not keep the channel open.
-pub(crate) struct MpscWeakSender<T>(mpsc::WeakSender<T>);
+pub(crate) struct MpscWeakSender<T>(mpsc::WeakSender<Box<T>>);
 
 impl<T> Clone for MpscSender<T> {
     fn clone(&self) -> Self {
@@ -45,11 +47,12 @@ impl openraft_rt::Mpsc for Mpsc {
 }
 
 impl<T: OptionalSend> openraft_rt::MpscSender<Mpsc, T> for MpscSender<T> {
-    async fn send(&self, message: T) -> Result<(), SendError<T>> {
-        self.0
-            .send(message)
-            .await
-            .map_err(|error| SendError(error.0))
+    fn send(&self, message: T) -> impl Future<Output = Result<(), SendError<T>>> + OptionalSend {
+        let message = Box::new(message);
+        async {
+            let sent = self.0.send(message).await;
+            sent.map_err(|error| SendError(*error.0))
+        }
     }
 
     fn downgrade(&self) -> MpscWeakSender<T> {
@@ -59,11 +62,12 @@ impl<T: OptionalSend> openraft_rt::MpscSender<Mpsc, T> for MpscSender<T> {
 
 impl<T: OptionalSend> openraft_rt::MpscReceiver<T> for MpscReceiver<T> {
     fn recv(&mut self) -> impl Future<Output = Option<T>> + OptionalSend {
-        self.0.recv()
+        poll_fn(|context| Poll::Ready(ready!(self.0.poll_recv(context)).map(|message| *message)))
     }
 
     fn try_recv(&mut self) -> Result<T, TryRecvError> {
-        self.0.try_recv().map_err(|error| match error {
+        let message = self.0.try_recv().map(|message| *message);
+        message.map_err(|error| match error {
             mpsc::error::TryRecvError::Empty => TryRecvError::Empty,
             mpsc::error::TryRecvError::Disconnected => TryRecvError::Disconnected,
         })

@@ -24,6 +24,7 @@ mod recovery;
 mod registry;
 mod replica;
 mod room;
+mod row_key;
 mod rows;
 mod runtime;
 mod serve;

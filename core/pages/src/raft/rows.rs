@@ -8,12 +8,12 @@
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
-use std::ops::Bound;
 
 use hedgerow_env::mutants::{Mutant, active};
 use redb::Table;
 
 use super::backend::Health;
+use super::row_key::RowKey;
 use super::views::{Reading, state_error};
 use crate::state::Pair;
 use crate::{StateError, Update, View};
@@ -21,9 +21,9 @@ use crate::{StateError, Update, View};
 /// The rows above one table.
 #[derive(Default)]
 pub(super) struct Rows {
-    rows: BTreeMap<Vec<u8>, Row>,
+    rows: BTreeMap<RowKey, Row>,
     /// The keys of those that changed.
-    changed: Vec<Vec<u8>>,
+    changed: Vec<RowKey>,
     /// How many of the rows are deleted ones, which every scan of their range passes.
     deleted: usize,
     /// Every row of the state is here.
@@ -58,7 +58,7 @@ impl Rows {
                 value: Some(value),
                 changed: false,
             };
-            whole.rows.insert(key, row);
+            whole.rows.insert(RowKey::new(&key), row);
         }
         Ok(whole)
     }
@@ -75,10 +75,11 @@ impl Rows {
         for key in changed {
             let row = self.rows.get_mut(&key).expect("what changed is here");
             row.changed = false;
+            let bytes = key.to_vec();
             let written = match &row.value {
-                Some(value) => table.insert(&key[..], &value[..]).map(drop),
+                Some(value) => table.insert(&bytes[..], &value[..]).map(drop),
                 None if active(Mutant::DeletedRowReturns) => Ok(()),
-                None => table.remove(&key[..]).map(drop),
+                None => table.remove(&bytes[..]).map(drop),
             };
             written.map_err(|error| state_error(health, error))?;
             if row.value.is_none() || !self.is_whole {
@@ -99,15 +100,13 @@ impl Rows {
             |value: &Option<Vec<u8>>| value.as_ref().map_or(0, |value| key.len() + value.len());
         self.bytes += size(&value);
         self.deleted += usize::from(value.is_none());
-        let row = match self.rows.get_mut(key) {
-            Some(row) => row,
-            None => self.rows.entry(key.to_vec()).or_default(),
-        };
+        let key = RowKey::new(key);
+        let row = self.rows.entry(key.clone()).or_default();
         let former = std::mem::replace(&mut row.value, value);
         if std::mem::replace(&mut row.changed, true) {
             self.deleted -= usize::from(former.is_none());
         } else {
-            self.changed.push(key.to_vec());
+            self.changed.push(key);
         }
         self.bytes -= size(&former);
         if self.is_whole && self.bytes > self.bytes_max {
@@ -120,16 +119,15 @@ impl Rows {
         &self,
         from: &[u8],
         to: &[u8],
-    ) -> impl DoubleEndedIterator<Item = (&Vec<u8>, &Option<Vec<u8>>)> {
-        let range = (Bound::Included(from), Bound::Excluded(to));
-        let rows = self.rows.range::<[u8], _>(range);
+    ) -> impl DoubleEndedIterator<Item = (&RowKey, &Option<Vec<u8>>)> {
+        let rows = self.rows.range(RowKey::new(from)..RowKey::new(to));
         rows.map(|(key, row)| (key, &row.value))
     }
 }
 
 /// A row as it is handed out, if it is not deleted.
-fn pair((key, value): (&Vec<u8>, &Option<Vec<u8>>)) -> Option<Pair> {
-    value.as_ref().map(|value| (key.clone(), value.clone()))
+fn pair((key, value): (&RowKey, &Option<Vec<u8>>)) -> Option<Pair> {
+    value.as_ref().map(|value| (key.to_vec(), value.clone()))
 }
 
 /// The state as it is now: `rows` above `table`.
@@ -140,7 +138,7 @@ pub(super) struct Present<'a> {
 
 impl View for Present<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
-        match self.rows.rows.get(key) {
+        match self.rows.rows.get(&RowKey::new(key)) {
             Some(row) => Ok(row.value.clone()),
             None if self.rows.is_whole => Ok(None),
             None => self.table.get(key),
@@ -221,19 +219,19 @@ impl Update for Applying<'_> {
 struct Merged<'a, B, C>
 where
     B: Iterator<Item = Result<Pair, StateError>>,
-    C: Iterator<Item = (&'a Vec<u8>, &'a Option<Vec<u8>>)>,
+    C: Iterator<Item = (&'a RowKey, &'a Option<Vec<u8>>)>,
 {
     below: Peekable<B>,
     changed: Peekable<C>,
-    is_before: fn(&[u8], &[u8]) -> bool,
+    is_before: fn(&RowKey, &RowKey) -> bool,
 }
 
 impl<'a, B, C> Merged<'a, B, C>
 where
     B: Iterator<Item = Result<Pair, StateError>>,
-    C: Iterator<Item = (&'a Vec<u8>, &'a Option<Vec<u8>>)>,
+    C: Iterator<Item = (&'a RowKey, &'a Option<Vec<u8>>)>,
 {
-    fn new(below: B, changed: C, is_before: fn(&[u8], &[u8]) -> bool) -> Self {
+    fn new(below: B, changed: C, is_before: fn(&RowKey, &RowKey) -> bool) -> Self {
         Self {
             below: below.peekable(),
             changed: changed.peekable(),
@@ -245,7 +243,7 @@ where
 impl<'a, B, C> Iterator for Merged<'a, B, C>
 where
     B: Iterator<Item = Result<Pair, StateError>>,
-    C: Iterator<Item = (&'a Vec<u8>, &'a Option<Vec<u8>>)>,
+    C: Iterator<Item = (&'a RowKey, &'a Option<Vec<u8>>)>,
 {
     type Item = Result<Pair, StateError>;
 
@@ -259,15 +257,16 @@ where
             let comes_first = |below: &Result<Pair, StateError>| {
                 below
                     .as_ref()
-                    .map_or(true, |(key, _)| is_before(key, changed))
+                    .map_or(true, |(key, _)| is_before(&RowKey::new(key), changed))
             };
             if let Some(below) = self.below.next_if(comes_first) {
                 return Some(below);
             }
             let changed = self.changed.next()?;
             // The row that it replaces, if there is one.
+            let is_replaced = |(key, _): &Pair| RowKey::new(key) == *changed.0;
             self.below
-                .next_if(|below| below.as_ref().is_ok_and(|(below, _)| below == changed.0));
+                .next_if(|below| below.as_ref().is_ok_and(is_replaced));
             if let Some(pair) = pair(changed) {
                 return Some(Ok(pair));
             }

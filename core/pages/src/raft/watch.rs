@@ -6,7 +6,6 @@
 //! are released. Lock order: value, then control.
 //! Does not: keep any value but the newest.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard};
@@ -18,16 +17,19 @@ use openraft_rt::{OptionalSend, OptionalSync};
 /// The channel type of [`super::runtime::EnvRuntime`].
 pub(crate) struct Watch;
 
+/// By their numbers, in the order in which they came; one for each follower, and a few more.
+type Waiters = Vec<(u64, Waker)>;
+
 struct Control {
     version: u64,
     senders: usize,
     receivers: usize,
     next_waiter: u64,
-    waiters: BTreeMap<u64, Waker>,
+    waiters: Waiters,
 }
 
 impl Control {
-    fn take_waiters(&mut self) -> BTreeMap<u64, Waker> {
+    fn take_waiters(&mut self) -> Waiters {
         std::mem::take(&mut self.waiters)
     }
 }
@@ -51,8 +53,8 @@ impl<T> Shared<T> {
     }
 }
 
-fn wake_all(waiters: BTreeMap<u64, Waker>) {
-    for waker in waiters.into_values() {
+fn wake_all(waiters: Waiters) {
+    for (_, waker) in waiters {
         waker.wake();
     }
 }
@@ -127,7 +129,7 @@ impl openraft_rt::Watch for Watch {
                 senders: 1,
                 receivers: 1,
                 next_waiter: 0,
-                waiters: BTreeMap::new(),
+                waiters: Vec::new(),
             }),
         });
         let receiver = Receiver {
@@ -217,6 +219,8 @@ impl<T> Place<'_, T> {
         let mut control = self.shared.control();
         if control.version != *seen {
             *seen = control.version;
+            // Whoever raised the version took all waiters.
+            self.number = None;
             return Poll::Ready(Ok(()));
         }
         if control.senders == 0 {
@@ -226,7 +230,10 @@ impl<T> Place<'_, T> {
             control.next_waiter += 1;
             control.next_waiter
         });
-        control.waiters.insert(number, context.waker().clone());
+        match control.waiters.iter_mut().find(|(own, _)| *own == number) {
+            Some((_, waker)) => waker.clone_from(context.waker()),
+            None => control.waiters.push((number, context.waker().clone())),
+        }
         Poll::Pending
     }
 }
@@ -234,7 +241,8 @@ impl<T> Place<'_, T> {
 impl<T> Drop for Place<'_, T> {
     fn drop(&mut self) {
         if let Some(number) = self.number {
-            self.shared.control().waiters.remove(&number);
+            let mut control = self.shared.control();
+            control.waiters.retain(|(own, _)| *own != number);
         }
     }
 }
