@@ -54,6 +54,18 @@ fn this_thread() -> usize {
     HERE.with(|here| std::ptr::from_ref(here).addr())
 }
 
+/// Has the processor fetch a block meanwhile: while a run grows it takes what an earlier one freed, long ago.
+#[cfg(target_arch = "x86_64")]
+#[expect(unsafe_code, reason = "an instruction that the language does not have")]
+fn prefetch(block: *const Free) {
+    use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+    // SAFETY: every such processor has SSE, and the hint faults at no address.
+    unsafe { _mm_prefetch::<_MM_HINT_T0>(block.cast()) }
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+fn prefetch(_block: *const Free) {}
+
 /// The list for a layout.
 fn list_of(layout: Layout) -> Option<usize> {
     let (size, align) = (layout.size(), layout.align());
@@ -133,6 +145,7 @@ unsafe impl GlobalAlloc for Allocator {
                 if !(*first).is_null() {
                     let block = *first;
                     *first = (*block).next;
+                    prefetch(*first);
                     return block.cast();
                 }
             }

@@ -160,12 +160,13 @@ impl Future for LocalSleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let line = self.env.node.clock.line();
-        let world = self.env.world.clone();
-        if line.local(world.now_ns()) >= self.deadline.as_nanoseconds() {
+        let this = &mut *self;
+        let line = this.env.node.clock.line();
+        let world = &this.env.world;
+        if line.local(world.now_ns()) >= this.deadline.as_nanoseconds() {
             return Poll::Ready(());
         }
-        if let Some(armed) = &mut self.armed
+        if let Some(armed) = &mut this.armed
             && armed.changes == line.changes
         {
             if armed.waker.will_wake(context.waker()) {
@@ -180,7 +181,8 @@ impl Future for LocalSleep {
         let at_ns = line.truth(self.deadline.as_nanoseconds());
         let waker = context.waker().clone();
         let life = Some(Arc::clone(&self.env.life));
-        let key = world.insert_timer(at_ns, Action::Wake(waker.clone(), life));
+        let action = Action::Wake(waker.clone(), life);
+        let key = self.env.world.insert_timer(at_ns, action);
         self.armed = Some(Armed {
             key,
             waker,

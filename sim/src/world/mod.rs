@@ -26,6 +26,7 @@ mod rot;
 mod run;
 mod seeds;
 mod tasks;
+mod timer_order;
 mod timers;
 mod topology;
 mod trace;

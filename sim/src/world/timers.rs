@@ -7,7 +7,7 @@
 //! Invariants: timers fire in order of (time, sequence), never early; an armed madsim wake-up exists
 //! at or before the first timer's time. No lock is held while anything is woken or called.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
@@ -18,20 +18,12 @@ use madsim::time::TimeHandle;
 use super::World;
 use super::node::Life;
 use super::tasks::{self, TaskKey};
+pub(super) use super::timer_order::TimerKey;
+use super::timer_order::{Place, TimerOrder};
 use super::trace::EventKind;
 
 /// More timers than any scenario has use for: a loop that sends or sleeps without ever waiting.
 const TIMERS_MAXIMUM: usize = 1_000_000;
-
-/// A timer's place in the queue: when it fires, and its number among all that were ever armed.
-type Place = (u64, u64);
-
-/// An armed timer, for those who may cancel it.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct TimerKey {
-    place: Place,
-    slot: usize,
-}
 
 /// What happens when a timer fires.
 pub(super) enum Action {
@@ -67,7 +59,7 @@ impl Action {
 #[derive(Default)]
 struct Queue {
     /// In which order they fire, and where each is kept: small entries move quickly.
-    order: BTreeMap<Place, usize>,
+    order: TimerOrder,
     slots: Vec<Option<Timer>>,
     free: Vec<usize>,
     sequence: u64,
@@ -103,7 +95,7 @@ impl Timers {
             task,
         });
         let key = TimerKey { place, slot };
-        let count = queue.order.len();
+        let count = queue.order.keys().len();
         queue.arm(time);
         drop(queue);
         assert!(
@@ -137,19 +129,9 @@ impl Timers {
     pub(super) fn wake_all_of(&self, life: &Arc<Life>) {
         let woken: Vec<Timer> = {
             let mut queue = self.lock();
-            let keys: Vec<TimerKey> = queue
-                .order
-                .iter()
-                .map(|(place, slot)| TimerKey {
-                    place: *place,
-                    slot: *slot,
-                })
-                .filter(|key| {
-                    queue.slots[key.slot]
-                        .as_ref()
-                        .is_some_and(|timer| timer.wakes(life))
-                })
-                .collect();
+            let mut keys = queue.order.keys().to_vec();
+            keys.retain(|key| queue.find(*key).is_some_and(|timer| timer.wakes(life)));
+            keys.sort_unstable();
             keys.into_iter().map(|key| queue.remove(key)).collect()
         };
         for timer in woken {
@@ -161,7 +143,7 @@ impl Timers {
 
     /// Timers now armed.
     pub(super) fn len(&self) -> usize {
-        self.lock().order.len()
+        self.lock().order.keys().len()
     }
 
     /// Drops every timer, and every later one at once: the run is over.
@@ -170,7 +152,7 @@ impl Timers {
             let mut queue = self.lock();
             queue.closed = true;
             queue.driver = None;
-            queue.order.clear();
+            queue.order = TimerOrder::default();
             std::mem::take(&mut queue.slots)
         };
         drop(timers);
@@ -178,11 +160,7 @@ impl Timers {
 
     fn pop_due(&self, now_ns: u64) -> Option<(u64, Timer)> {
         let mut queue = self.lock();
-        let (place, slot) = queue.order.first_key_value()?;
-        let key = TimerKey {
-            place: *place,
-            slot: *slot,
-        };
+        let key = *queue.order.keys().first()?;
         (key.place.0 <= now_ns).then(|| (key.place.0, queue.remove(key)))
     }
 
@@ -223,7 +201,7 @@ impl Queue {
         } else {
             self.slots[slot] = Some(timer);
         }
-        self.order.insert(place, slot);
+        self.order.insert(TimerKey { place, slot });
         slot
     }
 
@@ -235,7 +213,7 @@ impl Queue {
 
     /// Takes an armed timer out.
     fn remove(&mut self, key: TimerKey) -> Timer {
-        self.order.remove(&key.place);
+        self.order.remove(key);
         self.free.push(key.slot);
         self.slots[key.slot].take().expect("an armed timer is kept")
     }
@@ -243,7 +221,7 @@ impl Queue {
     /// Arms a madsim wake-up for the first timer, unless one as early exists.
     fn arm(&mut self, time: &TimeHandle) {
         let Some(driver) = &self.driver else { return };
-        let Some(((at_ns, _), _)) = self.order.first_key_value() else {
+        let Some((at_ns, _)) = self.order.keys().first().map(|key| &key.place) else {
             return;
         };
         if self.armed.first().is_some_and(|armed| armed <= at_ns) {
