@@ -171,7 +171,8 @@ fn main() -> ExitCode {
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .max_blocking_threads(64)
+        // Made when they are needed; the shares of the directories bound them, so that no disk waits for another.
+        .max_blocking_threads(4096)
         .build()
         .expect("a runtime needs threads, and the machine refused them");
     let in_json = command.is_for_scripts();

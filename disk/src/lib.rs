@@ -22,6 +22,7 @@ mod store_open;
 pub mod superblock;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod thread_shares;
 pub mod verified;
 
 pub use extent::ExtentConfig;

@@ -1,7 +1,7 @@
 //! The real file system behind the [`Disk`] seam: the only file of this crate that touches it.
 //!
 //! Every call runs on tokio's pool of blocking threads, so writes and syncs of one or many files
-//! overlap. Paths are confined below a root directory, whose lock file keeps a second process out.
+//! overlap; each directory has its share of them. Paths are confined below a root directory, whose lock file keeps a second process out.
 //!
 //! Invariants: a sync is `fdatasync` of the file; a directory sync covers every directory up to the
 //! root, so that a new directory is durable with what it holds; running out of space or quota is
@@ -21,6 +21,7 @@ use bytes::Bytes;
 use hedgerow_env::{BlockingFile, BoxFuture, Disk, DiskError, File, OpenMode};
 
 use crate::codec::wide;
+use crate::thread_shares::{Share, ThreadShares};
 
 /// The file in the root that is locked while a process uses it.
 const LOCK_NAME: &str = ".lock";
@@ -59,6 +60,7 @@ pub struct OsDisk {
     root: Arc<Path>,
     /// Holds the lock until the last file is closed.
     lock: Arc<std::fs::File>,
+    shares: ThreadShares,
 }
 
 impl OsDisk {
@@ -84,6 +86,7 @@ impl OsDisk {
         Ok(Self {
             root: root.into(),
             lock: Arc::new(lock),
+            shares: ThreadShares::default(),
         })
     }
 
@@ -120,10 +123,10 @@ impl OsDisk {
     {
         let resolved = self.resolve(path);
         let root = Arc::clone(&self.root);
-        let name = path.to_owned();
+        let (name, share) = (path.to_owned(), self.shares.of(path));
         Box::pin(async move {
             let resolved = resolved?;
-            blocking(name, operation, move || job(&root, &resolved)).await
+            blocking(share, name, operation, move || job(&root, &resolved)).await
         })
     }
 
@@ -133,6 +136,7 @@ impl OsDisk {
         Ok(OsFile(Arc::new(Handle {
             file,
             path: path.to_owned(),
+            share: self.shares.of(path),
             _lock: Arc::clone(&self.lock),
         })))
     }
@@ -145,11 +149,12 @@ impl Disk for OsDisk {
         mode: OpenMode,
     ) -> BoxFuture<'static, Result<Arc<dyn File>, DiskError>> {
         let lock = Arc::clone(&self.lock);
-        let name = path.to_owned();
+        let (name, share) = (path.to_owned(), self.shares.of(path));
         self.run(path, "open", move |_, resolved| {
             let handle = Handle {
                 file: open(resolved, mode)?,
                 path: name,
+                share,
                 _lock: lock,
             };
             Ok(Arc::new(OsFile(Arc::new(handle))) as Arc<dyn File>)
@@ -220,6 +225,7 @@ impl Disk for OsDisk {
 struct Handle {
     file: std::fs::File,
     path: String,
+    share: Share,
     _lock: Arc<std::fs::File>,
 }
 
@@ -240,8 +246,8 @@ impl OsFile {
     {
         let handle = Arc::clone(&self.0);
         Box::pin(async move {
-            let path = handle.path.clone();
-            blocking(path, operation, move || job(&handle.file)).await
+            let (path, share) = (handle.path.clone(), handle.share.clone());
+            blocking(share, path, operation, move || job(&handle.file)).await
         })
     }
 }
@@ -312,13 +318,18 @@ impl BlockingFile for OsFile {
     }
 }
 
-/// Runs `job` on a blocking thread. It runs to its end even when the caller stops waiting.
-async fn blocking<T, J>(path: String, operation: &'static str, job: J) -> Result<T, DiskError>
+/// Runs `job` on a blocking thread. Once begun it runs to its end even when the caller stops waiting.
+async fn blocking<T, J>(
+    share: Share,
+    path: String,
+    operation: &'static str,
+    job: J,
+) -> Result<T, DiskError>
 where
     T: Send + 'static,
     J: FnOnce() -> io::Result<T> + Send + 'static,
 {
-    match tokio::task::spawn_blocking(job).await {
+    match tokio::task::spawn_blocking(share.admit(job).await).await {
         Ok(outcome) => outcome.map_err(|error| failure(&path, operation, &error)),
         Err(_) => Err(DiskError::Device {
             path,

@@ -4,7 +4,9 @@
 //! together with that, in one update of the system store; entering goes on to its end, whoever
 //! stops waiting for it. Does not: decide which cluster to enter.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hedgerow_disk::superblock::SuperblockError;
 use hedgerow_disk::{Recovery, Store, StoreError};
@@ -15,6 +17,9 @@ use hedgerow_protocol::{Roles, StoreRecord};
 
 use crate::config::NodeConfig;
 use crate::halting;
+
+/// A pool that takes long to open is spoken of so often.
+const SLOW_OPENING: Duration = Duration::from_secs(60);
 
 /// Values to be kept in the system store's superblock.
 pub(crate) type Values = Vec<(Vec<u8>, Vec<u8>)>;
@@ -41,7 +46,8 @@ impl Stores {
         let mut records = Vec::new();
         let mut recoveries = Vec::new();
         for (position, pool) in config.pools.iter().enumerate() {
-            let (store, recovery) = match open_pool(env, config, position, all.first()).await {
+            let opening = open_pool(env, config, position, all.first());
+            let (store, recovery) = match telling(env, &pool.directory, opening).await {
                 Err(error) if position > 0 && halting::store_failed(&error) => {
                     event!(
                         env,
@@ -196,6 +202,24 @@ impl Stores {
     }
 }
 
+/// Waits for a pool to open, and says so. There is no limit: a large pool takes minutes on a sound disk.
+async fn telling<T>(env: &Env, directory: &str, opening: impl Future<Output = T>) -> T {
+    let (mut opening, began) = (pin!(opening), env.now());
+    loop {
+        if let Ok(opened) = env.timeout(SLOW_OPENING, opening.as_mut()).await {
+            return opened;
+        }
+        event!(
+            env,
+            Warn,
+            "node",
+            "{directory}: not open after {} s, and the node waits for it. If its disk hangs, \
+             take the device offline: a node starts without a data disk that fails",
+            env.now().since(began).as_secs()
+        );
+    }
+}
+
 /// Opens the pool at a position of the configuration; `system` is the first one, once that is open.
 async fn open_pool(
     env: &Env,
@@ -236,6 +260,20 @@ mod tests {
     use crate::config::{GroupTiming, PoolConfig, StoreScale};
 
     const KEY: &[u8] = b"cluster.root";
+
+    #[test]
+    fn a_pool_whose_disk_hangs_is_named() {
+        let world = World::new(1);
+        let env = world.env();
+        world.disk().hold_syncs(Some("pool-1"));
+        world.run(async move {
+            let config = config();
+            let opening = Stores::open(&env, &config);
+            assert!(env.timeout(2 * SLOW_OPENING, opening).await.is_err());
+        });
+        let said = world.events().join("\n");
+        assert!(said.contains("pool-1: not open after 60 s"), "{said}");
+    }
 
     fn config() -> NodeConfig {
         let pool = |number: u32| PoolConfig {
