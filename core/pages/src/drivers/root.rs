@@ -95,7 +95,7 @@ impl Drivers {
             };
             let ended = watch.ended(self.env.now(), term, &leases);
             let expire = ended.into_iter().map(|(session, renewed_at)| {
-                event!(self.env, Info, "pages", "lease of {session:?} has ended");
+                event!(self.env, Info, "pages", "lease of {session:?} is overdue");
                 RootCommand::ExpireLease {
                     session,
                     renewed_at,
