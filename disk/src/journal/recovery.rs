@@ -129,6 +129,7 @@ impl Scanner {
         let unknown = [self.unread.as_slice(), &self.half_read].concat();
         while let Some(end) = behind_unread(&unknown, scan.end, self.segment_bytes)
             && !active(Mutant::LostPageTakenForTail)
+            && !active(Mutant::DamageTakenForTail)
         {
             scan = judge(&frames, self.segment_bytes, watermark, end);
         }
