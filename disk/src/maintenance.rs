@@ -94,7 +94,17 @@ async fn round(inner: &Inner, _worker: &mut Worker) -> Result<(), DiskError> {
     sync_deletions(inner).await?;
     // Whole dead segments first: they give space without needing any.
     inner.extents.remove_dead().await?;
+    let before = inner.extents.progress();
     let compacted = tolerate_full(compact(inner).await)?;
+    if inner.extents.progress() != before {
+        // What was copied dies on disk only now: nothing but the note tells of copies that never arrived.
+        let noted = inner.journal.noted().await;
+        noted.map_err(|stopped| DiskError::Device {
+            path: inner.directory.clone(),
+            operation: "compact",
+            reason: stopped.to_string(),
+        })?;
+    }
     sync_deletions(inner).await?;
     inner.extents.remove_dead().await?;
     let free_bytes = inner.env.disk().free_bytes(&inner.directory).await?;

@@ -61,37 +61,111 @@ fn scrub_finds_rot_and_a_new_put_heals_it() {
     });
 }
 
+/// A store whose extents have the blobs 0 to 99, in several segments.
+async fn well_filled(env: &Env) -> Store {
+    let (store, _) = open(env).await;
+    for sequence in 0..100 {
+        put(env, &store, sequence, 0).await;
+    }
+    store.flush().await.unwrap();
+    store
+}
+
+/// Deletes three of four of the blobs before `end`.
+async fn thin_out(store: &Store, end: u64) {
+    for sequence in (0..end).filter(|sequence| sequence % 4 != 0) {
+        let deleted = store.delete_blob(name(sequence)).unwrap();
+        deleted.durable().await.unwrap();
+    }
+}
+
+/// The last file below `prefix` that has these bytes, and where.
+fn find(disk: &FaultDisk, prefix: &str, bytes: &[u8]) -> (String, u64) {
+    let within = |path: String| {
+        let content = disk.content(&path);
+        let mut windows = content.windows(bytes.len());
+        let at = windows.position(|window| window == bytes)?;
+        Some((path, u64::try_from(at).unwrap()))
+    };
+    let paths = disk.paths(prefix).into_iter();
+    paths.rev().find_map(within).unwrap()
+}
+
 /// Its segment is the most worth compacting for as long as nobody repairs it.
 #[test]
 fn damage_that_compaction_meets_is_told_and_holds_no_other_segment_up() {
+    for is_unreadable in [false, true] {
+        let world = World::new(4);
+        let (env, disk) = (world.env(), world.disk().clone());
+        world.run(async move {
+            let store = well_filled(&env).await;
+            let before = store.usage();
+            let (path, at) = find(&disk, "pool/extents/", &payload(4, 0)[..64]);
+            match is_unreadable {
+                true => disk.lose_page(&path, at),
+                false => disk.rot(&path, at, 1),
+            }
+            thin_out(&store, 100).await;
+            for _ in 0..6 {
+                store.flush().await.unwrap();
+            }
+            assert_eq!(store.damage_met().await, [name(4)].into());
+            let after = store.usage();
+            assert!(
+                after.used < before.used - before.live / 2,
+                "{before:?} to {after:?}"
+            );
+        });
+    }
+}
+
+/// Nothing is written to the journal after the compaction, and the first copies are gone.
+#[test]
+fn copies_that_compaction_made_are_missed_when_they_are_lost() {
+    for is_lost in [false, true] {
+        let world = World::new(4);
+        let (env, disk) = (world.env(), world.disk().clone());
+        world.run(async move {
+            let store = well_filled(&env).await;
+            thin_out(&store, 20).await;
+            let source = disk.paths("pool/extents/")[0].clone();
+            let last = disk.paths("pool/extents/").pop().unwrap();
+            let before = disk.content(&last);
+            store.flush().await.unwrap();
+            drop(store);
+            disk.restart();
+            assert!(!disk.paths("pool/extents/").contains(&source));
+            if is_lost {
+                for path in disk.paths("pool/extents/") {
+                    if path >= last {
+                        env.disk().remove(&path).await.unwrap();
+                    }
+                }
+                let file = env.disk().open(&last, OpenMode::Create).await.unwrap();
+                file.write_at(0, vec![before.into()]).await.unwrap();
+            }
+            let (_, recovery) = open(&env).await;
+            assert_eq!(recovery.names_lost, is_lost);
+        });
+    }
+}
+
+/// After a start the journal has nothing in memory, and the flush reads the disk.
+#[test]
+fn a_flush_reads_again_what_it_has_read_wrong() {
     let world = World::new(4);
     let (env, disk) = (world.env(), world.disk().clone());
     world.run(async move {
         let (store, _) = open(&env).await;
-        for sequence in 0..100 {
-            put(&env, &store, sequence, 0).await;
-        }
+        put(&env, &store, 4, 0).await;
+        drop(store);
+        disk.restart();
+        let (store, _) = open(&env).await;
+        let (path, at) = find(&disk, "pool/journal/", &payload(4, 0)[..64]);
+        disk.misread(&path, at, 1);
         store.flush().await.unwrap();
-        let before = store.usage();
-        let path = disk.paths("pool/extents/")[0].clone();
-        let (content, victim) = (disk.content(&path), payload(4, 0));
-        let at = content
-            .windows(64)
-            .position(|window| window == &victim[..64]);
-        disk.rot(&path, u64::try_from(at.unwrap()).unwrap(), 1);
-        for sequence in (0..100).filter(|sequence| sequence % 4 != 0) {
-            let deleted = store.delete_blob(name(sequence)).unwrap();
-            deleted.durable().await.unwrap();
-        }
-        for _ in 0..6 {
-            store.flush().await.unwrap();
-        }
-        assert_eq!(store.damage_met().await, [name(4)].into());
-        let after = store.usage();
-        assert!(
-            after.used < before.used - before.live / 2,
-            "{before:?} to {after:?}"
-        );
+        assert!(store.damaged_blobs().is_empty());
+        check(&store, 4, 0).await;
     });
 }
 

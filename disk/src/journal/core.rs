@@ -571,6 +571,18 @@ impl Core {
         self.note = note.max(self.note);
     }
 
+    /// Sees that one more frame is written, and tells where those before it end. None where a control record would
+    /// find no room either: the last segment is for the marks that free others.
+    pub(super) fn want_frame(&mut self) -> Option<Position> {
+        let (segment, _) = locate(self.building.start, self.config.segment_bytes);
+        if segment + MARK_SEGMENTS >= self.available_end {
+            return None;
+        }
+        self.mark_wanted = true;
+        let last = self.in_flight.values().next_back();
+        Some(Position(last.map_or(self.durable, |frame| frame.end)))
+    }
+
     /// The record is superseded. Unknown positions are ignored: releasing twice is harmless.
     pub(super) fn release(&mut self, position: Position) {
         let Some(live) = self.live.remove(&position) else {

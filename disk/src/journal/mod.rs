@@ -287,7 +287,10 @@ impl Journal {
     /// # Errors
     /// [`Stopped`]: what was not durable yet is unknown.
     pub async fn flushed(&self) -> Result<(), Stopped> {
-        let end = self.end();
+        self.durable_to(self.end()).await
+    }
+
+    async fn durable_to(&self, end: Position) -> Result<(), Stopped> {
         self.shared
             .until(|core| core.is_stopped() || core.durable() >= end)
             .await;
@@ -337,6 +340,19 @@ impl Journal {
     /// made room for others: each frame carries the highest one.
     pub fn note(&self, note: u64) {
         self.shared.core().note(note);
+    }
+
+    /// Waits until a durable frame carries what was noted; not in a journal that is full to its last segment, which
+    /// may be waiting for the caller.
+    ///
+    /// # Errors
+    /// The journal has stopped.
+    pub(crate) async fn noted(&self) -> Result<(), Stopped> {
+        let Some(before) = self.shared.core().want_frame() else {
+            return Ok(());
+        };
+        self.shared.work.notify_one();
+        self.durable_to(Position(before.0 + 1)).await
     }
 
     /// The record is superseded: its space may be freed. Releasing twice is harmless.
