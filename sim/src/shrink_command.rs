@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use clap::Args;
 use hedgerow_sim::scenario::Script;
-use hedgerow_sim::shrink::{Judgement, Outcome, Search, Size};
+use hedgerow_sim::shrink::{Attempts, Outcome, Search, Size};
 use hedgerow_sim::tape::{Tape, describe};
 use serde_json::{Value, json};
 
@@ -200,23 +200,28 @@ impl Shrink {
     fn search(
         &self,
         runner: &mut Runner<'_>,
-        mut search: Search,
+        search: Search,
         out: &ResultFile,
     ) -> Result<(Tape, u64), ExitCode> {
         out.replace(&runner.found(&search).text())?;
+        let mut attempts = Attempts::new(search);
         while runner.cpu < self.budget && !signals::interrupted() {
-            let scripts = search.offer(runner.jobs);
+            let begun = attempts.begun();
+            let scripts = attempts.offer(runner.jobs);
+            if attempts.begun() > begun {
+                runner.progress(attempts.best(), "kept; another search begins anew");
+            }
             if scripts.is_empty() {
-                runner.progress(&search, "nothing more to leave out");
+                runner.progress(attempts.best(), "nothing more to leave out");
                 break;
             }
-            let outcomes = runner.run_all(&scripts, &search);
-            if let Judgement::Better(_) = search.judge(outcomes) {
-                runner.progress(&search, "");
-                out.replace(&runner.found(&search).text())?;
+            let outcomes = runner.run_all(&scripts, attempts.best());
+            if attempts.judge(outcomes) {
+                runner.progress(attempts.best(), "");
+                out.replace(&runner.found(attempts.best()).text())?;
             }
         }
-        Ok((runner.found(&search), search.round()))
+        Ok((runner.found(attempts.best()), attempts.best().round()))
     }
 
     fn finish(

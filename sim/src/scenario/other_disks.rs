@@ -54,6 +54,7 @@ pub(super) struct OtherDisk {
     /// When its operator is to delete it, from the beginning of the safety phase.
     ends_ns: Option<u64>,
     operations: u64,
+    operations_max: u64,
 }
 
 /// The disks that a plan's operators make.
@@ -76,6 +77,7 @@ pub(super) fn planned(plan: &Plan) -> BTreeMap<u32, OtherDisk> {
                 stays: false,
                 ends_ns: deletion(plan, *disk),
                 operations: 0,
+                operations_max: plan.other_operations.map_or(u64::MAX, u64::from),
             };
             disks.entry(*disk).or_insert(made);
         }
@@ -193,6 +195,9 @@ async fn operate(
     };
     let pause = Duration::from_millis(random.below(pause_ms));
     env.sleep(pause).await;
+    if number > one.operations_max {
+        return true;
+    }
     let blocks: Vec<u64> = one.blocks(held.size_bytes()).collect();
     let Some(block) = (!blocks.is_empty()).then(|| blocks[random.index(blocks.len())]) else {
         return true;

@@ -182,6 +182,9 @@ pub struct Plan {
     /// Nodes that have not every role.
     #[serde(default)]
     pub specialists: Vec<Specialist>,
+    /// The client of each disk that operators make does so many operations; else as many as it has time for.
+    #[serde(default)]
+    pub other_operations: Option<u16>,
     /// A disk that is made when all is quiet.
     #[serde(default)]
     pub last_disk: Option<LastDisk>,
@@ -234,6 +237,7 @@ impl Plan {
             watches_openings: false,
             flash: Flash::Nowhere,
             specialists: Vec::new(),
+            other_operations: None,
             last_disk: None,
         }
     }

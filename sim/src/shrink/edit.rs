@@ -10,7 +10,7 @@ use hedgerow_protocol::{PlacementRule, Residence};
 
 use crate::scenario::{ClientId, ClientOperation, Deed, Flash, Release, Script, Tunables};
 use crate::tape;
-use crate::world::{DiskIndex, NodeIndex, Strike, TimedFault};
+use crate::world::{DiskIndex, FaultAction, NodeIndex, Strike, TimedFault};
 
 use super::episodes::{delete_orphans, episodes, gather};
 use super::{nodes, rules, times};
@@ -22,6 +22,17 @@ pub enum Edit {
     Operations(Vec<ClientOperation>),
     /// So many operations must succeed in the end, besides those listed.
     Service(u64),
+    /// The client of each disk that operators make does so many operations at most.
+    OtherOperations(u16),
+    /// A crash that waits for some disk calls or syncs waits for fewer.
+    Countdown {
+        /// The fault's place.
+        fault: usize,
+        /// How many at most.
+        calls: u64,
+    },
+    /// Splits by their places.
+    DeleteSplits(Range<usize>),
     /// Operations by their places.
     DeleteOperations(Range<usize>),
     /// All but the operations of one block.
@@ -178,6 +189,13 @@ impl Edit {
         match self {
             Self::Operations(list) => only_listed(script, list),
             Self::Service(wanted) => script.service = script.service.min(*wanted),
+            Self::OtherOperations(most) => fewer_other_operations(script, *most),
+            Self::Countdown { fault, calls } => {
+                if let Some(count) = plan.faults.get_mut(*fault).and_then(countdown) {
+                    *count = (*count).min(*calls);
+                }
+            }
+            Self::DeleteSplits(range) => delete(Some(&mut plan.splits), range),
             Self::DeleteOperations(range) => delete(script.operations.as_mut(), range),
             Self::OnlyBlock(block) => {
                 let holds = |one: &ClientOperation| covers(one).contains(block);
@@ -293,6 +311,23 @@ impl Feature {
 /// The blocks of an operation.
 pub(super) fn covers(operation: &ClientOperation) -> Range<u64> {
     operation.block..operation.block + operation.count
+}
+
+/// For how many disk calls or syncs a crash waits.
+pub(super) fn countdown(fault: &mut TimedFault) -> Option<&mut u64> {
+    match fault.action.deed_mut() {
+        FaultAction::CrashAfterCalls(_, count, _) | FaultAction::CrashAtSync(_, _, count, _) => {
+            Some(count)
+        }
+        _ => None,
+    }
+}
+
+fn fewer_other_operations(script: &mut Script, most: u16) {
+    let plan = &mut script.plan;
+    if plan.operators.iter().any(|one| one.creates().is_some()) {
+        plan.other_operations = Some(plan.other_operations.unwrap_or(most).min(most));
+    }
 }
 
 fn delete_episodes(faults: &mut Vec<TimedFault>, range: &Range<usize>) {

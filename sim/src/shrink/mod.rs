@@ -1,10 +1,12 @@
 //! Shrinking: from a tape that fails to the smallest one found that fails in the same way.
 //!
-//! [`Search`] is the pure core: it says which scripts to run next and learns what came of them.
+//! [`Search`] is the pure core: it says which scripts to run next and learns what came of them. [`Attempts`] begins
+//! it anew where it stays large.
 //! Invariants: the best script so far has failed in the wanted way, as a run has shown; each later
 //! best is an edit of the one before that left something out or made it plainer.
 //! Does not: run anything; `hedgerow-sim shrink` runs each candidate in a process of its own.
 
+mod attempts;
 mod deletion;
 mod edit;
 mod episodes;
@@ -16,6 +18,7 @@ mod search;
 mod size;
 mod times;
 
+pub use attempts::Attempts;
 pub use deletion::Deletion;
 pub use edit::{DeedKind, Edit, Feature};
 pub use episodes::{Episode, episodes};

@@ -12,7 +12,7 @@ use crate::scenario::{ClientOperation, OperatorAction, Script};
 use crate::world::NodeIndex;
 
 use super::deletion::Deletion;
-use super::edit::{DeedKind, Edit, Feature, covers};
+use super::edit::{DeedKind, Edit, Feature, countdown, covers};
 use super::episodes::{episodes, is_one_event};
 use super::outcome::Outcome;
 use super::{nodes, rules, times};
@@ -45,11 +45,27 @@ const PATIENT_ROUND: u64 = 3;
 /// Clusters of up to so many nodes are tried at first: runs still are long then.
 const FEW_NODES: u16 = 5;
 
+/// What a count is cut to, at first and if that fails.
+const COUNTS: [u16; 12] = [0, 1, 2, 3, 5, 8, 13, 21, 55, 144, 610, 4_181];
+/// Of more crashes than this none is made to come sooner: most will go.
+const FEW_COUNTDOWNS: usize = 4;
+/// So many operations are picked from all over a list, each number in so many ways.
+const SAMPLES: [usize; 2] = [8, 32];
+const SAMPLE_WAYS: usize = 6;
+
 /// The steps of a round, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// Only what clients did before the end of the faults.
     List,
+    /// What the clients of operators' disks do.
+    Others,
+    /// A few operations from all over the list.
+    Sample,
+    /// Crashes that wait for disk calls come sooner.
+    Countdowns,
+    /// Splits of shards.
+    Splits,
     /// Far fewer nodes.
     FewNodes,
     /// An early end.
@@ -96,19 +112,25 @@ pub(super) enum Step {
     Tidy,
 }
 
+/// What some searches do before their first round: operations go while every fault and node is still there.
+pub(super) const PRELUDE: &[Step] = &[Step::List, Step::Others, Step::Sample, Step::Bulk];
+
 /// A round.
-pub(super) const STEPS: [Step; 23] = [
+pub(super) const STEPS: &[Step] = &[
     Step::List,
     Step::FewNodes,
     Step::Truncate,
+    Step::Others,
     Step::Bulk,
     Step::Kinds,
     Step::Shape,
     Step::BulkEpisodes,
+    Step::Countdowns,
     Step::Logs,
     Step::Operations,
     Step::Moves,
     Step::Operators,
+    Step::Splits,
     Step::Formation,
     Step::Episodes,
     Step::Nodes,
@@ -138,6 +160,10 @@ pub(super) fn walk(step: Step, round: u64, script: &Script, outcome: &Outcome) -
     let each = |edits: Vec<Edit>| Walk::Each(edits.into_iter().map(|edit| vec![edit]).collect());
     match step {
         Step::List => Walk::Each(lists(script, outcome)),
+        Step::Others => each(COUNTS.map(Edit::OtherOperations).to_vec()),
+        Step::Sample => each(samples(script)),
+        Step::Countdowns => each(countdowns(script)),
+        Step::Splits => Walk::Delete(Edit::DeleteSplits, Deletion::new(script.plan.splits.len())),
         Step::FewNodes if round == 1 => Walk::Each(smaller_clusters(script, FEW_NODES)),
         Step::FewNodes => Walk::Each(Vec::new()),
         Step::Truncate => each(truncations(script)),
@@ -205,6 +231,31 @@ fn lists(script: &Script, outcome: &Outcome) -> Vec<Vec<Edit>> {
         vec![Edit::Operations(early)],
         vec![Edit::Operations(all)],
     ]
+}
+
+fn samples(script: &Script) -> Vec<Edit> {
+    let operations = script.operations.as_deref().unwrap_or_default();
+    let mut edits = Vec::new();
+    for count in SAMPLES {
+        let stride = operations.len().div_ceil(count).max(1);
+        for way in 0..SAMPLE_WAYS {
+            let rest = operations.iter().skip(stride * way / SAMPLE_WAYS);
+            edits.push(Edit::Operations(rest.step_by(stride).copied().collect()));
+        }
+    }
+    edits
+}
+
+fn countdowns(script: &Script) -> Vec<Edit> {
+    let faults = &script.plan.faults;
+    let waits = |fault: &usize| countdown(&mut faults[*fault].clone()).is_some();
+    let waiting: Vec<usize> = (0..faults.len()).filter(waits).collect();
+    if waiting.len() > FEW_COUNTDOWNS {
+        return Vec::new();
+    }
+    let counts = COUNTS.map(u64::from);
+    let sooner = |fault| counts.map(|calls| Edit::Countdown { fault, calls });
+    waiting.into_iter().flat_map(sooner).collect()
 }
 
 fn truncations(script: &Script) -> Vec<Edit> {

@@ -13,7 +13,7 @@ use crate::tape::{OTHER_SEEDS, Verdict, other_seed};
 
 use super::edit::Edit;
 use super::outcome::Outcome;
-use super::plan::{STEPS, Step, Walk, walk};
+use super::plan::{PRELUDE, STEPS, Step, Walk, walk};
 use super::size::Size;
 
 /// Later rounds try each edit under so many seeds at most: another order of ready tasks may show
@@ -44,6 +44,10 @@ pub struct Search {
     containing: Option<String>,
     best: Script,
     outcome: Outcome,
+    /// Which of several searches from one beginning it is, from 0.
+    attempt: u64,
+    /// Those of this round.
+    steps: Vec<Step>,
     step: usize,
     round: u64,
     changed: bool,
@@ -70,6 +74,8 @@ impl Search {
             containing,
             best: script,
             outcome,
+            attempt: 0,
+            steps: STEPS.to_vec(),
             step: 0,
             round: 1,
             changed: false,
@@ -79,6 +85,17 @@ impl Search {
             passed: BTreeSet::new(),
             before_strikes: None,
             strikes_tried: false,
+        }
+    }
+
+    /// Another search from the best script of this one; each number goes its own way.
+    pub(super) fn anew(&self, attempt: u64) -> Self {
+        let (script, outcome) = (self.best.clone(), self.outcome.clone());
+        let prelude = if attempt % 2 == 1 { PRELUDE } else { &[] };
+        Self {
+            attempt,
+            steps: [prelude, STEPS].concat(),
+            ..Self::new(script, outcome, self.containing.clone())
         }
     }
 
@@ -97,7 +114,7 @@ impl Search {
     /// Scripts to run next, the more promising first; about `most`, none when the search is over.
     pub fn offer(&mut self, most: usize) -> Vec<Script> {
         loop {
-            let step = STEPS[self.step];
+            let step = self.steps[self.step];
             if self.walk.is_none() {
                 self.walk = Some(self.begin(step));
             }
@@ -149,10 +166,10 @@ impl Search {
     fn next_step(&mut self) -> bool {
         self.walk = None;
         self.step += 1;
-        if self.step < STEPS.len() {
+        if self.step < self.steps.len() {
             return true;
         }
-        self.step = 0;
+        (self.steps, self.step) = (STEPS.to_vec(), 0);
         if !self.changed && self.is_last {
             return false;
         }
@@ -196,13 +213,15 @@ impl Search {
     /// The seeds to try: the present one, and others.
     fn seeds(&self) -> Vec<u64> {
         let own = self.best.plan.seed;
-        let others = match STEPS[self.step] {
+        let others = match self.steps[self.step] {
             Step::Nodes if self.is_last => OTHER_SEEDS,
             Step::Nodes => SEEDS_MAXIMUM - 1,
             _ => self.round.min(SEEDS_MAXIMUM) - 1,
         };
         let others = (1..=others).map(|number| other_seed(own, number));
-        std::iter::once(own).chain(others).collect()
+        // A later attempt has one that no other has, and prefers it.
+        let fresh = (self.attempt > 0).then(|| other_seed(own, OTHER_SEEDS + self.attempt));
+        fresh.into_iter().chain([own]).chain(others).collect()
     }
 
     /// So many parts of the walk brought nothing.

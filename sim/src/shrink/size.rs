@@ -4,9 +4,13 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::scenario::Script;
+use crate::scenario::{OperatorAction, Script};
 
 use super::episodes::episodes;
+
+/// So many faults and operations can be read at one go.
+const FEW_FAULTS: usize = 4;
+const FEW_OPERATIONS: usize = 10;
 
 /// What is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -14,7 +18,8 @@ pub struct Size {
     /// Fault episodes (see [`episodes`]), struck messages and disk calls, what befalls nodes when the faults have ended,
     /// and what operators do: each of their actions, each shard that they have split, each node that they add.
     pub faults: usize,
-    /// Listed client operations, and those that must succeed in the end; none if drawn from a seed.
+    /// Listed client operations, those on operators' disks, and those that must succeed in the end; none if
+    /// some client draws as many as it has time for.
     pub operations: Option<usize>,
     /// Nodes.
     pub nodes: u16,
@@ -36,16 +41,33 @@ impl Size {
         ];
         let operators = plan.operators.len() + plan.splits.len() + plan.additions.len();
         let service = usize::try_from(script.service).unwrap_or(usize::MAX);
+        let disks = plan.operators.iter().filter_map(OperatorAction::creates);
+        let each = plan.other_operations.map(usize::from);
+        let others: Option<usize> = disks.map(|_| each).sum();
+        let operations = script.operations.as_ref().zip(others);
         Self {
             faults: episodes(&plan.formation).len()
                 + episodes(&plan.faults).len()
                 + script.strikes.len()
                 + later.into_iter().filter(|is_there| *is_there).count()
                 + operators,
-            operations: script.operations.as_ref().map(|list| list.len() + service),
+            operations: operations.map(|(list, others)| list.len() + others + service),
             nodes: plan.nodes,
             moves: plan.moves.len(),
         }
+    }
+
+    /// Whether it can be read at one go.
+    pub(super) fn is_small(self) -> bool {
+        self.faults <= FEW_FAULTS && self.operations.is_some_and(|count| count <= FEW_OPERATIONS)
+    }
+
+    /// Orders scripts of which one has fewer faults and the other fewer operations: the lighter is the easier to read.
+    pub(super) fn weight(self) -> impl Ord {
+        let operations = self.operations.unwrap_or_default();
+        let things = self.faults * FEW_OPERATIONS + operations * FEW_FAULTS;
+        let is_drawn = self.operations.is_none();
+        (is_drawn, !self.is_small(), things, self.nodes)
     }
 }
 
@@ -63,8 +85,28 @@ impl fmt::Display for Size {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::{Addition, OperatorAction, OperatorDeed, Plan, Split};
+    use crate::scenario::{Addition, OperatorDeed, Plan, Split};
     use crate::world::NodeIndex;
+
+    #[test]
+    fn what_clients_of_other_disks_do_counts() {
+        let mut script = Script::from(Plan::plain());
+        (script.operations, script.service) = (Some(Vec::new()), 1);
+        let create = |disk| OperatorAction {
+            at_ns: 5,
+            deed: OperatorDeed::Create {
+                disk,
+                client: NodeIndex(0),
+                policy: Plan::plain().policy,
+                halves: 1,
+            },
+        };
+        assert_eq!(Size::of(&script).operations, Some(1));
+        script.plan.operators = vec![create(1), create(2)];
+        assert_eq!(Size::of(&script).operations, None);
+        script.plan.other_operations = Some(3);
+        assert_eq!(Size::of(&script).operations, Some(7));
+    }
 
     #[test]
     fn what_an_operator_does_is_a_fault() {

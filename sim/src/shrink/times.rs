@@ -26,6 +26,7 @@ fn moments(script: &mut Script) -> Vec<&mut u64> {
     faults
         .chain(moves)
         .chain(additions)
+        .chain(plan.splits.iter_mut().map(|split| &mut split.at_ns))
         .chain(operators)
         .chain(operations)
         .collect()
@@ -53,6 +54,7 @@ pub(super) fn truncate(script: &mut Script, at_ns: u64) {
     script.plan.faults.retain(|fault| fault.at_ns <= at_ns);
     script.plan.moves.retain(|one| one.at_ns <= at_ns);
     script.plan.operators.retain(|one| one.at_ns <= at_ns);
+    script.plan.splits.retain(|one| one.at_ns <= at_ns);
     // Whoever was to come later comes when the faults end.
     for addition in &mut script.plan.additions {
         addition.at_ns = addition.at_ns.min(at_ns);

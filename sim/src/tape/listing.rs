@@ -61,6 +61,14 @@ pub fn describe(tape: &Tape) -> String {
     if let Some(outage) = &plan.outage {
         push(&mut text, &format!("then for a while {}", outage.text()));
     }
+    if let Some(count) = plan.other_operations
+        && plan.operators.iter().any(|one| one.creates().is_some())
+    {
+        push(
+            &mut text,
+            &format!("operations on each disk that an operator makes: {count}"),
+        );
+    }
     match (&tape.script.operations, tape.script.service) {
         (None, _) => push(&mut text, "clients do what the seed draws"),
         (Some(_), 0) => push(

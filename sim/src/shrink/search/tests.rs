@@ -3,7 +3,7 @@
 use crate::scenario::{ClientId, Deed, FailureKind, Operations, Plan};
 use crate::world::{Crash, FaultAction, NodeIndex, TimedFault};
 
-use super::super::nodes;
+use super::super::{Attempts, nodes};
 use super::*;
 
 /// A seed's plan with many faults, and the operations that five seconds of clients draw.
@@ -65,12 +65,12 @@ fn shrink(jobs: usize, fails: impl Fn(&Script) -> bool) -> (Script, usize) {
     let script = script();
     assert!(fails(&script), "the whole script fails");
     let first = outcome(&script, true);
-    let mut search = Search::new(script, first, None);
+    let mut search = Attempts::new(Search::new(script, first, None));
     let mut runs = 0;
     loop {
         let offered = search.offer(jobs);
         if offered.is_empty() {
-            return (search.best().0.clone(), runs);
+            return (search.best().best().0.clone(), runs);
         }
         runs += offered.len();
         assert!(runs < 20_000, "it comes to an end");
@@ -134,6 +134,23 @@ fn what_is_needed_together_stays_together() {
     );
     assert_eq!(size.nodes, 3, "one for each copy");
     assert_eq!(least.plan.hot_blocks, 1, "blocks are numbered anew");
+}
+
+#[test]
+fn a_search_that_is_left_with_sheer_load_begins_anew() {
+    let (least, _) = shrink(2, |script| {
+        let count = script.operations.iter().flatten().count();
+        count >= 20 || (count >= 1 && script.plan.nodes >= 3 && crashes(script))
+    });
+    let size = Size::of(&least);
+    assert_eq!((size.faults, size.operations, size.nodes), (1, Some(1), 3));
+}
+
+#[test]
+fn where_no_search_gets_far_the_best_one_goes_on_to_its_end() {
+    let (least, _) = shrink(1, |script| script.operations.iter().flatten().count() >= 12);
+    let size = Size::of(&least);
+    assert_eq!((size.faults, size.operations, size.nodes), (0, Some(12), 1));
 }
 
 #[test]
