@@ -194,6 +194,25 @@ fn what_reads_sound_again_is_damaged_no_more() {
     });
 }
 
+/// Nobody asks for the blob in between: compaction is the first to read it sound.
+#[test]
+fn compaction_moves_an_entry_that_was_found_damaged_and_reads_sound_again() {
+    let world = World::new(4);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        let store = well_filled(&env).await;
+        let (path, at) = find(&disk, "pool/extents/", &payload(4, 0)[..64]);
+        disk.rot(&path, at, 1);
+        assert_eq!(store.scrub(u64::MAX).await.unwrap().bad, [name(4)]);
+        disk.rot(&path, at, 1);
+        thin_out(&store, 20).await;
+        store.flush().await.unwrap();
+        assert!(!disk.paths("pool/extents/").contains(&path), "it is left");
+        assert!(store.damaged_blobs().is_empty());
+        check(&store, 4, 0).await;
+    });
+}
+
 /// A segment that is scanned at the start is written again: never with what was read wrong.
 #[test]
 fn what_is_read_wrong_at_the_start_is_not_written_back() {
@@ -221,6 +240,31 @@ fn what_is_read_wrong_at_the_start_is_not_written_back() {
             }
         });
     }
+}
+
+/// Three small blobs lie in one block, and the second reads wrong at every look.
+#[test]
+fn a_block_is_written_back_without_its_part_of_an_entry_that_read_wrong() {
+    let world = World::new(3);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        let (store, _) = open(&env).await;
+        for sequence in [0, 62, 82] {
+            put(&env, &store, sequence, 0).await;
+        }
+        store.flush().await.unwrap();
+        drop(store);
+        disk.restart();
+        let (path, at) = find(&disk, "pool/extents/", &payload(62, 0));
+        for neighbour in [0, 82] {
+            let (_, beside) = find(&disk, "pool/extents/", &header(neighbour, 0));
+            assert_eq!(beside / 4096, at / 4096, "they share a block");
+        }
+        disk.misread(&path, at, u32::MAX);
+        open(&env).await;
+        let kept = disk.content(&path)[usize::try_from(at).unwrap()];
+        assert_eq!(kept, payload(62, 0)[0]);
+    });
 }
 
 /// Which blobs are deleted is read again and again: without that they are back.
