@@ -72,8 +72,16 @@ impl Raw {
     /// The next frame but pings; `None` when the server ended the connection.
     async fn receive(&mut self) -> Option<(Header, Message)> {
         loop {
+            let (header, message) = self.receive_any().await?;
+            if header.kind != Kind::Ping {
+                return Some((header, message));
+            }
+        }
+    }
+
+    async fn receive_any(&mut self) -> Option<(Header, Message)> {
+        loop {
             match self.decoder.next_frame().unwrap() {
-                Some(Decoded::Frame(header, _)) if header.kind == Kind::Ping => continue,
                 Some(Decoded::Frame(header, message)) => return Some((header, message)),
                 Some(other) => panic!("{other:?}"),
                 None => {}
@@ -225,4 +233,23 @@ async fn a_caller_that_falls_silent_is_let_go() {
         took <= cluster.config.keep_alive_timeout + SECOND,
         "{took:?}"
     );
+}
+
+/// The caller's own pings may wait behind what it sends over a slow link: it then hears nothing else.
+#[tokio::test(start_paused = true)]
+async fn the_called_side_pings_within_half_of_the_callers_time_out() {
+    for seconds in [2, 4, 7] {
+        let keep_alive_timeout = SECOND * seconds;
+        let config = RpcConfig {
+            keep_alive_timeout,
+            ..RpcConfig::default()
+        };
+        let (cluster, _echo) = server(config).await;
+        let mut raw = Raw::connect(&cluster, 1).await;
+        let first = raw.receive_any();
+        let limit = keep_alive_timeout / 2 + SECOND / 10;
+        let heard = cluster.env.timeout(limit, first).await.ok().flatten();
+        let kind = heard.map(|(header, _)| header.kind);
+        assert_eq!(kind, Some(Kind::Ping), "of {seconds} s");
+    }
 }
