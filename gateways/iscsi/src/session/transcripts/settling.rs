@@ -56,3 +56,27 @@ fn a_second_login_of_the_same_port_waits_for_the_first_session_to_end() {
     new.settle();
     assert!(new.log.contains("login 0x0000 stage 3"), "{}", new.log);
 }
+
+/// The victim has nothing under way here, but may have at the node that had the disk before.
+#[test]
+fn preempt_and_abort_is_answered_when_the_device_has_settled() {
+    const REGISTER: u8 = 0;
+    const PREEMPT_AND_ABORT: u8 = 5;
+    let reserve_out = |talk: &mut Talk, action: u8, key: u64, action_key: u64| {
+        let list = [key, action_key, 0].map(u64::to_be_bytes).concat();
+        talk.cdb(1, &[0x5f, action, 1, 0, 0, 0, 0, 0, 24, 0], 24, &list);
+    };
+    let mut talk = Talk::logged_in(&[]);
+    let mut victim = Talk::new((Arc::clone(&talk.targets), Arc::clone(&talk.disk)));
+    let keys = [("InitiatorName", "iqn.x:victim"), ("TargetName", TARGET)];
+    victim.login(1, Some(3), &keys);
+    victim.cdb(99, &[0; 6], 0, &[]);
+    reserve_out(&mut victim, REGISTER, 0, 7);
+    reserve_out(&mut talk, REGISTER, 0, 8);
+    talk.log.clear();
+
+    reserve_out(&mut talk, PREEMPT_AND_ABORT, 8, 7);
+    talk.check("> cdb 5f\n < await 0 operations, 1 units");
+    talk.settle();
+    talk.check("> settled\n < status 00 None");
+}
