@@ -71,8 +71,12 @@ struct State {
     unfenceable: BTreeSet<u32>,
     fenced: BTreeSet<u32>,
     detached: bool,
+    /// Low-water marks that were told without a commit.
+    marks: Vec<Sequence>,
     /// Commands to the root are not answered.
     mute_root: bool,
+    /// They are answered after a while, not at once.
+    slow_root: bool,
     /// So often the disk was attached.
     attached: u64,
     /// Rises of the generation that are not of our attachments.
@@ -229,7 +233,13 @@ impl Other {
             self.with(|state| state.relocated.push(relocate.clone()));
             return ShardOutcome::Committed { index: 9 };
         }
-        if let ShardCommand::Void { sequences, .. } = command {
+        if let ShardCommand::Void {
+            sequences,
+            low_water,
+            ..
+        } = command
+        {
+            self.with(|state| state.marks.push(*low_water));
             let ends = sequences.iter().map(|sequence| {
                 let text = format!("void {sequence}");
                 self.with(|state| state.applied.push(text));
@@ -385,7 +395,13 @@ impl Service for Groups {
             GroupBody::Shard(request) => GroupReply::Shard(self.0.shard(request)),
             other @ GroupBody::Retired(_) => panic!("not asked here: {other:?}"),
         };
-        Box::pin(async move { Ok(Message::new(encode(&reply), Bytes::new())) })
+        let is_slow = proposes && self.0.with(|state| state.slow_root);
+        Box::pin(async move {
+            if is_slow {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            Ok(Message::new(encode(&reply), Bytes::new()))
+        })
     }
 }
 
@@ -523,6 +539,26 @@ async fn a_disk_is_detached_only_when_every_container_of_it_is_fenced() {
         stage.other.with(|state| state.fenced.clone()),
         [0, 7].into()
     );
+}
+
+/// No later commit carries the mark, and the round that tells those of idle containers comes too late.
+#[tokio::test(start_paused = true)]
+async fn a_detach_tells_the_shard_that_the_last_write_is_settled() {
+    let stage = Stage::set().await;
+    let disk = stage.attach().await;
+    disk.zero(0, 4096, OperationTag(1)).await.unwrap();
+    assert!(stage.other.with(|state| state.marks.is_empty()));
+    stage.proxy.detach(&disk).await.unwrap();
+    assert_eq!(stage.other.with(|state| state.marks.clone()), [Sequence(2)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_attaches_at_once_share_one_attachment() {
+    let stage = Stage::set().await;
+    stage.other.with(|state| state.slow_root = true);
+    let (one, other) = futures_util::future::join(stage.attach(), stage.attach()).await;
+    assert!(!one.is_lost() && !other.is_lost());
+    assert_eq!(one.writer(), other.writer());
 }
 
 /// One lease covers all disks of a proxy: what the root did not answer would stand as long as it holds
