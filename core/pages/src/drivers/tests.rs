@@ -28,6 +28,8 @@ use crate::service::fake::{FakeReplica, FakeReplicas, only_member};
 
 const ADDRESS: &str = "node1:700";
 const LIMIT: Duration = Duration::from_secs(5);
+/// A store whose disk was replaced.
+const LOST_STORE: StoreId = StoreId(9);
 const SESSION: ProxySession = ProxySession {
     node: NodeId(1),
     incarnation: 1,
@@ -47,6 +49,13 @@ impl Service for NodeService {
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
         let reply = match decode::<NodeRequest>(&request.head) {
+            Ok(NodeRequest::StartReplica { member, .. }) if member.store == LOST_STORE => {
+                NodeReply::Refused("of another store".into())
+            }
+            // A group that nobody begins answers nothing.
+            Ok(NodeRequest::StartReplica {
+                initialise: false, ..
+            }) => NodeReply::Started,
             Ok(NodeRequest::StartReplica { group, .. }) => {
                 self.replicas
                     .add(FakeReplica::new(&self.env, group, ADDRESS));
@@ -271,6 +280,32 @@ async fn shards_come_up_by_themselves_after_bootstrap() {
             .await;
         assert_eq!(outcome, ShardOutcome::Done);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_whose_first_member_lost_its_disk_is_begun_by_another() {
+    let Cluster {
+        env,
+        client,
+        replicas,
+    } = Cluster::start().await;
+    let directory = Arc::clone(client.directory());
+    let drivers = Drivers {
+        service: GroupService::new(env.clone(), replicas.clone(), Arc::clone(&directory)),
+        env,
+        replicas: replicas.clone(),
+        client,
+        config: DriverConfig::default(),
+        learned: Arc::default(),
+    };
+    let mut shard = GroupRecord {
+        group: GroupId(7),
+        members: vec![only_member(ADDRESS); 2],
+    };
+    shard.members[0].member.store = LOST_STORE;
+    let (topology, table) = (directory.topology(), directory.table());
+    drivers.start_shard(&shard, &topology, &table).await;
+    assert!(replicas.0.lock().unwrap().contains_key(&shard.group));
 }
 
 #[tokio::test(start_paused = true)]

@@ -171,7 +171,7 @@ impl Log {
     /// Writes the record at `placed` again, unless it has been superseded meanwhile; whether it was.
     ///
     /// May be aborted at any moment: from the append on the flusher has it.
-    async fn copy(&self, placed: Placed, body: &Body) -> io::Result<bool> {
+    pub(super) async fn copy(&self, placed: Placed, body: &Body) -> io::Result<bool> {
         let record = body.record_as(self.group, self.replica, placed.sequence, true);
         // Before the append: nothing is awaited between that and telling the flusher.
         let place = self.flushes.reserve().await.map_err(|_| gone())?;

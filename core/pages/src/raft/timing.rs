@@ -98,6 +98,15 @@ fn milliseconds(duration: Duration) -> u64 {
 mod tests {
     use super::*;
 
+    /// How many may be lost before an election rests on it (docs/operations/configuration.md).
+    #[test]
+    fn a_heartbeat_is_left_out_only_within_half_an_interval_of_other_traffic() {
+        let timing = RaftTiming::default();
+        let config = timing.config("g1".to_owned()).unwrap();
+        let within = Duration::from_millis(config.heartbeat_min_interval.unwrap());
+        assert!(within <= timing.heartbeat / 2, "{within:?}");
+    }
+
     /// openraft sends a heartbeat at the first look at or after it is due, counted from the look before.
     #[test]
     fn a_heartbeat_is_due_between_the_first_look_and_the_second() {

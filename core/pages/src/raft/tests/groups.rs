@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{GroupId, HaltReason};
+use hedgerow_env::{BoxFuture, GroupId, HaltReason, Instant};
 use hedgerow_net::testing::Faults;
-use hedgerow_net::{CallError, Message, Peer, RefusalCode, ServiceId};
-use hedgerow_protocol::{MemberId, SERVICE_RAFT, encode};
+use hedgerow_net::{CallError, Caller, Message, Peer, Refusal, RefusalCode, Service, ServiceId};
+use hedgerow_protocol::{MemberId, SERVICE_RAFT, decode, encode};
 
+use super::super::serve::RaftService;
 use super::super::types::{RaftMessage, RaftRequest, Vote};
 use super::world::{Cluster, GROUP, PATIENCE, Registers};
 use crate::ProposeError;
@@ -157,6 +159,69 @@ async fn a_replica_that_was_away_for_long_catches_up_by_a_snapshot() {
         .unwrap_or((late + 1) % 3);
     cluster.nodes[gone].power_cut().await;
     write_all(&cluster, &mut model, 300..310).await;
+}
+
+/// Serves Raft, but the answer to the first end of a snapshot is lost.
+struct LosingFirstEnd {
+    service: RaftService,
+    begins: AtomicU64,
+    ends: AtomicU64,
+}
+
+impl Service for LosingFirstEnd {
+    fn call(
+        &self,
+        caller: Caller,
+        request: Message,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        let asked = decode::<RaftMessage>(&request.head).unwrap().request;
+        if matches!(asked, RaftRequest::SnapshotBegin { .. }) {
+            self.begins.fetch_add(1, Ordering::SeqCst);
+        }
+        let is_end = matches!(asked, RaftRequest::SnapshotEnd { .. });
+        let is_lost = is_end && self.ends.fetch_add(1, Ordering::SeqCst) == 0;
+        let answering = self.service.call(caller, request, deadline);
+        Box::pin(async move {
+            let answer = answering.await;
+            if is_lost {
+                std::future::pending::<()>().await;
+            }
+            answer
+        })
+    }
+}
+
+/// Until it has that answer the leader sends the replica no entries.
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_snapshot_is_asked_for_again_when_its_answer_is_lost() {
+    let mut cluster = Cluster::of_three(17).await;
+    let mut model = Model::new();
+    let late = (cluster.leader().await + 1) % 3;
+    cluster.nodes[late].power_cut().await;
+    write_all(&cluster, &mut model, 0..300).await;
+    // Whatever was on its way to it has failed, and holds no purge up.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    cluster.nodes[late].start().await;
+    let node = &cluster.nodes[late];
+    let losing = Arc::new(LosingFirstEnd {
+        service: RaftService(Arc::downgrade(&node.host().0)),
+        begins: AtomicU64::new(0),
+        ends: AtomicU64::new(0),
+    });
+    node.rpc().serve(ServiceId(SERVICE_RAFT), losing.clone());
+    let wait = async {
+        while losing.ends.load(Ordering::SeqCst) == 0 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, wait)
+        .await
+        .expect("a snapshot is sent");
+    write_all(&cluster, &mut model, 300..301).await;
+    cluster.converge(&model).await;
+    assert_eq!(losing.ends.load(Ordering::SeqCst), 2);
+    assert_eq!(losing.begins.load(Ordering::SeqCst), 1, "it is sent once");
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,10 +7,14 @@ use bytes::Bytes;
 use hedgerow_disk::journal::{
     Class, DamagedRange, HeaderCopy, Position, Record, RecoveredRecord, StreamTag,
 };
+use hedgerow_disk::testing::World;
+use hedgerow_disk::{Store, StoreConfig};
 use hedgerow_env::{GroupId, Random, ReplicaNumber};
 use hedgerow_protocol::MemberId;
 use openraft::EntryPayload;
+use openraft::storage::RaftLogStorage as _;
 
+use super::super::log::{Log, LogHandle};
 use super::super::log_core::{Found, LogCore, Placed};
 use super::super::log_record::{Body, Header, Kind};
 use super::super::recovery::{Judged, LogDamage, recover_log};
@@ -310,6 +314,29 @@ fn records_of_another_replica_of_the_group_are_given_up() {
     };
     let Judged { core, dead, .. } = recover(vec![found], &[]).unwrap();
     assert_eq!((core.vote(), dead), (None, vec![Position(5)]));
+}
+
+/// Whoever frees a segment has listed the vote, and waits for room while a newer one is cast.
+#[test]
+fn a_vote_that_was_superseded_meanwhile_is_not_copied_forward() {
+    let world = World::new(1);
+    let env = world.env();
+    world.run(async move {
+        let (store, _) = Store::open(&env, "pool", StoreConfig::small())
+            .await
+            .unwrap();
+        let (journal, core) = (store.journal(), LogCore::new(CACHE));
+        let log = Log::start(&env, journal.clone(), GROUP, REPLICA, core, None, 0);
+        let mut storage = LogHandle(log.clone());
+        let live = || BTreeSet::from_iter(journal.live_positions(StreamTag::raft(GROUP)));
+        let [older, newer] = [1, 2].map(|term| Vote::new(term, MemberId::default()));
+        storage.save_vote(&older).await.unwrap();
+        let listed = log.core().carried(&live()).remove(0);
+        storage.save_vote(&newer).await.unwrap();
+        let before = live();
+        log.copy(listed.placed, &Body::Vote(older)).await.unwrap();
+        assert_eq!(live(), before, "nothing lies behind the newer vote");
+    });
 }
 
 /// A log of a vote, entries 0 to 4 and a purge mark at 0, of which the records in `lost` are

@@ -6,13 +6,15 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use hedgerow_disk::testing::World;
 use hedgerow_disk::{VerifiedConfig, VerifiedFile};
-use hedgerow_env::{Env, Random};
+use hedgerow_env::{Env, HaltReason, Random};
 use openraft::EntryPayload;
+use redb::StorageBackend as _;
 
+use super::super::backend::Backend;
 use super::super::staging::{Staging, StagingError};
 use super::super::store::StateStore;
 use super::super::types::{Batch, Entry, LogId, SnapshotMeta};
-use super::world::Registers;
+use super::world::{Cluster, Registers};
 use crate::state::{MemoryState, Pair};
 use crate::{Machine, StateError, Update, View};
 
@@ -408,5 +410,32 @@ fn a_crash_during_a_transfer_leaves_the_old_state_or_the_new_one() {
             return;
         }
         crash_at += 1;
+    }
+}
+
+/// No sync follows that could fail, too: redb takes no call after one that failed.
+#[tokio::test(start_paused = true)]
+async fn a_change_of_a_state_that_the_device_fails_halts_the_node() {
+    for grows in [false, true] {
+        let cluster = Cluster::blank(1, 1).await;
+        let node = &cluster.nodes[0];
+        let config = VerifiedConfig::small();
+        // So much goes to the device without a sync.
+        let data = vec![7; config.dirty_bytes];
+        let length = u64::try_from(data.len()).unwrap();
+        let file = VerifiedFile::open(node.env(), "pages/state", config).await;
+        let backend = Backend::new(node.env().clone(), file.unwrap(), Arc::default());
+        backend.set_len(length).unwrap();
+        node.disk.crash_in(0);
+        let changed = match grows {
+            true => backend.set_len(length * 16),
+            false => backend.write(0, &data),
+        };
+        assert!(changed.is_err());
+        let halted = node.halted();
+        assert!(
+            matches!(halted, Some(HaltReason::DiskFailed(_))),
+            "{grows}: {halted:?}"
+        );
     }
 }
