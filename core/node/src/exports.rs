@@ -86,7 +86,7 @@ impl Catalog {
 
     /// Takes in the list of disks, and answers the targets that are gone: also those whose disk was
     /// replaced by another of the same name.
-    fn follow(&self, records: &[DiskRecord]) -> Vec<String> {
+    pub(crate) fn follow(&self, records: &[DiskRecord]) -> Vec<String> {
         let mut disks = self.disks.lock().expect("no panic under this lock");
         let mut listed = BTreeMap::new();
         for record in records.iter().filter(|record| self.exports(record)) {
@@ -482,31 +482,13 @@ mod refusals;
 
 #[cfg(test)]
 mod tests {
-    use hedgerow_env::{FamilyId, Generation, LayerId, NodeId, TenantId, VirtualDiskId};
+    use hedgerow_env::{Generation, NodeId, VirtualDiskId};
     use hedgerow_net::testing::MemoryNetwork;
     use hedgerow_net::{Directory, Identity, RoleSet, Rpc, RpcConfig};
-    use hedgerow_protocol::Policy;
     use hedgerow_proxy::ProxyConfig;
 
     use super::*;
-
-    fn record(disk: u64, name: &str) -> DiskRecord {
-        DiskRecord {
-            disk: VirtualDiskId(disk),
-            family: FamilyId(disk),
-            name: name.to_owned(),
-            size_bytes: 1 << 30,
-            container_bytes: 1 << 30,
-            policy: Policy::default(),
-            layers: vec![LayerId(1)],
-            generation: Generation(1),
-            attachments: Vec::new(),
-            state: DiskState::Ready,
-            tenant: TenantId::default(),
-            qos_class: 0,
-            description: String::new(),
-        }
-    }
+    use crate::tests::record;
 
     fn catalog() -> Arc<Catalog> {
         let env = MemoryNetwork::new(1).env();

@@ -28,6 +28,8 @@ mod service;
 mod splitting;
 mod status;
 mod stores;
+#[cfg(test)]
+mod tests;
 mod traffic;
 
 pub use bootstrap::{Seed, Step, decide};

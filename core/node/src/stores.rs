@@ -253,11 +253,9 @@ mod tests {
     use futures_util::future::join;
     use hedgerow_disk::testing::World;
     use hedgerow_env::StoreId;
-    use hedgerow_net::VersionRange;
-    use hedgerow_protocol::{Location, Residence};
 
     use super::*;
-    use crate::config::{GroupTiming, PoolConfig, StoreScale};
+    use crate::tests::config;
 
     const KEY: &[u8] = b"cluster.root";
 
@@ -273,28 +271,6 @@ mod tests {
         });
         let said = world.events().join("\n");
         assert!(said.contains("pool-1: not open after 60 s"), "{said}");
-    }
-
-    fn config() -> NodeConfig {
-        let pool = |number: u32| PoolConfig {
-            directory: format!("pool-{number}"),
-            residence: Residence::Hdd,
-            capacity_bytes: 64 << 20,
-        };
-        NodeConfig {
-            name: "node".into(),
-            listen: "node:1".into(),
-            advertise: "node:1".into(),
-            seeds: vec!["node:1".into()],
-            roles: Roles::ALL,
-            location: Location::default(),
-            pools: vec![pool(0), pool(1)],
-            iscsi: None,
-            shards: 1,
-            timing: GroupTiming::default(),
-            scale: StoreScale::Simulation,
-            versions: VersionRange::SPOKEN,
-        }
     }
 
     async fn open(env: &Env) -> Arc<Stores> {

@@ -1,0 +1,62 @@
+//! Resizes of a disk that others change at the same time.
+
+use std::sync::Arc;
+
+use hedgerow_protocol::{AdminReply, AdminRequest, RootOutcome, RootRefusal};
+
+use super::record;
+use super::stage::{Stage, demo};
+use crate::admin::AdminService;
+use crate::resize::Clearing;
+
+/// What an operator is told when the root answers the resize with `outcome`.
+async fn told(stage: &Stage, request: AdminRequest, outcome: RootOutcome) -> AdminReply {
+    stage.with(|state| state.resized = Some(outcome));
+    let admin = Arc::new(AdminService {
+        env: stage.env.clone(),
+        groups: stage.groups.clone(),
+        proxy: Some(stage.proxy.clone()),
+        catalog: None,
+        clearing: Clearing::default(),
+    });
+    admin.reply(request).await
+}
+
+/// The refusal may be that of a repeat: the first was applied, its answer lost, and the disk has grown since.
+#[tokio::test(start_paused = true)]
+async fn a_resize_that_finds_the_disk_changed_is_not_tried_again() {
+    let stage = Stage::set().await;
+    let request = AdminRequest::ResizeDisk {
+        name: "demo".into(),
+        size_bytes: 1 << 20,
+    };
+    let changed = RootRefusal::Changed {
+        size_bytes: 2 << 30,
+        generation: demo().generation,
+    };
+    let reply = told(&stage, request, RootOutcome::Refused(changed)).await;
+    assert!(matches!(reply, AdminReply::TryAgain(_)), "{reply:?}");
+    assert_eq!(stage.with(|state| state.resizes), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_cleared_of_another_disk_that_has_come_to_the_same_name() {
+    for (disk, is_cleared) in [(demo(), true), (record(7, "demo"), false)] {
+        let stage = Stage::set().await;
+        let from_bytes = disk.size_bytes * 2;
+        let request = AdminRequest::ResizeSeenDisk {
+            disk: disk.disk,
+            from_bytes,
+            generation: disk.generation,
+            size_bytes: disk.size_bytes,
+        };
+        let cut = RootOutcome::Resized {
+            disk,
+            cut_from_bytes: Some(from_bytes),
+        };
+        let reply = told(&stage, request, cut).await;
+        assert_eq!(stage.with(|state| state.commits > 0), is_cleared);
+        assert_eq!(matches!(reply, AdminReply::TryAgain(_)), !is_cleared);
+        assert_eq!(stage.with(|state| state.holder), None);
+    }
+}

@@ -1,0 +1,213 @@
+//! A real proxy, and a node that plays the root and the shard of one disk that has holes alone.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hedgerow_env::{
+    BoxFuture, ContainerId, ContainerIndex, Env, Generation, GroupId, Instant, MapEpoch, NodeId,
+    StoreId, WriterId,
+};
+use hedgerow_net::testing::MemoryNetwork;
+use hedgerow_net::{
+    Caller, Directory, GroupClient, Message, Refusal, Rpc, RpcConfig, Service, ServiceId,
+};
+use hedgerow_protocol::{
+    DiskRecord, Grant, GroupBody, GroupReply, GroupRequest, MapExtent, MapTarget, MapView,
+    ROOT_GROUP, RootAnswer, RootCommand, RootOutcome, RootQuery, RootReply, RootRequest,
+    SERVICE_GROUP, ShardCommand, ShardOutcome, ShardRefusal, ShardReply, ShardRequest, ShardTable,
+    decode, encode,
+};
+use hedgerow_proxy::{Proxy, ProxyConfig};
+
+use super::{ADDRESS, group_of_one, identity, record};
+
+const NODE: NodeId = NodeId(1);
+
+/// The disk.
+pub(super) fn demo() -> DiskRecord {
+    record(1, "demo")
+}
+
+/// What the groups know, and how they answer.
+#[derive(Default)]
+pub(super) struct State {
+    /// So often the disk was attached.
+    pub(super) grants: u64,
+    /// Who has it.
+    pub(super) holder: Option<WriterId>,
+    /// Older generations neither read nor commit.
+    pub(super) floor: Generation,
+    /// The shard does not tell which containers there are to fence.
+    pub(super) hides_containers: bool,
+    /// Commits that took effect.
+    pub(super) commits: u32,
+    /// What resizes are answered, and how many were asked for.
+    pub(super) resized: Option<RootOutcome>,
+    pub(super) resizes: u32,
+}
+
+impl State {
+    fn disk(&self) -> DiskRecord {
+        let mut disk = demo();
+        disk.generation.0 += self.grants;
+        disk
+    }
+
+    /// The present attachment is fenced, and the next one is not.
+    pub(super) fn raise_floor(&mut self) {
+        self.floor = Generation(self.disk().generation.0 + 1);
+    }
+
+    fn root(&mut self, request: RootRequest) -> RootReply {
+        match request {
+            RootRequest::Propose(commands) => {
+                RootReply::Outcomes(commands.iter().map(|one| self.decide(one)).collect())
+            }
+            RootRequest::Query(RootQuery::Table) => RootReply::Answer(RootAnswer::Table(table())),
+            RootRequest::Query(_) => RootReply::Answer(RootAnswer::Disk(Some(self.disk()))),
+        }
+    }
+
+    fn decide(&mut self, command: &RootCommand) -> RootOutcome {
+        match command {
+            RootCommand::Attach { .. } => {
+                self.grants += 1;
+                let (disk, writer) = (self.disk(), WriterId(self.grants));
+                self.holder = Some(writer);
+                RootOutcome::Granted(Grant { disk, writer })
+            }
+            RootCommand::Detach { writer, .. } => {
+                self.holder.take_if(|holder| holder == writer);
+                RootOutcome::Done
+            }
+            RootCommand::Resize { .. } => {
+                self.resizes += 1;
+                self.resized
+                    .clone()
+                    .expect("the test says what comes of it")
+            }
+            RootCommand::Renew(_) => RootOutcome::Renewed { renewed_at: 1 },
+            _ => RootOutcome::Done,
+        }
+    }
+
+    fn shard(&mut self, request: ShardRequest) -> ShardReply {
+        match request {
+            ShardRequest::Propose(commands) => {
+                ShardReply::Outcomes(commands.iter().map(|one| self.apply(one)).collect())
+            }
+            ShardRequest::ContainersAfter { family, disk, .. } if !self.hides_containers => {
+                // The second lies beyond the end, where clearing would find it.
+                let container = |index| ContainerId {
+                    family,
+                    disk,
+                    index: ContainerIndex(index),
+                };
+                let found = vec![(container(0), None), (container(1), None)];
+                ShardReply::ContainersAfter { found, more: false }
+            }
+            ShardRequest::Lookup {
+                first_block,
+                blocks,
+                ..
+            } => ShardReply::View(MapView {
+                index: 1,
+                last_change: 1,
+                generation: Some(self.floor.max(self.disk().generation)),
+                extents: vec![MapExtent {
+                    first_block,
+                    blocks,
+                    target: MapTarget::Hole,
+                    version: None,
+                }],
+                placements: Vec::new(),
+                incomplete: Vec::new(),
+            }),
+            _ => ShardReply::Refused(ShardRefusal::NotServing),
+        }
+    }
+
+    fn apply(&mut self, command: &ShardCommand) -> ShardOutcome {
+        let current = self.floor;
+        match command {
+            ShardCommand::Fence { .. } => ShardOutcome::Fenced {
+                last_change: 1,
+                placement: None,
+            },
+            ShardCommand::Commit(commit) if commit.generation < current => {
+                ShardOutcome::Refused(ShardRefusal::StaleGeneration { current })
+            }
+            ShardCommand::Commit(_) => {
+                self.commits += 1;
+                ShardOutcome::Committed { index: 2 }
+            }
+            _ => ShardOutcome::Done,
+        }
+    }
+}
+
+#[derive(Default)]
+struct Played(Mutex<State>);
+
+impl Service for Played {
+    fn call(
+        &self,
+        _caller: Caller,
+        request: Message,
+        _deadline: Instant,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        let mut state = self.0.lock().unwrap();
+        let reply = match decode::<GroupRequest>(&request.head).unwrap().body {
+            GroupBody::Root(request) => GroupReply::Root(state.root(request)),
+            GroupBody::Shard(request) => GroupReply::Shard(state.shard(request)),
+            other @ GroupBody::Retired(_) => panic!("not asked here: {other:?}"),
+        };
+        Box::pin(async move { Ok(Message::new(encode(&reply), Bytes::new())) })
+    }
+}
+
+fn table() -> ShardTable {
+    ShardTable {
+        epoch: MapEpoch(1),
+        root: group_of_one(ROOT_GROUP, NODE, StoreId(10)),
+        shards: vec![group_of_one(GroupId(1), NODE, StoreId(10))],
+    }
+}
+
+pub(super) struct Stage {
+    pub(super) env: Env,
+    pub(super) groups: GroupClient,
+    pub(super) proxy: Proxy,
+    played: Arc<Played>,
+}
+
+impl Stage {
+    pub(super) async fn set() -> Self {
+        let env = MemoryNetwork::new(1).env();
+        let rpc = Rpc::start(env.clone(), identity(NODE), RpcConfig::default(), ADDRESS)
+            .await
+            .unwrap();
+        let played = Arc::new(Played::default());
+        rpc.serve(ServiceId(SERVICE_GROUP), played.clone());
+        let directory = Arc::new(Directory::new(vec![ADDRESS.into()]));
+        directory.learn_table(table());
+        let groups = GroupClient::new(env.clone(), rpc.clone(), directory);
+        let config = ProxyConfig::default();
+        let proxy = Proxy::start(env.clone(), rpc, groups.clone(), NODE, config);
+        Self {
+            env,
+            groups,
+            proxy,
+            played,
+        }
+    }
+
+    pub(super) fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
+        act(&mut self.played.0.lock().unwrap())
+    }
+
+    pub(super) async fn second(&self) {
+        self.env.sleep(Duration::from_secs(1)).await;
+    }
+}
