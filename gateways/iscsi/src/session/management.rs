@@ -14,6 +14,7 @@ use super::task::{Addressed, Task};
 use super::{CloseReason, Effect, Settlement};
 use crate::codec::{Lun, Response, request, response};
 use crate::scsi::execute::Reply;
+use crate::scsi::sense::Sense;
 use crate::target::{Aborted, CloseCause, InitiatorPort, Unit};
 
 /// Responses to task management functions (RFC 7143 11.6.1).
@@ -244,7 +245,13 @@ impl FullFeature {
                 self.answer_logout(request, 0, effects);
                 effects.push(Effect::Close(CloseReason::Logout));
             }
-            Pending::Command(addressed, reply) => self.respond(addressed, reply, effects),
+            Pending::Command(addressed, reply) if settled => {
+                self.respond(addressed, reply, effects)
+            }
+            // The registrations are gone, but whoever preempts must not believe that the victims' writes are.
+            Pending::Command(addressed, _) => {
+                self.respond(addressed, Sense::ABORTED.into(), effects);
+            }
         }
     }
 

@@ -58,8 +58,7 @@ fn a_second_login_of_the_same_port_waits_for_the_first_session_to_end() {
 }
 
 /// The victim has nothing under way here, but may have at the node that had the disk before.
-#[test]
-fn preempt_and_abort_is_answered_when_the_device_has_settled() {
+fn preempting() -> Talk {
     const REGISTER: u8 = 0;
     const PREEMPT_AND_ABORT: u8 = 5;
     let reserve_out = |talk: &mut Talk, action: u8, key: u64, action_key: u64| {
@@ -77,6 +76,19 @@ fn preempt_and_abort_is_answered_when_the_device_has_settled() {
 
     reserve_out(&mut talk, PREEMPT_AND_ABORT, 8, 7);
     talk.check("> cdb 5f\n < await 0 operations, 1 units");
+    talk
+}
+
+#[test]
+fn preempt_and_abort_is_answered_when_the_device_has_settled() {
+    let mut talk = preempting();
     talk.settle();
     talk.check("> settled\n < status 00 None");
+}
+
+#[test]
+fn preempt_and_abort_fails_when_the_device_does_not_settle() {
+    let mut talk = preempting();
+    talk.give_up();
+    talk.check("> not settled\n < status 02 sense b/0000 None");
 }
