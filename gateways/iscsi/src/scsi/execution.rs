@@ -71,7 +71,7 @@ pub(crate) struct Execution {
     data_out: u32,
     data_in: u32,
     /// The command's task must abort these ports' tasks when it is done (PREEMPT AND ABORT).
-    pub(crate) abort_ports: Vec<InitiatorPort>,
+    pub(crate) abort_ports: Option<Vec<InitiatorPort>>,
 }
 
 impl Execution {
@@ -81,7 +81,7 @@ impl Execution {
             geometry,
             data_out: 0,
             data_in: 0,
-            abort_ports: Vec::new(),
+            abort_ports: None,
         }
     }
 
@@ -425,7 +425,7 @@ impl Execution {
                 state.attend_ports(&concerned.preempted, context.session, preempted);
                 state.attend_ports(&concerned.released, context.session, released);
                 if action == 5 {
-                    self.abort_ports = concerned.preempted;
+                    self.abort_ports = Some(concerned.preempted);
                 }
                 Reply::good()
             }

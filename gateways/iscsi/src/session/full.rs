@@ -595,10 +595,10 @@ impl FullFeature {
                 if aborted {
                     return;
                 }
-                if ports.is_empty() {
-                    self.respond(addressed, reply, effects);
-                } else {
-                    self.abort_preempted(&unit, &ports, addressed, reply, effects);
+                match ports {
+                    // Also without victims: an earlier try may have removed them, and failed to fence.
+                    Some(ports) => self.abort_preempted(&unit, &ports, addressed, reply, effects),
+                    None => self.respond(addressed, reply, effects),
                 }
             }
         }

@@ -57,14 +57,16 @@ fn a_second_login_of_the_same_port_waits_for_the_first_session_to_end() {
     assert!(new.log.contains("login 0x0000 stage 3"), "{}", new.log);
 }
 
+const REGISTER: u8 = 0;
+const PREEMPT_AND_ABORT: u8 = 5;
+
+fn reserve_out(talk: &mut Talk, action: u8, key: u64, action_key: u64) {
+    let list = [key, action_key, 0].map(u64::to_be_bytes).concat();
+    talk.cdb(1, &[0x5f, action, 1, 0, 0, 0, 0, 0, 24, 0], 24, &list);
+}
+
 /// The victim has nothing under way here, but may have at the node that had the disk before.
 fn preempting() -> Talk {
-    const REGISTER: u8 = 0;
-    const PREEMPT_AND_ABORT: u8 = 5;
-    let reserve_out = |talk: &mut Talk, action: u8, key: u64, action_key: u64| {
-        let list = [key, action_key, 0].map(u64::to_be_bytes).concat();
-        talk.cdb(1, &[0x5f, action, 1, 0, 0, 0, 0, 0, 24, 0], 24, &list);
-    };
     let mut talk = Talk::logged_in(&[]);
     let mut victim = Talk::new((Arc::clone(&talk.targets), Arc::clone(&talk.disk)));
     let keys = [("InitiatorName", "iqn.x:victim"), ("TargetName", TARGET)];
@@ -91,4 +93,7 @@ fn preempt_and_abort_fails_when_the_device_does_not_settle() {
     let mut talk = preempting();
     talk.give_up();
     talk.check("> not settled\n < status 02 sense b/0000 None");
+    // No victim is left, and still there is no GOOD without a fence.
+    reserve_out(&mut talk, PREEMPT_AND_ABORT, 8, 8);
+    talk.check("> cdb 5f\n < await 0 operations, 1 units");
 }
