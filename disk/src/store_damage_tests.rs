@@ -1,5 +1,7 @@
 //! Damage to stored blobs: rot, and devices that read wrong what they hold well.
 
+use std::time::Duration;
+
 use hedgerow_env::{Env, OpenMode};
 
 use crate::ReadError;
@@ -122,15 +124,24 @@ fn damage_that_compaction_meets_is_told_and_holds_no_other_segment_up() {
 /// Nothing is written to the journal after the compaction, and the first copies are gone.
 #[test]
 fn copies_that_compaction_made_are_missed_when_they_are_lost() {
-    for is_lost in [false, true] {
+    for (is_lost, is_cut_short) in [(false, false), (true, false), (false, true), (true, true)] {
         let world = World::new(4);
         let (env, disk) = (world.env(), world.disk().clone());
         world.run(async move {
-            let store = well_filled(&env).await;
+            let mut store = well_filled(&env).await;
             thin_out(&store, 20).await;
             let source = disk.paths("pool/extents/")[0].clone();
             let last = disk.paths("pool/extents/").pop().unwrap();
             let before = disk.content(&last);
+            if is_cut_short {
+                // The copies are made, and the journal's mark is not due yet.
+                let flushing = env.timeout(Duration::from_millis(90), store.flush());
+                assert!(flushing.await.is_err());
+                drop(store);
+                disk.restart();
+                assert_ne!(disk.content(&last), before);
+                (store, _) = open(&env).await;
+            }
             store.flush().await.unwrap();
             drop(store);
             disk.restart();

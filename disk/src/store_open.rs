@@ -81,6 +81,9 @@ impl Store {
             .into_iter()
             .partition(|found| found.record.stream == StreamTag::BLOBS);
         replay.journal_records(&blobs, &found.damaged);
+        if replay.has_copies {
+            note_copies(&journal, &extents, found.note).await?;
+        }
         discard(&replay, &journal, &extents);
         if replay.deletes_without_record {
             extents.sync_dead().await?;
@@ -127,11 +130,8 @@ impl Store {
         report(&inner, &recovery);
         leave_life(&inner);
         let task = env.spawn("store", maintenance::run(Arc::clone(&inner), requests));
-        let store = Self {
-            inner,
-            _task: Arc::new(task.abort_on_drop()),
-        };
-        Ok((store, recovery))
+        let task = Arc::new(task.abort_on_drop());
+        Ok((Self { inner, _task: task }, recovery))
     }
 
     /// What [`Recovery::names_lost`] told is seen to, durably: no later start tells it again.
@@ -297,6 +297,16 @@ async fn open_superblock(
     Ok(superblock)
 }
 
+/// A compaction was cut short: as there, what was copied may die when the journal tells of the copies.
+async fn note_copies(journal: &Journal, extents: &Extents, noted: u64) -> Result<(), StoreError> {
+    let progress = extents.progress().encode();
+    if progress > noted {
+        journal.note(progress);
+        journal.noted().await?;
+    }
+    Ok(())
+}
+
 /// Rebuilds the index. Pure.
 #[derive(Default)]
 struct Replay {
@@ -306,6 +316,8 @@ struct Replay {
     lost: BTreeSet<BlobName>,
     /// A deletion is known from the second copy of its header only.
     deletes_without_record: bool,
+    /// Some entry stands twice in the extents.
+    has_copies: bool,
 }
 
 impl Replay {
@@ -316,6 +328,7 @@ impl Replay {
             // from.
             let is_worse = present.is_some_and(|present| {
                 let same = present.meta.origin == found.meta.origin;
+                self.has_copies |= same;
                 present.meta.origin > found.meta.origin || same && found.bad
             });
             if is_worse {
