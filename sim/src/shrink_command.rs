@@ -150,16 +150,16 @@ impl Shrink {
         let limit_s = first.cpu_ns / 1_000_000_000 * LIMIT_TIMES;
         runner.cpu_limit_s = limit_s.max(LEAST_LIMIT_S);
         signals::note_interrupts();
-        let search = self.begin(&mut runner, first, &out);
-        let (shrunk, rounds) = match self.search(&mut runner, search, &out) {
-            Ok(found) => found,
-            Err(code) => return code,
-        };
+        let mut attempts = self.begin(&mut runner, first, &out);
+        if let Err(code) = self.search(&mut runner, &mut attempts, &out) {
+            return code;
+        }
+        let shrunk = runner.found(attempts.best());
         let figures = Figures {
             before: Size::of(&tape.script),
-            after: Size::of(&shrunk.script),
+            after: attempts.best().size(),
             runs: runner.runs,
-            rounds,
+            rounds: attempts.round(),
             cpu_s: runner.cpu.as_secs_f64(),
         };
         match self.finish(&shrunk, &figures, results.as_ref()) {
@@ -175,36 +175,35 @@ impl Shrink {
     }
 
     /// Begins with the tape, or with what an earlier search made of it.
-    fn begin(&self, runner: &mut Runner<'_>, first: Outcome, out: &ResultFile) -> Search {
+    fn begin(&self, runner: &mut Runner<'_>, first: Outcome, out: &ResultFile) -> Attempts {
         let begin = |script, outcome| Search::new(script, outcome, self.containing.clone());
         let search = begin(runner.tape.script.clone(), first);
         runner.progress(&search, "as it is");
         // What is no plain file has nothing to read.
         let earlier = out.is_replaceable().then(|| Tape::read(&self.out()));
         let earlier = earlier.and_then(Result::ok);
-        let Some(earlier) = earlier.filter(|earlier| goes_on(runner.tape, earlier)) else {
-            return search;
-        };
-        match runner.replay(&earlier.script) {
-            Some(outcome) if search.is_wanted(&outcome) => {
-                let search = begin(earlier.script, outcome);
-                runner.progress(&search, "an earlier result");
-                search
-            }
-            _ => search,
+        let earlier = earlier.filter(|earlier| goes_on(runner.tape, earlier));
+        let earlier = earlier.and_then(|earlier| {
+            let outcome = runner.replay(&earlier.script)?;
+            search
+                .is_wanted(&outcome)
+                .then(|| begin(earlier.script, outcome))
+        });
+        if let Some(earlier) = &earlier {
+            runner.progress(earlier, "an earlier result");
         }
+        Attempts::new(search, earlier)
     }
 
-    /// The smallest tape, and how many rounds it took. Each that is smaller than those before is kept in `out` at once:
+    /// Searches while the budget lasts. Each tape that is smaller than those before is kept in `out` at once:
     /// whatever ends this process, it is there.
     fn search(
         &self,
         runner: &mut Runner<'_>,
-        search: Search,
+        attempts: &mut Attempts,
         out: &ResultFile,
-    ) -> Result<(Tape, u64), ExitCode> {
-        out.replace(&runner.found(&search).text())?;
-        let mut attempts = Attempts::new(search);
+    ) -> Result<(), ExitCode> {
+        out.replace(&runner.found(attempts.best()).text())?;
         while runner.cpu < self.budget && !signals::interrupted() {
             let begun = attempts.begun();
             let scripts = attempts.offer(runner.jobs);
@@ -221,7 +220,7 @@ impl Shrink {
                 out.replace(&runner.found(attempts.best()).text())?;
             }
         }
-        Ok((runner.found(attempts.best()), attempts.best().round()))
+        Ok(())
     }
 
     fn finish(
@@ -367,12 +366,12 @@ impl Runner<'_> {
     }
 
     fn progress(&self, search: &Search, remark: &str) {
-        let (script, outcome) = search.best();
+        let (_, outcome) = search.best();
         eprintln!(
             "{:>4} runs {:>6.1} CPU s  {}  {:.1} virtual s a run  {remark}",
             self.runs,
             self.cpu.as_secs_f64(),
-            Size::of(script),
+            search.size(),
             Duration::from_nanos(outcome.virtual_ns).as_secs_f64()
         );
     }

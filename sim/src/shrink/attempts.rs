@@ -10,7 +10,6 @@ use crate::scenario::Script;
 
 use super::outcome::Outcome;
 use super::search::{Judgement, Search};
-use super::size::Size;
 
 /// Searches that are begun, at most.
 const ATTEMPTS: u64 = 8;
@@ -25,26 +24,35 @@ pub struct Attempts {
     present: Search,
     /// The best of those that were put aside.
     aside: Option<Search>,
+    /// Stands at the lightest script that any has had: a search grows while it tries strikes in the place of rates.
+    lightest: Search,
     begun: u64,
 }
 
 impl Attempts {
-    /// Begins with this search.
+    /// Begins with this search; the first attempt goes on from an `earlier` result, if there is one.
     #[must_use]
-    pub fn new(beginning: Search) -> Self {
+    pub fn new(beginning: Search, earlier: Option<Search>) -> Self {
+        let present = earlier.unwrap_or_else(|| beginning.anew(0));
         Self {
-            present: beginning.anew(0),
             beginning,
+            lightest: present.anew(0),
+            present,
             aside: None,
             begun: 1,
         }
     }
 
-    /// The search that has the smallest script so far.
+    /// A search that stands at the smallest script so far.
     #[must_use]
     pub fn best(&self) -> &Search {
-        let aside = self.aside.as_ref();
-        aside.filter(|_| !self.is_ahead()).unwrap_or(&self.present)
+        &self.lightest
+    }
+
+    /// The round that the present search is in, from one.
+    #[must_use]
+    pub fn round(&self) -> u64 {
+        self.present.round()
     }
 
     /// How many searches were begun.
@@ -54,7 +62,7 @@ impl Attempts {
     }
 
     fn is_ahead(&self) -> bool {
-        let weight = |search: &Search| Size::of(search.best().0).weight();
+        let weight = |search: &Search| search.size().weight();
         let aside = self.aside.as_ref();
         aside.is_none_or(|aside| weight(&self.present) < weight(aside))
     }
@@ -63,7 +71,7 @@ impl Attempts {
     pub fn offer(&mut self, most: usize) -> Vec<Script> {
         loop {
             let scripts = self.present.offer(most);
-            let is_small = Size::of(self.present.best().0).is_small();
+            let is_small = self.present.size().is_small();
             let is_last = self.begun == ATTEMPTS && self.aside.is_none();
             if is_small || is_last || self.present.round() <= TRIAL_ROUNDS {
                 return scripts;
@@ -82,6 +90,11 @@ impl Attempts {
 
     /// Learns what came of the scripts last offered, as [`Search::judge`]; whether there is a new best.
     pub fn judge(&mut self, outcomes: Vec<Option<Outcome>>) -> bool {
-        self.present.judge(outcomes) != Judgement::Nothing && self.is_ahead()
+        let is_best = self.present.judge(outcomes) != Judgement::Nothing
+            && self.present.size().weight() <= self.lightest.size().weight();
+        if is_best {
+            self.lightest = self.present.anew(0);
+        }
+        is_best
     }
 }

@@ -105,6 +105,12 @@ impl Search {
         (&self.best, &self.outcome)
     }
 
+    /// How large that is.
+    #[must_use]
+    pub fn size(&self) -> Size {
+        Size::of_run(&self.best, &self.outcome)
+    }
+
     /// The round that the search is in, from one.
     #[must_use]
     pub fn round(&self) -> u64 {

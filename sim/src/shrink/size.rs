@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::scenario::{OperatorAction, Script};
 
 use super::episodes::episodes;
+use super::outcome::Outcome;
 
 /// So many faults and operations can be read at one go.
 const FEW_FAULTS: usize = 4;
@@ -55,6 +56,18 @@ impl Size {
             nodes: plan.nodes,
             moves: plan.moves.len(),
         }
+    }
+
+    /// The same by what happened: until enough operations have succeeded in the end, clients begin as many as they
+    /// have time for.
+    #[must_use]
+    pub fn of_run(script: &Script, outcome: &Outcome) -> Self {
+        let mut size = Self::of(script);
+        let service = usize::try_from(script.service).unwrap_or(usize::MAX);
+        let counted = script.operations.iter().flatten().count() + service;
+        let more = outcome.performed.len().saturating_sub(counted);
+        size.operations = size.operations.map(|count| count + more);
+        size
     }
 
     /// Whether it can be read at one go.

@@ -65,7 +65,7 @@ fn shrink(jobs: usize, fails: impl Fn(&Script) -> bool) -> (Script, usize) {
     let script = script();
     assert!(fails(&script), "the whole script fails");
     let first = outcome(&script, true);
-    let mut search = Attempts::new(Search::new(script, first, None));
+    let mut search = Attempts::new(Search::new(script, first, None), None);
     let mut runs = 0;
     loop {
         let offered = search.offer(jobs);
@@ -151,6 +151,16 @@ fn where_no_search_gets_far_the_best_one_goes_on_to_its_end() {
     let (least, _) = shrink(1, |script| script.operations.iter().flatten().count() >= 12);
     let size = Size::of(&least);
     assert_eq!((size.faults, size.operations, size.nodes), (0, Some(12), 1));
+}
+
+#[test]
+fn operations_that_ran_count_though_no_list_has_them() {
+    let mut script = script();
+    script.plan.operators.clear();
+    let ran = outcome(&script, true);
+    (script.operations, script.service) = (Some(Vec::new()), 1);
+    let size = Size::of_run(&script, &ran);
+    assert_eq!(size.operations, Some(ran.performed.len()));
 }
 
 #[test]
