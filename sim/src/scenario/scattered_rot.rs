@@ -69,9 +69,10 @@ impl ScatteredRot {
             _ => None,
         });
         let victims = Survival::of(script).damaged().clone();
-        // Of two copies the whole one may move to a victim, and rot there.
-        let is_spared =
-            victims.is_empty() || usize::from(script.plan.fewest_copies()) > victims.len() + 1;
+        // A member leaves once W others have the blob, and the whole copy may be its own: with this one fewer than W
+        // must be damaged.
+        let write_quorum = usize::from(script.plan.fewest_copies() / 2 + 1);
+        let is_spared = victims.is_empty() || victims.len() + 1 < write_quorum;
         Self {
             due: due.filter(|_| is_spared).collect(),
             victims,
