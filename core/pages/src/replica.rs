@@ -86,4 +86,6 @@ pub trait GroupReplica: Send + Sync {
         add: Vec<GroupMember>,
         voters: Vec<MemberId>,
     ) -> BoxFuture<'static, Result<(), ProposeError>>;
+    /// Takes out a member that is no voter, which no change of the voters does.
+    fn remove_learner(&self, learner: MemberId) -> BoxFuture<'static, Result<(), ProposeError>>;
 }

@@ -97,6 +97,8 @@ pub(super) enum Step {
     Finish(Vec<MemberId>),
     /// Make these the voters: a member's number is retired.
     Remove(Vec<MemberId>),
+    /// Take out one whose number was retired before it became a voter.
+    RemoveLearner(MemberId),
     /// Start a replica there and let it join.
     Add(NodeId, StoreId),
     /// Tell the root who the members are.
@@ -115,10 +117,12 @@ fn without_retired(leadership: &Leadership, retired: &BTreeSet<MemberId>) -> Opt
     // Else nobody can agree on it: it waits, and nothing is added that could only be lost.
     let can_agree = living.count() * 2 > leadership.voters.len();
     let left = voters.filter(|voter| *voter != gone).collect();
-    Some(if can_agree {
+    Some(if !can_agree {
+        Step::Rest
+    } else if leadership.voters.contains(&gone) {
         Step::Remove(left)
     } else {
-        Step::Rest
+        Step::RemoveLearner(gone)
     })
 }
 
@@ -373,9 +377,9 @@ mod tests {
         // It was damaged again before it became a voter.
         let again = member(&nodes, NodeId(3), StoreId(30), ReplicaNumber(4));
         let retired = BTreeSet::from([again.member]);
-        leadership.members.push(again);
+        leadership.members.push(again.clone());
         let step = next_step(ROOT_GROUP, &leadership, &retired, &nodes, &table, 3);
-        assert_eq!(step, Step::Remove(ids[..2].to_vec()));
+        assert_eq!(step, Step::RemoveLearner(again.member));
     }
 
     #[test]

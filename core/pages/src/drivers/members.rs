@@ -58,6 +58,9 @@ impl Drivers {
                 let change = replica.change_voters(Vec::new(), voters);
                 self.change(group, change).await;
             }
+            Step::RemoveLearner(learner) => {
+                self.change(group, replica.remove_learner(learner)).await;
+            }
             Step::Add(node, store) => self.add(group, replica, &topology, node, store).await,
             Step::Record(record) => {
                 let command = RootCommand::SetGroupMembers(record);

@@ -36,11 +36,18 @@ impl Shared {
         );
         self.all_running().remove(&group);
         stop(replica).await;
-        let payload = EntryPayload::Membership(Membership::from(members));
-        let begun = log
-            .begin(Entry::new(LogId::new_term_index(0, 0), payload))
-            .await;
-        begun.map_err(|error| HostError::Journal(error.to_string()))?;
+        // It ran on after it was found blank, and a leader may have told it meanwhile.
+        let is_blank = log.core().last().is_none();
+        if is_blank {
+            let payload = EntryPayload::Membership(Membership::from(members));
+            let first = Entry::new(LogId::new_term_index(0, 0), payload);
+            let begun = log.begin(first).await;
+            begun.map_err(|error| HostError::Journal(error.to_string()))?;
+        } else {
+            // What a replica begins with counts as durable.
+            let settled = log.settled().await;
+            settled.map_err(|error| HostError::Journal(error.to_string()))?;
+        }
         self.run(group, me, log).await
     }
 }

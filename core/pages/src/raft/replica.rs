@@ -14,7 +14,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{
     ClientWriteError, ForwardToLeader, InitializeError, LinearizableReadError, RaftError,
 };
-use openraft::{Raft, ReadPolicy, ServerState};
+use openraft::{ChangeMembers, Raft, ReadPolicy, ServerState};
 
 use super::log::Log;
 use super::machine::StateHandle;
@@ -248,6 +248,17 @@ impl GroupReplica for ReplicaHandle {
         let replica = Arc::clone(&self.0);
         let voters = voters.into_iter().collect();
         self.inside(async move { replica.set_voters(add, voters).await })
+    }
+
+    fn remove_learner(&self, learner: MemberId) -> BoxFuture<'static, Result<(), ProposeError>> {
+        let replica = Arc::clone(&self.0);
+        self.inside(async move {
+            let _phase = replica.env.phase(Phase::Membership);
+            replica.quiet.stir(&replica.raft);
+            let change = ChangeMembers::RemoveNodes([learner].into());
+            let changed = replica.raft.change_membership(change, false).await;
+            changed.map(drop).map_err(write_error)
+        })
     }
 }
 

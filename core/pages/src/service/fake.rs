@@ -143,6 +143,10 @@ impl GroupReplica for FakeReplica {
         })
     }
 
+    fn remove_learner(&self, _learner: MemberId) -> BoxFuture<'static, Result<(), ProposeError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn change_voters(
         &self,
         _add: Vec<GroupMember>,

@@ -225,6 +225,40 @@ async fn the_end_of_a_snapshot_is_asked_for_again_when_its_answer_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replica_that_was_told_entries_after_it_was_found_blank_keeps_them() {
+    let cluster = Cluster::of_three(8).await;
+    let mut model = Model::new();
+    write_all(&cluster, &mut model, 0..3).await;
+    cluster.converge(&model).await;
+    let node = &cluster.nodes[(cluster.leader().await + 1) % 3];
+    let members = cluster.nodes.iter().map(|node| node.member(1));
+    let members = members.map(|member| (member.member, member)).collect();
+    let host = Arc::clone(&node.host().0);
+    let replica = host.running(node.replica().group()).unwrap();
+    let begin = async move { host.begin_beside_vote(replica, members).await.map(drop) };
+    node.inside(begin).await.unwrap();
+    write_all(&cluster, &mut model, 3..6).await;
+    cluster.converge(&model).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_learner_outlasts_a_change_of_the_voters_and_is_removed_by_itself() {
+    let cluster = Cluster::blank(2, 8).await;
+    let [first, learner] = [0, 1].map(|node| cluster.nodes[node].member(1));
+    let node = &cluster.nodes[0];
+    node.start_replica(1, Some(vec![first.clone()])).await;
+    cluster.nodes[1].start_replica(1, None).await;
+    write_all(&cluster, &mut Model::new(), 0..1).await;
+    let replica = node.replica();
+    let adding = replica.change_voters(vec![learner.clone()], vec![first.member]);
+    assert_eq!(node.inside(adding).await, Ok(()));
+    assert_eq!(replica.leadership().members.len(), 2);
+    let removing = replica.remove_learner(learner.member);
+    assert_eq!(node.inside(removing).await, Ok(()));
+    assert_eq!(replica.leadership().members, [first]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn members_are_added_and_removed() {
     let cluster = Cluster::blank(4, 8).await;
     let first = cluster.nodes[0].member(1);
