@@ -66,6 +66,19 @@ fn prefetch(block: *const Free) {
 #[cfg(not(target_arch = "x86_64"))]
 fn prefetch(_block: *const Free) {}
 
+/// The same block, without what the compiler believes of its size.
+///
+/// It takes a block for exactly as large as was asked for. Where it inlines `realloc` or `dealloc` and not `alloc`, it sees a
+/// store into the rest of the block as one that cannot be, and drops others for it: an optimised build so lost the first
+/// eight bytes of a vector that grew to sixteen in place.
+#[inline]
+#[expect(unsafe_code, reason = "nothing else is opaque for certain")]
+fn opaque(mut block: *mut u8) -> *mut u8 {
+    // SAFETY: no instruction.
+    unsafe { std::arch::asm!("/* {0} */", inout(reg) block, options(nostack, preserves_flags)) };
+    block
+}
+
 /// The list for a layout.
 fn list_of(layout: Layout) -> Option<usize> {
     let (size, align) = (layout.size(), layout.align());
@@ -177,7 +190,7 @@ unsafe impl GlobalAlloc for Allocator {
                 // SAFETY: the lists are this thread's; the block is free now, and has room for a pointer.
                 unsafe {
                     let first = &raw mut (*self.lists.get())[list];
-                    let block: *mut Free = block.cast();
+                    let block: *mut Free = opaque(block).cast();
                     (*block).next = *first;
                     *first = block;
                 }
@@ -196,7 +209,7 @@ unsafe impl GlobalAlloc for Allocator {
                 // SAFETY: as the caller promises; both are mimalloc's alone.
                 unsafe { MiMalloc.realloc(block, layout, size) }
             }
-            (old, new) if old == new => block,
+            (old, new) if old == new => opaque(block),
             // SAFETY: both blocks have room for the smaller size, and are two.
             _ => unsafe {
                 let moved = self.alloc(new);

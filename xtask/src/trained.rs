@@ -3,7 +3,9 @@
 //! Built twice in the profile for sweeps: once so that it counts what it runs, and, when it has run some
 //! seeds and an idle cluster, once more by these counts. Where LLVM's BOLT is installed it then lays the
 //! program out anew, so that what runs together stands together: no single function takes much of a run, and
-//! the processor waits for code more than for anything else. Two builds of minutes; traces are the same.
+//! the processor waits for code more than for anything else. Two builds of minutes.
+//!
+//! Invariant: no program is handed out whose traces of the training seeds differ from those of the first build.
 //!
 //! Does not: serve a release of the product, whose load is another.
 
@@ -76,6 +78,9 @@ pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
             built
         }
     };
+    let mut compare = Command::new(&laid_out);
+    compare.args(["determinism", "--seeds", SEEDS, "--against"]);
+    shown(compare.arg(&first)).context("trained: optimised, the program behaves differently")?;
     // Under another name first: a sweep may be running the present one.
     let (path, new) = (home.join("hedgerow-sim"), home.join("hedgerow-sim.new"));
     std::fs::copy(&laid_out, &new).with_context(|| laid_out.display().to_string())?;
