@@ -150,13 +150,14 @@ impl Shrink {
         let limit_s = first.cpu_ns / 1_000_000_000 * LIMIT_TIMES;
         runner.cpu_limit_s = limit_s.max(LEAST_LIMIT_S);
         signals::note_interrupts();
+        let before = Size::of_run(&tape.script, &first);
         let mut attempts = self.begin(&mut runner, first, &out);
         if let Err(code) = self.search(&mut runner, &mut attempts, &out) {
             return code;
         }
         let shrunk = runner.found(attempts.best());
         let figures = Figures {
-            before: Size::of(&tape.script),
+            before,
             after: attempts.best().size(),
             runs: runner.runs,
             rounds: attempts.round(),

@@ -2,7 +2,7 @@
 //!
 //! Of each bug the first seed that shows it is looked for, its run is written down and shrunk, on one core: which edits
 //! are tried, and so the table, hangs on how many run at once, and on nothing else but the budget.
-//! Invariant: a seed that fails without the bug, too, shows nothing of it.
+//! Invariant: a seed or a shrunk tape that fails without the bug, too, shows nothing of it.
 //!
 //! Does not: judge the tapes. They stay in `target/shrinking`, to be read and kept as regressions.
 
@@ -208,7 +208,12 @@ fn one(
     let mut shrink = Command::new(simulator);
     shrink.arg("shrink").arg(tape);
     shrink.args(["--jobs", "1", "--budget", budget, "--out"]);
-    let shrunk = answer(shrink.arg(out), &file(".shrink.json"))?;
+    let shrunk = answer(shrink.arg(&out), &file(".shrink.json"))?;
+    let mut replay = Command::new(simulator);
+    replay.args(["replay", "--no-html", "--mutant", "none"]);
+    if !collected(replay.arg(&out))?.status.success() {
+        bail!("seed {seed}: the shrunk tape fails without the bug, too");
+    }
     Ok((seed, serde_json::from_value(shrunk)?))
 }
 

@@ -5,6 +5,7 @@
 //! every container by himself.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hedgerow_node::Node;
 use hedgerow_proxy::VirtualDisk;
@@ -21,7 +22,7 @@ use super::run::{LOOK_PAUSE, SERVE_LIMIT, nanoseconds, on_node};
 /// The client that abandons the disk; no plan gives a node so many.
 const CLIENT: u32 = ClientId::FIRST_INITIATOR - 1;
 
-/// Has the node take the disk and die in the midst of writes, then starts it again.
+/// Has the node take the disk and die in the midst of writes, then starts it again; `begun` counts the writes.
 ///
 /// # Errors
 /// It cannot take the disk within the bound of service.
@@ -30,6 +31,7 @@ pub(super) async fn abandon(
     cluster: &Cluster,
     agents: &Arc<Agents>,
     abandonment: &Abandonment,
+    begun: &Arc<AtomicUsize>,
 ) -> Result<(), Failure> {
     let give_up = world.now_ns() + nanoseconds(SERVE_LIMIT);
     let index = abandonment.node;
@@ -46,8 +48,15 @@ pub(super) async fn abandon(
             continue;
         };
         for first in 0..abandonment.writes {
-            let agents = Arc::clone(agents);
-            let writing = write(agents, node.clone(), disk.clone(), *abandonment, first);
+            let (agents, begun) = (Arc::clone(agents), Arc::clone(begun));
+            let writing = write(
+                agents,
+                node.clone(),
+                disk.clone(),
+                *abandonment,
+                first,
+                begun,
+            );
             node.env().spawn("abandoned-write", writing);
         }
         world
@@ -68,6 +77,7 @@ async fn write(
     disk: VirtualDisk,
     abandonment: Abandonment,
     first: u32,
+    begun: Arc<AtomicUsize>,
 ) {
     let env = node.env();
     let step = usize::try_from(abandonment.writes).expect("few writes");
@@ -81,6 +91,7 @@ async fn write(
             count: 1,
             deed: Deed::Write,
         };
+        begun.fetch_add(1, Ordering::Relaxed);
         let process = fresh_process(&agents);
         if !operate(&agents, env, &disk, &operation, process).await {
             return;

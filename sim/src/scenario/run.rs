@@ -1,7 +1,7 @@
 //! Running a plan: form, break, heal, converge, judge.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -71,6 +71,8 @@ pub struct Report {
     pub drawn: Vec<ClientOperation>,
     /// Those of them that began.
     pub performed: Vec<ClientOperation>,
+    /// Writes that a node began before it abandoned the disk; no list has them.
+    pub abandoned: usize,
     /// The safety phase began so long after the run did, if it came to that.
     pub safety_began_ns: Option<u64>,
     /// Messages and disk calls that were struck; unknown after a panic.
@@ -101,6 +103,8 @@ pub(super) struct Journal {
     pub(super) history: Arc<Mutex<BlockHistory>>,
     /// Operations that succeeded.
     pub(super) succeeded: Arc<AtomicU64>,
+    /// See [`Report::abandoned`].
+    abandoned: Arc<AtomicUsize>,
     stages: Arc<Mutex<Vec<(u64, &'static str)>>>,
     chronicle: Chronicle,
     /// Why service was not asked for while nodes were away.
@@ -117,6 +121,7 @@ impl Journal {
             operations: Arc::new(Mutex::new(operations)),
             history: Arc::new(Mutex::new(BlockHistory::new())),
             succeeded: Arc::default(),
+            abandoned: Arc::default(),
             stages: Arc::default(),
             chronicle: Chronicle::default(),
             unserved: Arc::default(),
@@ -206,6 +211,7 @@ pub fn run_script(script: &Script, recording: Recording, print: bool) -> Report 
         operations: (all, journal.succeeded.load(Ordering::Relaxed)),
         drawn: operations.drawn().to_vec(),
         performed: operations.performed(),
+        abandoned: journal.abandoned.load(Ordering::Relaxed),
         safety_began_ns: began.map(|(at_ns, _)| *at_ns),
         stages,
         applied: journal.chronicle.deeds(),
@@ -333,7 +339,7 @@ async fn phases(
     }
     if let Some(abandonment) = &plan.abandonment {
         journal.begins(world, "disk abandoned");
-        abandonment::abandon(world, cluster, agents, abandonment).await?;
+        abandonment::abandon(world, cluster, agents, abandonment, &journal.abandoned).await?;
     }
     journal.begins(world, "judged");
     judge(world, script, cluster, agents, seen).await?;

@@ -1,6 +1,7 @@
 //! Single steps that make a script smaller.
 //!
-//! Invariants: an edit never adds a fault, a node or an operation; it yields none when it would
+//! Invariants: an edit never adds a fault or a node, nor an operation but in the place of more;
+//! it yields none when it would
 //! change nothing. Whether the smaller script still fails is not known here.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,7 @@ use crate::tape;
 use crate::world::{DiskIndex, FaultAction, NodeIndex, Strike, TimedFault};
 
 use super::episodes::{delete_orphans, episodes, gather};
-use super::{nodes, rules, times};
+use super::{load, nodes, rules, times};
 
 /// What is left out or made plainer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +25,15 @@ pub enum Edit {
     Service(u64),
     /// The client of each disk that operators make does so many operations at most.
     OtherOperations(u16),
+    /// The node that abandons the disk writes less.
+    Abandonment {
+        /// So many at once, at most.
+        writes: u32,
+        /// For so long, at most.
+        after_ns: u64,
+    },
+    /// So many writes, each as large as can be, take the place of the listed operations, at their moments and nodes.
+    LargeWrites(usize),
     /// A crash that waits for some disk calls or syncs waits for fewer.
     Countdown {
         /// The fault's place.
@@ -190,6 +200,8 @@ impl Edit {
             Self::Operations(list) => only_listed(script, list),
             Self::Service(wanted) => script.service = script.service.min(*wanted),
             Self::OtherOperations(most) => fewer_other_operations(script, *most),
+            Self::Abandonment { writes, after_ns } => abandon_sooner(script, *writes, *after_ns),
+            Self::LargeWrites(count) => load::write_large(script, *count),
             Self::Countdown { fault, calls } => {
                 if let Some(count) = plan.faults.get_mut(*fault).and_then(countdown) {
                     *count = (*count).min(*calls);
@@ -233,16 +245,7 @@ impl Edit {
             Self::KeepNodes(kept) => nodes::keep(script, kept),
             Self::FoldNodes { count, shift } => fold_nodes(script, *count, *shift),
             Self::Plain(feature) => feature.make_plain(script),
-            Self::Strikes(strikes) => {
-                script.strikes.clone_from(strikes);
-                for faults in [&mut plan.formation, &mut plan.faults] {
-                    faults.retain_mut(|fault| {
-                        let had_rates = rules::without_rates(&mut fault.action);
-                        !(had_rates && rules::broken_fields(&fault.action).is_empty())
-                    });
-                    delete_orphans(faults);
-                }
-            }
+            Self::Strikes(strikes) => strikes_for_rates(script, strikes),
             Self::PlainRule { fault, field } => {
                 if let Some(fault) = plan.faults.get_mut(*fault) {
                     rules::make_plain(&mut fault.action, field);
@@ -327,6 +330,24 @@ fn fewer_other_operations(script: &mut Script, most: u16) {
     let plan = &mut script.plan;
     if plan.operators.iter().any(|one| one.creates().is_some()) {
         plan.other_operations = Some(plan.other_operations.unwrap_or(most).min(most));
+    }
+}
+
+fn abandon_sooner(script: &mut Script, writes: u32, after_ns: u64) {
+    if let Some(abandonment) = &mut script.plan.abandonment {
+        abandonment.writes = abandonment.writes.min(writes);
+        abandonment.after_ns = abandonment.after_ns.min(after_ns);
+    }
+}
+
+fn strikes_for_rates(script: &mut Script, strikes: &[Strike]) {
+    script.strikes = strikes.to_vec();
+    for faults in [&mut script.plan.formation, &mut script.plan.faults] {
+        faults.retain_mut(|fault| {
+            let had_rates = rules::without_rates(&mut fault.action);
+            !(had_rates && rules::broken_fields(&fault.action).is_empty())
+        });
+        delete_orphans(faults);
     }
 }
 

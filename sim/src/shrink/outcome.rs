@@ -23,6 +23,8 @@ pub struct Outcome {
     pub drawn: Vec<ClientOperation>,
     /// Those that began.
     pub performed: Vec<ClientOperation>,
+    /// Writes that a node began before it abandoned the disk.
+    pub abandoned: usize,
     /// What was struck.
     pub strikes: Vec<Strike>,
 }
@@ -39,6 +41,7 @@ impl Outcome {
             safety_began_ns: report.safety_began_ns,
             drawn: report.drawn,
             performed: report.performed,
+            abandoned: report.abandoned,
             strikes: report.strikes,
         }
     }

@@ -15,7 +15,7 @@ use super::deletion::Deletion;
 use super::edit::{DeedKind, Edit, Feature, countdown, covers};
 use super::episodes::{episodes, is_one_event};
 use super::outcome::Outcome;
-use super::{nodes, rules, times};
+use super::{load, nodes, rules, times};
 
 /// A wait longer than this is worth cutting.
 const LONG_WAIT_NS: u64 = 400_000_000;
@@ -58,7 +58,7 @@ const SAMPLE_WAYS: usize = 6;
 pub(super) enum Step {
     /// Only what clients did before the end of the faults.
     List,
-    /// What the clients of operators' disks do.
+    /// What the clients of operators' disks do, and whether an abandonment needs its writes.
     Others,
     /// A few operations from all over the list.
     Sample,
@@ -108,6 +108,10 @@ pub(super) enum Step {
     Faults,
     /// Fields of rules.
     Rules,
+    /// The writes of an abandonment.
+    Abandonment,
+    /// Few operations for many.
+    Load,
     /// Round figures.
     Tidy,
 }
@@ -134,6 +138,7 @@ pub(super) const STEPS: &[Step] = &[
     Step::Formation,
     Step::Episodes,
     Step::Nodes,
+    Step::Abandonment,
     Step::Features,
     Step::Waits,
     Step::Gather,
@@ -142,6 +147,7 @@ pub(super) const STEPS: &[Step] = &[
     Step::Weigh,
     Step::Faults,
     Step::Rules,
+    Step::Load,
     Step::Tidy,
 ];
 
@@ -160,7 +166,9 @@ pub(super) fn walk(step: Step, round: u64, script: &Script, outcome: &Outcome) -
     let each = |edits: Vec<Edit>| Walk::Each(edits.into_iter().map(|edit| vec![edit]).collect());
     match step {
         Step::List => Walk::Each(lists(script, outcome)),
-        Step::Others => each(COUNTS.map(Edit::OtherOperations).to_vec()),
+        Step::Others => each(others()),
+        Step::Abandonment => each(load::shorter_abandonments()),
+        Step::Load => Walk::Each(load::few_for_many(script, outcome)),
         Step::Sample => each(samples(script)),
         Step::Countdowns => each(countdowns(script)),
         Step::Splits => Walk::Delete(Edit::DeleteSplits, Deletion::new(script.plan.splits.len())),
@@ -231,6 +239,11 @@ fn lists(script: &Script, outcome: &Outcome) -> Vec<Vec<Edit>> {
         vec![Edit::Operations(early)],
         vec![Edit::Operations(all)],
     ]
+}
+
+fn others() -> Vec<Edit> {
+    let fewer = COUNTS.map(Edit::OtherOperations);
+    [load::NO_WRITERS].into_iter().chain(fewer).collect()
 }
 
 fn samples(script: &Script) -> Vec<Edit> {

@@ -221,6 +221,7 @@ impl Search {
         let own = self.best.plan.seed;
         let others = match self.steps[self.step] {
             Step::Nodes if self.is_last => OTHER_SEEDS,
+            Step::Load if self.round > 1 => OTHER_SEEDS,
             Step::Nodes => SEEDS_MAXIMUM - 1,
             _ => self.round.min(SEEDS_MAXIMUM) - 1,
         };
@@ -269,6 +270,8 @@ impl Search {
     fn take(&mut self, offer: Offer, outcome: Outcome) {
         self.advance(offer.part);
         match self.walk.as_mut().expect("a walk has begun") {
+            // Few operations are left now.
+            Walk::Each(edits) if self.steps[self.step] == Step::Load => edits.clear(),
             Walk::Each(edits) => drop(edits.remove(0)),
             Walk::Delete(_, deletion) => deletion.deleted(),
         }

@@ -11,7 +11,7 @@ use super::outcome::Outcome;
 
 /// So many faults and operations can be read at one go.
 const FEW_FAULTS: usize = 4;
-const FEW_OPERATIONS: usize = 10;
+pub(super) const FEW_OPERATIONS: usize = 10;
 
 /// What is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -59,14 +59,16 @@ impl Size {
     }
 
     /// The same by what happened: until enough operations have succeeded in the end, clients begin as many as they
-    /// have time for.
+    /// have time for, and so does a node that abandons the disk.
     #[must_use]
     pub fn of_run(script: &Script, outcome: &Outcome) -> Self {
         let mut size = Self::of(script);
         let service = usize::try_from(script.service).unwrap_or(usize::MAX);
         let counted = script.operations.iter().flatten().count() + service;
         let more = outcome.performed.len().saturating_sub(counted);
-        size.operations = size.operations.map(|count| count + more);
+        size.operations = size
+            .operations
+            .map(|count| count + more + outcome.abandoned);
         size
     }
 

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::Phase;
 
-use crate::scenario::{ClientId, HALVES_MAXIMUM, OTHER_DISKS_MAXIMUM, OperatorDeed, Plan, Script};
+use crate::scenario::{
+    ClientId, ClientOperation, HALVES_MAXIMUM, OTHER_DISKS_MAXIMUM, OperatorDeed, Plan, Script,
+};
 use crate::world::{FaultAction, NodeIndex, Strike};
 
 use super::TapeError;
@@ -20,6 +22,10 @@ pub const CLIENTS_MAXIMUM: u32 = ClientId::FIRST_INITIATOR - 1;
 pub const BLOCKS_MAXIMUM: u64 = 100_000;
 /// Operations at most.
 pub const OPERATIONS_MAXIMUM: usize = 1_000_000;
+/// Bytes of an operation in one container: with its header a blob must fit half a segment of a simulated journal.
+pub const PIECE_BYTES_MAXIMUM: u64 = 192 << 10;
+/// Its blocks.
+const PIECE_BLOCKS_MAXIMUM: u64 = 8;
 /// Numbers of operations; their tags have forty bits for it.
 const NUMBERS_MAXIMUM: u64 = 1 << 40;
 /// Writes that are under way at once when the disk is abandoned.
@@ -304,6 +310,20 @@ fn check_shape(script: &Script) -> Result<(), TapeError> {
     Ok(())
 }
 
+/// A client beside the proxy may do more at once than any seed draws.
+fn most_blocks(plan: &Plan, operation: &ClientOperation) -> u64 {
+    if operation.client >= ClientId::FIRST_INITIATOR {
+        return plan.most_blocks();
+    }
+    let size = u64::from(plan.policy.block_size);
+    let piece = (PIECE_BYTES_MAXIMUM / size).min(PIECE_BLOCKS_MAXIMUM);
+    let left = plan.container_bytes - plan.offset(operation.block) % plan.container_bytes;
+    match left / size {
+        before_border if before_border <= piece => before_border + piece,
+        _ => piece,
+    }
+}
+
 fn check_operations(script: &Script) -> Result<(), TapeError> {
     let operations = script.operations.as_deref().unwrap_or_default();
     if operations.len() > OPERATIONS_MAXIMUM {
@@ -327,7 +347,7 @@ fn check_operations(script: &Script) -> Result<(), TapeError> {
         within(&place("block"), operation.block, 0, last)?;
         let window = script.plan.window_blocks();
         let left = (window - operation.block % window).min(last - operation.block + 1);
-        let most = left.min(script.plan.most_blocks());
+        let most = left.min(most_blocks(&script.plan, operation));
         within(&place("count"), operation.count, 1, most)?;
         within(&place("number"), operation.number, 0, NUMBERS_MAXIMUM - 2)?;
         if !seen.insert((operation.id(), operation.number)) {

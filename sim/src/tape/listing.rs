@@ -71,14 +71,8 @@ pub fn describe(tape: &Tape) -> String {
     }
     match (&tape.script.operations, tape.script.service) {
         (None, _) => push(&mut text, "clients do what the seed draws"),
-        (Some(_), 0) => push(
-            &mut text,
-            "then every block is read and the cluster is judged",
-        ),
-        (Some(_), wanted) => push(
-            &mut text,
-            &format!("then {wanted} operations must succeed, and the cluster is judged"),
-        ),
+        (Some(_), 0) => {}
+        (Some(_), wanted) => push(&mut text, &format!("then {wanted} operations must succeed")),
     }
     describe_end(plan, &mut text);
     if let Some(failure) = &tape.failure {
@@ -97,10 +91,13 @@ fn describe_end(plan: &Plan, text: &mut String) {
     }
     if let Some(abandonment) = &plan.abandonment {
         let (writes, node) = (abandonment.writes, abandonment.node);
-        let after = milliseconds(abandonment.after_ns);
-        let what = format!("then node {node} is killed {after} after it began {writes} writes");
+        let after = std::time::Duration::from_nanos(abandonment.after_ns);
+        let what = format!(
+            "then node {node} takes the disk, writes {writes} at a time, and is killed after {after:?}"
+        );
         push(text, &what);
     }
+    push(text, "then every block is read and the cluster is judged");
     if let Some(last) = &plan.last_disk {
         let (policy, drains) = (&last.policy, last.drains);
         let then = if drains { ", and a node drains" } else { "" };

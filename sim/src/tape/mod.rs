@@ -19,7 +19,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::scenario::{Failure, FailureKind, Report, Script};
 
 pub(crate) use check::check;
-pub use check::{BLOCKS_MAXIMUM, CLIENTS_MAXIMUM, NODES_MAXIMUM, OPERATIONS_MAXIMUM};
+pub use check::{
+    BLOCKS_MAXIMUM, CLIENTS_MAXIMUM, NODES_MAXIMUM, OPERATIONS_MAXIMUM, PIECE_BYTES_MAXIMUM,
+};
 pub use format::TapeError;
 pub use listing::describe;
 

@@ -24,6 +24,7 @@ fn report(
         virtual_time: Duration::from_secs(60),
         operations: (history.len() as u64, 0),
         drawn: Vec::new(),
+        abandoned: 0,
         performed: Vec::new(),
         safety_began_ns: Some(SECOND_NS),
         strikes: Vec::new(),

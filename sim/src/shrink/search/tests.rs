@@ -1,6 +1,6 @@
 //! The search against failures whose smallest script is known.
 
-use crate::scenario::{ClientId, Deed, FailureKind, Operations, Plan};
+use crate::scenario::{Abandonment, ClientId, Deed, FailureKind, Operations, Plan};
 use crate::world::{Crash, FaultAction, NodeIndex, TimedFault};
 
 use super::super::{Attempts, nodes};
@@ -15,6 +15,11 @@ fn script() -> Script {
     plan.containers = 2;
     plan.policy.block_size = 4_096;
     plan.hot_blocks = 20;
+    plan.abandonment = Some(Abandonment {
+        node: NodeIndex(0),
+        writes: 15,
+        after_ns: 200_000_000,
+    });
     plan.policy.replication_factor = 3;
     let mut faults: Vec<TimedFault> = plan.faults.clone();
     for (at_ns, action) in [
@@ -42,6 +47,12 @@ fn script() -> Script {
     }
 }
 
+/// As if a write took a millisecond.
+fn abandoned(script: &Script) -> usize {
+    let writes = |one: Abandonment| u64::from(one.writes) * one.after_ns.div_ceil(1_000_000);
+    usize::try_from(script.plan.abandonment.map_or(0, writes)).expect("few")
+}
+
 fn outcome(script: &Script, fails: bool) -> Outcome {
     let failure = Verdict {
         kind: FailureKind::Correctness,
@@ -56,6 +67,7 @@ fn outcome(script: &Script, fails: bool) -> Outcome {
         safety_began_ns: None,
         drawn: Vec::new(),
         performed: script.operations.clone().unwrap_or_default(),
+        abandoned: abandoned(script),
         strikes: Vec::new(),
     }
 }
@@ -160,7 +172,25 @@ fn operations_that_ran_count_though_no_list_has_them() {
     let ran = outcome(&script, true);
     (script.operations, script.service) = (Some(Vec::new()), 1);
     let size = Size::of_run(&script, &ran);
-    assert_eq!(size.operations, Some(ran.performed.len()));
+    assert_eq!(size.operations, Some(ran.performed.len() + 15 * 200));
+}
+
+#[test]
+fn an_abandonment_keeps_no_more_writes_than_it_needs() {
+    let (least, _) = shrink(1, |script| abandoned(script) >= 2);
+    let size = Size::of_run(&least, &outcome(&least, true));
+    assert_eq!((size.faults, size.operations), (1, Some(2)));
+}
+
+#[test]
+fn a_few_large_writes_do_where_bytes_are_what_it_takes() {
+    let (least, _) = shrink(2, |script| {
+        let listed = script.operations.iter().flatten().map(|one| one.count);
+        let blocks = listed.sum::<u64>() + u64::try_from(abandoned(script)).expect("few");
+        blocks * u64::from(script.plan.policy.block_size) >= 1 << 20
+    });
+    let size = Size::of_run(&least, &outcome(&least, true));
+    assert_eq!((size.faults, size.operations), (0, Some(3)));
 }
 
 #[test]
