@@ -117,7 +117,7 @@ impl Shared {
         self.env.spawn("raft-heal", healer.run());
     }
 
-    /// Runs a replica that was there before; what it turns out to lack is reported.
+    /// Runs a replica that is registered; what it turns out to lack is reported.
     pub(crate) async fn run_resumed(
         self: &Arc<Self>,
         group: GroupId,

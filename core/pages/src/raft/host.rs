@@ -646,11 +646,19 @@ impl PagesHost {
                 self.0.rest_with(group, me, log, machine);
                 return Err(error);
             }
+            Err(HostError::State(error @ StateError::Damaged(_))) => {
+                self.0.condemn(group, me, error.to_string()).await?;
+                self.0.all_unopened().remove(&group);
+                return Err(HostError::Retired { group, member });
+            }
             Err(error) => return Err(error),
         };
         self.0.all_unopened().remove(&group);
         let log = self.0.start_log(group, &me, core, Some(store), machine);
-        self.0.run(group, me, log).await
+        // It is registered, so nobody starts it again: it runs, rests or is given up, as after a restart.
+        self.0.run_resumed(group, me, log).await?;
+        let stopped = || HostError::Raft(format!("{group}: {member} could not read its state"));
+        self.0.running(group).ok_or_else(stopped)
     }
 
     /// Makes the state of a replica, closes it, and registers the replica. What a start that broke off has
