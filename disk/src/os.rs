@@ -359,12 +359,19 @@ fn failure(path: &str, operation: &'static str, error: &io::Error) -> DiskError 
 /// # Errors
 /// What the operating system says.
 pub fn create_root(path: &Path) -> io::Result<()> {
+    create_synced(path, |parent| {
+        OpenOptions::new().read(true).open(parent)?.sync_all()
+    })
+}
+
+/// Creates what lacks of `path`, and gives `sync` each directory that has a new name in it.
+fn create_synced(path: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let missing = path.ancestors().take_while(|ancestor| !ancestor.exists());
     let missing: Vec<&Path> = missing.collect();
     create_directories(&path)?;
     for parent in missing.iter().rev().filter_map(|created| created.parent()) {
-        OpenOptions::new().read(true).open(parent)?.sync_all()?;
+        sync(parent)?;
     }
     Ok(())
 }

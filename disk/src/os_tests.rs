@@ -137,6 +137,22 @@ fn a_root_is_made_with_all_that_lacks_above_it() {
 }
 
 #[test]
+fn the_name_of_a_new_root_is_synced_and_each_new_one_above_it() {
+    let root = root("synced");
+    create_root(&root).unwrap();
+    let below = root.join("a/b");
+    let mut synced = Vec::new();
+    let created = create_synced(&below, |parent| {
+        assert!(below.is_dir(), "a name is synced once it is there");
+        synced.push(parent.to_path_buf());
+        Ok(())
+    });
+    created.unwrap();
+    assert_eq!(synced, [root.clone(), root.join("a")]);
+    std::fs::remove_dir_all(&root).unwrap();
+}
+
+#[test]
 fn a_root_has_one_owner_at_a_time() {
     let root = root("locked");
     let disk = OsDisk::open(&root).unwrap();

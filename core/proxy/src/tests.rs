@@ -2,6 +2,7 @@
 //! time.
 
 mod changes;
+mod leases;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -77,6 +78,8 @@ struct State {
     mute_root: bool,
     /// They are answered after a while, not at once.
     slow_root: bool,
+    /// Renewals are refused.
+    lease_ended: bool,
     /// So often the disk was attached.
     attached: u64,
     /// Rises of the generation that are not of our attachments.
@@ -163,6 +166,9 @@ impl Other {
             RootCommand::Detach { .. } => {
                 self.with(|state| state.detached = true);
                 RootOutcome::Done
+            }
+            RootCommand::Renew(_) if self.with(|state| state.lease_ended) => {
+                RootOutcome::Refused(RootRefusal::LeaseEnded)
             }
             _ => RootOutcome::Renewed { renewed_at: 1 },
         };
@@ -469,7 +475,10 @@ struct Stage {
 
 impl Stage {
     async fn set() -> Self {
-        let env = MemoryNetwork::new(3).env();
+        Self::set_in(MemoryNetwork::new(3).env()).await
+    }
+
+    async fn set_in(env: Env) -> Self {
         let identity = Identity {
             cluster: Some(ClusterId(1)),
             node: NODE,

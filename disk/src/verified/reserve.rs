@@ -102,3 +102,87 @@ impl Reserve {
         self.0.release();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Weak;
+
+    use hedgerow_env::{BlockingFile, BoxFuture, File};
+
+    use super::*;
+    use crate::testing::World;
+
+    type Answer<T> = BoxFuture<'static, Result<T, DiskError>>;
+
+    /// A disk and its one file, which notes each new length and whether another thread was kept out meanwhile.
+    #[derive(Debug, Clone)]
+    struct Watched {
+        reserve: Weak<Inner>,
+        resizes: Arc<Mutex<Vec<(u64, bool)>>>,
+    }
+
+    impl BlockingFile for Watched {
+        fn resize(&self, length: u64) -> Result<(), DiskError> {
+            let reserve = self.reserve.upgrade().unwrap();
+            let is_locked = reserve.held.try_lock().is_err();
+            self.resizes.lock().unwrap().push((length, is_locked));
+            Ok(())
+        }
+        fn length(&self) -> Result<u64, DiskError> {
+            Ok(0)
+        }
+        fn read_at(&self, _: u64, _: &mut [u8]) -> Result<(), DiskError> {
+            unreachable!()
+        }
+        fn write_at(&self, _: u64, _: &[u8]) -> Result<(), DiskError> {
+            unreachable!()
+        }
+        fn sync(&self) -> Result<(), DiskError> {
+            unreachable!()
+        }
+    }
+
+    impl Disk for Watched {
+        fn open_blocking(&self, _: &str, _: OpenMode) -> Result<Arc<dyn BlockingFile>, DiskError> {
+            Ok(Arc::new(self.clone()))
+        }
+        fn open(&self, _: &str, _: OpenMode) -> Answer<Arc<dyn File>> {
+            unreachable!()
+        }
+        fn rename(&self, _: &str, _: &str) -> Answer<()> {
+            unreachable!()
+        }
+        fn remove(&self, _: &str) -> Answer<()> {
+            unreachable!()
+        }
+        fn list(&self, _: &str) -> Answer<Vec<String>> {
+            unreachable!()
+        }
+        fn sync_directory(&self, _: &str) -> Answer<()> {
+            unreachable!()
+        }
+        fn free_bytes(&self, _: &str) -> Answer<u64> {
+            unreachable!()
+        }
+    }
+
+    /// Who came between a release's word and its deed would find the file long, and count it as held.
+    #[test]
+    fn nobody_comes_in_while_the_file_of_a_reserve_changes() {
+        let world = World::new(1);
+        let resizes = Arc::new(Mutex::new(Vec::new()));
+        let reserve = Arc::new_cyclic(|reserve: &Weak<Inner>| Inner {
+            env: world.env(),
+            disk: Arc::new(Watched {
+                reserve: reserve.clone(),
+                resizes: Arc::clone(&resizes),
+            }),
+            path: "reserve".to_owned(),
+            bytes: 4096,
+            held: Mutex::new(false),
+        });
+        reserve.hold().unwrap();
+        reserve.release();
+        assert_eq!(*resizes.lock().unwrap(), [(4096, true), (0, true)]);
+    }
+}

@@ -103,8 +103,7 @@ async fn strays(cluster: &Cluster, disks: &[DiskRecord]) -> Result<Vec<Stray>, F
                         node,
                         store: store.id(),
                         name,
-                        // Of a container without entries no placement is told.
-                        owed: is_deleted(name) || placement.is_some() && !is_member,
+                        owed: is_deleted(name) || has_left(placement, store.id()),
                         why,
                     });
                 }
@@ -112,6 +111,11 @@ async fn strays(cluster: &Cluster, disks: &[DiskRecord]) -> Result<Vec<Stray>, F
         }
     }
     Ok(strays)
+}
+
+/// Whether a store is known to be no member. Of a container without entries no placement is told.
+fn has_left(placement: Option<&Placement>, store: StoreId) -> bool {
+    placement.is_some_and(|told| told.members.iter().all(|member| member.store != store))
 }
 
 /// The failure, with what the shards say of the first names: it helps whoever looks for the cause.
@@ -141,4 +145,30 @@ async fn leaked(cluster: &Cluster, strays: &[Stray]) -> Failure {
         ));
     }
     Failure::liveness(ORACLE, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::{Generation, NodeId, PlacementEpoch};
+    use hedgerow_protocol::{Layout, MemberState, PlacementMember};
+
+    use super::*;
+
+    #[test]
+    fn no_store_counts_as_having_left_a_container_without_entries() {
+        let placement = Placement {
+            epoch: PlacementEpoch(1),
+            generation: Generation(1),
+            members: vec![PlacementMember {
+                store: StoreId(1),
+                node: NodeId(1),
+                state: MemberState::Active,
+            }],
+            layout: Layout::Replicated { copies: 1 },
+            write_quorum: 1,
+        };
+        assert!(!has_left(None, StoreId(1)));
+        assert!(!has_left(Some(&placement), StoreId(1)));
+        assert!(has_left(Some(&placement), StoreId(2)));
+    }
 }

@@ -204,3 +204,18 @@ async fn check_blob(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_node::Limits;
+
+    use super::*;
+
+    #[test]
+    fn the_rarest_scrub_leaves_time_to_repair_what_it_finds() {
+        let pause = Duration::from_millis(Limits::chosen(|| 2).scrub_ms);
+        // Clocks run up to a tenth too slow.
+        let found = pause * 10 / 9;
+        assert!(found + Duration::from_secs(5) <= PATIENCE, "{pause:?}");
+    }
+}

@@ -619,3 +619,22 @@ fn draw_restoration(
     };
     (random.chance(1, 4) && replication_factor > 1).then_some(drawn)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_hot_block_has_a_place_of_its_own_on_the_disk() {
+        for seed in 0..500 {
+            let plan = Plan::draw(seed);
+            let mut end = 0;
+            for block in 0..plan.hot_blocks {
+                assert!(plan.offset(block) >= end, "seed {seed}, block {block}");
+                end = plan.offset(block) + u64::from(plan.policy.block_size);
+            }
+            let disk_bytes = u64::from(plan.containers) * plan.container_bytes;
+            assert!(end <= disk_bytes, "seed {seed}");
+        }
+    }
+}

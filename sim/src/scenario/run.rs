@@ -773,21 +773,4 @@ pub(super) fn nanoseconds(duration: Duration) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_disk_that_failed_excuses_a_halt() {
-        let text = || String::from("why");
-        assert!(is_excused(&HaltReason::DiskFailed(text()), true, false));
-        assert!(!is_excused(&HaltReason::DiskFailed(text()), false, false));
-        for reason in [
-            HaltReason::RolledBack(text()),
-            HaltReason::CannotServe(text()),
-        ] {
-            assert!(!is_excused(&reason, true, false), "{reason}");
-            assert!(is_excused(&reason, false, true), "{reason}");
-        }
-        assert!(!is_excused(&HaltReason::Invariant(text()), true, true));
-    }
-}
+mod tests;

@@ -92,9 +92,7 @@ impl ScatteredRot {
                 if spared.is_empty() {
                     break;
                 }
-                let (name, mut copies) = spared.swap_remove(random.index(spared.len()));
-                // While a shard is split two of them name it.
-                spared.retain(|(other, _)| *other != name);
+                let (name, mut copies) = take_one(&mut spared, random);
                 let copy = copies.swap_remove(random.index(copies.len()));
                 cluster.note_rotten(name, copy.store);
                 let offset = copy.offset + random.below(copy.bytes);
@@ -143,5 +141,36 @@ impl ScatteredRot {
                 (held.name, copies.collect::<Vec<_>>())
             });
         whole.filter(|(_, copies)| copies.len() > 1).collect()
+    }
+}
+
+/// Takes any blob out of those that may rot.
+fn take_one(spared: &mut Vec<(BlobName, Vec<Copy>)>, random: &mut Random) -> (BlobName, Vec<Copy>) {
+    let (name, copies) = spared.swap_remove(random.index(spared.len()));
+    // While a shard is split two of them name it.
+    spared.retain(|(other, _)| *other != name);
+    (name, copies)
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::Sequence;
+
+    use super::*;
+
+    #[test]
+    fn a_blob_that_two_shards_name_is_struck_once() {
+        let name = |number| BlobName {
+            sequence: Sequence(number),
+            ..BlobName::default()
+        };
+        let mut spared = Vec::from([1, 2, 1].map(|number| (name(number), Vec::new())));
+        let mut random = Random::from_seed(1);
+        let mut struck = Vec::new();
+        while !spared.is_empty() {
+            struck.push(take_one(&mut spared, &mut random).0);
+        }
+        struck.sort_unstable();
+        assert_eq!(struck, [name(1), name(2)]);
     }
 }

@@ -222,4 +222,14 @@ mod tests {
         written.forget();
         assert!(offsets(&written).is_empty());
     }
+
+    #[test]
+    fn the_first_frame_of_a_journal_never_settles_to_rot() {
+        let mut written = WrittenPlaces::default();
+        written.note("0/journal/0000000000000000.journal", 0, 512, 0);
+        assert_eq!(written.settled(QUIET_NS).count(), 0);
+        written.note("0/journal/0000000000000000.journal", 512, 512, 0);
+        written.note("0/journal/0000000000000001.journal", 0, 512, 0);
+        assert_eq!(written.settled(QUIET_NS).count(), 2);
+    }
 }

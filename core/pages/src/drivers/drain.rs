@@ -126,12 +126,7 @@ impl Drivers {
             .map(|node| (node.node, Left::default()))
             .collect();
         for disk in disks {
-            let mut containers = containers(disk);
-            loop {
-                let some: Vec<ContainerId> = containers.by_ref().take(AT_ONCE).collect();
-                if some.is_empty() {
-                    break;
-                }
+            for some in in_steps(containers(disk)) {
                 if !self.still_drain(replica, draining).await {
                     return;
                 }
@@ -253,6 +248,16 @@ fn containers(disk: &DiskRecord) -> impl Iterator<Item = ContainerId> + use<> {
     })
 }
 
+/// [`AT_ONCE`] at a time, and none before its turn: a large disk may have millions.
+fn in_steps(
+    mut containers: impl Iterator<Item = ContainerId>,
+) -> impl Iterator<Item = Vec<ContainerId>> {
+    std::iter::from_fn(move || {
+        let some: Vec<ContainerId> = containers.by_ref().take(AT_ONCE).collect();
+        (!some.is_empty()).then_some(some)
+    })
+}
+
 fn has_store(node: &NodeRecord, store: StoreId) -> bool {
     node.stores.iter().any(|record| record.store == store)
 }
@@ -291,5 +296,17 @@ mod tests {
         assert_eq!(left(3, 0, 0), "3 containers left");
         assert_eq!(left(3, 1, 0), "3 containers left, 1 need another node");
         assert_eq!(left(0, 0, 2), "0 containers left, 2 could not be asked for");
+    }
+
+    #[test]
+    fn a_walk_holds_only_the_containers_of_its_step() {
+        let made = std::cell::Cell::new(0);
+        let containers = std::iter::repeat_with(|| {
+            made.set(made.get() + 1);
+            ContainerId::default()
+        });
+        let steps = in_steps(containers.take(AT_ONCE + 1));
+        let seen: Vec<(usize, usize)> = steps.map(|some| (some.len(), made.get())).collect();
+        assert_eq!(seen, [(AT_ONCE, AT_ONCE), (1, AT_ONCE + 1)]);
     }
 }

@@ -1,0 +1,49 @@
+//! What a proxy says when the root has ended its lease: the simulator judges by that.
+
+use hedgerow_env::{EnvParts, Events, Level};
+use hedgerow_net::testing::TestParts;
+
+use super::*;
+
+/// What was logged as an error.
+#[derive(Default)]
+struct Errors(Mutex<Vec<String>>);
+
+impl Events for Errors {
+    fn enabled(&self, level: Level) -> bool {
+        level == Level::Error
+    }
+
+    fn emit(&self, _level: Level, _component: &'static str, message: std::fmt::Arguments<'_>) {
+        self.0.lock().unwrap().push(message.to_string());
+    }
+}
+
+/// From half a second after an attach on the root is silent for so long, and then refuses renewals.
+async fn complains_after(silence_ms: u64) -> bool {
+    let errors = Arc::new(Errors::default());
+    let env = Env::new(EnvParts {
+        events: errors.clone(),
+        ..TestParts::with_network(Arc::new(MemoryNetwork::new(3)))
+    });
+    let stage = Stage::set_in(env).await;
+    let disk = stage.attach().await;
+    stage.env.sleep(Duration::from_millis(500)).await;
+    stage.other.with(|state| state.mute_root = true);
+    stage.env.sleep(Duration::from_millis(silence_ms)).await;
+    stage.other.with(|state| {
+        state.mute_root = false;
+        state.lease_ended = true;
+    });
+    stage.env.sleep(Duration::from_millis(700)).await;
+    assert!(disk.is_lost(), "the refusal was heard");
+    let said = errors.0.lock().unwrap();
+    said.iter().any(|text| text.contains("while it stood"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_lease_is_judged_by_when_it_is_heard_of() {
+    assert!(complains_after(0).await);
+    // A renewal begins at 3 s, the lease runs out at 4 s, and the second attempt is refused at 4.5 s.
+    assert!(!complains_after(3_700).await);
+}

@@ -1,0 +1,243 @@
+//! The steps of a run, on small clusters: none of them may blame the product for what the simulator did.
+
+use bytes::Bytes;
+use hedgerow_env::MapEpoch;
+use hedgerow_protocol::{Policy, ShardTable};
+use hedgerow_proxy::OperationTag;
+
+use super::*;
+use crate::scenario::{OperatorAction, OperatorDeed, Split};
+use crate::world::{Crash, LinkRules, NodeStatus};
+
+const FIRST: NodeIndex = NodeIndex(0);
+const SECOND_NS: u64 = 1_000_000_000;
+
+/// Three nodes, and one copy of each blob.
+fn small() -> Plan {
+    Plan {
+        nodes: 3,
+        racks: 3,
+        policy: Policy {
+            replication_factor: 1,
+            ..Policy::default()
+        },
+        ..Plan::plain()
+    }
+}
+
+/// Tells a story of nodes that have just been started; their clients rest.
+fn check<F>(plan: Plan, story: impl FnOnce(World, Cluster) -> F + Send + 'static)
+where
+    F: Future<Output = ()> + 'static,
+{
+    let script = Script::from(plan);
+    let run = run_in_world(config(&script), move |world| async move {
+        let agents = Agents::new(&world, &script.plan, &Journal::new(&script));
+        let cluster = Cluster::start(&world, &script.plan, agents);
+        story(world, cluster).await;
+    });
+    assert_eq!(run.err().map(|failure| failure.message), None);
+}
+
+/// Waits until the disk is made and every group has its members.
+async fn settle(world: &World, cluster: &Cluster) {
+    form(world, cluster.plan(), cluster).await.unwrap();
+    world.sleep(Duration::from_secs(5)).await;
+    oracles::replicas::check_groups(world, cluster, 0)
+        .await
+        .unwrap();
+}
+
+fn fault(at_ns: u64, action: FaultAction) -> TimedFault {
+    TimedFault { at_ns, action }
+}
+
+#[test]
+fn only_a_disk_that_failed_excuses_a_halt() {
+    let text = || String::from("why");
+    assert!(is_excused(&HaltReason::DiskFailed(text()), true, false));
+    assert!(!is_excused(&HaltReason::DiskFailed(text()), false, false));
+    for reason in [
+        HaltReason::RolledBack(text()),
+        HaltReason::CannotServe(text()),
+    ] {
+        assert!(!is_excused(&reason, true, false), "{reason}");
+        assert!(is_excused(&reason, false, true), "{reason}");
+    }
+    assert!(!is_excused(&HaltReason::Invariant(text()), true, true));
+}
+
+#[test]
+fn healing_mends_a_lossy_link() {
+    check(small(), |world, cluster| async move {
+        let lossy = LinkRules {
+            loss_ppm: 200_000,
+            ..LinkRules::default()
+        };
+        world.set_link(FIRST, NodeIndex(1), lossy);
+        heal(&world, cluster.plan(), &cluster);
+        assert_eq!(world.link(FIRST, NodeIndex(1)), LinkRules::default());
+    });
+}
+
+#[test]
+fn no_crash_strikes_after_the_healing() {
+    check(small(), |world, cluster| async move {
+        let calls = world.disk_calls(FIRST);
+        world.crash_after_calls(FIRST, 1, Crash::KILL);
+        heal(&world, cluster.plan(), &cluster);
+        world.sleep(Duration::from_secs(1)).await;
+        assert!(world.disk_calls(FIRST) > calls, "its call has come");
+        assert!(matches!(world.status(FIRST), NodeStatus::Up));
+    });
+}
+
+#[test]
+fn no_image_is_restored_after_the_healing() {
+    check(small(), |world, cluster| async move {
+        assert!(world.apply(&FaultAction::KeepImage(FIRST)));
+        heal(&world, cluster.plan(), &cluster);
+        assert!(world.crash(FIRST, Crash::KILL));
+        assert!(!world.apply(&FaultAction::RestoreImage(FIRST)));
+    });
+}
+
+#[test]
+fn an_image_may_come_back_only_once_somebody_knows_better() {
+    check(small(), |world, cluster| async move {
+        settle(&world, &cluster).await;
+        let images = Images::new(cluster);
+        assert!(images.permits(&FaultAction::KeepImage(FIRST)));
+        assert!(!images.permits(&FaultAction::RestoreImage(FIRST)));
+        world.crash(FIRST, Crash::KILL);
+        world.restart_if_down(FIRST);
+        world.sleep(Duration::from_secs(15)).await;
+        assert!(images.permits(&FaultAction::RestoreImage(FIRST)));
+    });
+}
+
+#[test]
+fn a_store_that_wrote_nothing_since_its_image_is_left_alone() {
+    check(small(), |world, cluster| async move {
+        settle(&world, &cluster).await;
+        let life = world.incarnation(FIRST);
+        let image = Image::of(&world, &cluster, FIRST);
+        assert_eq!(restoration::restore(&world, &cluster, &image).await, Ok(()));
+        assert_eq!(world.incarnation(FIRST), life);
+    });
+}
+
+#[test]
+fn a_founder_that_crashes_after_its_planned_restart_is_started_again() {
+    let formation = vec![
+        fault(1, FaultAction::CrashAfterCalls(FIRST, 20, Crash::RESET)),
+        fault(2, FaultAction::Restart(FIRST)),
+    ];
+    let plan = Plan {
+        formation,
+        ..small()
+    };
+    check(plan, |world, cluster| async move {
+        let (plan, life) = (cluster.plan(), world.incarnation(FIRST));
+        world.schedule(shifted(&plan.formation, world.now_ns(), &cluster));
+        assert_eq!(form(&world, plan, &cluster).await, Ok(()));
+        assert!(world.incarnation(FIRST) > life, "the crash has struck");
+    });
+}
+
+/// A node loses its disk while it drains, and joins as another one of the same name.
+#[test]
+fn a_drain_is_taken_back_from_a_node_whose_name_another_has_too() {
+    let (node, until_ns) = (NodeIndex(4), 15 * SECOND_NS);
+    let plan = Plan {
+        nodes: 5,
+        racks: 3,
+        pause: Duration::from_millis(200),
+        safety: Duration::from_secs(16),
+        operators: vec![OperatorAction {
+            at_ns: SECOND_NS,
+            deed: OperatorDeed::Drain { node, until_ns },
+        }],
+        faults: vec![
+            fault(5 * SECOND_NS, FaultAction::Crash(node, Crash::KILL)),
+            fault(6 * SECOND_NS, FaultAction::WipeDisk(node)),
+            fault(7 * SECOND_NS, FaultAction::Restart(node)),
+        ],
+        ..Plan::plain()
+    };
+    let report = run_plan(&plan, Recording::HashOnly, false);
+    assert_eq!((report.verdict, report.excused), (Ok(()), None));
+}
+
+/// After a split every node's table leads to the wrong shard for a second.
+#[test]
+fn an_oracle_asks_again_when_a_table_has_led_it_astray() {
+    check(small(), |world, cluster| async move {
+        settle(&world, &cluster).await;
+        Splitter::new(&[Split { at_ns: 0, which: 0 }]).look(&world, &cluster, 0);
+        world.sleep(Duration::from_secs(5)).await;
+        oracles::shards::check(&world, &cluster).await.unwrap();
+        world.sleep(Duration::from_secs(5)).await;
+        let disks = operating::disks(&world, &cluster).await.unwrap();
+        let right = cluster.node(FIRST).unwrap().groups().directory().table();
+        assert_eq!(right.shards.len(), 2, "the split is known");
+        let mut wrong = right.clone();
+        wrong.shards.reverse();
+        let teach = |table: &ShardTable, later: u64| {
+            for (_, node) in cluster.nodes() {
+                let mut table = table.clone();
+                table.epoch = MapEpoch(table.epoch.0 + later);
+                assert!(node.groups().directory().learn_table(table));
+            }
+        };
+        teach(&wrong, 100);
+        let mended_ns = world.now_ns() + SECOND_NS;
+        let mending = async {
+            world.sleep_until_ns(mended_ns).await;
+            teach(&right, 200);
+        };
+        let judging = async {
+            let verdict = oracles::blobs::check(&world, &cluster, &disks, None).await;
+            assert_eq!(verdict, Ok(()));
+            assert!(world.now_ns() >= mended_ns, "it was refused at first");
+        };
+        futures_util::future::join(mending, judging).await;
+    });
+}
+
+/// Stores are said to hold a blob that they never had. Replicas that are cut off may lag, and prove nothing.
+#[test]
+fn only_a_confirmed_leader_convicts_a_store_of_lacking_a_blob() {
+    check(small(), |world, cluster| async move {
+        settle(&world, &cluster).await;
+        let node = cluster.node(FIRST).unwrap();
+        let proxy = node.proxy().unwrap();
+        let writing = async move {
+            let disk = proxy.attach(DISK).await.unwrap();
+            let data = Bytes::from(vec![7; 4096]);
+            disk.write(0, data, OperationTag(1)).await.unwrap();
+        };
+        on_node(&world, &node, writing).await.unwrap();
+        let mut held = oracles::openings::held(&world, &cluster).await;
+        let stores = cluster
+            .nodes()
+            .into_iter()
+            .flat_map(|(_, node)| node.stores());
+        held[0].1.holders = stores.map(|store| store.id()).collect();
+        let openings = cluster.openings();
+        let accuse = || {
+            for index in cluster.indexes() {
+                openings.compare(&cluster, index, &held);
+            }
+        };
+        accuse();
+        assert!(openings.look(&world, &cluster).await.is_err());
+        world.sleep(Duration::from_secs(1)).await;
+        for index in cluster.indexes() {
+            world.isolate(index);
+        }
+        world.sleep(Duration::from_secs(1)).await;
+        accuse();
+        assert_eq!(openings.look(&world, &cluster).await, Ok(()));
+    });
+}
