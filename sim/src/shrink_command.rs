@@ -190,6 +190,7 @@ impl Shrink {
                 .is_wanted(&outcome)
                 .then(|| begin(earlier.script, outcome))
         });
+        let earlier = earlier.filter(|earlier| earlier.size().weight() < search.size().weight());
         if let Some(earlier) = &earlier {
             runner.progress(earlier, "an earlier result");
         }
@@ -246,12 +247,12 @@ impl Shrink {
     }
 }
 
-/// Whether an earlier result tells of the tape's failure in fewer things.
+/// Whether an earlier result tells of the tape's failure in another way.
 fn goes_on(tape: &Tape, earlier: &Tape) -> bool {
     let both = tape.failure.as_ref().zip(earlier.failure.as_ref());
     earlier.mutant == tape.mutant
         && both.is_none_or(|(one, other)| one.is_like(other))
-        && Size::of(&earlier.script) < Size::of(&tape.script)
+        && earlier.script != tape.script
 }
 
 fn beside(tape: &Path) -> PathBuf {

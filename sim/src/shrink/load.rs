@@ -3,7 +3,8 @@
 //! One that takes a journal which has gone round needs bytes, whoever writes them; one that takes a race needs tries,
 //! and other seeds give these as well as more operations do.
 //!
-//! Invariant: these edits are offered for scripts of many operations alone, and leave few: none is made twice.
+//! Invariant: no edit is made twice. An abandonment only ever gets shorter; the other edits are offered for scripts of
+//! many listed operations alone, and leave few.
 
 use std::time::Duration;
 
@@ -55,11 +56,14 @@ pub(super) fn few_for_many(script: &Script, outcome: &Outcome) -> Vec<Vec<Edit>>
     let mut last = by_time(script);
     last.drain(..last.len().saturating_sub(FEW_OPERATIONS));
     let large = Edit::LargeWrites(FEW_OPERATIONS);
-    let mut ways = vec![
-        vec![NO_WRITERS, Edit::Operations(last)],
-        vec![NO_WRITERS, large.clone(), Edit::Plain(Feature::LeastLogs)],
-        vec![NO_WRITERS, large.clone()],
-    ];
+    let mut ways = vec![vec![NO_WRITERS, Edit::Operations(last)]];
+    // Without them the rest of a way would leave as many operations as there were.
+    if large.apply(script).is_none() {
+        return ways;
+    }
+    let least_logs = Edit::Plain(Feature::LeastLogs);
+    ways.push(vec![NO_WRITERS, large.clone(), least_logs]);
+    ways.push(vec![NO_WRITERS, large.clone()]);
     // Where a container's copies lie hangs on who writes it first.
     let there = script
         .plan

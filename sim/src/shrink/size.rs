@@ -78,7 +78,8 @@ impl Size {
     }
 
     /// Orders scripts of which one has fewer faults and the other fewer operations: the lighter is the easier to read.
-    pub(super) fn weight(self) -> impl Ord {
+    #[must_use]
+    pub fn weight(self) -> impl Ord {
         let operations = self.operations.unwrap_or_default();
         let things = self.faults * FEW_OPERATIONS + operations * FEW_FAULTS;
         let is_drawn = self.operations.is_none();

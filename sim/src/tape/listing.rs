@@ -92,8 +92,12 @@ fn describe_end(plan: &Plan, text: &mut String) {
     if let Some(abandonment) = &plan.abandonment {
         let (writes, node) = (abandonment.writes, abandonment.node);
         let after = std::time::Duration::from_nanos(abandonment.after_ns);
+        let does = match writes {
+            0 => "nothing".to_owned(),
+            _ => format!("{writes} at a time"),
+        };
         let what = format!(
-            "then node {node} takes the disk, writes {writes} at a time, and is killed after {after:?}"
+            "then node {node} takes the disk, writes {does}, and is killed after {after:?}"
         );
         push(text, &what);
     }
