@@ -12,6 +12,7 @@ use hedgerow_protocol::{Location, Residence, Roles};
 use hedgerow_proxy::ProxyConfig;
 
 use crate::limits::Limits;
+use crate::paces::Paces;
 use crate::traffic::Traffic;
 
 /// Most pools of a node (DESIGN section 1).
@@ -116,6 +117,8 @@ pub struct Extremes {
     pub limits: Limits,
     /// What bounds the traffic with others.
     pub traffic: Traffic,
+    /// How eagerly it does what no client waits for.
+    pub paces: Paces,
 }
 
 impl StoreScale {
@@ -155,6 +158,7 @@ impl StoreScale {
                 config.journal.segments = extremes.journal_segments;
                 config.journal.memory_bytes = extremes.journal_memory_bytes;
                 extremes.limits.store(&mut config);
+                extremes.paces.store(&mut config);
             }
         }
         config
@@ -182,6 +186,7 @@ impl StoreScale {
             },
             Self::Extreme(extremes) => {
                 let config = extremes.traffic.hblock(Self::Simulation.hblock());
+                let config = extremes.paces.hblock(config);
                 HBlockConfig {
                     sweep_interval: extremes.sweep_interval,
                     feed: FeedConfig {
@@ -240,7 +245,7 @@ impl StoreScale {
                 snapshot_entries: extremes.snapshot_entries,
                 kept_entries: extremes.kept_entries,
                 state_rows_bytes: extremes.state_rows_bytes,
-                ..extremes.limits.raft(config)
+                ..extremes.limits.raft(extremes.paces.raft(config))
             },
         }
     }

@@ -8,42 +8,11 @@ use std::time::Duration;
 
 use hedgerow_hblock::{FeedConfig, HBlockConfig};
 use hedgerow_net::{RpcConfig, VersionRange};
-use serde::{Deserialize, Serialize};
 
-macro_rules! figures {
-    ($(
-        $(#[doc = $doc:literal])*
-        $name:ident: $kind:ty = [$least:expr, $usual:expr, $most:expr];
-    )*) => {
-        /// The figures.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-        #[serde(deny_unknown_fields, default)]
-        pub struct Traffic {
-            $($(#[doc = $doc])* pub $name: $kind,)*
-        }
-
-        impl Traffic {
-            /// As usual.
-            pub const USUAL: Self = Self { $($name: $usual,)* };
-
-            /// Each figure is at its least, as usual, or at its most, as `choose` answers 0, 1 or 2.
-            #[must_use]
-            pub fn chosen(mut choose: impl FnMut() -> usize) -> Self {
-                Self { $($name: [$least, $usual, $most][choose()],)* }
-            }
-
-            fn check_each(&self) -> Result<(), String> {
-                $(if !($least..=$most).contains(&self.$name) {
-                    let (name, value) = (stringify!($name), self.$name);
-                    return Err(format!("{name}: {value} is not within {} to {}", $least, $most));
-                })*
-                Ok(())
-            }
-        }
-    };
-}
+use crate::figures::figures;
 
 figures! {
+    Traffic:
     /// Bytes of the largest message. The least holds the largest blob with its head, and what a replica sends at once.
     message_bytes: u32 = [5 << 18, 8 << 20, 8 << 20];
     /// Requests that may wait for their answer on one connection. Each group of a node has some under way.
@@ -138,12 +107,6 @@ impl Traffic {
             },
             ..config
         }
-    }
-}
-
-impl Default for Traffic {
-    fn default() -> Self {
-        Self::USUAL
     }
 }
 

@@ -300,6 +300,7 @@ impl Draw<'_> {
             | Class::Phases
             | Class::Shapes
             | Class::Extremes
+            | Class::Paces
             | Class::CrashLoops
             | Class::Additions
             | Class::SeveralDisks

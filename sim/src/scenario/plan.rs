@@ -505,7 +505,8 @@ impl Struck {
     ) -> Self {
         let mut faults = nemesis::draw(&mut stream(seed, 5), *ground, moves);
         // Whoever asks for damage is not told a story instead. (It would set the length of the run, too.)
-        let is_told_all_the_same = |class: &Class| *class == Class::SeveralDisks;
+        let is_told_all_the_same =
+            |class: &Class| matches!(class, Class::SeveralDisks | Class::Paces);
         let is_mixed = stream(seed, 106).chance(1, ONE_IS_MIXED_OF);
         let story = match wanted.iter().all(is_told_all_the_same) && !is_mixed {
             true => draw_story(seed, ground),

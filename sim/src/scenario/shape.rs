@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use hedgerow_env::Random;
-use hedgerow_node::{Extremes, GroupTiming, Limits, Traffic};
+use hedgerow_node::{Extremes, GroupTiming, Limits, Paces, Traffic};
 use serde::{Deserialize, Serialize};
 
 use super::classes::Class;
@@ -16,6 +16,8 @@ use super::classes::Class;
 const ONE_UNUSUAL_OF: u64 = 8;
 /// Of so many seeds one has tunables at their extremes.
 const ONE_EXTREME_OF: u64 = 5;
+/// Of so many seeds one has work in the background at its most eager or its slowest.
+const ONE_PACED_OF: u64 = 128;
 /// Of so many seeds one has stores that sweep as rarely as on servers.
 const ONE_RARELY_SWEPT_OF: u64 = 3;
 /// Of so many seeds one has groups whose states are too large to have every row in memory, or become so.
@@ -76,7 +78,7 @@ pub(super) fn draw(random: &mut Random, replication_factor: u8, wanted: &[Class]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tunables {
-    /// Segments of a journal, of 512 KiB each.
+    /// Segments of a journal, as a rule of 512 KiB each.
     pub journal_segments: u64,
     /// Bytes of records that a journal keeps in memory.
     pub journal_memory_bytes: usize,
@@ -112,6 +114,9 @@ pub struct Tunables {
     /// What bounds the traffic between them.
     #[serde(default)]
     pub traffic: Traffic,
+    /// How eagerly they do what no client waits for.
+    #[serde(default)]
+    pub paces: Paces,
 }
 
 fn usual_sweep_s() -> u64 {
@@ -144,6 +149,7 @@ impl Tunables {
         state_rows_bytes: 4 << 20,
         limits: Limits::USUAL,
         traffic: Traffic::USUAL,
+        paces: Paces::USUAL,
     };
 
     /// As usual, but for leaders that look five times as often at what they have to do.
@@ -203,6 +209,7 @@ impl Tunables {
             feed_page: self.feed_page,
             limits: self.limits,
             traffic: self.traffic,
+            paces: self.paces,
         }
     }
 
@@ -241,12 +248,13 @@ impl Tunables {
             let given = self.limits.frame_alignment;
             return Err(format!("limits.frame_alignment: 512 or 4096, not {given}"));
         }
+        self.paces.check()?;
         self.traffic.check()
     }
 }
 
 /// Draws figures for some seeds: extremes, sweeps as rare as on servers, groups of three, and large
-/// states; and, whatever else they have, extremes of the `traffic`.
+/// states; and, whatever else they have, extremes of the `traffic` and of paces.
 pub(super) fn draw_tunables(
     random: &mut Random,
     traffic: &mut Random,
@@ -274,6 +282,9 @@ pub(super) fn draw_tunables(
         let frame_bytes = &mut tunables.limits.frame_bytes;
         *frame_bytes = Limits::USUAL.frame_bytes.max(*frame_bytes);
     }
+    if Class::Paces.is_due(traffic, ONE_PACED_OF, wanted) {
+        tunables.get_or_insert(Tunables::USUAL).paces = Paces::chosen(|| traffic.index(3));
+    }
     tunables
 }
 
@@ -300,6 +311,7 @@ fn draw_extremes(random: &mut Random, wanted: &[Class]) -> Option<Tunables> {
         state_rows_bytes: usual_state_rows_bytes(),
         limits: Limits::chosen(|| random.index(3)),
         traffic: Traffic::USUAL,
+        paces: Paces::USUAL,
     })
 }
 
@@ -311,7 +323,7 @@ mod tests {
     fn every_shape_holds_the_copies_and_every_extreme_can_run() {
         // In one seed of eight, as they would be drawn.
         let wanted = |seed: u64| match seed % 8 {
-            0 => vec![Class::Shapes, Class::Extremes],
+            0 => vec![Class::Shapes, Class::Extremes, Class::Paces],
             _ => Vec::new(),
         };
         let mut shapes = Vec::new();
