@@ -225,7 +225,8 @@ impl Survival {
     pub fn excuses(&self, failure: &Failure) -> bool {
         let stops = failure.kind == FailureKind::Liveness || failure.oracle == "copies";
         // A root whose members forgot what they acknowledged may give away what it gave before.
-        !self.is_survivable() && (stops || ["leases", "operators"].contains(&failure.oracle))
+        let forgets = !self.spares_groups() && ["leases", "operators"].contains(&failure.oracle);
+        !self.is_survivable() && (stops || forgets)
     }
 
     /// The damaged nodes.
@@ -384,6 +385,21 @@ mod tests {
         ] {
             survival.strikes(&FaultAction::Unreadable(node, area, 1));
             assert_eq!(survival.spares_groups(), spares, "{node} {area:?}");
+        }
+    }
+
+    #[test]
+    fn a_lease_may_be_broken_only_where_the_root_may_have_forgotten_it() {
+        let mut plan = Plan::plain();
+        plan.nodes = 5;
+        for (area, forgets) in [(DiskArea::Extents, false), (DiskArea::Journal, true)] {
+            let mut survival = Survival::new(&plan);
+            for node in [A, B] {
+                survival.strikes(&FaultAction::RotIn(node, area, 1));
+            }
+            let excuses = |oracle| survival.excuses(&Failure::correctness(oracle, String::new()));
+            assert!(excuses("copies") && !excuses("linearizability"));
+            assert_eq!([excuses("leases"), excuses("operators")], [forgets; 2]);
         }
     }
 
