@@ -24,7 +24,7 @@ use super::attendance::{Attendance, disks_without_store};
 use super::availability;
 use super::clients::{Agents, DISK};
 use super::cluster::Cluster;
-use super::failure::Failure;
+use super::failure::{Failure, FailureKind};
 use super::images::{Image, Images};
 use super::last_reads::{final_reads, read_what_is_left};
 use super::mix_up;
@@ -266,6 +266,10 @@ async fn live(world: &World, script: &Script, journal: &Journal) -> Told {
             let verdict = judge_what_is_left(world, &cluster, &agents).await;
             (verdict, Some(failure))
         }
+        // That it told a client something wrong weighs more than that it stopped.
+        Err(failure) if failure.kind == FailureKind::Liveness => {
+            (judge_answers(&agents).and(Err(failure)), None)
+        }
         outcome => (outcome, None),
     };
     Told {
@@ -277,6 +281,12 @@ async fn live(world: &World, script: &Script, journal: &Journal) -> Told {
     }
 }
 
+/// No client was told anything wrong so far.
+fn judge_answers(agents: &Agents) -> Result<(), Failure> {
+    oracles::answers::check(agents.wrong_answer())?;
+    oracles::linearizability::check(&agents.history())
+}
+
 /// What holds however much has struck: no client was told anything wrong, no node with a sound disk broke an invariant,
 /// and the groups go on where no more nodes may have forgotten anything than they bear.
 async fn judge_what_is_left(
@@ -284,8 +294,7 @@ async fn judge_what_is_left(
     cluster: &Cluster,
     agents: &Agents,
 ) -> Result<(), Failure> {
-    oracles::answers::check(agents.wrong_answer())?;
-    oracles::linearizability::check(&agents.history())?;
+    judge_answers(agents)?;
     let survival = cluster.survival();
     if let Err(failure) = no_invariant_broke(world, cluster).await
         && !survival.excuses(&failure)
@@ -372,8 +381,7 @@ async fn judge(
     // A write that a client gave up may have ended until the last reader fenced it: it has its copies
     // made, too, before they are looked at.
     converge(world, cluster).await?;
-    oracles::answers::check(agents.wrong_answer())?;
-    oracles::linearizability::check(&agents.history())?;
+    judge_answers(agents)?;
     oracles::replicas::check_groups(world, cluster, lost_disks).await?;
     oracles::shards::check(world, cluster).await?;
     let patience = match survival::touches_copies(script) {
