@@ -17,14 +17,15 @@ pub(super) const FEW_OPERATIONS: usize = 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Size {
     /// Fault episodes (see [`episodes`]), struck messages and disk calls, what befalls nodes when the faults have ended,
-    /// and what operators do: each of their actions, each shard that they have split, each node that they add.
+    /// former holders that go on as if the disk had not moved, and what operators do: each of their actions, each shard
+    /// that they have split, each node that they add.
     pub faults: usize,
-    /// Listed client operations, those on operators' disks, and those that must succeed in the end; none if
-    /// some client draws as many as it has time for.
+    /// Listed client operations, those on operators' disks, those that must succeed in the end, and each release of the
+    /// disk to another node; none if some client draws as many as it has time for.
     pub operations: Option<usize>,
     /// Nodes.
     pub nodes: u16,
-    /// Moves of the disk.
+    /// Moves of the disk, each of which is a fault or an operation, too, unless it only says where the disk begins.
     pub moves: usize,
 }
 
@@ -46,13 +47,18 @@ impl Size {
         let each = plan.other_operations.map(usize::from);
         let others: Option<usize> = disks.map(|_| each).sum();
         let operations = script.operations.as_ref().zip(others);
+        let moves = || plan.moves.iter();
+        let stale = moves().filter(|one| one.former_goes_on_ns > 0).count();
+        let released = moves().filter(|one| one.former_goes_on_ns == 0 && one.at_ns > 0);
+        let unlisted = service + released.count();
         Self {
             faults: episodes(&plan.formation).len()
                 + episodes(&plan.faults).len()
                 + script.strikes.len()
                 + later.into_iter().filter(|is_there| *is_there).count()
+                + stale
                 + operators,
-            operations: operations.map(|(list, others)| list.len() + others + service),
+            operations: operations.map(|(list, others)| list.len() + others + unlisted),
             nodes: plan.nodes,
             moves: plan.moves.len(),
         }
@@ -101,7 +107,7 @@ impl fmt::Display for Size {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::{Addition, OperatorDeed, Plan, Split};
+    use crate::scenario::{Addition, Move, OperatorDeed, Plan, Split};
     use crate::world::NodeIndex;
 
     #[test]
@@ -122,6 +128,22 @@ mod tests {
         assert_eq!(Size::of(&script).operations, None);
         script.plan.other_operations = Some(3);
         assert_eq!(Size::of(&script).operations, Some(7));
+    }
+
+    #[test]
+    fn a_move_is_an_operation_or_with_a_stale_holder_a_fault() {
+        let mut script = Script::from(Plan::plain());
+        (script.operations, script.service) = (Some(Vec::new()), 0);
+        for (at_ns, former_goes_on_ns, faults, operations) in
+            [(0, 0, 0, 0), (5, 0, 0, 1), (5, 9, 1, 0)]
+        {
+            script.plan.moves = vec![Move {
+                former_goes_on_ns,
+                ..Move::of_released(at_ns, NodeIndex(1))
+            }];
+            let size = Size::of(&script);
+            assert_eq!((size.faults, size.operations), (faults, Some(operations)));
+        }
     }
 
     #[test]
