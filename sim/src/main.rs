@@ -65,7 +65,7 @@ enum Command {
     /// Run a test of `hedgerow jepsen run` in its folder: exit 0 valid, 1 invalid, 2 not run,
     /// 3 unknown
     Test(test::Test),
-    /// Run many seeds, each in a process of its own
+    /// Run many seeds, on all cores
     Sweep(sweep::Sweep),
     /// Run a tape again; exit codes as of `run`
     Replay(replay::Replay),

@@ -127,7 +127,7 @@ pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
         .then(|| tell(random, ground, None))
 }
 
-/// Draws a story of segments and pages that are torn while they are finished, for one seed of twenty.
+/// Draws a story of segments and pages that are torn while they are finished, for one seed of [`ONE_TEARS_OF`].
 pub(super) fn draw_torn(random: &mut Random, ground: &mut Ground) -> Option<Story> {
     random.chance(1, ONE_TEARS_OF).then(|| {
         let blow = TORN[random.index(TORN.len())];
