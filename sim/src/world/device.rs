@@ -93,6 +93,8 @@ pub(super) struct DeviceState {
     failed: bool,
     /// Since when it answers nothing.
     stuck_since_ns: Option<u64>,
+    /// The same of a hang that has ended, for as long as none of the calls that it held has got on.
+    held_since_ns: Option<u64>,
     /// For how long it answered nothing, at most, in that life.
     hung_ns: u64,
     /// Calls that found no space, since the disk was last given other faults.
@@ -139,6 +141,7 @@ impl Device {
                 stuck: Vec::new(),
                 failed: false,
                 stuck_since_ns: None,
+                held_since_ns: None,
                 hung_ns: 0,
                 refused: 0,
             }),
@@ -507,6 +510,7 @@ impl Device {
         let mut state = self.lock();
         state.files.close_all();
         state.stuck.clear();
+        state.held_since_ns = None;
     }
 
     /// The power fails.
@@ -540,9 +544,14 @@ impl Device {
             let capacity = faults.capacity_bytes.unwrap_or(self.spec.capacity_bytes);
             state.files.set_capacity(capacity, faults.thin);
             if faults.stuck {
-                state.stuck_since_ns.get_or_insert(now_ns);
+                // Two hangs with no answer between them are one to whoever waits.
+                let since_ns = state.held_since_ns.take().unwrap_or(now_ns);
+                state.stuck_since_ns.get_or_insert(since_ns);
                 Vec::new()
             } else {
+                if !state.stuck.is_empty() {
+                    state.held_since_ns = state.stuck_since_ns;
+                }
                 (state.stuck_since_ns, state.hung_ns) = (None, hung_ns);
                 std::mem::take(&mut state.stuck)
             }
@@ -568,6 +577,7 @@ impl Device {
                 state.stuck.push(context.waker().clone());
                 return Poll::Pending;
             }
+            state.held_since_ns = None;
             Poll::Ready(())
         })
         .await;
