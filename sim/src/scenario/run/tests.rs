@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use hedgerow_env::MapEpoch;
+use hedgerow_jepsen::check::{BlockOp, Outcome};
 use hedgerow_protocol::{Policy, ShardTable};
 use hedgerow_proxy::OperationTag;
 
@@ -65,6 +66,28 @@ fn only_a_disk_that_failed_excuses_a_halt() {
         assert!(is_excused(&reason, false, true), "{reason}");
     }
     assert!(!is_excused(&HaltReason::Invariant(text()), true, true));
+}
+
+/// Three nodes never take a write of six copies; before that a client may have read what nobody wrote.
+#[test]
+fn a_wrong_answer_weighs_more_than_a_cluster_that_stopped() {
+    for (tag, oracle) in [(0, "service"), (7, "linearizability")] {
+        let mut plan = small();
+        plan.policy.replication_factor = 6;
+        let script = Script::from(plan);
+        let journal = Journal::new(&script);
+        let mut history = journal.history.lock().unwrap();
+        let (first_block, count) = (0, 1);
+        let read = history.begin(0, 0, BlockOp::Read { first_block, count });
+        history
+            .finish(read, 1, Outcome::Ok(Some(vec![tag])))
+            .unwrap();
+        drop(history);
+        let run = run_in_world(config(&script), move |world| async move {
+            live(&world, &script, &journal).await.verdict
+        });
+        assert_eq!(run.unwrap().value.unwrap_err().oracle, oracle);
+    }
 }
 
 #[test]

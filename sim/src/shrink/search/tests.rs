@@ -169,6 +169,7 @@ fn where_no_search_gets_far_the_best_one_goes_on_to_its_end() {
 fn operations_that_ran_count_though_no_list_has_them() {
     let mut script = script();
     script.plan.operators.clear();
+    script.plan.moves.clear();
     let ran = outcome(&script, true);
     (script.operations, script.service) = (Some(Vec::new()), 1);
     let size = Size::of_run(&script, &ran);
