@@ -133,7 +133,7 @@ fn usual_state_rows_bytes() -> usize {
 
 impl Tunables {
     /// As of `StoreScale::Simulation`.
-    pub(super) const USUAL: Self = Self {
+    pub(crate) const USUAL: Self = Self {
         journal_segments: 12,
         journal_memory_bytes: 512 << 10,
         snapshot_entries: 64,

@@ -1,11 +1,14 @@
 //! A tape in words: the cluster, then every fault, move and operation in the order of their times.
 //!
-//! Does not: count anything for the shrinker, or leave anything out; the file itself holds no more.
+//! Does not: count anything for the shrinker, or leave out anything but figures that are as usual.
 
 use std::fmt::Write;
 
+use serde_json::Value;
+
 use crate::scenario::{
     ClientId, ClientOperation, Deed, Move, OperatorAction, OperatorDeed, Plan, Release, Specialist,
+    Tunables,
 };
 use crate::world::{
     Crash, CrashLoop, DiskFaults, FaultAction, LinkRules, LinkState, NodeIndex, Strike, TimedFault,
@@ -177,10 +180,24 @@ fn release(plan: &Plan) -> &'static str {
     }
 }
 
+/// Of some seventy figures those that are not as usual, by their names in the file.
 fn tunables(plan: &Plan) -> String {
-    match &plan.tunables {
-        Some(tunables) => format!("{tunables:?}\n"),
-        None => String::new(),
+    let json = |tunables| serde_json::to_value(tunables).expect("plain numbers");
+    let drawn = json(plan.tunables.unwrap_or(Tunables::USUAL));
+    match unusual("", &drawn, &json(Tunables::USUAL)).as_slice() {
+        [] => String::new(),
+        figures => format!("unusual figures: {}\n", figures.join(", ")),
+    }
+}
+
+fn unusual(path: &str, drawn: &Value, usual: &Value) -> Vec<String> {
+    match drawn {
+        _ if drawn == usual => Vec::new(),
+        Value::Object(fields) => fields
+            .iter()
+            .flat_map(|(name, value)| unusual(&format!("{path}.{name}"), value, &usual[name]))
+            .collect(),
+        _ => vec![format!("{} {drawn}", path.trim_start_matches('.'))],
     }
 }
 
@@ -453,4 +470,23 @@ fn disk_words(faults: &DiskFaults) -> String {
         .map(|(name, value)| format!("{name} {value}"))
         .collect();
     format!("its disk: {}", words.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_figures_that_are_not_as_usual_are_named() {
+        let mut plan = Plan::plain();
+        let mut figures = Tunables::USUAL;
+        plan.tunables = Some(figures);
+        assert_eq!(tunables(&plan), "");
+        (figures.kept_entries, figures.limits.frame_alignment) = (0, 4096);
+        plan.tunables = Some(figures);
+        assert_eq!(
+            tunables(&plan),
+            "unusual figures: kept_entries 0, limits.frame_alignment 4096\n"
+        );
+    }
 }
