@@ -78,6 +78,8 @@ struct State {
     mute_root: bool,
     /// They are answered after a while, not at once.
     slow_root: bool,
+    /// So long stores take to answer.
+    store_delay: Duration,
     /// Renewals are refused.
     lease_ended: bool,
     /// So often the disk was attached.
@@ -419,7 +421,13 @@ impl Service for Stores {
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
         let (reply, payload) = self.0.store(&decode(&request.head).unwrap());
-        Box::pin(async move { Ok(Message::new(encode(&reply), payload)) })
+        let delay = self.0.with(|state| state.store_delay);
+        Box::pin(async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            Ok(Message::new(encode(&reply), payload))
+        })
     }
 }
 

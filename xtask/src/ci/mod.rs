@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, bail};
 
-use crate::run::{Finished, is_root, shown, teed};
+use crate::run::{Finished, collected, is_root, shown, teed};
 use crate::{e2e, jepsen, mutants, repository, tidy};
 
 /// The one profile of tests, end-to-end runs and seeds.
@@ -214,6 +214,19 @@ fn tests() -> anyhow::Result<Tally> {
             .args(all),
     )?;
     counted(&finished, libtest_tally(&finished.text))
+}
+
+/// The unit tests of this name with a bug planted, in the programs that the step `tests` has built.
+pub(crate) fn test_with_mutant(test: &str, mutant: &str) -> anyhow::Result<Tally> {
+    let mut command = repository::cargo();
+    command.args(["test", "--profile", PROFILE, "--workspace", "--lib"]);
+    command.args(["--features", FEATURES, "--", test]);
+    let finished = collected(command.env("HEDGEROW_MUTANT", mutant))?;
+    let tally = libtest_tally(&finished.text);
+    if !finished.status.success() && tally.failed == 0 {
+        bail!("{test}: {}\n{}", finished.status, finished.text.trim_end());
+    }
+    Ok(tally)
 }
 
 /// A tally holds only together with the exit code: a build that fails runs no test.

@@ -47,7 +47,7 @@ pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
     };
     let explained: BTreeMap<String, String> = rows
         .into_iter()
-        .filter_map(|row| Some((row.name, row.explained?)))
+        .filter_map(|row| Some((row.name.clone(), row.explanation()?)))
         .collect();
     let report = report::Report::new(&record, &names, &explained);
     println!("{report}");

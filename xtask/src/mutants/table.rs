@@ -12,8 +12,7 @@ use std::process::Command;
 use anyhow::{Context as _, bail};
 use toml::Table;
 
-use crate::ci::Tally;
-use crate::ci::seeds;
+use crate::ci::{self, Tally, seeds};
 use crate::repository;
 use crate::run::expected;
 
@@ -31,10 +30,23 @@ pub(super) struct Row {
     seeds: Range<u64>,
     /// The oracle that has to find it; None for any.
     oracle: Option<String>,
-    /// Why no seed can find it, and what does: the campaign passes it over.
+    /// Why no seed can find it: the campaign passes it over.
     pub(super) explained: Option<String>,
+    /// The unit test that has to fail with it, where no seed does.
+    pub(super) test: Option<String>,
     /// What seeds lack to find it: CI passes it over, the campaign does not.
     pub(super) needs: Option<String>,
+}
+
+impl Row {
+    /// Why no seed finds it, and which test does.
+    pub(super) fn explanation(&self) -> Option<String> {
+        let why = self.explained.as_ref()?;
+        Some(match &self.test {
+            Some(test) => format!("{why}. Killed by `{test}`"),
+            None => why.clone(),
+        })
+    }
 }
 
 /// The names of the catalogue that a simulator was built with, in its order.
@@ -65,7 +77,7 @@ fn beyond(rows: &[Row], known: &Range<u64>) -> Vec<Range<u64>> {
     seeds.into_iter().map(|seed| seed..seed + 1).collect()
 }
 
-/// Plants each bug that has seeds here and runs them until one fails.
+/// Plants each bug that has seeds or a test here, and runs these until one fails.
 pub(crate) fn kill() -> anyhow::Result<Tally> {
     let rows = read()?;
     let names = catalogue(&seeds::simulator())?;
@@ -79,15 +91,19 @@ pub(crate) fn kill() -> anyhow::Result<Tally> {
         .iter()
         .filter(|row| catalogue.contains(row.name.as_str()))
     {
-        if row.seeds.is_empty() {
+        let verdict = if let Some(test) = &row.test {
+            test_verdict(test, ci::test_with_mutant(test, &row.name)?)
+        } else if row.seeds.is_empty() {
             let reason = row.explained.as_ref().or(row.needs.as_ref());
             let reason = reason.map_or("found by `cargo xtask mutants`", String::as_str);
             eprintln!("{}: no seeds of CI: {reason}", row.name);
             continue;
-        }
-        let options = ["--no-html", "--mutant", &row.name, "--stop-after", "1"];
-        let sweep = seeds::run("ci-mutant", std::slice::from_ref(&row.seeds), &options)?;
-        match verdict(row, &sweep.failures) {
+        } else {
+            let options = ["--no-html", "--mutant", &row.name, "--stop-after", "1"];
+            let sweep = seeds::run("ci-mutant", std::slice::from_ref(&row.seeds), &options)?;
+            verdict(row, &sweep.failures)
+        };
+        match verdict {
             Ok(text) => {
                 eprintln!("{}: {text}", row.name);
                 tally.passed += 1;
@@ -112,6 +128,15 @@ fn verdict(row: &Row, failures: &[(u64, String)]) -> Result<String, String> {
             "found by {oracle} at seed {seed}, not by the oracle meant for it"
         )),
         (None, None) => Err(format!("survived the seeds {:?}", row.seeds)),
+    }
+}
+
+/// The step `tests` has seen the test pass without the bug.
+fn test_verdict(test: &str, tally: Tally) -> Result<String, String> {
+    match tally {
+        Tally { failed: 1.., .. } => Ok(format!("killed by the test {test}")),
+        Tally { passed: 0, .. } => Err(format!("no unit test {test} ran")),
+        _ => Err(format!("survived the test {test}")),
     }
 }
 
@@ -142,6 +167,10 @@ fn parse_row(row: &toml::Value) -> anyhow::Result<Row> {
     let name = field("name").context("name: text is expected")?.to_owned();
     let explained = field("explained").map(str::to_owned);
     let needs = field("needs").map(str::to_owned);
+    let test = field("test").map(str::to_owned);
+    if test.is_some() && explained.is_none() {
+        bail!("{name}: test: add `explained`, which says why no seed finds it");
+    }
     let campaign = row.get("campaign").and_then(toml::Value::as_bool);
     if explained.is_some() || needs.is_some() || campaign == Some(true) {
         return Ok(Row {
@@ -149,6 +178,7 @@ fn parse_row(row: &toml::Value) -> anyhow::Result<Row> {
             seeds: 0..0,
             oracle: None,
             explained,
+            test,
             needs,
         });
     }
@@ -171,6 +201,7 @@ fn parse_row(row: &toml::Value) -> anyhow::Result<Row> {
         seeds,
         oracle,
         explained,
+        test,
         needs,
     })
 }
@@ -185,6 +216,7 @@ mod tests {
             seeds: 0..9,
             oracle: None,
             explained: None,
+            test: None,
             needs: None,
         }
     }
@@ -207,6 +239,18 @@ mod tests {
             let text = format!("[[mutant]]\nname = \"a\"\nseeds = \"{seeds}\"\n");
             assert!(parse(&text).is_err(), "{seeds}");
         }
+    }
+
+    #[test]
+    fn a_test_that_stands_in_for_seeds_has_to_run_and_to_fail() {
+        let text = "[[mutant]]\nname = \"a\"\ntest = \"t\"\n";
+        assert!(parse(&format!("{text}campaign = true\n")).is_err());
+        let rows = parse(&format!("{text}explained = \"why\"\n")).unwrap();
+        assert_eq!(rows[0].test.as_deref(), Some("t"));
+        let check = |passed, failed| test_verdict("t", Tally { passed, failed });
+        assert!(check(0, 1).is_ok());
+        assert!(check(1, 0).unwrap_err().contains("survived"));
+        assert!(check(0, 0).unwrap_err().contains("no unit test"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What a proxy says when the root has ended its lease: the simulator judges by that.
+//! What a proxy does when its lease has ended, and what it says then: the simulator judges by that.
 
 use hedgerow_env::{EnvParts, Events, Level};
 use hedgerow_net::testing::TestParts;
@@ -46,4 +46,35 @@ async fn the_end_of_a_lease_is_judged_by_when_it_is_heard_of() {
     assert!(complains_after(0).await);
     // A renewal begins at 3 s, the lease runs out at 4 s, and the second attempt is refused at 4.5 s.
     assert!(!complains_after(3_700).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_whose_lease_was_ended_is_read_no_more() {
+    let stage = Stage::set().await;
+    let disk = stage.attach().await;
+    stage.read(&disk).await;
+    stage.other.with(|state| state.lease_ended = true);
+    stage.seconds(2).await;
+    let answer = disk.read(0, 4096).await;
+    assert!(matches!(answer, Err(IoError::Fenced)), "{answer:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cached_read_that_outlasts_its_lease_asks_the_shard() {
+    let stage = Stage::set().await;
+    let disk = stage.attach().await;
+    // Nothing renews the lease, which ends at 4 s.
+    stage.other.with(|state| state.mute_root = true);
+    stage.read(&disk).await;
+    let look_ups = || stage.other.with(|state| state.look_ups);
+    let before = look_ups();
+    stage.read(&disk).await;
+    assert_eq!(look_ups(), before, "the cache answers");
+
+    // This one begins at 3.7 s and has its bytes at 4.3 s.
+    stage.env.sleep(Duration::from_millis(1_700)).await;
+    let delay = Duration::from_millis(600);
+    stage.other.with(|state| state.store_delay = delay);
+    stage.read(&disk).await;
+    assert_eq!(look_ups(), before + 1);
 }
