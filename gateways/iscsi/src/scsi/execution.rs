@@ -1,7 +1,8 @@
 //! Commands that take data or use the medium: their work, step by step.
 //!
 //! Invariants: an execution names one medium operation at a time and stays inside the range that was
-//! checked at its beginning; its reply is its last step.
+//! checked at its beginning; its reply is its last step, and never says that nothing was done once the
+//! medium has changed.
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
@@ -225,6 +226,10 @@ impl Execution {
     pub(crate) fn complete(&mut self, completion: Result<Bytes, BlockError>) -> Step {
         let bytes = match completion {
             Ok(bytes) => bytes,
+            Err(error) if self.has_changed_medium() && means_no_effect(&error) => {
+                // Initiators repeat an aborted command, and assume nothing of what it has done.
+                return Step::Reply(Sense::ABORTED.into());
+            }
             Err(error) => return Step::Reply(failure(&error, self.writing())),
         };
         match &mut self.work {
@@ -281,6 +286,16 @@ impl Execution {
                 *done += 1;
                 self.next()
             }
+        }
+    }
+
+    /// Whether an earlier operation of this command changed the medium.
+    fn has_changed_medium(&self) -> bool {
+        match self.work {
+            Work::Write { written, .. } => written,
+            Work::WriteSame { done, .. } => done > 0,
+            Work::Unmap { done, .. } => done > 0,
+            _ => false,
         }
     }
 
@@ -461,6 +476,21 @@ fn compare_each(block: &[u8], found: &[u8]) -> Reply {
         .chunks(block.len())
         .find(|chunk| *chunk != &block[..chunk.len()]);
     bad.map_or_else(Reply::good, |chunk| compare(block, chunk, 0))
+}
+
+/// Whether [`failure`] tells the initiator that the command has had no effect.
+fn means_no_effect(error: &BlockError) -> bool {
+    match error {
+        BlockError::Busy
+        | BlockError::Unavailable
+        | BlockError::OutOfRange
+        | BlockError::Gone
+        | BlockError::ReadOnly => true,
+        BlockError::NoSpace
+        | BlockError::Medium(_)
+        | BlockError::Cancelled
+        | BlockError::OutcomeUnknown => false,
+    }
 }
 
 /// What the initiator is told when the port refused or failed.

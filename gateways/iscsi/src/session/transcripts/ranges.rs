@@ -1,4 +1,4 @@
-//! Transcripts of commands that name blocks: all that they name is done, or nothing is.
+//! Transcripts of commands that name blocks: all that they name is done, or nothing is, or the answer says neither.
 //!
 //! The disk of these tests refuses what lies beyond it, with the same sense, so its answer would
 //! hide that the session asked it. The transcript does not: it shows every operation that is
@@ -78,6 +78,35 @@ fn an_unmap_with_one_range_that_ends_beyond_the_disk_zeroes_none() {
          > cdb 42
          < status 02 sense 5/2100 None",
     );
+}
+
+/// The disk is lost to this portal before the first operation of a command, or before its second.
+#[test]
+fn a_command_that_was_done_in_part_is_not_called_not_begun() {
+    let list = unmap_list(&[(1, 1), (4, 1)]);
+    let commands: [(&[u8], &[u8]); 3] = [
+        // UNMAP of two ranges.
+        (&[0x42, 0, 0, 0, 0, 0, 0, 0, 40, 0], &list),
+        // WRITE AND VERIFY.
+        (&[0x2e, 0, 0, 0, 0, 0, 0, 0, 1, 0], &[7; 512]),
+        // WRITE, which has one operation alone.
+        (&[0x2a, 0, 0, 0, 0, 0, 0, 0, 1, 0], &[7; 512]),
+    ];
+    let check = |(cdb, data): (&[u8], &[u8]), done: usize, sense: &str| {
+        let mut talk = Talk::logged_in(&[]);
+        talk.cdb(1, cdb, u32::try_from(data.len()).unwrap(), data);
+        (0..done).for_each(|_| talk.finish_operation());
+        talk.log.clear();
+        let operation = talk.operations.remove(0).operation;
+        talk.end_operation(operation, Err(BlockError::Unavailable));
+        assert!(talk.log.contains(sense), "{:02x}: {}", cdb[0], talk.log);
+    };
+    for command in commands {
+        check(command, 0, "status 02 sense 2/0401");
+    }
+    for command in &commands[..2] {
+        check(*command, 1, "status 02 sense b/0000");
+    }
 }
 
 /// What a command moves for each block that it names.
