@@ -10,41 +10,44 @@ use hedgerow_protocol::{RootCommand, RootOutcome};
 
 use crate::proxy::Proxy;
 
-/// What the root did not answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What the root did not answer. Of two ends of one disk the greater stands for both: a grant takes the place of
+/// whatever its session had before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LooseEnd {
-    /// A grant: whose writer it would be is not known.
-    Grant,
     /// The release of this writer.
     Release(WriterId),
+    /// A grant: whose writer it would be is not known. Later ones have higher numbers, so that the answer which ties
+    /// one is not taken for that of another.
+    Grant(u64),
 }
 
 impl Proxy {
     /// Asks the root again for what it did not answer.
     pub(crate) async fn tie_loose_ends(&self) {
         for (disk, end) in self.loose_ends() {
-            if self.tie(disk, end).await {
+            if let Some(end) = self.tie(disk, end).await {
                 self.tied(disk, end);
             }
         }
     }
 
-    /// Whether nothing of it is left at the root.
-    async fn tie(&self, disk: VirtualDiskId, end: LooseEnd) -> bool {
+    /// The end of which nothing is left at the root now: this one, or a grant that has taken its place.
+    async fn tie(&self, disk: VirtualDiskId, mut end: LooseEnd) -> Option<LooseEnd> {
         let writer = match end {
             LooseEnd::Release(writer) => writer,
-            LooseEnd::Grant => {
+            LooseEnd::Grant(_) => {
                 // A grant of this session takes the place of the one in doubt. Whoever attaches the
                 // disk here meanwhile waits, and has one of his own then.
                 let lasting = self.lasting(disk);
                 let _one = lasting.attaching.lock().await;
-                if self.attachment_of(disk).is_some() || !self.is_loose(disk, end) {
-                    return true;
+                end = self.loose_grant(disk)?;
+                if self.attachment_of(disk).is_some() {
+                    return Some(end);
                 }
                 match self.grant(disk).await {
                     Ok(RootOutcome::Granted(grant)) => grant.writer,
-                    Ok(_) => return true,
-                    Err(_) => return false,
+                    Ok(_) => return Some(end),
+                    Err(_) => return None,
                 }
             }
         };
@@ -57,6 +60,6 @@ impl Proxy {
                 "{disk}: not released yet: {error}"
             );
         }
-        released.is_ok()
+        released.is_ok().then_some(end)
     }
 }

@@ -221,10 +221,11 @@ impl Proxy {
         let (session, lease) = self.with(|state| (state.session, Arc::clone(&state.lease)));
         let sent = self.0.env.now();
         // Until the root has answered, which whoever asks may not wait for.
-        self.with(|state| state.loose.insert(record.disk, LooseEnd::Grant));
+        let end = LooseEnd::Grant(self.with(|state| state.attaches));
+        self.loosen(record.disk, end);
         let outcome = self.grant(record.disk).await;
         if outcome.is_ok() {
-            self.tied(record.disk, LooseEnd::Grant);
+            self.tied(record.disk, end);
         }
         match outcome.map_err(try_again)? {
             RootOutcome::Granted(grant) => {
@@ -281,9 +282,18 @@ impl Proxy {
         })
     }
 
-    /// Whether this is loose still.
-    pub(crate) fn is_loose(&self, disk: VirtualDiskId, end: LooseEnd) -> bool {
-        self.with(|state| state.loose.get(&disk) == Some(&end))
+    /// Notes what the root is about to be asked.
+    fn loosen(&self, disk: VirtualDiskId, end: LooseEnd) {
+        self.with(|state| {
+            let loose = state.loose.entry(disk).or_insert(end);
+            *loose = end.max(*loose);
+        });
+    }
+
+    /// The grant of this disk that is in doubt, if one is.
+    pub(crate) fn loose_grant(&self, disk: VirtualDiskId) -> Option<LooseEnd> {
+        let end = self.with(|state| state.loose.get(&disk).copied());
+        end.filter(|end| matches!(end, LooseEnd::Grant(_)))
     }
 
     /// The root has answered, unless something else of the disk is loose by now.
@@ -367,7 +377,7 @@ impl Proxy {
         });
         let (disk, writer) = (disk.id(), disk.writer());
         let end = LooseEnd::Release(writer);
-        self.with(|state| state.loose.insert(disk, end));
+        self.loosen(disk, end);
         self.root(RootCommand::Detach { disk, writer })
             .await
             .map_err(try_again)?;

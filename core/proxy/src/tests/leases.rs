@@ -78,3 +78,38 @@ async fn a_cached_read_that_outlasts_its_lease_asks_the_shard() {
     stage.read(&disk).await;
     assert_eq!(look_ups(), before + 1);
 }
+
+/// Lets an attach reach the root, and does not wait for the answer.
+async fn attach_in_vain(stage: &Stage) {
+    let attaching = stage.proxy.attach("demo");
+    let given_up = stage.env.timeout(Duration::from_millis(5), attaching).await;
+    assert!(given_up.is_err(), "the root takes 10 ms");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_in_doubt_is_not_forgotten_when_an_earlier_one_is_given_back() {
+    let stage = Stage::set().await;
+    stage.other.with(|state| state.slow_root = true);
+    attach_in_vain(&stage).await;
+    while !stage.other.with(|state| state.detached) {
+        stage.env.sleep(Duration::from_millis(1)).await;
+    }
+    // The answer to that release is still on its way.
+    stage.other.with(|state| state.detached = false);
+    attach_in_vain(&stage).await;
+    stage.seconds(5).await;
+    assert!(stage.other.with(|state| state.detached));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_in_doubt_is_not_forgotten_when_a_lost_attachment_is_released() {
+    let stage = Stage::set().await;
+    let lost = stage.attach().await;
+    lost.lose("a shard knows a newer generation");
+    stage.other.with(|state| state.slow_root = true);
+    attach_in_vain(&stage).await;
+    stage.proxy.detach(&lost).await.unwrap();
+    stage.other.with(|state| state.detached = false);
+    stage.seconds(5).await;
+    assert!(stage.other.with(|state| state.detached));
+}
