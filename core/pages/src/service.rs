@@ -163,15 +163,17 @@ impl GroupService {
         front.clone()
     }
 
-    /// Remembers that `member` is retired, as long as the group counts it. Answers whether it does
-    /// not.
+    /// Remembers that `member` is retired, and so is every lower number of its store, as long as the
+    /// group counts them. Answers whether it counts none.
     fn note_retired(&self, group: GroupId, member: MemberId, leadership: &Leadership) -> bool {
         let is_member = |id: &MemberId| leadership.members.iter().any(|known| known.member == *id);
         let mut retired = self.0.retired.lock().expect("no panic under this lock");
         let known = retired.entry(group).or_default();
-        known.insert(member);
+        let is_meant = |id: &MemberId| id.store == member.store && id.replica <= member.replica;
+        let members = leadership.members.iter().map(|known| known.member);
+        known.extend(members.filter(is_meant));
         known.retain(is_member);
-        !known.contains(&member)
+        !known.iter().any(is_meant)
     }
 
     /// Members of `group` that its leader is to let go.

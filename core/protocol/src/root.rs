@@ -504,8 +504,8 @@ pub enum GroupBody {
     Root(RootRequest),
     /// Of a shard.
     Shard(crate::ShardRequest),
-    /// From a member's node to the leader: this number is retired for ever. Let it go, and take
-    /// the store in again under a new one.
+    /// From a member's node to the leader: this number is retired for ever, as is every lower one
+    /// of its store. Let them go, and take the store in again under a new one.
     Retired(MemberId),
 }
 

@@ -3,14 +3,15 @@
 //!
 //! Invariants: what a retired member left is removed only after the leader has answered that it is
 //! gone. The leader is asked again later even so: a change that was under way may have made a
-//! member of it after all.
+//! member of it after all. A successor takes the place of its predecessor's registration, perhaps before
+//! any leader has heard of that one: where it is left outside its group, it speaks for all lower numbers.
 //! Does not: decide who joins (`growth` does).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_env::{GroupId, Instant, event};
+use hedgerow_env::{GroupId, Instant, ReplicaNumber, event};
 use hedgerow_protocol::MemberId;
 
 use super::Drivers;
@@ -21,17 +22,26 @@ const ASK_LIMIT: Duration = Duration::from_secs(2);
 const PENDING_PAUSE: Duration = Duration::from_secs(2);
 /// Pause once it does not.
 const GONE_PAUSE: Duration = Duration::from_secs(30);
+/// A replica that was started to join has heard from a leader within this time, unless something is in its way.
+const JOIN_PATIENCE: Duration = Duration::from_secs(10);
 /// Groups asked at once.
 const QUESTIONS: usize = 64;
 
 impl Drivers {
     pub(super) async fn rejoin(self) {
         let mut due = BTreeMap::<(GroupId, MemberId), Instant>::new();
+        let mut outside_since = BTreeMap::<(GroupId, MemberId), Instant>::new();
         loop {
             self.env.sleep(self.config.round).await;
-            let retired = self.replicas.retired();
-            due.retain(|known, _| retired.contains(known));
             let now = self.env.now();
+            let mut retired = self.replicas.retired();
+            let superseded = self.superseded();
+            outside_since.retain(|known, _| superseded.contains(known));
+            retired.extend(superseded.into_iter().filter(|known| {
+                let since = *outside_since.entry(*known).or_insert(now);
+                now.since(since) >= JOIN_PATIENCE
+            }));
+            due.retain(|known, _| retired.contains(known));
             let is_due = |known: &&(GroupId, MemberId)| due.get(known).is_none_or(|at| *at <= now);
             let asked: Vec<_> = retired.iter().filter(is_due).take(QUESTIONS).collect();
             let answers = asked
@@ -44,6 +54,21 @@ impl Drivers {
                 due.insert(*known, now + pause);
             }
         }
+    }
+
+    /// Of each replica that runs here and knows of no membership with itself in it, the number below its own. The store
+    /// never runs a lower one again.
+    fn superseded(&self) -> Vec<(GroupId, MemberId)> {
+        let below = |group| {
+            let running = self.replicas.replica(group)?;
+            let own = running.member();
+            let members = running.leadership().members;
+            let is_outside = members.iter().all(|known| known.member != own);
+            let replica = ReplicaNumber(own.replica.0.saturating_sub(1));
+            (is_outside && replica.0 > 0).then_some((group, MemberId { replica, ..own }))
+        };
+        let groups = self.replicas.groups().into_iter();
+        groups.filter_map(below).collect()
     }
 
     /// Whether the group counts the member no more, by its leader's word.
