@@ -47,7 +47,8 @@ const PURGE_PATIENCE: Duration = Duration::from_secs(2);
 /// Entries of less than this share of the largest record are copied at once: that costs less than a
 /// snapshot, and the segment is free in milliseconds.
 const COPIED_AT_ONCE_SHARE: usize = 8;
-/// A read that loses the race with purge or copying looks again; each look sees newer positions.
+/// A read that loses the race with purge or copying looks again, and sees newer positions. So many
+/// looks in a row may bring no entry.
 pub(super) const READ_ATTEMPTS: usize = 8;
 
 /// A replica's log: what openraft's storage, its readers and the copy-forward task share.
@@ -248,11 +249,24 @@ impl Log {
 
     /// The entries of `from..to`, up to `limit_bytes` but at least one that exists.
     async fn entries(&self, from: u64, to: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
-        for _ in 0..READ_ATTEMPTS {
-            let found = self.core().read(from, to, limit_bytes);
-            if let Some(entries) = self.fetch(found).await? {
+        let (mut entries, mut in_vain) = (Vec::<Entry>::new(), 0);
+        while in_vain < READ_ATTEMPTS {
+            let mut found = self.core().read(from, to, limit_bytes);
+            // What was read stands while the log has the same entries there, wherever their records are
+            // by now: a long read that began anew might lose the race with copying every time.
+            let pairs = entries.iter().zip(&found);
+            let kept = pairs
+                .take_while(|(entry, found)| match found {
+                    Found::Entry(known) => known.log_id == entry.log_id,
+                    Found::At(log_id, _) => *log_id == entry.log_id,
+                })
+                .count();
+            entries.truncate(kept);
+            found.drain(..kept);
+            if self.fetch(found, &mut entries).await? {
                 return Ok(entries);
             }
+            in_vain = if entries.len() > kept { 0 } else { in_vain + 1 };
         }
         Err(io::Error::other(format!(
             "entries {from}..{to} of {} moved during each of {READ_ATTEMPTS} reads",
@@ -260,19 +274,24 @@ impl Log {
         )))
     }
 
-    /// Reads what is not in memory; `None` when a record went elsewhere meanwhile.
-    pub(super) async fn fetch(&self, found: Vec<Found>) -> io::Result<Option<Vec<Entry>>> {
-        let mut entries = Vec::with_capacity(found.len());
+    /// Adds these to `entries`, and reads what is not in memory; false where it stopped at a record that
+    /// went elsewhere meanwhile.
+    pub(super) async fn fetch(
+        &self,
+        found: Vec<Found>,
+        entries: &mut Vec<Entry>,
+    ) -> io::Result<bool> {
+        entries.reserve(found.len());
         for found in found {
             match found {
                 Found::Entry(entry) => entries.push(entry),
                 Found::At(log_id, position) => match self.read_entry(position).await? {
                     Some(entry) if entry.log_id == log_id => entries.push(entry),
-                    Some(_) | None => return Ok(None),
+                    Some(_) | None => return Ok(false),
                 },
             }
         }
-        Ok(Some(entries))
+        Ok(true)
     }
 
     async fn read_entry(&self, position: Position) -> io::Result<Option<Entry>> {

@@ -81,8 +81,9 @@ impl Log {
         for _ in 0..READ_ATTEMPTS {
             let found = self.core().find(log_id)?;
             // An entry that cannot be read is not held: another peer may have it.
-            let read = self.fetch(vec![found]).await.ok()?;
-            let Some(entry) = read.and_then(|mut entries| entries.pop()) else {
+            let mut read = Vec::new();
+            self.fetch(vec![found], &mut read).await.ok()?;
+            let Some(entry) = read.pop() else {
                 continue;
             };
             let (payload, checksum) = Body::entry_payload(&entry);
