@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use hedgerow_env::StoreId;
-use hedgerow_protocol::{NodeState, Policy, RootAnswer, RootQuery};
+use hedgerow_protocol::{NodeState, Policy, RootAnswer, RootQuery, Topology};
 
 use super::new_disk::{self, ASK_LIMIT, NewDisk, eventually};
 use crate::scenario::{Addition, Cluster, Failure, on_node};
@@ -59,7 +59,8 @@ pub async fn check(
     Ok(())
 }
 
-/// Whether the root has every added node, as one that is up and has a store.
+/// Whether the root, and every node's copy of its topology, has every added node,
+/// as one that is up and has a store.
 async fn known_to_be_up(
     world: &World,
     cluster: &Cluster,
@@ -74,6 +75,20 @@ async fn known_to_be_up(
     else {
         return Err("the root does not answer".into());
     };
+    are_members(&topology, cluster, additions)?;
+    // A shard's leader places by its own copy, which follows the root's within seconds.
+    for (index, node) in cluster.nodes() {
+        are_members(&node.groups().directory().topology(), cluster, additions)
+            .map_err(|lack| format!("at node {index}: {lack}"))?;
+    }
+    Ok(())
+}
+
+fn are_members(
+    topology: &Topology,
+    cluster: &Cluster,
+    additions: &[Addition],
+) -> Result<(), String> {
     for addition in additions {
         let node = cluster.node(addition.node).map(|node| node.id());
         let record = topology
