@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::{
     BlobName, BoxFuture, ClusterId, ContainerId, ContainerIndex, Env, Generation, GroupId, Instant,
-    NodeId, PlacementEpoch, Sequence, StoreId,
+    NodeId, PlacementEpoch, ReplicaNumber, Sequence, StoreId,
 };
 use hedgerow_net::testing::MemoryNetwork;
 use hedgerow_net::{
@@ -71,6 +71,7 @@ impl Service for NodeService {
 struct Cluster {
     env: Env,
     client: GroupClient,
+    service: GroupService,
     replicas: Arc<FakeReplicas>,
 }
 
@@ -128,13 +129,14 @@ impl Cluster {
         Drivers::start(
             env.clone(),
             replicas.clone(),
-            service,
+            service.clone(),
             client.clone(),
             config,
         );
         let cluster = Self {
             env,
             client,
+            service,
             replicas,
         };
         let done = cluster.root(RootCommand::Initialise {
@@ -288,6 +290,7 @@ async fn a_shard_whose_first_member_lost_its_disk_is_begun_by_another() {
         env,
         client,
         replicas,
+        ..
     } = Cluster::start().await;
     let directory = Arc::clone(client.directory());
     let drivers = Drivers {
@@ -486,4 +489,19 @@ async fn a_shard_is_split_and_both_go_on() {
     cluster.seconds(4).await;
     let pending = cluster.ask(RootQuery::PendingFloors).await;
     assert_eq!(pending, RootAnswer::Pending(Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_that_is_left_outside_its_group_speaks_for_its_predecessors() {
+    let cluster = Cluster::start().await;
+    let group = GroupId(1);
+    let retired = || Vec::from_iter(cluster.service.retired(group));
+    cluster.seconds(20).await;
+    assert_eq!(retired(), [], "a member says nothing");
+    let successor = Arc::clone(&cluster.replicas.0.lock().unwrap()[&group]);
+    successor.member.lock().unwrap().replica = ReplicaNumber(3);
+    cluster.seconds(8).await;
+    assert_eq!(retired(), [], "a leader may still take it in");
+    cluster.seconds(5).await;
+    assert_eq!(retired(), [only_member(ADDRESS).member]);
 }

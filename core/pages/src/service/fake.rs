@@ -37,6 +37,8 @@ pub(crate) struct FakeReplica {
     group: GroupId,
     address: String,
     state: Arc<Mutex<(MemoryState, u64)>>,
+    /// Its own number; the group counts [`only_member`] alone, whatever this is.
+    pub(crate) member: Mutex<MemberId>,
     pub(crate) leads: AtomicBool,
     /// Proposals are applied, and their outcome is lost.
     pub(crate) loses_outcomes: AtomicBool,
@@ -53,6 +55,7 @@ impl FakeReplica {
             group,
             address: address.into(),
             state: Arc::default(),
+            member: Mutex::new(only_member(address).member),
             leads: AtomicBool::new(true),
             loses_outcomes: AtomicBool::new(false),
             stalls: AtomicBool::new(false),
@@ -81,7 +84,7 @@ impl GroupReplica for FakeReplica {
     }
 
     fn member(&self) -> MemberId {
-        only_member("").member
+        *self.member.lock().unwrap()
     }
 
     fn leadership(&self) -> Leadership {

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 use hedgerow_env::{
-    ContainerId, ContainerIndex, FamilyId, Generation, LayerId, NodeId, PlacementEpoch, StoreId,
-    VirtualDiskId, WriterId,
+    ContainerId, ContainerIndex, FamilyId, Generation, LayerId, NodeId, PlacementEpoch,
+    ReplicaNumber, StoreId, VirtualDiskId, WriterId,
 };
 use hedgerow_net::testing::MemoryNetwork;
 use hedgerow_protocol::{
@@ -295,4 +295,23 @@ async fn a_substitute_takes_a_place_once_for_all_who_complain() {
     let reply = node.substitute(2, &[4, 2]).await;
     let refused = matches!(reply, ShardReply::Refused(ShardRefusal::Unplaceable { .. }));
     assert!(refused, "nobody is left: {reply:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retired_number_stands_for_the_lower_ones_of_its_store_and_for_no_other() {
+    let counted = only_member("").member;
+    let other = StoreId(counted.store.0 + 1);
+    for (store, number, is_meant) in [
+        (counted.store, 0, false),
+        (counted.store, 1, true),
+        (counted.store, 5, true),
+        (other, 5, false),
+    ] {
+        let node = node();
+        let replica = ReplicaNumber(number);
+        let body = GroupBody::Retired(MemberId { store, replica });
+        let reply = node.service.answer(GroupRequest { group: SHARD, body });
+        assert_eq!(reply.await, GroupReply::Retired { is_gone: !is_meant });
+        assert_eq!(node.service.retired(SHARD).contains(&counted), is_meant);
+    }
 }

@@ -29,7 +29,12 @@ struct Talk {
 }
 
 fn portal(chap: Option<ChapCredentials>) -> (Arc<Targets>, Arc<MemoryDisk>) {
-    let disk = Arc::new(MemoryDisk::new(Geometry::new(512, 2048)));
+    portal_of(2048, chap)
+}
+
+/// With a disk of so many blocks.
+fn portal_of(blocks: u64, chap: Option<ChapCredentials>) -> (Arc<Targets>, Arc<MemoryDisk>) {
+    let disk = Arc::new(MemoryDisk::new(Geometry::new(512, blocks)));
     let catalog = Arc::new(MemoryCatalog::default());
     catalog.export(TARGET, disk.clone(), [1; 16], chap);
     (Arc::new(Targets::new(catalog)), disk)

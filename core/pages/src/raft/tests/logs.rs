@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use hedgerow_disk::journal::{
     Class, DamagedRange, HeaderCopy, Position, Record, RecoveredRecord, StreamTag,
 };
@@ -12,9 +13,9 @@ use hedgerow_disk::{Store, StoreConfig};
 use hedgerow_env::{GroupId, Random, ReplicaNumber};
 use hedgerow_protocol::MemberId;
 use openraft::EntryPayload;
-use openraft::storage::RaftLogStorage as _;
+use openraft::storage::{IOFlushed, RaftLogReader as _, RaftLogStorage as _};
 
-use super::super::log::{Log, LogHandle};
+use super::super::log::{Log, LogHandle, READ_ATTEMPTS};
 use super::super::log_core::{Found, LogCore, Placed};
 use super::super::log_record::{Body, Header, Kind};
 use super::super::recovery::{Judged, LogDamage, recover_log};
@@ -336,6 +337,42 @@ fn a_vote_that_was_superseded_meanwhile_is_not_copied_forward() {
         let before = live();
         log.copy(listed.placed, &Body::Vote(older)).await.unwrap();
         assert_eq!(live(), before, "nothing lies behind the newer vote");
+    });
+}
+
+#[test]
+fn a_long_read_ends_although_its_records_move_whenever_it_waits() {
+    let world = World::new(1);
+    let env = world.env();
+    world.run(async move {
+        let mut config = StoreConfig::small();
+        config.journal.memory_bytes = 0;
+        let (store, _) = Store::open(&env, "pool", config).await.unwrap();
+        let (journal, core) = (store.journal(), LogCore::new(0));
+        let log = Log::start(&env, journal.clone(), GROUP, REPLICA, core, None, 0);
+        let mut storage = LogHandle(log.clone());
+        let indices = (0..).take(3 * READ_ATTEMPTS);
+        let entries: Vec<Entry> = indices.map(|index| entry(1, index)).collect();
+        let appending = storage.append(entries.clone(), IOFlushed::noop());
+        appending.await.unwrap();
+        log.settled().await.unwrap();
+        let mut reading = std::pin::pin!(storage.try_get_log_entries(..));
+        let mut moves = 0;
+        let read = loop {
+            if let Some(read) = reading.as_mut().now_or_never() {
+                break read.unwrap();
+            }
+            let live = BTreeSet::from_iter(journal.live_positions(StreamTag::raft(GROUP)));
+            let carried = log.core().carried(&live);
+            for (listed, entry) in carried.into_iter().zip(&entries) {
+                let body = Body::Entry(entry.clone());
+                assert!(log.copy(listed.placed, &body).await.unwrap());
+            }
+            log.settled().await.unwrap();
+            moves += 1;
+        };
+        assert!(moves > READ_ATTEMPTS, "it waited only {moves} times");
+        assert_eq!(read, entries);
     });
 }
 

@@ -84,16 +84,19 @@ fn an_unmap_with_one_range_that_ends_beyond_the_disk_zeroes_none() {
 #[test]
 fn a_command_that_was_done_in_part_is_not_called_not_begun() {
     let list = unmap_list(&[(1, 1), (4, 1)]);
-    let commands: [(&[u8], &[u8]); 3] = [
+    let commands: [(&[u8], &[u8]); 4] = [
         // UNMAP of two ranges.
         (&[0x42, 0, 0, 0, 0, 0, 0, 0, 40, 0], &list),
         // WRITE AND VERIFY.
         (&[0x2e, 0, 0, 0, 0, 0, 0, 0, 1, 0], &[7; 512]),
+        // WRITE SAME of 2 MiB, which are written in two pieces.
+        (&[0x41, 0, 0, 0, 0, 0, 0, 0x10, 0, 0], &[7; 512]),
         // WRITE, which has one operation alone.
         (&[0x2a, 0, 0, 0, 0, 0, 0, 0, 1, 0], &[7; 512]),
     ];
     let check = |(cdb, data): (&[u8], &[u8]), done: usize, sense: &str| {
-        let mut talk = Talk::logged_in(&[]);
+        let mut talk = Talk::new(portal_of(4096, None));
+        talk.log_in(&[]);
         talk.cdb(1, cdb, u32::try_from(data.len()).unwrap(), data);
         (0..done).for_each(|_| talk.finish_operation());
         talk.log.clear();
@@ -104,7 +107,7 @@ fn a_command_that_was_done_in_part_is_not_called_not_begun() {
     for command in commands {
         check(command, 0, "status 02 sense 2/0401");
     }
-    for command in &commands[..2] {
+    for command in &commands[..3] {
         check(*command, 1, "status 02 sense b/0000");
     }
 }
