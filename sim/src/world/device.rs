@@ -93,8 +93,6 @@ pub(super) struct DeviceState {
     failed: bool,
     /// Since when it answers nothing.
     stuck_since_ns: Option<u64>,
-    /// The same of a hang that has ended, for as long as none of the calls that it held has got on.
-    held_since_ns: Option<u64>,
     /// For how long it answered nothing, at most, in that life.
     hung_ns: u64,
     /// Calls that found no space, since the disk was last given other faults.
@@ -141,7 +139,6 @@ impl Device {
                 stuck: Vec::new(),
                 failed: false,
                 stuck_since_ns: None,
-                held_since_ns: None,
                 hung_ns: 0,
                 refused: 0,
             }),
@@ -510,7 +507,6 @@ impl Device {
         let mut state = self.lock();
         state.files.close_all();
         state.stuck.clear();
-        state.held_since_ns = None;
     }
 
     /// The power fails.
@@ -544,14 +540,9 @@ impl Device {
             let capacity = faults.capacity_bytes.unwrap_or(self.spec.capacity_bytes);
             state.files.set_capacity(capacity, faults.thin);
             if faults.stuck {
-                // Two hangs with no answer between them are one to whoever waits.
-                let since_ns = state.held_since_ns.take().unwrap_or(now_ns);
-                state.stuck_since_ns.get_or_insert(since_ns);
+                state.stuck_since_ns.get_or_insert(now_ns);
                 Vec::new()
             } else {
-                if !state.stuck.is_empty() {
-                    state.held_since_ns = state.stuck_since_ns;
-                }
                 (state.stuck_since_ns, state.hung_ns) = (None, hung_ns);
                 std::mem::take(&mut state.stuck)
             }
@@ -571,13 +562,18 @@ impl Device {
 
     /// Waits while the device is stuck.
     pub(super) async fn unstuck(&self) {
+        let mut held_since_ns = None;
         std::future::poll_fn(|context| {
             let mut state = self.lock();
             if state.faults.stuck {
+                // Two hangs that both hold this call are one to whoever waits for it, whatever else got
+                // through between them.
+                if let Some(since_ns) = &mut state.stuck_since_ns {
+                    *since_ns = (*since_ns).min(*held_since_ns.get_or_insert(*since_ns));
+                }
                 state.stuck.push(context.waker().clone());
                 return Poll::Pending;
             }
-            state.held_since_ns = None;
             Poll::Ready(())
         })
         .await;

@@ -92,6 +92,34 @@ fn a_stuck_disk_holds_nobody_else_up() {
 }
 
 #[test]
+fn two_hangs_are_one_only_if_both_hold_the_same_call() {
+    check(2, |world| async move {
+        let (a, env) = start(&world).await;
+        let file = env.disk().open("data/f", OpenMode::Existing).await.unwrap();
+        let hang = |stuck| {
+            let sound = DiskFaults::default();
+            world.set_disk_faults(a.disk(DATA), DiskFaults { stuck, ..sound });
+        };
+        let hung_s = || world.disk_hung(a.disk(DATA)).as_secs();
+        let time = Duration::from_millis(5_100);
+        hang(true);
+        let (mut one, mut other) = (file.read_at(0, 1), file.read_at(0, 1));
+        assert!(env.timeout(time, &mut one).await.is_err());
+        assert!(env.timeout(time, &mut other).await.is_err());
+        hang(false);
+        one.await.unwrap();
+        hang(true);
+        assert!(env.timeout(time, &mut other).await.is_err());
+        assert_eq!(hung_s(), 15, "one got through, the other did not");
+        hang(false);
+        other.await.unwrap();
+        hang(true);
+        assert!(env.timeout(time, file.read_at(0, 1)).await.is_err());
+        assert_eq!(hung_s(), 15, "this is another hang");
+    });
+}
+
+#[test]
 fn a_disk_is_replaced_alone_and_power_fails_for_all() {
     check(3, |world| async move {
         let (a, env) = start(&world).await;
