@@ -1,12 +1,16 @@
 //! The steps of a run, on small clusters: none of them may blame the product for what the simulator did.
 
 use bytes::Bytes;
+use futures_util::future::join;
 use hedgerow_env::MapEpoch;
 use hedgerow_jepsen::check::{BlockOp, Outcome};
-use hedgerow_protocol::{Policy, ShardTable};
+use hedgerow_protocol::{Policy, Residence, ShardTable};
 use hedgerow_proxy::OperationTag;
 
 use super::*;
+use crate::scenario::clients::{fresh_process, operate};
+use crate::scenario::operations::Deed;
+use crate::scenario::residences::Flash;
 use crate::scenario::{OperatorAction, OperatorDeed, Split};
 use crate::world::{Crash, LinkRules, NodeStatus};
 
@@ -263,4 +267,59 @@ fn only_a_confirmed_leader_convicts_a_store_of_lacking_a_blob() {
         accuse();
         assert_eq!(openings.look(&world, &cluster).await, Ok(()));
     });
+}
+
+/// It commits after the first look at the copies and before the last reader has the disk, without a member whose disk
+/// hangs for a while. That disk holds no metadata: another oracle would wait for it.
+#[test]
+fn a_write_that_ends_while_the_run_is_judged_has_time_for_its_last_copy() {
+    let mut plan = small();
+    (plan.pools, plan.flash) = (2, Flash::DataDisks);
+    (plan.policy.replication_factor, plan.policy.residence) = (3, Residence::Flash);
+    let script = Script::from(plan);
+    let run = run_in_world(config(&script), move |world| async move {
+        let agents = Agents::new(&world, &script.plan, &Journal::new(&script));
+        let cluster = Cluster::start(&world, &script.plan, Arc::clone(&agents));
+        settle(&world, &cluster).await;
+        let write = |number| written(&world, &cluster, &agents, number);
+        assert!(write(0).await, "the container has its members");
+        converge(&world, &cluster).await.unwrap();
+        let hang = |stuck| {
+            let (disk, sound) = (NodeIndex(2).disk(DiskIndex(1)), DiskFaults::default());
+            world.set_disk_faults(disk, DiskFaults { stuck, ..sound });
+        };
+        let ending = async {
+            world.sleep(LOOK_PAUSE / 2).await;
+            hang(true);
+            assert!(write(1).await);
+            world.sleep(SILENCE_LIMIT / 2).await;
+            hang(false);
+        };
+        let judging = judge(&world, &script, &cluster, &agents, None);
+        join(judging, ending).await.0
+    });
+    assert_eq!(run.unwrap().value, Ok(()));
+}
+
+/// Whether the first node took the disk and wrote its first block; it gives the disk back.
+async fn written(world: &World, cluster: &Cluster, agents: &Arc<Agents>, number: u64) -> bool {
+    let operation = ClientOperation {
+        at_ns: 0,
+        node: FIRST,
+        client: 0,
+        number,
+        block: 0,
+        count: 1,
+        deed: Deed::Write,
+    };
+    let node = cluster.node(FIRST).unwrap();
+    let (proxy, env) = (node.proxy().unwrap(), node.env().clone());
+    let agents = Arc::clone(agents);
+    let writing = async move {
+        let disk = proxy.attach(DISK).await.unwrap();
+        let is_done = operate(&agents, &env, &disk, &operation, fresh_process(&agents)).await;
+        drop(proxy.detach(&disk).await);
+        is_done
+    };
+    on_node(world, &node, writing).await == Some(true)
 }
