@@ -10,7 +10,7 @@ use hedgerow_protocol::{
 };
 use serde_json::{Value, json};
 
-use crate::asking::ask;
+use crate::admin_client::ask;
 use crate::out::say;
 
 /// Where to ask, and how to answer.

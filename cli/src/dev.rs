@@ -28,7 +28,7 @@ const NODES: usize = 3;
 /// Capacity that each node's pool reports.
 const POOL_BYTES: u64 = 100 << 30;
 /// The disk must be there within this time, or something is wrong.
-const READY_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The one disk.
 const DISK: &str = "demo";
 
@@ -275,7 +275,7 @@ pub(crate) async fn run(options: DevOptions, logging: Logging) -> anyhow::Result
     let url = tokio::select! {
         biased;
         url = progress::shown(nodes[0].env(), forming, making) => url?,
-        () = crate::stop_signal() => String::new(),
+        () = crate::node_command::stop_signal() => String::new(),
     };
     if moved && !url.is_empty() {
         keep(&directory, &file)?;
@@ -286,10 +286,10 @@ pub(crate) async fn run(options: DevOptions, logging: Logging) -> anyhow::Result
             tokio::select! {
                 biased;
                 served = crate::bench_proxy::serve(&nodes[0], DISK) => served?,
-                () = crate::stop_signal() => {}
+                () = crate::node_command::stop_signal() => {}
             }
         } else {
-            crate::stop_signal().await;
+            crate::node_command::stop_signal().await;
         }
     }
     eprintln!("stopping");
@@ -335,7 +335,7 @@ fn as_typed(program: &Path, here: Option<&Path>) -> PathBuf {
 
 /// Creates the disk if it is not there and waits until it is exported; answers its URL.
 async fn make_disk(node: &Node, size_bytes: u64, portal: &str) -> anyhow::Result<String> {
-    let give_up = node.env().now() + READY_LIMIT;
+    let give_up = node.env().now() + READY_TIMEOUT;
     let nonce = node.env().random("dev-disk").bits();
     let mut last = String::from("the cluster is forming");
     while node.env().now() < give_up {
@@ -372,7 +372,7 @@ async fn make_disk(node: &Node, size_bytes: u64, portal: &str) -> anyhow::Result
         }
         node.env().sleep(Duration::from_millis(100)).await;
     }
-    bail!("not ready after {} s: {last}", READY_LIMIT.as_secs())
+    bail!("not ready after {} s: {last}", READY_TIMEOUT.as_secs())
 }
 
 #[cfg(test)]

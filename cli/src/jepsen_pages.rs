@@ -105,7 +105,7 @@ pub(crate) fn serve(serve: &Serve) -> ExitCode {
         out::offer(&format!("ready http://{}/", server.address()));
         tokio::select! {
             biased;
-            () = crate::stop_signal() => {}
+            () = crate::node_command::stop_signal() => {}
             () = server.run() => {}
         }
         Ok::<(), hedgerow_env::NetworkError>(())

@@ -10,7 +10,7 @@ use hedgerow_env::{Env, GroupId};
 use hedgerow_protocol::{AdminReply, AdminRequest, ShardList, ShardRange, SplitView};
 use serde_json::{Value, json};
 
-use crate::asking::ask;
+use crate::admin_client::ask;
 use crate::client::{ClientOptions, print_json};
 use crate::out::say;
 

@@ -7,7 +7,7 @@ use hedgerow_env::{ByteCount, Env, NodeId};
 use hedgerow_protocol::{AdminReply, AdminRequest, FullStatus, NodeState};
 use serde_json::{Value, json};
 
-use crate::asking::ask;
+use crate::admin_client::ask;
 use crate::client::{ClientOptions, print_json};
 use crate::out::say;
 use crate::shard::{split_json, split_text};

@@ -10,9 +10,9 @@
 mod blob_record;
 mod codec;
 mod extent;
+mod incarnation;
 mod index;
 pub mod journal;
-mod life;
 mod maintenance;
 pub mod os;
 mod read_around;
@@ -26,11 +26,11 @@ mod thread_shares;
 pub mod verified;
 
 pub use extent::ExtentConfig;
+pub use incarnation::Incarnation;
 pub use journal::{
     AppendError, CopyForward, DamagedRange, HeaderCopy, Journal, JournalConfig, JournalReadError,
     Position, Receipt, Record, RecoveredRecord, Stopped, StreamTag,
 };
-pub use life::Life;
 pub use store::{
     BLOB_BYTES_MAX, BLOB_HEADER_BYTES_MAX, BLOBS_PAGE_MAX, Others, ReadError, ScrubReport, Store,
     StoreError, Usage,
@@ -41,3 +41,7 @@ pub use superblock::{
     JournalGeometry, PeerKnowledge, Superblock, SuperblockContent, SuperblockError,
 };
 pub use verified::{PAGE_BYTES, Reserve, VerifiedConfig, VerifiedError, VerifiedFile};
+
+/// The former name of [`Incarnation`].
+#[deprecated(note = "renamed to `Incarnation`")]
+pub type Life = Incarnation;

@@ -22,9 +22,9 @@ use tokio::sync::mpsc;
 
 use crate::codec::narrow;
 use crate::extent::{FetchError, Meta, Outgoing, Place, chunks_match};
+use crate::incarnation::Tombstones;
 use crate::index::Location;
 use crate::journal::{CopyForward, JournalReadError, Position};
-use crate::life::Tombstones;
 use crate::store::{Inner, ScrubReport, StoreError};
 
 /// Payload copied and synced at once by flush and compaction.

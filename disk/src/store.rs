@@ -22,12 +22,12 @@ use tokio::sync::Notify;
 
 use crate::blob_record::{DELETE, PUT, encode_delete, encode_put};
 use crate::extent::{CHUNK_BYTES, Extents, FetchError, Meta, Place, chunk_sums};
+use crate::incarnation::Tombstones;
 use crate::index::{Entry, Garbage, Index, Location};
 use crate::journal::{
     AppendError, CopyForward, Journal, JournalReadError, Position, Receipt, Record, Stopped,
     StreamTag,
 };
-use crate::life::Tombstones;
 use crate::maintenance::{self, Worker};
 use crate::store_config::StoreConfig;
 use crate::superblock::{Superblock, SuperblockError};

@@ -17,12 +17,12 @@ use tokio::sync::Notify;
 
 use crate::blob_record::{DELETE, PUT, decode_put, name_of};
 use crate::extent::{Extents, Found, Opened, Progress};
+use crate::incarnation::{Incarnation, Tombstones};
 use crate::index::{Garbage, Index, Location};
 use crate::journal::{
     DamagedRange, Journal, JournalOpenError, JournalRecovery, Opening, Position, RecoveredRecord,
     StreamTag,
 };
-use crate::life::{Life, Tombstones};
 use crate::maintenance::{self, Worker};
 use crate::store::{Capacity, Inner, Others, Store, StoreError};
 use crate::store_config::StoreConfig;
@@ -222,7 +222,7 @@ impl From<JournalOpenError> for StoreError {
 fn leave_life(inner: &Inner) {
     if inner.env.events().is_judged() {
         let durable = inner.journal.durable_end();
-        let life = Life::begin(
+        let life = Incarnation::begin(
             &inner.superblock.content(),
             &inner.index,
             &inner.tombstones,

@@ -13,8 +13,8 @@ use hedgerow_env::{
 
 use crate::testing::World;
 use crate::{
-    ExtentConfig, JournalConfig, Life, Others, ReadError, Recovery, Store, StoreConfig, StoreError,
-    StreamTag,
+    ExtentConfig, Incarnation, JournalConfig, Others, ReadError, Recovery, Store, StoreConfig,
+    StoreError, StreamTag,
 };
 
 fn config() -> StoreConfig {
@@ -261,7 +261,7 @@ fn a_crash_at_any_call_keeps_puts_and_deletions() {
         }
         let lives: Vec<_> = lives
             .iter()
-            .filter_map(|left| left.downcast_ref::<Life>())
+            .filter_map(|left| left.downcast_ref::<Incarnation>())
             .collect();
         assert!(lives.len() >= 4, "seed {seed}: {} lives", lives.len());
         for pair in lives.windows(2) {

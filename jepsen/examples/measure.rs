@@ -15,7 +15,7 @@
 
 use hedgerow_jepsen::check::{ZoneAnswer, ZoneChecker};
 use hedgerow_jepsen::command::{EXIT_UNUSABLE, check};
-use hedgerow_jepsen::fuzz::{Dice, Disagreement, fuzz, fuzz_texts};
+use hedgerow_jepsen::fuzz::{Disagreement, Rng, fuzz, fuzz_texts};
 use std::time::Instant;
 
 fn main() {
@@ -109,14 +109,14 @@ fn speed(count: u64) {
 /// Calls of `clients` in order of their endings, each taking effect at a point inside, and the
 /// writes that took effect but never ended.
 fn history(count: u64, clients: usize) -> (Vec<Timed>, Vec<(u64, u64)>) {
-    let mut dice = Dice::new(1, count);
+    let mut rng = Rng::new(1, count);
     let mut open: Vec<Option<(u64, bool, Option<u64>)>> = vec![None; clients];
     let (mut calls, mut value, mut time) = (Vec::new(), 0, 0);
     while (calls.len() as u64) < count {
         time += 1;
-        let client = usize::try_from(dice.below(clients as u64)).expect("few clients");
+        let client = usize::try_from(rng.below(clients as u64)).expect("few clients");
         match open[client] {
-            None => open[client] = Some((time, dice.once_in(2), None)),
+            None => open[client] = Some((time, rng.once_in(2), None)),
             Some((invoke, is_write, None)) => {
                 if is_write {
                     value = time;

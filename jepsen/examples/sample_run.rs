@@ -8,7 +8,7 @@
 )]
 
 use hedgerow_jepsen::check::{Model, Verdict};
-use hedgerow_jepsen::fuzz::Dice;
+use hedgerow_jepsen::fuzz::Rng;
 use hedgerow_jepsen::history::{Event, EventKind, History, Process, Value};
 use hedgerow_jepsen::report::{run::describe, write_page};
 use serde_json::{Value as Json, json};
@@ -49,7 +49,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 struct Made {
-    dice: Dice,
+    rng: Rng,
     history: History,
     time_ns: u64,
     blocks: Vec<u64>,
@@ -64,7 +64,7 @@ type Open = (bool, u64, u64, Option<u64>);
 impl Made {
     fn new(seed: u64, count: usize) -> Self {
         Self {
-            dice: Dice::new(seed, 7),
+            rng: Rng::new(seed, 7),
             history: History::default(),
             time_ns: 0,
             blocks: vec![0; 64],
@@ -95,17 +95,17 @@ impl Made {
         let (mut begun, mut tag, mut fault_until) = (0, 0, 0);
         while begun < count || open.iter().any(Option::is_some) {
             let slow = if self.time_ns < fault_until { 8 } else { 1 };
-            self.time_ns += self.dice.below(2 * PAUSE_NS * slow);
-            if self.time_ns > fault_until + 4_000_000_000 && self.dice.once_in(400) {
+            self.time_ns += self.rng.below(2 * PAUSE_NS * slow);
+            if self.time_ns > fault_until + 4_000_000_000 && self.rng.once_in(400) {
                 fault_until = self.fault();
             }
-            let client = usize::try_from(self.dice.below(CLIENTS as u64)).expect("few");
+            let client = usize::try_from(self.rng.below(CLIENTS as u64)).expect("few");
             let process = names[client];
             match open[client] {
                 None if begun < count => {
                     begun += 1;
                     tag += 1;
-                    let call = (self.dice.once_in(2), self.dice.below(BLOCKS), tag, None);
+                    let call = (self.rng.once_in(2), self.rng.below(BLOCKS), tag, None);
                     self.event(EventKind::Invoke, process, call, value_of(call, None));
                     open[client] = Some(call);
                 }
@@ -122,7 +122,7 @@ impl Made {
                 }
                 Some(call) => {
                     let odds = if slow > 1 { 12 } else { 4_000 };
-                    let kind = match self.dice.below(odds) {
+                    let kind = match self.rng.below(odds) {
                         0 => EventKind::Info,
                         1 if !call.0 => EventKind::Fail,
                         _ => EventKind::Ok,
@@ -140,13 +140,13 @@ impl Made {
     }
 
     fn fault(&mut self) -> u64 {
-        let length = 300_000_000 + self.dice.below(3_000_000_000);
+        let length = 300_000_000 + self.rng.below(3_000_000_000);
         let until = self.time_ns + length;
-        let kind = *self.dice.pick(&["kill", "partition", "pause", "slow-disk"]);
-        let node = format!("n{}", 1 + self.dice.below(5));
+        let kind = *self.rng.pick(&["kill", "partition", "pause", "slow-disk"]);
+        let node = format!("n{}", 1 + self.rng.below(5));
         self.faults.push(json!({
             "at_ns": self.time_ns, "until_ns": until, "kind": kind, "nodes": [node],
-            "text": format!("{kind} of {node}"), "struck": !self.dice.once_in(9),
+            "text": format!("{kind} of {node}"), "struck": !self.rng.once_in(9),
         }));
         until
     }

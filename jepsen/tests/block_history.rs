@@ -3,7 +3,7 @@
 use hedgerow_jepsen::check::{
     BlockHistory, BlockHistoryError, BlockOp, Model, OpId, Outcome, Verdict,
 };
-use hedgerow_jepsen::fuzz::Dice;
+use hedgerow_jepsen::fuzz::Rng;
 
 fn write(first_block: u64, count: u64, tag: u64) -> BlockOp {
     BlockOp::Write {
@@ -141,16 +141,16 @@ fn improper_endings_are_refused_and_change_nothing() {
 /// A device behind clients that overlap, write, zero and read; once `lose` writes were made, the
 /// next acknowledged one never reaches the device.
 fn device(operations: u64, lose: Option<u64>) -> BlockHistory {
-    let mut dice = Dice::new(17, operations);
+    let mut rng = Rng::new(17, operations);
     let (mut history, mut blocks) = (BlockHistory::new(), [0_u64; 16]);
     let mut open: Vec<Option<(OpId, BlockOp)>> = vec![None; 8];
     let (mut tag, mut writes) = (0, 0);
     for time in 0..operations {
-        let client = usize::try_from(dice.below(8)).expect("few clients");
+        let client = usize::try_from(rng.below(8)).expect("few clients");
         let Some((id, op)) = open[client].take() else {
-            let (first_block, count) = (dice.below(12), 1 + dice.below(4));
+            let (first_block, count) = (rng.below(12), 1 + rng.below(4));
             tag += 1;
-            let op = match dice.below(5) {
+            let op = match rng.below(5) {
                 0 => BlockOp::Zero { first_block, count },
                 1 | 2 => BlockOp::Write {
                     first_block,
@@ -183,7 +183,7 @@ fn device(operations: u64, lose: Option<u64>) -> BlockHistory {
                 None
             }
         };
-        let crashed = tag.is_some() && dice.once_in(20);
+        let crashed = tag.is_some() && rng.once_in(20);
         let outcome = if crashed {
             Outcome::Info
         } else {

@@ -1,45 +1,45 @@
 //! Every form a history comes in is read back as it was written, or refused where it is wrong.
 
-use hedgerow_jepsen::fuzz::Dice;
+use hedgerow_jepsen::fuzz::Rng;
 use hedgerow_jepsen::history::{Event, EventKind, Float, History, Process, Value, edn};
 use std::collections::{BTreeMap, BTreeSet};
 
-fn random_value(dice: &mut Dice, depth: u64) -> Value {
-    let text = |dice: &mut Dice| {
+fn random_value(rng: &mut Rng, depth: u64) -> Value {
+    let text = |rng: &mut Rng| {
         let letters = ['a', '"', '\\', '\n', 'ß', '\t', ' ', ';'];
-        (0..dice.below(5))
-            .map(|_| *dice.pick(&letters))
+        (0..rng.below(5))
+            .map(|_| *rng.pick(&letters))
             .collect::<String>()
     };
-    let items = |dice: &mut Dice| -> Vec<Value> {
-        (0..dice.below(4))
-            .map(|_| random_value(dice, depth + 1))
+    let items = |rng: &mut Rng| -> Vec<Value> {
+        (0..rng.below(4))
+            .map(|_| random_value(rng, depth + 1))
             .collect()
     };
-    match dice.below(if depth < 3 { 14 } else { 9 }) {
+    match rng.below(if depth < 3 { 14 } else { 9 }) {
         0 => Value::Nil,
-        1 => Value::Bool(dice.once_in(2)),
-        2 | 3 => Value::Int(dice.roll().cast_signed() >> dice.below(64)),
-        4 => Value::Float(Float(*dice.pick(&[0.5, -1e30, f64::INFINITY, 3.0]))),
-        5 => Value::Char(*dice.pick(&['x', '\n', '\\', 'ä', '('])),
-        6 => Value::String(text(dice)),
+        1 => Value::Bool(rng.once_in(2)),
+        2 | 3 => Value::Int(rng.roll().cast_signed() >> rng.below(64)),
+        4 => Value::Float(Float(*rng.pick(&[0.5, -1e30, f64::INFINITY, 3.0]))),
+        5 => Value::Char(*rng.pick(&['x', '\n', '\\', 'ä', '('])),
+        6 => Value::String(text(rng)),
         7 => Value::Keyword("some/key-word".to_owned()),
         8 => Value::Symbol("a-symbol".to_owned()),
-        9 => Value::List(items(dice)),
-        10 => Value::Vector(items(dice)),
-        11 => Value::Set(items(dice).into_iter().collect::<BTreeSet<_>>()),
+        9 => Value::List(items(rng)),
+        10 => Value::Vector(items(rng)),
+        11 => Value::Set(items(rng).into_iter().collect::<BTreeSet<_>>()),
         12 => {
-            let pairs = items(dice).into_iter().map(|key| (key, Value::Int(1)));
+            let pairs = items(rng).into_iter().map(|key| (key, Value::Int(1)));
             Value::Map(pairs.collect::<BTreeMap<_, _>>())
         }
         _ => Value::Tagged(
             "a.tag/of".to_owned(),
-            Box::new(random_value(dice, depth + 1)),
+            Box::new(random_value(rng, depth + 1)),
         ),
     }
 }
 
-fn random_event(dice: &mut Dice, line: u64) -> Event {
+fn random_event(rng: &mut Rng, line: u64) -> Event {
     let kinds = [
         EventKind::Invoke,
         EventKind::Ok,
@@ -48,23 +48,23 @@ fn random_event(dice: &mut Dice, line: u64) -> Event {
     ];
     Event {
         line,
-        kind: *dice.pick(&kinds),
-        process: match dice.below(5) {
+        kind: *rng.pick(&kinds),
+        process: match rng.below(5) {
             0 => Process::Named("nemesis".to_owned()),
-            _ => Process::Client(dice.roll() >> (1 + dice.below(63))),
+            _ => Process::Client(rng.roll() >> (1 + rng.below(63))),
         },
         function: "write".to_owned(),
         key: None,
-        value: random_value(dice, 0),
-        time_ns: dice.once_in(2).then(|| dice.roll().cast_signed()),
-        error: dice.once_in(4).then(|| Value::keyword("timeout")),
+        value: random_value(rng, 0),
+        time_ns: rng.once_in(2).then(|| rng.roll().cast_signed()),
+        error: rng.once_in(4).then(|| Value::keyword("timeout")),
     }
 }
 
 fn random_history(seed: u64) -> History {
-    let mut dice = Dice::new(11, seed);
-    let events = (1..=dice.below(20))
-        .map(|line| random_event(&mut dice, line))
+    let mut rng = Rng::new(11, seed);
+    let events = (1..=rng.below(20))
+        .map(|line| random_event(&mut rng, line))
         .collect();
     History {
         events,
@@ -122,7 +122,7 @@ fn damage_before_the_end_is_refused_with_its_record() {
 
 #[test]
 fn no_input_makes_a_reader_panic() {
-    let mut dice = Dice::new(13, 0);
+    let mut rng = Rng::new(13, 0);
     let pieces: [&[u8]; 16] = [
         b"{",
         b"}",
@@ -143,8 +143,8 @@ fn no_input_makes_a_reader_panic() {
     ];
     let mut refused = 0;
     for _ in 0..50_000 {
-        let text: Vec<u8> = (0..dice.below(12))
-            .flat_map(|_| dice.pick(&pieces).iter().copied())
+        let text: Vec<u8> = (0..rng.below(12))
+            .flat_map(|_| rng.pick(&pieces).iter().copied())
             .collect();
         refused += u64::from(History::parse(&text).is_err());
     }

@@ -12,7 +12,7 @@ use crate::{CallError, Identity, Message, NetError, Peer, RoleSet, Rpc, RpcConfi
 
 /// A node answers sooner, if only that it is still at work: it asks groups for 5 s at a time, and a
 /// work for 8 s.
-const REQUEST_LIMIT: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// There was no answer; unless the node was unreachable, the outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -48,6 +48,6 @@ pub async fn ask(rpc: &Rpc, address: &str, request: &AdminRequest) -> Result<Adm
     let message = Message::new(encode(request), Bytes::new());
     let peer = Peer::anyone_at(address.to_owned());
     let service = ServiceId(SERVICE_ADMIN);
-    let message = rpc.call(&peer, service, message, REQUEST_LIMIT).await?;
+    let message = rpc.call(&peer, service, message, REQUEST_TIMEOUT).await?;
     Ok(decode::<AdminReply>(&message.head)?)
 }

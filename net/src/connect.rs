@@ -23,7 +23,7 @@ use crate::{CallError, Message, Peer};
 /// Attempts when a message of the handshake was lost or damaged, before the peer is left alone.
 const ATTEMPTS: usize = 3;
 /// A hello with the most stores and the longest address fits well.
-const MAXIMUM_HELLO_BYTES: u64 = 8 << 10;
+const HELLO_BYTES_MAX: u64 = 8 << 10;
 
 /// Why a handshake failed.
 enum Failure {
@@ -137,7 +137,7 @@ async fn greet(
     let nonce = hello.from.nonce;
     let began = inner.env.now();
     send(&mut stream, Kind::Hello, nonce, hello.encode()).await?;
-    let mut decoder = Decoder::new(MAXIMUM_HELLO_BYTES);
+    let mut decoder = Decoder::new(HELLO_BYTES_MAX);
     let reply = loop {
         let (header, message) = receive(&mut stream, &mut decoder).await?;
         // Whatever else the peer sends has overtaken its reply; it may be lost.
@@ -241,7 +241,7 @@ async fn answer(
     stream: &mut Stream,
     room: bool,
 ) -> Result<(NodeId, Option<Agreement>, Decoder), Failure> {
-    let mut decoder = Decoder::new(MAXIMUM_HELLO_BYTES);
+    let mut decoder = Decoder::new(HELLO_BYTES_MAX);
     let (header, message) = match receive(stream, &mut decoder).await {
         Ok(received) => received,
         Err(Failure::Lost(reason)) => {

@@ -8,7 +8,7 @@
 //! result was not seen; [`GroupError::Unavailable`] only when no attempt was ever accepted.
 //! Does not: decide what an outcome means, or cache answers. Questions to single nodes stand in `news`.
 
-mod news;
+mod directory_update;
 mod relay;
 
 use std::sync::Arc;
@@ -26,11 +26,11 @@ use hedgerow_protocol::{
 use crate::{CallError, CallOptions, Directory, Lane, Message, Peer, RefusalCode, Rpc, ServiceId};
 
 /// One attempt waits at most this long, so that a silent leader costs one attempt and not the call.
-const ATTEMPT_LIMIT: Duration = Duration::from_millis(1500);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Pause after a round in which nobody led; elections take about a second.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The pause doubles up to this.
-const RETRY_PAUSE_LIMIT: Duration = Duration::from_millis(400);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
 
 /// How a question to a group ended without an answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -275,7 +275,7 @@ impl GroupClient {
                 });
             }
             self.env.sleep(pause).await;
-            pause = (pause * 2).min(RETRY_PAUSE_LIMIT);
+            pause = (pause * 2).min(RETRY_PAUSE_MAX);
             self.refresh(deadline).await;
         }
     }
@@ -287,7 +287,7 @@ impl GroupClient {
         head: Bytes,
         deadline: Instant,
     ) -> Attempt {
-        let limit = deadline.since(self.env.now()).min(ATTEMPT_LIMIT);
+        let limit = deadline.since(self.env.now()).min(ATTEMPT_TIMEOUT);
         let message = Message::new(head, Bytes::new());
         let options = CallOptions {
             lane,

@@ -31,7 +31,7 @@ impl VersionRange {
 }
 
 /// Longest sentence in a refusal of a handshake.
-const MAXIMUM_TEXT_BYTES: usize = 512;
+const TEXT_BYTES_MAX: usize = 512;
 
 /// What one side of a connection says of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -213,11 +213,7 @@ fn put_introduction(bytes: &mut Vec<u8>, from: &Introduction) {
     put_u64(bytes, from.nonce);
     put_u64(bytes, from.maximum_message_bytes);
     put_u32(bytes, from.served_requests);
-    put_text(
-        bytes,
-        &from.identity.address,
-        Identity::MAXIMUM_ADDRESS_BYTES,
-    );
+    put_text(bytes, &from.identity.address, Identity::ADDRESS_BYTES_MAX);
     put_stamps(bytes, &from.identity.stores);
 }
 
@@ -236,7 +232,7 @@ fn introduction(fields: &mut Fields<'_>) -> Result<Introduction, WireError> {
     if maximum_message_bytes == 0 || served_requests == 0 {
         return Err(WireError::Wrong { field: "limits" });
     }
-    let address = fields.text("address", Identity::MAXIMUM_ADDRESS_BYTES)?;
+    let address = fields.text("address", Identity::ADDRESS_BYTES_MAX)?;
     let stores = stamps(fields)?;
     let cluster = member.then_some(cluster);
     let identity = Identity {
@@ -257,21 +253,21 @@ fn introduction(fields: &mut Fields<'_>) -> Result<Introduction, WireError> {
 
 fn put_judgement(bytes: &mut Vec<u8>, judgement: &Judgement) {
     bytes.push(judgement.verdict as u8);
-    put_text(bytes, &judgement.text, MAXIMUM_TEXT_BYTES);
+    put_text(bytes, &judgement.text, TEXT_BYTES_MAX);
     put_stamps(bytes, &judgement.known);
 }
 
 fn judgement(fields: &mut Fields<'_>) -> Result<Judgement, WireError> {
     Ok(Judgement {
         verdict: Verdict::from_number(fields.u8("verdict")?)?,
-        text: fields.text("reason", MAXIMUM_TEXT_BYTES)?,
+        text: fields.text("reason", TEXT_BYTES_MAX)?,
         known: stamps(fields)?,
     })
 }
 
 fn put_stamps(bytes: &mut Vec<u8>, stamps: &[StoreStamp]) {
     assert!(
-        stamps.len() <= Identity::MAXIMUM_STORES,
+        stamps.len() <= Identity::STORES_MAX,
         "checked when the identity was set"
     );
     put_u16(
@@ -288,7 +284,7 @@ fn put_stamps(bytes: &mut Vec<u8>, stamps: &[StoreStamp]) {
 
 fn stamps(fields: &mut Fields<'_>) -> Result<Vec<StoreStamp>, WireError> {
     let count = usize::from(fields.u16("store count")?);
-    if count > Identity::MAXIMUM_STORES {
+    if count > Identity::STORES_MAX {
         return Err(WireError::Wrong {
             field: "store count",
         });

@@ -1,7 +1,7 @@
 //! Who a process is, and what peers remember of its stores.
 //!
 //! Invariant: a [`StoreStamp`] only grows; a peer that is shown a smaller one than it knows, or
-//! another start of the same count, is talking to a rolled-back store (DESIGN section 6) and the
+//! another start of the same count, is talking to a rolled-back store and the
 //! store itself judges that.
 //! Does not: keep any of this durably; the [`PeerObserver`] of the node does.
 
@@ -78,7 +78,7 @@ pub struct Identity {
     pub cluster: Option<ClusterId>,
     /// The process.
     pub node: NodeId,
-    /// Its stores with their stamps, at most [`Identity::MAXIMUM_STORES`].
+    /// Its stores with their stamps, at most [`Identity::STORES_MAX`].
     pub stores: Vec<StoreStamp>,
     /// Its roles.
     pub roles: RoleSet,
@@ -89,25 +89,27 @@ pub struct Identity {
 
 impl Identity {
     /// A node has one to four pools; the rest is room. Bounds the size of a hello.
-    pub const MAXIMUM_STORES: usize = 64;
+    pub const STORES_MAX: usize = 64;
+    /// The former name of `STORES_MAX`.
+    #[deprecated(note = "renamed to `STORES_MAX`")]
+    pub const MAXIMUM_STORES: usize = Self::STORES_MAX;
     /// A host name has at most 253 bytes, a port five digits.
-    pub const MAXIMUM_ADDRESS_BYTES: usize = 300;
+    pub const ADDRESS_BYTES_MAX: usize = 300;
+    /// The former name of `ADDRESS_BYTES_MAX`.
+    #[deprecated(note = "renamed to `ADDRESS_BYTES_MAX`")]
+    pub const MAXIMUM_ADDRESS_BYTES: usize = Self::ADDRESS_BYTES_MAX;
 
     /// Refuses what does not fit a handshake.
     ///
     /// # Errors
     /// [`NetError::Identity`] names the limit.
     pub fn validate(&self) -> Result<(), NetError> {
-        if self.stores.len() > Self::MAXIMUM_STORES {
-            let text = format!(
-                "{} stores, at most {}",
-                self.stores.len(),
-                Self::MAXIMUM_STORES
-            );
+        if self.stores.len() > Self::STORES_MAX {
+            let text = format!("{} stores, at most {}", self.stores.len(), Self::STORES_MAX);
             return Err(NetError::Identity(text));
         }
-        if self.address.len() > Self::MAXIMUM_ADDRESS_BYTES {
-            let text = format!("address over {} bytes", Self::MAXIMUM_ADDRESS_BYTES);
+        if self.address.len() > Self::ADDRESS_BYTES_MAX {
+            let text = format!("address over {} bytes", Self::ADDRESS_BYTES_MAX);
             return Err(NetError::Identity(text));
         }
         Ok(())

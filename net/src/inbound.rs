@@ -15,7 +15,7 @@ use crate::frame::{Decoded, Header, Kind, body_checksum};
 use crate::hello::HelloConfirm;
 use crate::link::{Handler, Link, Outgoing};
 use crate::multiplexer::ServeTable;
-use crate::node::{Inner, MAXIMUM_TIMEOUT, Serving};
+use crate::node::{Inner, Serving, TIMEOUT_MAX};
 use crate::signal::CloseReason;
 use crate::{Caller, Message, Refusal, RefusalCode, refusal};
 
@@ -63,8 +63,7 @@ impl Inbound {
         header: Header,
         message: Message,
     ) -> Option<BoxFuture<'static, ()>> {
-        let deadline =
-            link.env.now() + Duration::from_micros(header.remaining_us).min(MAXIMUM_TIMEOUT);
+        let deadline = link.env.now() + Duration::from_micros(header.remaining_us).min(TIMEOUT_MAX);
         let size = u32::try_from(message.length()).expect("the limit is below 4 GiB");
         let job = Job {
             inner: Arc::clone(&self.inner),

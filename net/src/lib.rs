@@ -13,7 +13,7 @@
 //! touches the operating system.
 
 pub mod admin;
-mod back_off;
+mod backoff;
 mod config;
 mod connect;
 mod directory;

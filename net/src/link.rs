@@ -25,7 +25,7 @@ use crate::{Message, RpcConfig};
 /// is full they are dropped: each is a hint.
 const CONTROL_FRAMES: usize = 64;
 /// For telling the peer that no more will come; it finds out by itself otherwise.
-const SHUTDOWN_LIMIT: Duration = Duration::from_millis(100);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Whatever a frame keeps until it is written.
 pub(crate) type Hold = Box<dyn Any + Send>;
@@ -263,7 +263,7 @@ impl Link {
             }
         }
         // The peer may not read any more; it learns of the end by itself then.
-        drop(self.env.timeout(SHUTDOWN_LIMIT, writer.shutdown()).await);
+        drop(self.env.timeout(SHUTDOWN_TIMEOUT, writer.shutdown()).await);
     }
 
     /// The bytes of a frame whose turn has come; `None` when nobody waits for it any more.

@@ -28,9 +28,9 @@ use crate::{
 };
 
 /// Nodes whose latency is remembered; the oldest numbers give way. Beyond any cluster's size.
-const MAXIMUM_LATENCIES: usize = 8192;
+const LATENCIES_MAX: usize = 8192;
 /// No call waits longer, and no request is served longer: clocks need not reach further.
-pub(crate) const MAXIMUM_TIMEOUT: Duration = Duration::from_secs(3600);
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 /// Connections beyond the limit that are told so at the same time; others are just dropped.
 const REFUSED_AT_ONCE: usize = 64;
 /// After an error of the listener (out of file descriptors, mostly).
@@ -270,7 +270,7 @@ impl Inner {
 
     pub(crate) fn note_latency(&self, peer: &Identity, sample: Duration) {
         let mut latencies = locked(&self.latencies);
-        if latencies.len() >= MAXIMUM_LATENCIES && !latencies.contains_key(&peer.node) {
+        if latencies.len() >= LATENCIES_MAX && !latencies.contains_key(&peer.node) {
             latencies.pop_first();
         }
         let (address, smoothed) = latencies.entry(peer.node).or_default();
@@ -391,7 +391,7 @@ impl Inner {
             let reason = "this node is stopping".to_owned();
             return Err(CallError::Unreachable { address, reason });
         }
-        let deadline = self.env.now() + options.timeout.min(MAXIMUM_TIMEOUT);
+        let deadline = self.env.now() + options.timeout.min(TIMEOUT_MAX);
         let own = self.identity();
         if self.is_own(&own, &peer) {
             return self

@@ -11,7 +11,7 @@ use std::time::Duration;
 use hedgerow_env::Instant;
 use tokio::sync::Notify;
 
-use crate::back_off::BackOff;
+use crate::backoff::Backoff;
 use crate::connect;
 use crate::link::Link;
 use crate::node::Inner;
@@ -20,7 +20,7 @@ use crate::signal::CloseReason;
 use crate::{CallError, Lane, Peer};
 
 /// Peers remembered at once: far beyond the nodes of a cluster, bounded against mistakes.
-const MAXIMUM_PEERS: usize = 8192;
+const PEERS_MAX: usize = 8192;
 /// A call that fails fast takes at least so long: a caller's careless retry loop neither spins nor
 /// stops the clock of a simulation.
 const FAIL_FAST_PAUSE: Duration = Duration::from_millis(1);
@@ -40,7 +40,7 @@ pub(crate) struct Entry {
 }
 
 struct State {
-    back_off: BackOff,
+    backoff: Backoff,
     connecting: bool,
     failure: Option<CallError>,
     open: Option<(Arc<Link>, Arc<Outbound>)>,
@@ -70,20 +70,20 @@ impl Pool {
         if let Some(entry) = entries.get(key) {
             return Ok(Arc::clone(entry));
         }
-        if entries.len() >= MAXIMUM_PEERS {
+        if entries.len() >= PEERS_MAX {
             entries.retain(|_, entry| entry.is_used());
         }
-        if entries.len() >= MAXIMUM_PEERS {
+        if entries.len() >= PEERS_MAX {
             return Err(CallError::Unreachable {
                 address: key.peer.address.clone(),
-                reason: format!("{MAXIMUM_PEERS} other peers are connected"),
+                reason: format!("{PEERS_MAX} other peers are connected"),
             });
         }
         let config = &inner.config;
         let entry = Arc::new(Entry {
             key: key.clone(),
             state: Mutex::new(State {
-                back_off: BackOff::new(config.back_off_first, config.back_off_limit),
+                backoff: Backoff::new(config.back_off_first, config.back_off_limit),
                 connecting: false,
                 failure: None,
                 open: None,
@@ -125,7 +125,7 @@ impl Entry {
         if state.connecting {
             return Ok(false);
         }
-        if state.back_off.paused_until(now).is_some() {
+        if state.backoff.paused_until(now).is_some() {
             return Err(state.failing(&self.key));
         }
         state.connecting = true;
@@ -195,7 +195,7 @@ impl Inner {
         if state.connecting {
             return Found::Connecting;
         }
-        if state.back_off.paused_until(now).is_some() {
+        if state.backoff.paused_until(now).is_some() {
             return Found::Failing(state.failing(&entry.key));
         }
         state.connecting = true;
@@ -225,7 +225,7 @@ impl Inner {
                 }
                 Err(error) => {
                     state.failure = Some(error);
-                    state.back_off.failed(self.env.now(), jitter);
+                    state.backoff.failed(self.env.now(), jitter);
                 }
             }
         }
@@ -259,7 +259,7 @@ impl Inner {
                 address: entry.key.peer.address.clone(),
                 reason: format!("the last connection ended: {reason}"),
             });
-            state.back_off.ended(link.began, now, useful, jitter);
+            state.backoff.ended(link.began, now, useful, jitter);
         }
     }
 }

@@ -169,13 +169,16 @@ impl RefusalCode {
 pub struct Refusal {
     /// What the caller should do.
     pub code: RefusalCode,
-    /// For people; cut at [`Refusal::MAXIMUM_TEXT_BYTES`] on the wire.
+    /// For people; cut at [`Refusal::TEXT_BYTES_MAX`] on the wire.
     pub text: String,
 }
 
 impl Refusal {
     /// Enough for a sentence with its numbers.
-    pub const MAXIMUM_TEXT_BYTES: usize = 1024;
+    pub const TEXT_BYTES_MAX: usize = 1024;
+    /// The former name of `TEXT_BYTES_MAX`.
+    #[deprecated(note = "renamed to `TEXT_BYTES_MAX`")]
+    pub const MAXIMUM_TEXT_BYTES: usize = Self::TEXT_BYTES_MAX;
 
     /// A refusal.
     #[must_use]

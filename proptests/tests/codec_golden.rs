@@ -12,11 +12,10 @@ use std::fmt::{Debug, Write as _};
 
 use hedgerow_proptests::{config, values};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BlobHeader, CodecError, DiskRecord, Envelope, GroupRecord,
-    GroupReply, GroupRequest, HBlockReply, HBlockRequest, LogFetch, LogFetched,
-    MAXIMUM_ENCODED_BYTES, NodeRecord, NodeReply, NodeRequest, Placement, QuietAnswers,
-    QuietOffers, RootBatch, RootOutcome, ShardBatch, ShardOutcome, ShardTable, SplitRecord,
-    Topology, decode, encode,
+    AdminReply, AdminRequest, BlobHeader, CodecError, DiskRecord, ENCODED_BYTES_MAX, Envelope,
+    GroupRecord, GroupReply, GroupRequest, HBlockReply, HBlockRequest, LogFetch, LogFetched,
+    NodeRecord, NodeReply, NodeRequest, Placement, QuietAnswers, QuietOffers, RootBatch,
+    RootOutcome, ShardBatch, ShardOutcome, ShardTable, SplitRecord, Topology, decode, encode,
 };
 use proptest::prelude::*;
 
@@ -164,7 +163,7 @@ proptest! {
 /// A length that claims more than the limit is refused before memory is set aside for it.
 #[test]
 fn claimed_lengths_beyond_the_limit_are_refused() {
-    for claim in [MAXIMUM_ENCODED_BYTES as u64, u64::MAX >> 1, u64::MAX] {
+    for claim in [ENCODED_BYTES_MAX as u64, u64::MAX >> 1, u64::MAX] {
         let mut bytes = ShardBatch::KIND.to_le_bytes().to_vec();
         bytes.extend_from_slice(&ShardBatch::VERSION.to_le_bytes());
         bytes.push(253); // A length of 64 bits follows.

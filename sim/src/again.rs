@@ -17,7 +17,7 @@ pub(crate) enum Again<'a> {
         seed: u64,
         /// The classes of faults that it has for certain.
         with: &'a [Class],
-        /// The planted bug.
+        /// The mutant.
         mutant: Option<&'a str>,
     },
     /// A seed that gives another trace each time.
@@ -26,21 +26,21 @@ pub(crate) enum Again<'a> {
         seed: u64,
         /// The classes of faults that it has for certain.
         with: &'a [Class],
-        /// The planted bug.
+        /// The mutant.
         mutant: Option<&'a str>,
     },
     /// A test of real processes.
     Test {
         /// Its plan.
         path: &'a Path,
-        /// The planted bug.
+        /// The mutant.
         mutant: Option<&'a str>,
     },
     /// A tape.
     Tape {
         /// Its file.
         path: &'a Path,
-        /// The planted bug, if not the tape's own.
+        /// The mutant, if not the tape's own.
         mutant: Option<&'a str>,
     },
 }
@@ -54,7 +54,7 @@ impl Again<'_> {
         }
     }
 
-    /// The classes of faults and the planted bug that were asked for.
+    /// The classes of faults and the mutant that were asked for.
     fn extras(&self) -> (&[Class], Option<&str>) {
         match self {
             Self::Seed { with, mutant, .. } | Self::Twice { with, mutant, .. } => (with, *mutant),
@@ -62,7 +62,7 @@ impl Again<'_> {
         }
     }
 
-    /// The name as part of a file's: other classes and another planted bug make another run.
+    /// The name as part of a file's: other classes and another mutant make another run.
     pub(crate) fn file_name(&self) -> String {
         let (with, mutant) = self.extras();
         let classes = with.iter().map(|class| class.name());

@@ -11,7 +11,7 @@ use std::ops::Range;
 use crate::world::{CHECKPOINT_EVENTS, EventKind, Recording, TraceEvent, TraceSummary};
 
 /// Runs are repeated so often at most.
-const ATTEMPTS_MAXIMUM: u32 = 8;
+const ATTEMPTS_MAX: u32 = 8;
 /// Events and log lines before the difference that are shown.
 const SHOWN_BEFORE: usize = 12;
 
@@ -52,7 +52,7 @@ pub fn compare<E>(
     let Some(mut range) = one.first_difference(&other) else {
         return Ok(Comparison::Same(one.hash, one.events));
     };
-    for _ in 0..ATTEMPTS_MAXIMUM {
+    for _ in 0..ATTEMPTS_MAX {
         let kept = shown(&range);
         one = left(Recording::Range(kept.clone()))?;
         other = right(Recording::Range(kept))?;

@@ -71,14 +71,14 @@ enum Command {
     Replay(replay::Replay),
     /// Find the smallest tape that fails in the same way
     Shrink(shrink_command::Shrink),
-    /// Replay the tapes that are kept of bugs found: those of planted bugs must still show them
+    /// Replay the tapes that are kept of bugs found: those of mutants must still show them
     Regressions(regressions::Regressions),
     /// Run the same in two processes, and show the first event in which they differ
     Determinism(determinism::Determinism),
     /// Print the trace's hash, its checkpoints and chosen events as JSON
     #[command(hide = true)]
     Trace(determinism::Trace),
-    /// List the planted bugs
+    /// List the mutants
     Mutants,
     /// List the classes of faults that `--with` takes
     Classes,
@@ -117,7 +117,7 @@ struct Run {
     /// Print which faults struck during what, for the sweep to add up
     #[arg(long, hide = true)]
     coverage: bool,
-    /// Print which planted bugs' places the run came to, for the sweep: with any other it goes the same way
+    /// Print which mutants' places the run came to, for the sweep: with any other it goes the same way
     #[arg(long, hide = true)]
     reached: bool,
     #[command(flatten)]
@@ -155,13 +155,13 @@ fn parse_class(name: &str) -> Result<Class, String> {
     Class::find(name).ok_or_else(|| "`hedgerow-sim classes` lists them".into())
 }
 
-/// Reads the name of a planted bug.
+/// Reads the name of a mutant.
 fn parse_mutant(name: &str) -> Result<String, String> {
     let known = mutants::find(name).map(|_| name.to_owned());
     known.ok_or_else(|| "no such bug can be planted; `hedgerow-sim mutants` lists them".into())
 }
 
-/// Reads the name of a planted bug, or `none`.
+/// Reads the name of a mutant, or `none`.
 fn parse_mutant_or_none(name: &str) -> Result<String, String> {
     match name {
         "none" => Ok(name.to_owned()),
@@ -185,10 +185,10 @@ const SEED_CPU_SECONDS: u64 = 300;
 const TAPE: &str = "tape: ";
 /// What the line with a run's coverage begins with.
 const COVERAGE: &str = "coverage: ";
-/// What the line with the planted bugs whose places a run came to begins with.
+/// What the line with the mutants whose places a run came to begins with.
 const REACHED: &str = "reached: ";
 
-/// A planted bug by its name; a tape may have one that this program does not know.
+/// A mutant by its name; a tape may have one that this program does not know.
 fn known(mutant: Option<&str>) -> Result<Option<mutants::Mutant>, ExitCode> {
     let Some(name) = mutant else { return Ok(None) };
     let found = mutants::find(name).map(Some);

@@ -1,6 +1,6 @@
 //! `hedgerow-sim regressions`: replays the tapes that are kept of failures found.
 //!
-//! Each must pass on the code as it stands. A tape of a planted bug must also still fail in its
+//! Each must pass on the code as it stands. A tape of a mutant must also still fail in its
 //! way with the bug planted. What a tape leaves open comes from its seed, and other code makes
 //! something else of that: a few other seeds, always the same, are tried before the tape has lost
 //! its power and is to be shrunk anew.
@@ -22,7 +22,7 @@ use crate::result_file::ResultFile;
 use crate::worker::own_program;
 use crate::{html, jobs, junit, parse_mutant};
 
-/// The exit code when a tape no longer shows its planted bug.
+/// The exit code when a tape no longer shows its mutant.
 const POWERLESS: u8 = 1;
 
 /// Seconds of processor time after which a replay is given up; most take one at the most.
@@ -56,7 +56,7 @@ pub(crate) struct Regressions {
     /// Write the results here as JUnit's XML
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Write no timelines; else each tape that fails without its planted bug has one, in this directory
+    /// Write no timelines; else each tape that fails without its mutant has one, in this directory
     #[arg(long)]
     no_html: bool,
 }
@@ -67,7 +67,7 @@ struct Result {
     /// What had to pass last: the tape, or the same under another seed.
     sound: PathBuf,
     seconds: f64,
-    /// The seed that shows the planted bug, if it is not the tape's own.
+    /// The seed that shows the mutant, if it is not the tape's own.
     seed: Option<u64>,
     wrong: Option<Wrong>,
     /// Where the timeline of what is wrong is, if it has one.
@@ -258,7 +258,7 @@ impl Result {
     }
 }
 
-/// A tape without its planted bug.
+/// A tape without its mutant.
 fn sound(path: &Path) -> Again<'_> {
     planted(path, "none")
 }
@@ -331,7 +331,7 @@ fn must_pass(result: &mut Result) -> std::result::Result<(), Wrong> {
     Err(Wrong::new(code, &failure.oracle, failure.text, &again))
 }
 
-/// Looks for another seed under which the tape shows its planted bug; without the bug it has to
+/// Looks for another seed under which the tape shows its mutant; without the bug it has to
 /// pass under that one, too.
 fn shows_under_another_seed(
     tape: &Tape,

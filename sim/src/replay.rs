@@ -82,14 +82,14 @@ impl Replay {
         if report.trace_hash != tape.trace {
             say!(
                 "the trace differs from the recorded one ({:016x}, commit {}): other code, another \
-                 planted bug, or an edited tape",
+                 mutant, or an edited tape",
                 tape.trace,
                 tape.commit
             );
         }
         self.html.write(&tape.script, &report, &again, mutant);
         if let Some(name) = mutant {
-            say!("planted bug: {name}; `--mutant none` runs without it");
+            say!("mutant: {name}; `--mutant none` runs without it");
         }
         if let Some(recorded) = missed(&tape, report.verdict.as_ref().err()) {
             say!(

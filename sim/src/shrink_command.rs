@@ -406,6 +406,6 @@ mod tests {
             mutant: None,
             ..tape(3, "copies")
         };
-        assert!(!goes_on(&whole, &sound), "of no planted bug");
+        assert!(!goes_on(&whole, &sound), "of no mutant");
     }
 }

@@ -82,7 +82,7 @@ pub(crate) struct Sweep {
     /// Run each seed twice and compare the traces
     #[arg(long)]
     twice: bool,
-    /// Write into the results which planted bugs' places each seed came to: with any other it goes the same way
+    /// Write into the results which mutants' places each seed came to: with any other it goes the same way
     #[arg(long, requires = "json")]
     reached: bool,
 }

@@ -21,7 +21,7 @@ use crate::{Run, SEED_CPU_SECONDS, limit_cpu};
 /// Ends the output of a seed that passed.
 const END: &str = "end of the seed";
 /// A worker runs so many seeds at most, so that nothing that a run might leave behind adds up.
-const SEEDS_MAXIMUM: u32 = 64;
+const SEEDS_MAX: u32 = 64;
 
 /// The worker's own end: runs what standard input asks for, until that ends or a run fails.
 pub(crate) fn serve(run: &Run) -> ExitCode {
@@ -121,7 +121,7 @@ impl Worker {
         while asked.is_ok() && self.answers.read_line(&mut line)? > 0 {
             if line.trim_end() == END {
                 self.seeds += 1;
-                if self.seeds < SEEDS_MAXIMUM {
+                if self.seeds < SEEDS_MAX {
                     return Ok(((0, output), Some(self)));
                 }
                 self.end();

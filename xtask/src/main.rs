@@ -25,10 +25,10 @@ usage: cargo xtask COMMAND
   e2e [--no-build] [NAME]...   end-to-end tests with real processes: dev, nodes, unsynced, suites
   jepsen [--quick | --mutants] [--no-build]
                                tests of real processes under faults: 15 minutes, or 5; or how
-                               many of 20 planted bugs they show in ten minutes each
+                               many of 20 mutants they show in ten minutes each
   bench [--quick] [--json FILE]
                                speed through iSCSI beside the raw disk of the same run
-  mutants [OPTION]...          the power of the simulator, measured with planted bugs
+  mutants [OPTION]...          the power of the simulator, measured with mutants
     --resume FILE              where results are kept and added to [sim/campaign.json]
     --anew                     begin again there if what it has is of other sources
     --carry                    keep what still stands with the present sources: the same traces and kills
@@ -45,8 +45,8 @@ usage: cargo xtask COMMAND
     --report                   run nothing: only show what FILE holds
     --no-build                 take the simulator as it was built last
     --simulator FILE           take this one, such as target/trained/hedgerow-sim; of the same sources
-  shrinking [OPTION]...        how small tapes of planted bugs become: the table of docs/simulation.md
-    --mutants A,B,...          these planted bugs [20 of them, always the same]
+  shrinking [OPTION]...        how small tapes of mutants become: the table of docs/simulation.md
+    --mutants A,B,...          these mutants [20 of them, always the same]
     --budget TIME              processor time for each, such as 90s or 5m [5m]
     --jobs N                   so many at once, each on a core of its own [the machine's cores]
     --markdown FILE            write the table there

@@ -1,4 +1,4 @@
-//! `cargo xtask shrinking`: how small the tapes of planted bugs become, in the table that `docs/simulation.md` has.
+//! `cargo xtask shrinking`: how small the tapes of mutants become, in the table that `docs/simulation.md` has.
 //!
 //! Of each bug the first seed that shows it is looked for, its run is written down and shrunk, on one core: which edits
 //! are tried, and so the table, hangs on how many run at once, and on nothing else but the budget.
@@ -130,7 +130,7 @@ struct Shrunk {
     cpu_s: f64,
 }
 
-/// What came of one planted bug.
+/// What came of one mutant.
 struct Row {
     mutant: String,
     /// The first seed that shows it, and what its tape became; else what went wrong.
@@ -155,7 +155,7 @@ pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Shrinks a tape of each planted bug, several at the same time, and tells of each as it ends.
+/// Shrinks a tape of each mutant, several at the same time, and tells of each as it ends.
 fn all(options: &Options, simulator: &Path, folder: &Path) -> Vec<Row> {
     let next = AtomicUsize::new(0);
     let rows: Mutex<Vec<(usize, Row)>> = Mutex::default();
@@ -184,7 +184,7 @@ fn all(options: &Options, simulator: &Path, folder: &Path) -> Vec<Row> {
     rows.into_iter().map(|(_, row)| row).collect()
 }
 
-/// Finds the first seed that shows a planted bug, and shrinks its tape.
+/// Finds the first seed that shows a mutant, and shrinks its tape.
 fn one(
     simulator: &Path,
     folder: &Path,
@@ -273,7 +273,7 @@ struct Table(Vec<Row>);
 impl fmt::Display for Table {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(
-            "| planted bug, seed | faults, operations, nodes | after shrinking | runs | CPU s |\n\
+            "| mutant, seed | faults, operations, nodes | after shrinking | runs | CPU s |\n\
              | --- | --- | --- | --- | --- |\n",
         )?;
         for row in &self.0 {

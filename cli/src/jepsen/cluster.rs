@@ -16,7 +16,7 @@ use super::os::{self, Pids};
 
 /// A clean stop closes sessions and gives back what it holds, which takes up to ten seconds when
 /// the cluster does not answer; much more is a hang.
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_POLL: Duration = Duration::from_millis(50);
 
 /// Where nodes answer one another within namespaces, where each has every port for itself.
@@ -194,7 +194,7 @@ impl Cluster {
 
     /// Waits until a node that was told to stop has done so; kills it when it hangs.
     async fn stopped(&self, number: u16) -> anyhow::Result<()> {
-        let give_up = self.env.now() + STOP_LIMIT;
+        let give_up = self.env.now() + STOP_TIMEOUT;
         loop {
             // The lock is not held while waiting: other nodes are hurt meanwhile.
             let mut nodes = self.nodes.lock().await;
@@ -204,7 +204,7 @@ impl Cluster {
             }
             if self.env.now() >= give_up {
                 node.kill()?;
-                let seconds = STOP_LIMIT.as_secs();
+                let seconds = STOP_TIMEOUT.as_secs();
                 bail!("{} did not stop within {seconds} s of SIGTERM", node.name());
             }
             drop(nodes);

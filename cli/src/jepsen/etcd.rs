@@ -23,9 +23,9 @@ use super::namespaces::Namespaces;
 use super::node_process::Start;
 
 /// Members elect a leader within seconds; a busy machine takes longer.
-const FORM_LIMIT: Duration = Duration::from_secs(60);
+const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 const ASK_PAUSE: Duration = Duration::from_millis(250);
-const ASK_LIMIT: Duration = Duration::from_secs(2);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A cluster of etcd.
 pub(super) struct Etcd {
@@ -120,7 +120,7 @@ impl Etcd {
     /// Returns when every member answers a linearizable read.
     async fn wait_formed(&self, clients: &EtcdClients) -> anyhow::Result<()> {
         let env = &self.cluster.env;
-        let give_up = env.now() + FORM_LIMIT;
+        let give_up = env.now() + FORM_TIMEOUT;
         let read = Operation {
             function: "read",
             key: Some(-1),
@@ -129,7 +129,7 @@ impl Etcd {
         for process in 0..clients.addresses.len() as u64 {
             loop {
                 let mut client = EtcdClient::new(clients.clone(), process);
-                let answer = env.timeout(ASK_LIMIT, client.perform(&read)).await;
+                let answer = env.timeout(ASK_TIMEOUT, client.perform(&read)).await;
                 if let Ok(Completion::Ok(_)) = answer {
                     break;
                 }

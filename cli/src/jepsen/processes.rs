@@ -26,7 +26,7 @@ use super::namespaces::Namespaces;
 use super::node_process::{Ended, NodeProcess, Start};
 
 /// A store that is refused is refused within this time of the start.
-const REFUSAL_LIMIT: Duration = Duration::from_secs(8);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long disks take to sync at most where power is lost: what is promised too soon is then lost.
 const SYNC_MS: u64 = 60;
 /// How a node ends that stopped itself, and one that did not start.
@@ -39,7 +39,7 @@ pub(super) struct Place {
     pub(super) program: PathBuf,
     /// The test's folder: logs, and the nodes' data.
     pub(super) folder: PathBuf,
-    /// A planted bug to test the test with.
+    /// A mutant to test the test with.
     pub(super) mutant: Option<String>,
 }
 
@@ -358,7 +358,7 @@ impl Processes {
     /// A node that refuses its damaged store is wiped and joins anew, as its message advises.
     async fn replace_refused(&self) -> anyhow::Result<()> {
         let ready = self.ready();
-        self.cluster.env.sleep(REFUSAL_LIMIT).await;
+        self.cluster.env.sleep(REFUSAL_TIMEOUT).await;
         self.cluster.note_ends(&ready.is_defect).await;
         for number in (0..).take(ready.controls.len()) {
             if self.cluster.is_down(number).await {

@@ -57,7 +57,7 @@ const DRAWN_BY: [&str; 20] = [
     "block_size",
 ];
 /// Runs that begin within one second; more is somebody's mistake.
-const RUNS_A_SECOND_MAXIMUM: u32 = 1_000;
+const RUNS_A_SECOND_MAX: u32 = 1_000;
 
 /// `hedgerow jepsen run`
 #[derive(Args, Debug)]
@@ -299,7 +299,7 @@ async fn on_processes(options: &Run, plan: &TestPlan, folder: &Path) -> anyhow::
     tokio::select! {
         biased;
         results = hedgerow_jepsen::run::run(&env, plan, Arc::clone(&target)) => Ok(results?),
-        () = crate::stop_signal() => {
+        () = crate::node_command::stop_signal() => {
             target.tear_down().await;
             bail!("interrupted; the history so far is in {}", folder.display());
         }
@@ -471,7 +471,7 @@ fn folder(store: &Path, plan: &TestPlan) -> anyhow::Result<PathBuf> {
     let test = std::path::absolute(store)?.join(&plan.test);
     let refused = |path: &Path| format!("{} (--store names another folder)", path.display());
     std::fs::create_dir_all(&test).with_context(|| refused(&test))?;
-    for number in 1..=RUNS_A_SECOND_MAXIMUM {
+    for number in 1..=RUNS_A_SECOND_MAX {
         let suffix = if number == 1 {
             String::new()
         } else {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Level, Stream, StreamKind};
 use hedgerow_jepsen::history::Value;
-use hedgerow_jepsen::report::serve::{CONNECTIONS_MAXIMUM, Server};
+use hedgerow_jepsen::report::serve::{CONNECTIONS_MAX, Server};
 use hedgerow_jepsen::run::fault_proxy::{FaultProxy, Links};
 use hedgerow_jepsen::run::workload::{RegisterPlan, WorkloadPlan};
 use hedgerow_jepsen::run::{
@@ -358,7 +358,7 @@ async fn peers_that_keep_answered_connections_open_shut_nobody_out() {
     let address = server.address();
     drop(env.spawn("serve", server.run()));
     let mut open = Vec::new();
-    for _ in 0..CONNECTIONS_MAXIMUM {
+    for _ in 0..CONNECTIONS_MAX {
         open.push(asked(&env, &address).await);
     }
     for stream in &mut open {

@@ -1,6 +1,6 @@
 //! Time. [`Instant`] is monotonic and never steps; [`WallTime`] is a label for people only.
 //!
-//! The rate of each process's monotonic clock is within 10 % of true time (DESIGN section 6).
+//! The rate of each process's monotonic clock is within 10 % of true time.
 
 use std::ops::{Add, Sub};
 use std::sync::Arc;

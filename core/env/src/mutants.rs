@@ -1,4 +1,4 @@
-//! Planted bugs. Each proves that some oracle would notice its like; none is in a production build.
+//! Mutants. Each proves that some oracle would notice its like; none is in a production build.
 //!
 //! Without the feature `mutants` [`active`] is a constant `false` and the compiler removes the
 //! planted code. With it, one mutant at most is chosen for the whole process at its start: by

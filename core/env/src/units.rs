@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The granule of block maps and addresses, in bytes (DESIGN section 3, *block map*).
+/// The granule of block maps and addresses, in bytes.
 pub const BLOCK_UNIT_BYTES: u64 = 512;
 
 /// A size in bytes that prints with a binary unit.

@@ -19,7 +19,7 @@ use hedgerow_protocol::{
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::context::Context;
-use crate::local::{Local, Storing};
+use crate::local::{LocalStore, Storing};
 use crate::ports::{Destination, MemberFault};
 use crate::write::{Acknowledgements, TargetOutcome, Verdict};
 
@@ -47,7 +47,7 @@ type Outcomes = FuturesUnordered<BoxFuture<'static, (usize, TargetOutcome)>>;
 /// Begins a write; its answer arrives on the channel. Refuses at once what this member refuses.
 pub(crate) fn begin(
     context: &Arc<Context>,
-    local: &Arc<Local>,
+    local: &Arc<LocalStore>,
     write: Write,
     answer_by: Instant,
     permit: OwnedSemaphorePermit,
@@ -110,7 +110,7 @@ fn check(own: StoreId, write: &Write) -> Result<(usize, Acknowledgements), HBloc
 /// Starts the own append and all forwards.
 fn send(
     context: &Arc<Context>,
-    local: &Arc<Local>,
+    local: &Arc<LocalStore>,
     write: &Write,
     own: usize,
     storing: Storing,

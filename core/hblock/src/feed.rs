@@ -55,7 +55,10 @@ impl Default for FeedConfig {
 }
 
 /// Most blobs listed at a time; about 3 MiB of names.
-pub const MAXIMUM_LISTED: usize = 16 << 10;
+pub const LISTED_MAX: usize = 16 << 10;
+/// The former name of `LISTED_MAX`.
+#[deprecated(note = "renamed to `LISTED_MAX`")]
+pub const MAXIMUM_LISTED: usize = LISTED_MAX;
 
 /// Most changes in one pull, usually.
 pub const PULL_LIMIT: u32 = 1024;
@@ -174,7 +177,7 @@ impl Feed {
     /// The feed index to pull after, when a pull is due and its changes would find room.
     #[must_use]
     pub fn pull_due(&self, now: Instant) -> Option<u64> {
-        let room = MAXIMUM_LISTED - self.items.len().min(MAXIMUM_LISTED);
+        let room = LISTED_MAX - self.items.len().min(LISTED_MAX);
         let limit = usize::try_from(self.config.page).expect("a small number");
         (self.pull_at <= now && room >= limit).then_some(self.read)
     }
@@ -376,7 +379,7 @@ impl Feed {
     /// When to look again, unless something happens before. `capacity` as in [`Feed::begin`].
     #[must_use]
     pub fn wake_at(&self, now: Instant, capacity: usize) -> Instant {
-        let room = MAXIMUM_LISTED.saturating_sub(self.items.len());
+        let room = LISTED_MAX.saturating_sub(self.items.len());
         let limit = usize::try_from(self.config.page).expect("a small number");
         let far = now + LOOK_INTERVAL;
         let pull = if room >= limit { self.pull_at } else { far };

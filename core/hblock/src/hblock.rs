@@ -13,10 +13,10 @@ use hedgerow_env::{Env, GroupId, Instant, StoreId, TaskHandle, event};
 use hedgerow_protocol::{CodecError, HBlockReply, HBlockRequest, decode};
 
 use crate::context::Context;
-use crate::local::Local;
+use crate::durability_audit::StorePromises;
+use crate::local::LocalStore;
 use crate::member::{ContainerRecord, Member};
 use crate::ports::{BlobStore, ControlKey, Members, Shards, StoreFault, StoreUsage};
-use crate::promises::StorePromises;
 use crate::pull::{FeedRecord, Place, Reader};
 use crate::service::{Front, Locals};
 use crate::{HBlockConfig, repair, scrub, sweep};
@@ -103,7 +103,7 @@ impl HBlock {
         for store in stores {
             let id = store.id();
             let (member, handled) = recover(store.as_ref()).await?;
-            let local = Local::new(env.clone(), store, member);
+            let local = LocalStore::new(env.clone(), store, member);
             for name in local.store().damaged() {
                 local.wound(name);
             }
@@ -143,12 +143,12 @@ impl HBlock {
         let locals = self.0.front.locals.values();
         locals
             .map(|local| {
-                let wounds = local.wound_counters();
+                let repair_queue = local.wound_counters();
                 StoreStatus {
                     store: local.id(),
                     usage: local.store().usage(),
-                    damaged: wounds.damaged,
-                    repaired: wounds.repaired,
+                    damaged: repair_queue.damaged,
+                    repaired: repair_queue.repaired,
                     quarantined: local.quarantined(),
                     stopped: local.stopped(),
                 }
@@ -243,7 +243,7 @@ async fn recover(store: &dyn BlobStore) -> Result<(Member, BTreeMap<GroupId, u64
 
 /// Frees what is held of containers that the store has left: a damaged journal lost its deletion, and no
 /// shard speaks of it again.
-async fn drop_what_came_back(env: &Env, local: &Local) {
+async fn drop_what_came_back(env: &Env, local: &LocalStore) {
     let left = local.with_member(|member| member.left());
     for container in left {
         // A store that refuses this is about to stop; its next start tries again.
@@ -262,7 +262,7 @@ async fn drop_what_came_back(env: &Env, local: &Local) {
 /// Starts the loops of one store.
 fn start_store(
     context: &Arc<Context>,
-    local: &Arc<Local>,
+    local: &Arc<LocalStore>,
     handled: BTreeMap<GroupId, u64>,
 ) -> Vec<TaskHandle> {
     let env = &context.env;
@@ -286,7 +286,11 @@ fn start_store(
 }
 
 /// Runs one reader for each shard of the table, as shards come and go.
-async fn read_feeds(context: Arc<Context>, local: Arc<Local>, mut handled: BTreeMap<GroupId, u64>) {
+async fn read_feeds(
+    context: Arc<Context>,
+    local: Arc<LocalStore>,
+    mut handled: BTreeMap<GroupId, u64>,
+) {
     let mut readers = BTreeMap::new();
     let lost = local.store().has_lost_records();
     while local.stopped().is_none() {

@@ -18,18 +18,18 @@ use hedgerow_env::{BlobName, ContainerId, ContainerIndex, GroupId, Phase, Placem
 use hedgerow_protocol::{HBlockRefusal, Placement, ShardReply, ShardRequest};
 
 use crate::context::Context;
-use crate::local::Local;
+use crate::local::LocalStore;
+use crate::repair_queue::QUEUED_REPAIRS_MAX;
 use crate::sweep;
-use crate::wounds::MAXIMUM_WOUNDS;
 
 /// Pause after a question that was not answered, and while many wounds wait for their repair.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// With so many wounds listed the comparison waits: others need room in the list too.
-const ENOUGH_WOUNDS: usize = MAXIMUM_WOUNDS / 2;
+const ENOUGH_WOUNDS: usize = QUEUED_REPAIRS_MAX / 2;
 
 /// Returns when every blob that the shard counts the store for was looked for, or the store has
 /// stopped.
-pub(crate) async fn find_missing(context: &Context, local: &Local, group: GroupId) {
+pub(crate) async fn find_missing(context: &Context, local: &LocalStore, group: GroupId) {
     let mut after: Option<BlobName> = None;
     let mut missing = 0_u64;
     while local.stopped().is_none() {
@@ -77,7 +77,7 @@ pub(crate) async fn find_missing(context: &Context, local: &Local, group: GroupI
 /// name, or the store has stopped.
 pub(crate) async fn free_regained(
     context: &Context,
-    local: &Local,
+    local: &LocalStore,
     group: GroupId,
 ) -> Vec<(ContainerId, PlacementEpoch)> {
     let _phase = context.env.phase(Phase::Collection);
@@ -147,7 +147,7 @@ async fn placement_of(
 }
 
 /// Lists what is not held for repair; how many.
-async fn look_for(local: &Local, names: &[BlobName]) -> Result<u64, HBlockRefusal> {
+async fn look_for(local: &LocalStore, names: &[BlobName]) -> Result<u64, HBlockRefusal> {
     let mut missing = 0;
     for name in names {
         let known = local.is_wounded(*name) || !local.with_member(|member| member.wants(*name));

@@ -5,7 +5,7 @@
 //! under an epoch or generation only after it made that durable; bytes are stored and returned only
 //! when every unit has its digest; only what a shard calls collected or retired is deleted.
 //!
-//! Layout: `member`, `write`, `feed`, `wounds`, `ranges`, `budget` and `verify` are pure cores;
+//! Layout: `member`, `write`, `feed`, `repair_queue`, `ranges`, `budget` and `verify` are pure cores;
 //! `local`, `coordinate`, `service`, `pull`, `repair`, `sweep` and `scrub` are drivers over the
 //! `ports`; `adapters` binds the ports to the disk, RPC and the shards.
 //!
@@ -16,16 +16,17 @@ mod budget;
 mod config;
 mod context;
 mod coordinate;
+mod durability_audit;
 mod feed;
 mod hblock;
 mod holdings;
 mod local;
 mod member;
 mod ports;
-mod promises;
 mod pull;
 mod ranges;
 mod repair;
+mod repair_queue;
 mod scrub;
 mod service;
 mod sweep;
@@ -34,25 +35,45 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod verify;
-mod wounds;
 mod write;
 
 pub use adapters::DiskStore;
 pub use budget::Budget;
 pub use config::HBlockConfig;
-pub use feed::{Attempt, Expected, Feed, FeedConfig, MAXIMUM_LISTED, PULL_LIMIT, UNKNOWN_LIMIT};
+pub use durability_audit::StorePromises;
+pub use feed::{Attempt, Expected, Feed, FeedConfig, LISTED_MAX, PULL_LIMIT, UNKNOWN_LIMIT};
 pub use hblock::{HBlock, HBlockError, StoreStatus};
 pub use member::{
-    ContainerRecord, Finished, MAXIMUM_COLLECTED_WRITERS, MAXIMUM_CONTAINERS, MAXIMUM_PENDING,
-    Member, RecordVersion, Role, StoreDecision,
+    COLLECTED_WRITERS_MAX, CONTAINERS_MAX, ContainerRecord, Finished, Member, PENDING_MAX,
+    RecordVersion, Role, StoreDecision,
 };
 pub use ports::{
     BlobStore, ControlKey, Destination, MemberFault, Members, ScrubStretch, ShardFault, Shards,
     StoreFault, StoreUsage,
 };
-pub use promises::StorePromises;
 pub use pull::FeedRecord;
-pub use ranges::{MAXIMUM_RANGES, SequenceRanges};
-pub use verify::{BlobFault, MAXIMUM_UNITS, verify_blob, verify_units};
-pub use wounds::{MAXIMUM_WOUNDS, WoundCounters, Wounds};
-pub use write::{Acknowledgements, MAXIMUM_TARGETS, TargetOutcome, Verdict};
+pub use ranges::{RANGES_MAX, SequenceRanges};
+pub use repair_queue::{QUEUED_REPAIRS_MAX, RepairCounters, RepairQueue};
+pub use verify::{BlobFault, UNITS_MAX, verify_blob, verify_units};
+pub use write::{Acknowledgements, TARGETS_MAX, TargetOutcome, Verdict};
+
+#[expect(deprecated, reason = "former names stay exported")]
+pub use feed::MAXIMUM_LISTED;
+#[expect(deprecated, reason = "former names stay exported")]
+pub use member::{MAXIMUM_COLLECTED_WRITERS, MAXIMUM_CONTAINERS, MAXIMUM_PENDING};
+#[expect(deprecated, reason = "former names stay exported")]
+pub use ranges::MAXIMUM_RANGES;
+#[expect(deprecated, reason = "former names stay exported")]
+pub use repair_queue::MAXIMUM_WOUNDS;
+#[expect(deprecated, reason = "former names stay exported")]
+pub use verify::MAXIMUM_UNITS;
+#[expect(deprecated, reason = "former names stay exported")]
+pub use write::MAXIMUM_TARGETS;
+
+/// The former name of [`RepairQueue`].
+#[deprecated(note = "renamed to `RepairQueue`")]
+pub type Wounds = RepairQueue;
+
+/// The former name of [`RepairCounters`].
+#[deprecated(note = "renamed to `RepairCounters`")]
+pub type WoundCounters = RepairCounters;

@@ -14,34 +14,34 @@ use hedgerow_env::{
     BlobName, ContainerId, Env, Generation, HaltReason, Phase, PlacementEpoch, Sequence, StoreId,
     WriterId, event,
 };
-use hedgerow_protocol::{BlobHeader, Digest, HBlockRefusal, MAXIMUM_NAMES, UnitRecord, encode};
+use hedgerow_protocol::{BlobHeader, Digest, HBlockRefusal, NAMES_MAX, UnitRecord, encode};
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
+use crate::durability_audit::StorePromises;
 use crate::member::{Finished, Member, RecordVersion, StoreDecision};
 use crate::ports::{BlobStore, ControlKey, StoreFault};
-use crate::promises::StorePromises;
+use crate::repair_queue::{RepairCounters, RepairQueue};
 use crate::verify::{BlobFault, verify_blob, verify_units};
-use crate::wounds::{WoundCounters, Wounds};
 
 /// Stripes of locks that keep the writes of one container's record in order.
 const RECORD_LOCKS: usize = 64;
 
 /// Most quarantined names remembered; more are counted again in the next sweep.
-const MAXIMUM_QUARANTINED: usize = 16 << 10;
+const QUARANTINED_MAX: usize = 16 << 10;
 
 type StoreResult = Result<(), HBlockRefusal>;
 
 #[derive(Default)]
 struct State {
     member: Member,
-    wounds: Wounds,
+    repair_queue: RepairQueue,
     waiters: BTreeMap<BlobName, Vec<oneshot::Sender<StoreResult>>>,
     quarantined: BTreeSet<BlobName>,
     stopped: Option<String>,
 }
 
 /// One store of this node.
-pub(crate) struct Local {
+pub(crate) struct LocalStore {
     env: Env,
     store: Arc<dyn BlobStore>,
     state: Mutex<State>,
@@ -58,7 +58,7 @@ pub(crate) struct Storing {
     appended: oneshot::Receiver<StoreResult>,
 }
 
-impl Local {
+impl LocalStore {
     pub(crate) fn new(env: Env, store: Arc<dyn BlobStore>, member: Member) -> Arc<Self> {
         let promises = Arc::new(StorePromises::of(member.fences()));
         let state = State {
@@ -237,8 +237,8 @@ impl Local {
         let put = self.store.put(header, payload).await;
         put.map_err(|fault| self.refusal(fault))?;
         let mut state = self.lock();
-        if state.wounds.contains(name) {
-            state.wounds.repaired(name);
+        if state.repair_queue.contains(name) {
+            state.repair_queue.repaired(name);
         }
         Ok(())
     }
@@ -377,7 +377,7 @@ impl Local {
         result.map_err(|fault| self.refusal(fault))?;
         let mut state = self.lock();
         for name in names {
-            state.wounds.settled(name);
+            state.repair_queue.settled(name);
             state.quarantined.remove(&name);
         }
         Ok(())
@@ -409,9 +409,7 @@ impl Local {
             container,
             ..BlobName::default()
         };
-        let mut names = self
-            .store
-            .names(Some(after.unwrap_or(first)), MAXIMUM_NAMES);
+        let mut names = self.store.names(Some(after.unwrap_or(first)), NAMES_MAX);
         names.retain(|name| name.container == container);
         names
     }
@@ -442,18 +440,18 @@ impl Local {
     /// The copy of `name` is damaged: lists it for repair.
     pub(crate) fn wound(&self, name: BlobName) {
         let now = self.env.now();
-        if self.lock().wounds.found(now, name) {
+        if self.lock().repair_queue.found(now, name) {
             event!(self.env, Warn, "hblock", "{}: {name} is damaged", self.id());
             self.wounded.notify_one();
         }
     }
 
     pub(crate) fn is_wounded(&self, name: BlobName) -> bool {
-        self.lock().wounds.contains(name)
+        self.lock().repair_queue.contains(name)
     }
 
-    pub(crate) fn with_wounds<T>(&self, act: impl FnOnce(&mut Wounds) -> T) -> T {
-        act(&mut self.lock().wounds)
+    pub(crate) fn with_wounds<T>(&self, act: impl FnOnce(&mut RepairQueue) -> T) -> T {
+        act(&mut self.lock().repair_queue)
     }
 
     /// Completes when a wound was found since the last time.
@@ -471,14 +469,14 @@ impl Local {
         self.sweep.notified().await;
     }
 
-    pub(crate) fn wound_counters(&self) -> WoundCounters {
-        self.lock().wounds.counters()
+    pub(crate) fn wound_counters(&self) -> RepairCounters {
+        self.lock().repair_queue.counters()
     }
 
     /// `name` is unknown to its shard: it is kept, and counted.
     pub(crate) fn quarantine(&self, name: BlobName) {
         let mut state = self.lock();
-        if state.quarantined.len() < MAXIMUM_QUARANTINED && state.quarantined.insert(name) {
+        if state.quarantined.len() < QUARANTINED_MAX && state.quarantined.insert(name) {
             drop(state);
             event!(
                 self.env,

@@ -21,16 +21,25 @@ use hedgerow_protocol::{Digest, Envelope, HBlockRefusal};
 use serde::{Deserialize, Serialize};
 
 use crate::SequenceRanges;
-use crate::promises::Fence;
+use crate::durability_audit::Fence;
 
 /// Most containers of one store: at 1 GiB each this is a PiB. A request for one more is refused.
-pub const MAXIMUM_CONTAINERS: usize = 1 << 20;
+pub const CONTAINERS_MAX: usize = 1 << 20;
+/// The former name of `CONTAINERS_MAX`.
+#[deprecated(note = "renamed to `CONTAINERS_MAX`")]
+pub const MAXIMUM_CONTAINERS: usize = CONTAINERS_MAX;
 
 /// Most writers whose collected names one container remembers; the lowest id is the oldest.
-pub const MAXIMUM_COLLECTED_WRITERS: usize = 16;
+pub const COLLECTED_WRITERS_MAX: usize = 16;
+/// The former name of `COLLECTED_WRITERS_MAX`.
+#[deprecated(note = "renamed to `COLLECTED_WRITERS_MAX`")]
+pub const MAXIMUM_COLLECTED_WRITERS: usize = COLLECTED_WRITERS_MAX;
 
 /// Most appends of one store at a time.
-pub const MAXIMUM_PENDING: usize = 4096;
+pub const PENDING_MAX: usize = 4096;
+/// The former name of `PENDING_MAX`.
+#[deprecated(note = "renamed to `PENDING_MAX`")]
+pub const MAXIMUM_PENDING: usize = PENDING_MAX;
 
 /// Whether the store belongs to a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -153,7 +162,7 @@ impl Member {
         if self.was_collected(name) {
             return StoreDecision::Refuse(HBlockRefusal::Collected);
         }
-        if self.pending.len() >= MAXIMUM_PENDING && !self.pending.contains_key(&name) {
+        if self.pending.len() >= PENDING_MAX && !self.pending.contains_key(&name) {
             return StoreDecision::Refuse(busy("too many appends in flight"));
         }
         let version = match self.admit(name.container, Some(generation), epoch) {
@@ -175,7 +184,7 @@ impl Member {
     pub fn store_copy(&mut self, name: BlobName, identity: Digest) -> Option<()> {
         if !self.wants(name)
             || self.pending.contains_key(&name)
-            || self.pending.len() >= MAXIMUM_PENDING
+            || self.pending.len() >= PENDING_MAX
         {
             return None;
         }
@@ -265,7 +274,7 @@ impl Member {
         for sequence in sequences {
             changed |= ranges.insert(*sequence);
         }
-        if entry.record.collected.len() > MAXIMUM_COLLECTED_WRITERS {
+        if entry.record.collected.len() > COLLECTED_WRITERS_MAX {
             entry.record.collected.pop_first();
         }
         if changed {
@@ -390,8 +399,7 @@ impl Member {
         generation: Option<Generation>,
         epoch: PlacementEpoch,
     ) -> Result<RecordVersion, HBlockRefusal> {
-        if self.containers.len() >= MAXIMUM_CONTAINERS && !self.containers.contains_key(&container)
-        {
+        if self.containers.len() >= CONTAINERS_MAX && !self.containers.contains_key(&container) {
             return Err(busy("too many containers"));
         }
         if let Some(entry) = self.containers.get(&container) {

@@ -18,7 +18,7 @@ use hedgerow_env::{
     AbortOnDrop, BlobName, ContainerId, GroupId, Phase, PlacementEpoch, StoreId, event,
 };
 use hedgerow_protocol::{
-    Change, Envelope, HBlockRefusal, MAXIMUM_NAMES, NameState, ShardCommand, ShardOutcome,
+    Change, Envelope, HBlockRefusal, NAMES_MAX, NameState, ShardCommand, ShardOutcome,
     ShardRefusal, ShardReply, ShardRequest, encode,
 };
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::context::Context;
 use crate::feed::{Attempt, Expected, Feed};
 use crate::holdings;
-use crate::local::Local;
+use crate::local::LocalStore;
 use crate::member::RecordVersion;
 use crate::ports::ControlKey;
 use crate::sweep;
@@ -72,7 +72,7 @@ struct Page {
 /// The reader of one feed.
 pub(crate) struct Reader {
     context: Arc<Context>,
-    local: Arc<Local>,
+    local: Arc<LocalStore>,
     group: GroupId,
     place: Place,
     /// Rung when the comparison has ended: what it found is to be looked for at once.
@@ -97,7 +97,7 @@ pub(crate) struct Reader {
 impl Reader {
     pub(crate) fn new(
         context: Arc<Context>,
-        local: Arc<Local>,
+        local: Arc<LocalStore>,
         group: GroupId,
         place: Place,
     ) -> Self {
@@ -398,7 +398,7 @@ impl Reader {
 
     /// Proposes what there is to propose, as one batch.
     async fn propose(&mut self) -> Result<(), HBlockRefusal> {
-        let names = self.feed.confirmable(MAXIMUM_NAMES);
+        let names = self.feed.confirmable(NAMES_MAX);
         let names = match self.under_durable_epochs(names).await {
             Ok(names) => names,
             Err((names, refusal)) => {
@@ -573,7 +573,7 @@ impl Reader {
 /// Makes sure that an expected blob is held, if it is still wanted.
 async fn look_for(
     context: &Context,
-    local: &Arc<Local>,
+    local: &Arc<LocalStore>,
     expected: Expected,
     patient: bool,
 ) -> Attempt {

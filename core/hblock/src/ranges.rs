@@ -1,7 +1,7 @@
 //! A bounded set of sequences, kept as ranges: what a member remembers of collected names.
 //!
 //! Invariants: ranges are sorted, disjoint and never touch; a sequence is contained only if it was
-//! inserted. At most [`MAXIMUM_RANGES`] are kept: beyond that the lowest, which are the oldest, are
+//! inserted. At most [`RANGES_MAX`] are kept: beyond that the lowest, which are the oldest, are
 //! forgotten. Forgetting is safe, because the shard is the authority: a forgotten name that turns
 //! up again is found by reconciliation.
 //! Does not: know what the sequences stand for.
@@ -12,7 +12,10 @@ use serde::{Deserialize, Serialize};
 /// Most ranges kept for one writer and container. Late copies of a collected name arrive within
 /// seconds, and a few hundred ranges cover what is collected in that time; the record stays small
 /// enough to be written with each batch.
-pub const MAXIMUM_RANGES: usize = 128;
+pub const RANGES_MAX: usize = 128;
+/// The former name of `RANGES_MAX`.
+#[deprecated(note = "renamed to `RANGES_MAX`")]
+pub const MAXIMUM_RANGES: usize = RANGES_MAX;
 
 /// A bounded set of sequences.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -59,7 +62,7 @@ impl SequenceRanges {
                 .is_some_and(|next| next < pair[1].0)),
             "ranges of sequences touch, or are out of order, around {value}"
         );
-        if self.ranges.len() > MAXIMUM_RANGES {
+        if self.ranges.len() > RANGES_MAX {
             self.ranges.remove(0);
         }
         true
@@ -112,13 +115,13 @@ mod tests {
             let value = random.below(5_000);
             set.insert(Sequence(value));
             model.insert(value);
-            assert!(set.len() <= MAXIMUM_RANGES);
+            assert!(set.len() <= RANGES_MAX);
         }
         let lowest = set.ranges[0].0;
         for value in 0..5_000 {
             let contained = set.contains(Sequence(value));
             assert!(!contained || model.contains(&value), "{value} was never in");
-            if value >= lowest && model.contains(&value) && set.len() < MAXIMUM_RANGES {
+            if value >= lowest && model.contains(&value) && set.len() < RANGES_MAX {
                 assert!(contained, "{value} was forgotten without need");
             }
         }

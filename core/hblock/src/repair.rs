@@ -13,18 +13,18 @@ use hedgerow_env::{BlobName, Phase, StoreId, event};
 use hedgerow_protocol::{HBlockRefusal, NameState};
 
 use crate::context::Context;
-use crate::local::Local;
+use crate::local::LocalStore;
 
 /// Repairs the copies of one store, one at a time, for as long as the task lives.
-pub(crate) async fn run(context: Arc<Context>, local: Arc<Local>) {
+pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
     loop {
         let now = context.env.now();
-        if let Some(name) = local.with_wounds(|wounds| wounds.next(now)) {
+        if let Some(name) = local.with_wounds(|repair_queue| repair_queue.next(now)) {
             repair(&context, &local, name).await;
             continue;
         }
         let wounded = std::pin::pin!(local.wounded());
-        match local.with_wounds(|wounds| wounds.wake_at()) {
+        match local.with_wounds(|repair_queue| repair_queue.wake_at()) {
             Some(wake_at) => match select(wounded, context.env.sleep_until(wake_at)).await {
                 Either::Left(_) | Either::Right(_) => {}
             },
@@ -34,17 +34,17 @@ pub(crate) async fn run(context: Arc<Context>, local: Arc<Local>) {
 }
 
 /// Settles one damaged copy, or leaves it listed for a later attempt.
-async fn repair(context: &Context, local: &Arc<Local>, name: BlobName) {
+async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
     let _phase = context.env.phase(Phase::Repair);
     let missing = match local.read_blob(name).await {
         Ok(_) => {
-            local.with_wounds(|wounds| wounds.settled(name));
+            local.with_wounds(|repair_queue| repair_queue.settled(name));
             return;
         }
         Err(HBlockRefusal::Damaged) => false,
         Err(HBlockRefusal::Missing) if !local.with_member(|member| member.wants(name)) => {
             // Collected, or its container was retired here since: nothing is missing.
-            local.with_wounds(|wounds| wounds.settled(name));
+            local.with_wounds(|repair_queue| repair_queue.settled(name));
             return;
         }
         Err(HBlockRefusal::Missing) => true,
@@ -60,7 +60,7 @@ async fn repair(context: &Context, local: &Arc<Local>, name: BlobName) {
         Some([NameState::Live]) => {}
         Some([NameState::Pending]) if !missing => {}
         Some([NameState::Unknown]) if missing => {
-            local.with_wounds(|wounds| wounds.settled(name));
+            local.with_wounds(|repair_queue| repair_queue.settled(name));
             return;
         }
         // Pending and missing: if it is committed it is wanted, and if not it is collected. Without
@@ -78,13 +78,13 @@ async fn repair(context: &Context, local: &Arc<Local>, name: BlobName) {
         return;
     };
     if active(Mutant::RepairSettlesUnwritten) {
-        local.with_wounds(|wounds| wounds.repaired(name));
+        local.with_wounds(|repair_queue| repair_queue.repaired(name));
         return;
     }
     let bytes = header.payload_bytes();
     match local.store_copy(header, payload).await {
         Ok(true) => {
-            local.with_wounds(|wounds| wounds.settled(name));
+            local.with_wounds(|repair_queue| repair_queue.settled(name));
             let store = local.id();
             event!(
                 context.env,
@@ -102,7 +102,7 @@ async fn repair(context: &Context, local: &Arc<Local>, name: BlobName) {
 }
 
 /// The other members of the blob's container, as the shard last told.
-fn sources(local: &Local, name: BlobName) -> Vec<StoreId> {
+fn sources(local: &LocalStore, name: BlobName) -> Vec<StoreId> {
     let own = local.id();
     let mut members = local.with_member(|member| {
         member

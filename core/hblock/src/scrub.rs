@@ -12,7 +12,7 @@ use hedgerow_env::event;
 
 use crate::budget::Budget;
 use crate::context::Context;
-use crate::local::Local;
+use crate::local::LocalStore;
 
 /// Bytes of one stretch: long enough to be sequential, short enough to yield to clients.
 const STRETCH_BYTES: u64 = 1 << 20;
@@ -21,11 +21,11 @@ const STRETCH_BYTES: u64 = 1 << 20;
 const FAULT_PAUSE: Duration = Duration::from_secs(60);
 
 /// Looks for damage in one store, for as long as the task lives.
-pub(crate) async fn run(context: Arc<Context>, local: Arc<Local>) {
+pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
     join(scrub(&context, &local), listen(&local)).await;
 }
 
-async fn listen(local: &Local) {
+async fn listen(local: &LocalStore) {
     loop {
         for name in local.store().damage_met().await {
             local.wound(name);
@@ -33,7 +33,7 @@ async fn listen(local: &Local) {
     }
 }
 
-async fn scrub(context: &Context, local: &Local) {
+async fn scrub(context: &Context, local: &LocalStore) {
     let env = &context.env;
     env.sleep(context.config.scrub_delay).await;
     let mut budget = Budget::new(context.config.scrub_bytes_per_second, env.now());

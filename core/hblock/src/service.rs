@@ -11,18 +11,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{BlobName, Generation, Instant, PlacementEpoch, StoreId};
-use hedgerow_protocol::{BlobHeader, HBlockRefusal, HBlockReply, HBlockRequest, MAXIMUM_NAMES};
+use hedgerow_protocol::{BlobHeader, HBlockRefusal, HBlockReply, HBlockRequest, NAMES_MAX};
 
 use crate::context::Context;
 use crate::coordinate::{self, Write};
-use crate::local::Local;
-use crate::verify::{MAXIMUM_UNITS, verify_blob};
+use crate::local::LocalStore;
+use crate::verify::{UNITS_MAX, verify_blob};
 
 /// Left of a caller's deadline for the answer's way back, as a divisor: a tenth.
 const ANSWER_SHARE: u32 = 10;
 
 /// The stores of this node, by id.
-pub(crate) type Locals = BTreeMap<StoreId, Arc<Local>>;
+pub(crate) type Locals = BTreeMap<StoreId, Arc<LocalStore>>;
 
 /// Answers the requests to one node's HBlock.
 pub(crate) struct Front {
@@ -84,7 +84,7 @@ impl Front {
                 names,
             } => {
                 let foreign = names.iter().any(|(name, _)| name.container != container);
-                if foreign || names.len() > MAXIMUM_NAMES {
+                if foreign || names.len() > NAMES_MAX {
                     return Err(malformed("names of one container, within the limit"));
                 }
                 let local = self.local(store)?;
@@ -142,7 +142,7 @@ impl Front {
     async fn read(&self, store: StoreId, name: BlobName, units: Vec<u16>) -> Answer {
         let local = self.local(store)?;
         let distinct: BTreeSet<u16> = units.iter().copied().collect();
-        if units.is_empty() || units.len() > MAXIMUM_UNITS || distinct.len() != units.len() {
+        if units.is_empty() || units.len() > UNITS_MAX || distinct.len() != units.len() {
             return Err(malformed("some distinct units, within the limit"));
         }
         let _permit = self.read_permit().await?;
@@ -165,7 +165,7 @@ impl Front {
         }
     }
 
-    fn local(&self, store: StoreId) -> Result<&Arc<Local>, HBlockRefusal> {
+    fn local(&self, store: StoreId) -> Result<&Arc<LocalStore>, HBlockRefusal> {
         let local = self.locals.get(&store).ok_or(HBlockRefusal::NoSuchStore)?;
         match local.stopped() {
             Some(reason) => Err(HBlockRefusal::Stopped { reason }),

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, Phase, event};
-use hedgerow_protocol::{MAXIMUM_NAMES, NameState};
+use hedgerow_protocol::{NAMES_MAX, NameState};
 
 use crate::context::Context;
-use crate::local::Local;
+use crate::local::LocalStore;
 
 /// What to do with a name after its shard answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub(crate) fn same_container(names: &[BlobName]) -> &[BlobName] {
 }
 
 /// Sweeps over one store again and again, for as long as the task lives.
-pub(crate) async fn run(context: Arc<Context>, local: Arc<Local>) {
+pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
     loop {
         let wanted = std::pin::pin!(local.sweep_wanted());
         let due = context.env.sleep(context.config.sweep_interval);
@@ -61,12 +61,12 @@ pub(crate) async fn run(context: Arc<Context>, local: Arc<Local>) {
     }
 }
 
-async fn sweep(context: &Context, local: &Local) {
+async fn sweep(context: &Context, local: &LocalStore) {
     let _phase = context.env.phase(Phase::Collection);
     let mut after = None;
     let mut freed = 0_usize;
     loop {
-        let names = local.store().names(after, MAXIMUM_NAMES);
+        let names = local.store().names(after, NAMES_MAX);
         let asked = same_container(&names);
         let Some(last) = asked.last() else { break };
         after = Some(*last);
@@ -87,7 +87,7 @@ async fn sweep(context: &Context, local: &Local) {
 }
 
 /// Acts on the answers; how many blobs were freed.
-pub(crate) async fn settle(local: &Local, names: &[BlobName], states: &[NameState]) -> usize {
+pub(crate) async fn settle(local: &LocalStore, names: &[BlobName], states: &[NameState]) -> usize {
     let mut free = Vec::new();
     for (name, state) in names.iter().zip(states) {
         match fate(*state) {

@@ -7,12 +7,15 @@
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    BlobHeader, MAXIMUM_BLOB_BYTES, MAXIMUM_MOVED, MAXIMUM_UNIT_BYTES, UnitRecord, digest,
+    BLOB_BYTES_MAX, BlobHeader, MOVED_MAX, UNIT_BYTES_MAX, UnitRecord, digest,
 };
 
 /// Most units of a blob. Their records, about 24 bytes each, must fit the header that a store keeps
 /// with the blob (48 KiB); a proxy cuts units of 64 KiB and needs 16.
-pub const MAXIMUM_UNITS: usize = 1024;
+pub const UNITS_MAX: usize = 1024;
+/// The former name of `UNITS_MAX`.
+#[deprecated(note = "renamed to `UNITS_MAX`")]
+pub const MAXIMUM_UNITS: usize = UNITS_MAX;
 
 /// A seal adds its nonce and tag to a unit; no other growth is possible.
 const SEAL_BYTES: u32 = 64;
@@ -68,19 +71,19 @@ pub fn verify_units(units: &[UnitRecord], payload: &Bytes) -> Result<(), BlobFau
 
 fn verify_header(header: &BlobHeader) -> Result<(), BlobFault> {
     let wrong = |text: String| Err(BlobFault::Header(text));
-    if header.units.is_empty() || header.units.len() > MAXIMUM_UNITS {
+    if header.units.is_empty() || header.units.len() > UNITS_MAX {
         return wrong(format!("{} units", header.units.len()));
     }
-    if header.moved.len() > MAXIMUM_MOVED {
+    if header.moved.len() > MOVED_MAX {
         return wrong(format!("{} moved ranges", header.moved.len()));
     }
     let payload = header.payload_bytes();
-    if payload > u64::from(MAXIMUM_BLOB_BYTES) {
+    if payload > u64::from(BLOB_BYTES_MAX) {
         return wrong(format!("payload of {payload} bytes"));
     }
     for (index, unit) in header.units.iter().enumerate() {
         let logical = unit.logical_bytes;
-        if logical == 0 || logical > MAXIMUM_UNIT_BYTES || !logical.is_multiple_of(512) {
+        if logical == 0 || logical > UNIT_BYTES_MAX || !logical.is_multiple_of(512) {
             return wrong(format!("unit {index} of {logical} plain bytes"));
         }
         let stored = unit.stored_bytes;
@@ -130,7 +133,7 @@ mod tests {
         assert!(change(&|header| header.units[0].logical_bytes = 128 << 10));
         assert!(change(&|header| header.units[1].stored_bytes = u32::MAX));
         assert!(change(&|header| header.units[1].stored_bytes = 0));
-        let many = vec![sound.units[0]; MAXIMUM_UNITS + 1];
+        let many = vec![sound.units[0]; UNITS_MAX + 1];
         assert!(change(&move |header| header.units.clone_from(&many)));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - *written* is answered only when W distinct targets hold the blob durably under the write's
-//!   epoch and, where the targets lie in two domains or more, those W span two (DESIGN section 4.4);
+//!   epoch and, where the targets lie in two domains or more, those W span two;
 //! - the verdict is given once; what comes later changes nothing of it;
 //! - a target that did not answer is unknown: it is neither counted nor reported as failed.
 //!
@@ -13,7 +13,10 @@ use hedgerow_env::mutants::{self, Mutant};
 use hedgerow_protocol::{HBlockRefusal, Quorum};
 
 /// Most targets of a write: replication factor 6, and as many that fill in their place.
-pub const MAXIMUM_TARGETS: usize = 12;
+pub const TARGETS_MAX: usize = 12;
+/// The former name of `TARGETS_MAX`.
+#[deprecated(note = "renamed to `TARGETS_MAX`")]
+pub const MAXIMUM_TARGETS: usize = TARGETS_MAX;
 
 /// How an attempt at one target ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +72,7 @@ impl Acknowledgements {
     /// # Errors
     /// A sentence that says how the request contradicts itself.
     pub fn new(stores: &[StoreId], domains: &[u16], write_quorum: u8) -> Result<Self, String> {
-        if stores.is_empty() || stores.len() > MAXIMUM_TARGETS {
+        if stores.is_empty() || stores.len() > TARGETS_MAX {
             return Err(format!("{} targets", stores.len()));
         }
         let quorum = Quorum::new(stores, domains, write_quorum)?;
@@ -159,7 +162,7 @@ impl Acknowledgements {
         verdict
     }
 
-    /// The planted bug: a member that was only sent the blob is taken for one that holds it.
+    /// The mutant: a member that was only sent the blob is taken for one that holds it.
     fn one_short(&self) -> Option<Verdict> {
         if !mutants::active(Mutant::QuorumOneShort) {
             return None;

@@ -6,42 +6,41 @@
 //! durable before it is answered; a store that a peer knows better than itself never serves again.
 //! Does not: touch the operating system, or read configuration files.
 
-mod acquaintance;
 mod admin;
 mod bootstrap;
 mod config;
-mod config_check;
-mod desk;
-mod draining;
-mod exports;
-mod figures;
-mod founding;
-mod halting;
-mod limits;
+mod error;
+mod gateways;
 mod node;
-mod paces;
-mod peers;
 mod refresh;
-mod resize;
+mod reserve;
 mod roles;
 mod rollback;
-mod room;
 mod service;
-mod splitting;
-mod status;
 mod stores;
 #[cfg(test)]
 mod tests;
-mod traffic;
 
-pub use bootstrap::{Seed, Step, decide};
+pub use bootstrap::decision::{Seed, Step, decide};
+pub use config::background_knobs::BackgroundKnobs;
+pub use config::check::{ConfigError, check_address};
+pub use config::limits::Limits;
+pub use config::rpc_knobs::RpcKnobs;
 pub use config::{
-    Exports, Extremes, GroupTiming, IscsiConfig, MAXIMUM_POOLS, NodeConfig, PoolConfig, StoreScale,
+    Exports, Extremes, GroupTiming, IscsiConfig, NodeConfig, POOLS_MAX, PoolConfig, StoreScale,
 };
-pub use config_check::{ConfigError, check_address};
+pub use error::NodeError;
 pub use hedgerow_pages::placement::location_of_name;
 pub use hedgerow_proxy::{OperationTag, VirtualDisk};
-pub use limits::Limits;
-pub use node::{Node, NodeError};
-pub use paces::Paces;
-pub use traffic::Traffic;
+pub use node::Node;
+
+#[expect(deprecated, reason = "former names stay exported")]
+pub use config::MAXIMUM_POOLS;
+
+/// The former name of [`BackgroundKnobs`].
+#[deprecated(note = "renamed to `BackgroundKnobs`")]
+pub type Paces = BackgroundKnobs;
+
+/// The former name of [`RpcKnobs`].
+#[deprecated(note = "renamed to `RpcKnobs`")]
+pub type Traffic = RpcKnobs;

@@ -4,62 +4,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use hedgerow_disk::Recovery;
 use hedgerow_disk::journal::CLOSED;
 use hedgerow_disk::superblock::SuperblockError;
-use hedgerow_disk::{Recovery, StoreError};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ClusterId, Env, HaltReason, NodeId, Phase, StoreId, event};
 use hedgerow_hblock::DiskStore;
-use hedgerow_net::{Directory, GroupClient, Identity, NetError, RoleSet, Rpc, ServiceId};
+use hedgerow_net::{Directory, GroupClient, Identity, RoleSet, Rpc, ServiceId};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, NodeRecord, NodeState, SERVICE_ADMIN, SERVICE_NODE,
 };
 use hedgerow_proxy::Proxy;
 use tokio::sync::Notify;
 
-use crate::acquaintance;
+use crate::admin::endpoint::{AdminEndpoint, AdminState};
+use crate::bootstrap;
 use crate::config::NodeConfig;
-use crate::config_check::ConfigError;
-use crate::desk::{AdminEndpoint, Desk};
-use crate::founding;
-use crate::halting;
-use crate::peers::Peers;
+use crate::error::{self, NodeError, RolesError};
 use crate::refresh;
-use crate::roles::{PAGES_DIRECTORY, RolesError, Running};
-use crate::room;
+use crate::reserve;
+use crate::roles::{PAGES_DIRECTORY, Running};
+use crate::rollback::exchange;
+use crate::rollback::peers::Peers;
 use crate::service::{NodeEndpoint, NodeService};
 use crate::stores::Stores;
-
-/// Why a node did not start.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NodeError {
-    /// Correct the configuration.
-    #[error("configuration: {0}")]
-    Configuration(#[from] ConfigError),
-    /// A pool cannot be opened.
-    #[error("pool: {0}")]
-    Store(#[from] StoreError),
-    /// The store was rolled back, and must not serve.
-    #[error(
-        "{0}: an old image of this store was restored. Remove the pool's folder and let the node \
-         join with a blank store"
-    )]
-    RolledBack(String),
-    /// The address cannot be listened at.
-    #[error("rpc: {0}")]
-    Rpc(#[from] NetError),
-    /// A role cannot start.
-    #[error(transparent)]
-    Roles(#[from] RolesError),
-}
-
-impl NodeError {
-    /// Why a node that did not start for this stays down.
-    #[must_use]
-    pub fn halt_reason(&self) -> HaltReason {
-        halting::of_start(self)
-    }
-}
 
 /// The first disk has to show that it answers this often. While it does not the node leads groups in which nothing is
 /// done; what lies on other disks has copies elsewhere, which are used meanwhile.
@@ -79,7 +47,7 @@ struct Inner {
     own: NodeRecord,
     claimed: Arc<Notify>,
     /// What it waits for while it gets into a cluster; none once it serves.
-    desk: Arc<Desk>,
+    admin_state: Arc<AdminState>,
 }
 
 impl Node {
@@ -110,7 +78,7 @@ impl Node {
         let directory = Arc::new(Directory::new(config.seeds.clone()));
         let peers = Peers::start(env.clone(), Arc::clone(&stores), Arc::clone(&directory));
         rpc.on_peer(peers);
-        if let Some(root) = founding::kept_root(&stores) {
+        if let Some(root) = bootstrap::kept_root(&stores) {
             directory.bootstrap_root(root);
         }
         let groups = GroupClient::new(env.clone(), rpc.clone(), Arc::clone(&directory));
@@ -124,8 +92,8 @@ impl Node {
             state: NodeState::Up,
             reason: String::new(),
         };
-        let desk = Desk::new(env.clone(), config.name.clone(), "opening the metadata");
-        let desk = Arc::new(desk);
+        let admin_state = AdminState::new(env.clone(), config.name.clone(), "opening the metadata");
+        let admin_state = Arc::new(admin_state);
         let node = Self(Arc::new(Inner {
             running: Running::new(env.clone(), rpc.clone(), groups.clone()),
             env,
@@ -135,7 +103,7 @@ impl Node {
             stores,
             own,
             claimed: Arc::default(),
-            desk,
+            admin_state,
         }));
         node.serve();
         node.spawn_main(recoveries);
@@ -156,9 +124,11 @@ impl Node {
         inner
             .rpc
             .serve(ServiceId(SERVICE_NODE), Arc::new(NodeEndpoint(service)));
-        let desk = AdminEndpoint(Arc::clone(&inner.desk));
-        inner.rpc.serve(ServiceId(SERVICE_ADMIN), Arc::new(desk));
-        let waiting = Arc::clone(&inner.desk).warn_while_closed();
+        let admin_state = AdminEndpoint(Arc::clone(&inner.admin_state));
+        inner
+            .rpc
+            .serve(ServiceId(SERVICE_ADMIN), Arc::new(admin_state));
+        let waiting = Arc::clone(&inner.admin_state).warn_while_closed();
         inner.env.spawn("waiting", waiting);
     }
 
@@ -171,7 +141,7 @@ impl Node {
         });
         let system = self.0.stores.system().clone();
         let pages = format!("{}/{PAGES_DIRECTORY}", system.directory());
-        let room = room::keep(self.0.env.clone(), system, pages);
+        let room = reserve::keep(self.0.env.clone(), system, pages);
         self.0.env.spawn("room", room);
         // From the start on: its replicas may lead before the node serves.
         let (env, first) = (self.0.env.clone(), self.0.stores.system().clone());
@@ -233,24 +203,26 @@ impl Node {
             .await?;
         drop(recovery);
         let cluster = self.enter_or_be_claimed().await?;
-        inner.desk.wait_for("waiting for the cluster's majority");
+        inner
+            .admin_state
+            .wait_for("waiting for the cluster's majority");
         self.show_identity();
-        if let Some(nodes) = founding::founding_nodes(&inner.stores) {
-            founding::claim_seeds(&inner.env, &inner.groups, &inner.own, cluster, &nodes).await;
+        if let Some(nodes) = bootstrap::founding_nodes(&inner.stores) {
+            bootstrap::claim_seeds(&inner.env, &inner.groups, &inner.own, cluster, &nodes).await;
         }
-        if founding::kept_root(&inner.stores).is_some() {
+        if bootstrap::kept_root(&inner.stores).is_some() {
             self.run_root().await?;
         } else {
             self.await_late_claim();
         }
         self.spawn_refreshers();
-        if let Some(nodes) = founding::founding_nodes(&inner.stores) {
-            let members = founding::root_members(&nodes);
+        if let Some(nodes) = bootstrap::founding_nodes(&inner.stores) {
+            let members = bootstrap::root_members(&nodes);
             inner
                 .running
                 .initialise_cluster(cluster, nodes, members)
                 .await;
-            inner.stores.forget_value(founding::FOUNDING_KEY).await?;
+            inner.stores.forget_value(bootstrap::FOUNDING_KEY).await?;
         }
         let start = inner.stores.system().session();
         inner.running.join(&inner.own, start).await;
@@ -258,7 +230,7 @@ impl Node {
             .running
             .start_data(&inner.config, &inner.stores, pools)
             .await?;
-        inner.desk.open(Arc::new(admin));
+        inner.admin_state.open(Arc::new(admin));
         event!(
             inner.env,
             Info,
@@ -266,7 +238,7 @@ impl Node {
             "{} serves in cluster {cluster}",
             inner.config.name
         );
-        acquaintance::keep_known(
+        exchange::keep_known(
             inner.env.clone(),
             inner.rpc.clone(),
             inner.own.node,
@@ -281,8 +253,8 @@ impl Node {
     async fn enter_or_be_claimed(&self) -> Result<ClusterId, SuperblockError> {
         let _phase = self.0.env.phase(Phase::Formation);
         let inner = &self.0;
-        let tell = |reason: &str| self.0.desk.wait_for(reason);
-        let entering = founding::enter_cluster(
+        let tell = |reason: &str| self.0.admin_state.wait_for(reason);
+        let entering = bootstrap::enter_cluster(
             &inner.env,
             &inner.stores,
             &inner.groups,
@@ -312,14 +284,14 @@ impl Node {
             Some(stopped) if stopped.reason != CLOSED => {
                 HaltReason::DiskFailed(format!("{stopped}; {error}"))
             }
-            _ => halting::of_roles(error),
+            _ => error::of_roles(error),
         });
     }
 
     /// Starts this node's replica of the root, if it is one of the root's first members.
     async fn run_root(&self) -> Result<(), RolesError> {
         let inner = &self.0;
-        if let Some(root) = founding::kept_root(&inner.stores) {
+        if let Some(root) = bootstrap::kept_root(&inner.stores) {
             inner.groups.directory().bootstrap_root(root.clone());
             inner.running.start_root(&inner.stores, &root).await?;
         }
@@ -362,7 +334,7 @@ impl Node {
     /// What it waits for before it can serve, for people; none once it serves.
     #[must_use]
     pub fn waits_for(&self) -> Option<String> {
-        self.0.desk.waits_for()
+        self.0.admin_state.waits_for()
     }
 
     /// Where its RPC server really listens.
@@ -409,7 +381,7 @@ impl Node {
 
     /// Answers an operator's request as the RPC service would.
     pub async fn admin(&self, request: AdminRequest) -> AdminReply {
-        self.0.desk.reply(request).await
+        self.0.admin_state.reply(request).await
     }
 
     /// Stops in order: clients first, then the data service, then the groups, then the stores.

@@ -19,7 +19,7 @@ const EAGER_PERIOD: Duration = Duration::from_millis(100);
 /// Whoever reads its own replica asks another node all the same, once in so many periods.
 const OTHERS_TURN: usize = 8;
 /// A node answers from memory.
-const ASK_LIMIT: Duration = Duration::from_millis(500);
+const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Finds this node's root replica, if it has one.
 pub(crate) type RootReplica = Arc<dyn Fn() -> Option<Arc<dyn GroupReplica>> + Send + Sync>;
@@ -127,7 +127,7 @@ async fn read_own(
 async fn ask_another(groups: &GroupClient, directory: &Arc<Directory>, turn: usize) {
     let members = directory.table().root.members;
     if members.is_empty() {
-        groups.refresh_within(ASK_LIMIT).await;
+        groups.refresh_within(ASK_TIMEOUT).await;
         return;
     }
     let member = &members[turn % members.len()];
@@ -135,6 +135,6 @@ async fn ask_another(groups: &GroupClient, directory: &Arc<Directory>, turn: usi
         .address_of(member.node)
         .unwrap_or_else(|| member.address.clone());
     groups
-        .refresh_from(&Peer::new(address, member.node), ASK_LIMIT)
+        .refresh_from(&Peer::new(address, member.node), ASK_TIMEOUT)
         .await;
 }

@@ -5,10 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hedgerow_disk::Recovery;
-use hedgerow_disk::superblock::SuperblockError;
 use hedgerow_env::{ClusterId, Env, GroupId, StoreId, event};
-use hedgerow_hblock::{DiskStore, HBlock, HBlockError, StorePromises};
-use hedgerow_iscsi::{IscsiServer, ServerError};
+use hedgerow_hblock::{DiskStore, HBlock, StorePromises};
+use hedgerow_iscsi::IscsiServer;
 use hedgerow_net::{GroupClient, Rpc, ServiceId};
 use hedgerow_pages::drivers::Drivers;
 use hedgerow_pages::raft::{HostConfig, HostError, PagesHost};
@@ -23,41 +22,19 @@ use hedgerow_protocol::{
 use hedgerow_proxy::Proxy;
 
 use crate::admin::AdminService;
+use crate::admin::resize::Clearing;
 use crate::config::NodeConfig;
-use crate::exports::Catalog;
+use crate::error::RolesError;
+use crate::gateways::iscsi::Catalog;
 use crate::refresh::RootReplica;
-use crate::resize::Clearing;
 use crate::stores::Stores;
 
 /// One try of a command to the root while the cluster forms.
-const FORMING_LIMIT: Duration = Duration::from_secs(3);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between such tries.
 const FORMING_PAUSE: Duration = Duration::from_millis(100);
 /// Pause before the root's replica is tried again that found no room: room comes back by deletions.
 const ROOM_PAUSE: Duration = Duration::from_secs(2);
-
-/// Why a role could not start.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RolesError {
-    /// The disk failed.
-    #[error(transparent)]
-    Superblock(#[from] SuperblockError),
-    /// A replica cannot start.
-    #[error("pages: {0}")]
-    Pages(#[from] HostError),
-    /// The data service cannot start.
-    #[error("hblock: {0}")]
-    HBlock(#[from] HBlockError),
-    /// The portal cannot listen.
-    #[error("iscsi: {0}")]
-    Iscsi(String),
-}
-
-impl From<ServerError> for RolesError {
-    fn from(error: ServerError) -> Self {
-        Self::Iscsi(error.to_string())
-    }
-}
 
 #[derive(Default)]
 struct Parts {
@@ -206,7 +183,7 @@ impl Running {
                 nodes: nodes.clone(),
                 members: members.clone(),
             };
-            match self.groups.root_command(command, FORMING_LIMIT).await {
+            match self.groups.root_command(command, BOOTSTRAP_TIMEOUT).await {
                 Ok(RootOutcome::Done) => return,
                 Ok(other) => event!(self.env, Warn, "node", "initialising: {other:?}"),
                 Err(error) => event!(self.env, Info, "node", "initialising: {error}"),
@@ -223,7 +200,7 @@ impl Running {
                 record: own.clone(),
                 start,
             };
-            match self.groups.root_command(command, FORMING_LIMIT).await {
+            match self.groups.root_command(command, BOOTSTRAP_TIMEOUT).await {
                 Ok(RootOutcome::Refused(refusal)) => {
                     event!(self.env, Info, "node", "joining: {refusal}");
                 }

@@ -8,8 +8,8 @@ use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode
 use hedgerow_protocol::{NodeRecord, NodeReply, NodeRequest, ShardTable, decode, encode};
 use tokio::sync::Notify;
 
-use crate::founding::accept_claim;
-use crate::halting;
+use crate::bootstrap::accept_claim;
+use crate::error;
 use crate::roles::Running;
 use crate::stores::Stores;
 
@@ -117,7 +117,7 @@ impl NodeService {
                 NodeReply::Claimed
             }
             Err(error) => {
-                self.env.halt(halting::of_superblock(&error));
+                self.env.halt(error::of_superblock(&error));
                 NodeReply::Refused(error.to_string())
             }
         }

@@ -16,7 +16,7 @@ use hedgerow_net::StoreStamp;
 use hedgerow_protocol::{Roles, StoreRecord};
 
 use crate::config::NodeConfig;
-use crate::halting;
+use crate::error;
 
 /// A pool that takes long to open is spoken of so often.
 const SLOW_OPENING: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ impl Stores {
         for (position, pool) in config.pools.iter().enumerate() {
             let opening = open_pool(env, config, position, all.first());
             let (store, recovery) = match telling(env, &pool.directory, opening).await {
-                Err(error) if position > 0 && halting::store_failed(&error) => {
+                Err(error) if position > 0 && error::store_failed(&error) => {
                     event!(
                         env,
                         Error,
@@ -150,7 +150,7 @@ impl Stores {
             match updated.await {
                 // The node goes on without it, as when its disk fails later. It gets its cluster when it is
                 // opened next.
-                Err(error) if halting::superblock_failed(&error) => {
+                Err(error) if error::superblock_failed(&error) => {
                     store.journal().stop(&error.to_string());
                 }
                 updated => updated?,

@@ -12,7 +12,10 @@ pub const FEATURE_LEVEL: u16 = 1;
 
 /// No encoded value may be larger: what exceeds it is refused before memory is set aside.
 /// Bulk bytes travel beside the encoded head, so that heads stay small.
-pub const MAXIMUM_ENCODED_BYTES: usize = 16 << 20;
+pub const ENCODED_BYTES_MAX: usize = 16 << 20;
+/// The former name of `ENCODED_BYTES_MAX`.
+#[deprecated(note = "renamed to `ENCODED_BYTES_MAX`")]
+pub const MAXIMUM_ENCODED_BYTES: usize = ENCODED_BYTES_MAX;
 
 /// A value with an envelope of its own.
 pub trait Envelope: Serialize + DeserializeOwned {
@@ -56,7 +59,7 @@ pub enum CodecError {
 /// Encodes `value` behind its envelope.
 ///
 /// # Panics
-/// When the value exceeds [`MAXIMUM_ENCODED_BYTES`]: limits on batches make that impossible.
+/// When the value exceeds [`ENCODED_BYTES_MAX`]: limits on batches make that impossible.
 #[must_use]
 pub fn encode<T: Envelope>(value: &T) -> Bytes {
     let mut bytes = Vec::with_capacity(128);
@@ -65,7 +68,7 @@ pub fn encode<T: Envelope>(value: &T) -> Bytes {
     bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard())
         .expect("encoding into memory cannot fail for types without borrowed state");
     assert!(
-        bytes.len() <= MAXIMUM_ENCODED_BYTES,
+        bytes.len() <= ENCODED_BYTES_MAX,
         "kind {} exceeds the encoded limit",
         T::KIND
     );
@@ -99,7 +102,7 @@ pub fn decode<T: Envelope>(bytes: &[u8]) -> Result<T, CodecError> {
             supported: T::VERSION,
         });
     }
-    let config = bincode::config::standard().with_limit::<MAXIMUM_ENCODED_BYTES>();
+    let config = bincode::config::standard().with_limit::<ENCODED_BYTES_MAX>();
     match bincode::serde::decode_from_slice(body, config) {
         Ok((value, used)) if used == body.len() => Ok(value),
         Ok((_, used)) => Err(CodecError::Malformed {

@@ -4,7 +4,10 @@
 //! unchanged, 223 bytes in all), so every disk that exists can be exported and listed in `exports`.
 
 /// Longest name of a disk, in bytes: what every access protocol can carry.
-pub const MAXIMUM_DISK_NAME_BYTES: usize = 128;
+pub const DISK_NAME_BYTES_MAX: usize = 128;
+/// The former name of `DISK_NAME_BYTES_MAX`.
+#[deprecated(note = "renamed to `DISK_NAME_BYTES_MAX`")]
+pub const MAXIMUM_DISK_NAME_BYTES: usize = DISK_NAME_BYTES_MAX;
 
 /// Whether a virtual disk can be called `name`.
 ///
@@ -14,9 +17,9 @@ pub fn check_disk_name(name: &str) -> Result<(), String> {
     let is_plain = |byte: u8| {
         byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.')
     };
-    if name.is_empty() || name.len() > MAXIMUM_DISK_NAME_BYTES || !name.bytes().all(is_plain) {
+    if name.is_empty() || name.len() > DISK_NAME_BYTES_MAX || !name.bytes().all(is_plain) {
         return Err(format!(
-            "name {name:?}: use 1 to {MAXIMUM_DISK_NAME_BYTES} lower-case letters (a-z), digits, \
+            "name {name:?}: use 1 to {DISK_NAME_BYTES_MAX} lower-case letters (a-z), digits, \
              '-' and '.'"
         ));
     }
@@ -29,7 +32,7 @@ mod tests {
 
     #[test]
     fn a_name_is_what_every_access_protocol_takes() {
-        let longest = "x".repeat(MAXIMUM_DISK_NAME_BYTES);
+        let longest = "x".repeat(DISK_NAME_BYTES_MAX);
         for good in ["a", "0", "db-1.test", &longest] {
             assert_eq!(check_disk_name(good), Ok(()), "{good}");
         }

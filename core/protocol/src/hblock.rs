@@ -9,7 +9,10 @@ use crate::codec::envelope;
 use crate::{BlobHeader, Digest, UnitRecord, WriteTarget};
 
 /// Most names in one request.
-pub const MAXIMUM_NAMES: usize = 1024;
+pub const NAMES_MAX: usize = 1024;
+/// The former name of `NAMES_MAX`.
+#[deprecated(note = "renamed to `NAMES_MAX`")]
+pub const MAXIMUM_NAMES: usize = NAMES_MAX;
 
 /// A request to a node's HBlock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,12 +10,12 @@ mod codec;
 mod digest;
 mod disk_name;
 mod hblock;
+mod log_repair;
 mod node;
 mod placement;
 mod policy;
-mod quiet;
+mod quiesce;
 mod quorum;
-mod refill;
 mod root;
 mod services;
 mod shard;
@@ -23,17 +23,20 @@ mod topology;
 
 pub use admin::*;
 pub use blob::*;
-pub use codec::{CodecError, Envelope, FEATURE_LEVEL, MAXIMUM_ENCODED_BYTES, decode, encode};
+pub use codec::{CodecError, ENCODED_BYTES_MAX, Envelope, FEATURE_LEVEL, decode, encode};
 pub use digest::{Digest, digest};
 pub use disk_name::*;
 pub use hblock::*;
+pub use log_repair::*;
 pub use node::*;
 pub use placement::*;
 pub use policy::*;
-pub use quiet::*;
+pub use quiesce::*;
 pub use quorum::Quorum;
-pub use refill::*;
 pub use root::*;
 pub use services::*;
 pub use shard::*;
 pub use topology::*;
+
+#[expect(deprecated, reason = "former names stay exported")]
+pub use codec::MAXIMUM_ENCODED_BYTES;

@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 /// Largest replication factor.
-pub const MAXIMUM_REPLICATION_FACTOR: u8 = 6;
+pub const REPLICATION_FACTOR_MAX: u8 = 6;
+/// The former name of `REPLICATION_FACTOR_MAX`.
+#[deprecated(note = "renamed to `REPLICATION_FACTOR_MAX`")]
+pub const MAXIMUM_REPLICATION_FACTOR: u8 = REPLICATION_FACTOR_MAX;
 
 /// Which domains the replicas of a container are spread over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,7 +43,7 @@ pub enum Encryption {
 /// The policy of a virtual disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// Replicas of each container, 1 to [`MAXIMUM_REPLICATION_FACTOR`].
+    /// Replicas of each container, 1 to [`REPLICATION_FACTOR_MAX`].
     pub replication_factor: u8,
     /// How they are spread.
     pub placement: PlacementRule,
@@ -88,7 +91,7 @@ impl Policy {
     /// # Errors
     /// A sentence that names the field and what is allowed.
     pub fn check(&self) -> Result<(), String> {
-        if !(1..=MAXIMUM_REPLICATION_FACTOR).contains(&self.replication_factor) {
+        if !(1..=REPLICATION_FACTOR_MAX).contains(&self.replication_factor) {
             return Err(format!(
                 "replication factor {}: use 1 to 6",
                 self.replication_factor

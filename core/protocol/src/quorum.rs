@@ -2,7 +2,7 @@
 //!
 //! Invariant: there is one answer to this question, for the member that coordinates a write and for
 //! the proxy that unites what several members told it: W distinct targets and, where W is two or
-//! more and the targets lie in two domains or more, holders in two of them (DESIGN section 4.4).
+//! more and the targets lie in two domains or more, holders in two of them.
 //! Does not: know where a store lies; whoever asks names each target's domain.
 
 use hedgerow_env::StoreId;

@@ -1,6 +1,6 @@
 //! A shard group: the authority for its containers' placement, fences, block maps and blobs.
 //!
-//! Commands are those of DESIGN section 3. Blocks are units of 512 bytes within the container.
+//! `docs/protocol/pages.md` describes the commands. Blocks are units of 512 bytes within the container.
 
 use hedgerow_env::{
     BlobName, ContainerId, ContainerIndex, FamilyId, Generation, GroupId, LayerId, MapEpoch,
@@ -12,9 +12,15 @@ use crate::codec::envelope;
 use crate::{Digest, Layout, Placement, PlacementMember, Policy, ShardRange, Version};
 
 /// Most extents in one commit: 1 MiB in 512-byte pieces of distinct units never needs more.
-pub const MAXIMUM_EXTENTS: usize = 2048;
+pub const EXTENTS_MAX: usize = 2048;
+/// The former name of `EXTENTS_MAX`.
+#[deprecated(note = "renamed to `EXTENTS_MAX`")]
+pub const MAXIMUM_EXTENTS: usize = EXTENTS_MAX;
 /// Most sequences above the low-water mark that a shard remembers for one writer and container.
-pub const MAXIMUM_MARKS: usize = 4096;
+pub const MARKS_MAX: usize = 4096;
+/// The former name of `MARKS_MAX`.
+#[deprecated(note = "renamed to `MARKS_MAX`")]
+pub const MAXIMUM_MARKS: usize = MARKS_MAX;
 
 /// What a range of blocks refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,8 +75,11 @@ pub struct Commit {
 }
 
 /// Most extents in one relocation: what a header can say of a blob that is put together from
-/// others ([`crate::MAXIMUM_MOVED`]).
-pub const MAXIMUM_MOVES: usize = crate::MAXIMUM_MOVED;
+/// others ([`crate::MOVED_MAX`]).
+pub const MOVES_MAX: usize = crate::MOVED_MAX;
+/// The former name of `MOVES_MAX`.
+#[deprecated(note = "renamed to `MOVES_MAX`")]
+pub const MAXIMUM_MOVES: usize = MOVES_MAX;
 
 /// One range of a relocation: blocks that refer to a unit of an old blob, and where in the new blob
 /// the same bytes are.
@@ -673,7 +682,7 @@ pub enum ShardReply {
     },
     /// What refers to mostly dead blobs.
     Sparse {
-        /// Their ranges in order, with gaps; [`MAXIMUM_MOVES`] at most, and of one blob's length
+        /// Their ranges in order, with gaps; [`MOVES_MAX`] at most, and of one blob's length
         /// together. All else is as in a look-up.
         view: MapView,
         /// The block to go on from; none at the end of the layer.

@@ -1,4 +1,4 @@
-//! [`Change`]: a write or zeroing, under one attachment ([`VirtualDisk::write`]) or seen through
+//! [`WriteRequest`]: a write or zeroing, under one attachment ([`VirtualDisk::write`]) or seen through
 //! beyond the loss of it ([`Proxy::change`]).
 //!
 //! A change that was under way when its attachment was lost has an unknown outcome: its COMMIT may
@@ -15,17 +15,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::MAXIMUM_BLOB_BYTES;
+use hedgerow_protocol::BLOB_BYTES_MAX;
 
-use crate::claims::Sharing;
-use crate::disk::{IoError, RETRY_FIRST, Shared, VirtualDisk};
-use crate::lasting::{Operation, OperationTag};
+use crate::disk::{Attachment, BACKOFF_FIRST, IoError, VirtualDisk};
+use crate::inflight::{Operation, OperationTag};
 use crate::pieces::{Piece, pieces};
 use crate::proxy::{AttachError, Proxy};
+use crate::range_locks::Sharing;
 
 /// How long another attachment is tried for a change whose outcome is unknown. A root that elects
 /// a leader answers within it, and initiators wait for 30 s or longer.
-const SUCCESSOR_LIMIT: Duration = Duration::from_secs(12);
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(12);
 /// Pause between these attempts.
 const SUCCESSOR_PAUSE: Duration = Duration::from_millis(250);
 
@@ -36,14 +36,14 @@ const OWN_RISES: u64 = 3;
 
 /// What is to be done to a range of a disk.
 #[derive(Debug, Clone)]
-pub struct Change {
+pub struct WriteRequest {
     offset: u64,
     length: u64,
     /// None: zeros.
     data: Option<Bytes>,
 }
 
-impl Change {
+impl WriteRequest {
     /// Writes `data` at `offset`.
     ///
     /// # Panics
@@ -78,7 +78,7 @@ impl Change {
 
     fn pieces(&self, container_bytes: u64) -> Vec<Piece> {
         let largest = match self.data {
-            Some(_) => container_bytes.min(u64::from(MAXIMUM_BLOB_BYTES)),
+            Some(_) => container_bytes.min(u64::from(BLOB_BYTES_MAX)),
             None => container_bytes,
         };
         pieces(self.offset, self.length, container_bytes, largest)
@@ -110,12 +110,12 @@ fn together(results: Vec<Result<(), IoError>>) -> Result<(), IoError> {
     })
 }
 
-impl Shared {
+impl Attachment {
     /// One attempt of a change. Pieces are joined, never raced: each must settle its name before
     /// the operation ends.
     pub(crate) async fn attempt(
         &self,
-        change: &Change,
+        change: &WriteRequest,
         operation: &Operation,
     ) -> Result<(), IoError> {
         let _under_way = self.begin();
@@ -138,7 +138,7 @@ impl Proxy {
     pub async fn change(
         &self,
         disk: &VirtualDisk,
-        change: Change,
+        change: WriteRequest,
         tag: OperationTag,
     ) -> Result<(), ChangeError> {
         disk.check(change.offset, change.length)?;
@@ -146,7 +146,7 @@ impl Proxy {
         let (proxy, first) = (self.clone(), disk.clone());
         let done = disk
             .0
-            .lasting
+            .inflight
             .run(self.env(), tag, claim, |operation| async move {
                 proxy.see_through(first, &change, &operation).await
             });
@@ -156,7 +156,7 @@ impl Proxy {
     async fn see_through(
         &self,
         mut disk: VirtualDisk,
-        change: &Change,
+        change: &WriteRequest,
         operation: &Operation,
     ) -> Result<(), ChangeError> {
         match disk.0.attempt(change, operation).await {
@@ -182,8 +182,8 @@ impl Proxy {
     /// The attachment after `lost`, once nothing that was begun under `lost` can take effect any
     /// more, provided that nobody else can have changed the disk in between.
     async fn successor(&self, mut lost: VirtualDisk) -> Result<VirtualDisk, ChangeError> {
-        let give_up = self.env().now() + SUCCESSOR_LIMIT;
-        let mut pause = RETRY_FIRST;
+        let give_up = self.env().now() + SUCCESSOR_TIMEOUT;
+        let mut pause = BACKOFF_FIRST;
         loop {
             let left = give_up.since(self.env().now());
             let next = self.env().timeout(left, self.attach_again(&lost)).await;
@@ -217,7 +217,11 @@ impl VirtualDisk {
     }
 
     /// Runs a change under this attachment alone.
-    pub(crate) async fn once(&self, change: Change, tag: OperationTag) -> Result<(), IoError> {
+    pub(crate) async fn once(
+        &self,
+        change: WriteRequest,
+        tag: OperationTag,
+    ) -> Result<(), IoError> {
         let (offset, length) = change.offset_and_length();
         self.check(offset, length)?;
         let claim = (change.range(), Sharing::Shared);

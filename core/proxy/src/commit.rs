@@ -18,7 +18,7 @@ const REQUESTS_UNDER_WAY: usize = 4;
 /// Commands that may wait for one shard; beyond it writers wait.
 const QUEUE_COMMANDS: usize = 4096;
 /// One request is tried for this long before its commands hear *unknown* and decide anew.
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Pending {
     command: ShardCommand,
@@ -97,7 +97,10 @@ async fn send(groups: &GroupClient, group: GroupId, batch: Vec<Pending>) {
         .iter()
         .map(|pending| pending.command.clone())
         .collect();
-    match groups.shard_commands(group, commands, REQUEST_LIMIT).await {
+    match groups
+        .shard_commands(group, commands, REQUEST_TIMEOUT)
+        .await
+    {
         Ok(outcomes) => {
             for (pending, outcome) in batch.into_iter().zip(outcomes) {
                 // A requester that no longer waits has decided otherwise; its command stands.

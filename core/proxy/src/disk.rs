@@ -25,23 +25,23 @@ use hedgerow_protocol::{
 };
 use tokio::sync::Notify;
 
-use crate::change::Change;
-use crate::claims::Sharing;
+use crate::change::WriteRequest;
 use crate::commit::Committers;
 use crate::container::Container;
-use crate::lasting::{Lasting, Operation, OperationTag};
+use crate::inflight::{InflightOperations, Operation, OperationTag};
 use crate::lease::Lease;
 use crate::pieces::{Piece, pieces};
+use crate::range_locks::Sharing;
 
 /// Pause between attempts that failed for reasons which pass.
-pub(crate) const RETRY_FIRST: Duration = Duration::from_millis(20);
+pub(crate) const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 /// The pause doubles up to this.
-pub(crate) const RETRY_LIMIT: Duration = Duration::from_millis(640);
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_millis(640);
 /// How long a read is tried before it is answered [`IoError::Unavailable`]; initiators time out
 /// after 30 s or more.
-pub(crate) const READ_LIMIT: Duration = Duration::from_secs(25);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long the background fencing of one container is tried before its shard is asked again.
-const FENCE_LIMIT: Duration = Duration::from_secs(5);
+const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Containers cleared at once beyond the end of a disk.
 const CLEARED_AT_ONCE: usize = 16;
@@ -67,7 +67,7 @@ pub enum IoError {
     /// pieces (of one container, 1 MiB at most) some may have been done before; none is in part.
     #[error("cancelled")]
     Cancelled,
-    /// For [`crate::ROOM_LIMIT`] too few stores had room, and the write was withdrawn. It has no effect
+    /// For [`crate::NO_SPACE_TIMEOUT`] too few stores had room, and the write was withdrawn. It has no effect
     /// from here on; try again when there is space.
     #[error("no room in the cluster")]
     NoRoom {
@@ -80,13 +80,13 @@ pub enum IoError {
 }
 
 /// What the driver files share.
-pub(crate) struct Shared {
+pub(crate) struct Attachment {
     pub(crate) env: Env,
     pub(crate) rpc: Rpc,
     pub(crate) groups: GroupClient,
     pub(crate) committers: Arc<Committers>,
     pub(crate) lease: Arc<Mutex<Lease>>,
-    pub(crate) lasting: Arc<Lasting>,
+    pub(crate) inflight: Arc<InflightOperations>,
     pub(crate) record: DiskRecord,
     pub(crate) generation: Generation,
     pub(crate) writer: WriterId,
@@ -107,10 +107,10 @@ pub(crate) struct Shared {
 
 /// One attachment of a disk.
 #[derive(Clone)]
-pub struct VirtualDisk(pub(crate) Arc<Shared>);
+pub struct VirtualDisk(pub(crate) Arc<Attachment>);
 
 /// Counts an operation as under way until dropped.
-pub(crate) struct UnderWay<'a>(&'a Shared);
+pub(crate) struct UnderWay<'a>(&'a Attachment);
 
 impl Drop for UnderWay<'_> {
     fn drop(&mut self) {
@@ -127,11 +127,11 @@ impl VirtualDisk {
         groups: GroupClient,
         committers: Arc<Committers>,
         lease: Arc<Mutex<Lease>>,
-        lasting: Arc<Lasting>,
+        inflight: Arc<InflightOperations>,
         grant: Grant,
     ) -> Self {
         let size_bytes = AtomicU64::new(grant.disk.size_bytes);
-        let disk = Self(Arc::new(Shared {
+        let disk = Self(Arc::new(Attachment {
             env,
             rpc,
             groups,
@@ -142,7 +142,7 @@ impl VirtualDisk {
             record: grant.disk,
             size_bytes,
             containers: Mutex::default(),
-            lasting,
+            inflight,
             fenced_all: AtomicBool::new(false),
             fenced_signal: Notify::new(),
             looking_again: AtomicBool::new(false),
@@ -251,7 +251,7 @@ impl VirtualDisk {
     /// # Errors
     /// [`IoError`]; after [`IoError::Fenced`] the outcome is unknown.
     pub async fn write(&self, offset: u64, data: Bytes, tag: OperationTag) -> Result<(), IoError> {
-        self.once(Change::write(offset, data), tag).await
+        self.once(WriteRequest::write(offset, data), tag).await
     }
 
     /// Makes `[offset, offset + length)` read as zeros and gives its space back.
@@ -259,7 +259,7 @@ impl VirtualDisk {
     /// # Errors
     /// [`IoError`]; after [`IoError::Fenced`] the outcome is unknown.
     pub async fn zero(&self, offset: u64, length: u64, tag: OperationTag) -> Result<(), IoError> {
-        self.once(Change::zero(offset, length), tag).await
+        self.once(WriteRequest::zero(offset, length), tag).await
     }
 
     /// Waits until every container that existed when this disk was attached is fenced under this
@@ -341,14 +341,14 @@ impl VirtualDisk {
         if self.is_lost() {
             return Err(IoError::Fenced);
         }
-        let done = self.0.lasting.run(&self.0.env, tag, claim, work).await;
+        let done = self.0.inflight.run(&self.0.env, tag, claim, work).await;
         done.unwrap_or(Err(IoError::Fenced))
     }
 
     /// Asks for the end of an operation, whichever attachment it was begun under, and returns when
     /// its outcome is settled: from then on it changes nothing.
     pub async fn cancel(&self, tag: OperationTag) {
-        self.0.lasting.cancel(tag).await;
+        self.0.inflight.cancel(tag).await;
     }
 
     /// Waits until no operation is under way.
@@ -379,11 +379,11 @@ impl VirtualDisk {
     }
 }
 
-impl Shared {
+impl Attachment {
     /// Tells the shard of `container` a low-water mark; where the container moves, its new shard. Any
     /// other answer is left to a later round.
     async fn tell_mark(&self, container: &Container, low_water: Sequence) {
-        let mut pause = RETRY_FIRST;
+        let mut pause = BACKOFF_FIRST;
         while let Some(group) = self.group_of(container) {
             let command = ShardCommand::Void {
                 container: container.id,
@@ -513,7 +513,7 @@ impl Shared {
     /// Pauses, or returns early when the attachment is lost or the operation cancelled.
     pub(crate) async fn pause(&self, pause: &mut Duration, operation: Option<&Operation>) {
         let sleep = self.env.sleep(*pause);
-        *pause = (*pause * 2).min(RETRY_LIMIT);
+        *pause = (*pause * 2).min(BACKOFF_MAX);
         let lost = self.lost_signal.notified();
         match operation {
             Some(operation) if !operation.is_cancelled() => {
@@ -537,7 +537,7 @@ impl Shared {
         }
         let _phase = self.env.phase(Phase::Fence);
         let _one = container.fencing.lock().await;
-        let mut pause = RETRY_FIRST;
+        let mut pause = BACKOFF_FIRST;
         while !container.with(|state| state.fenced) {
             if self.is_lost() {
                 return Err(IoError::Fenced);
@@ -614,7 +614,7 @@ impl Shared {
             self.fenced_all.store(true, Ordering::SeqCst);
             return;
         }
-        let mut pause = RETRY_FIRST;
+        let mut pause = BACKOFF_FIRST;
         while self.groups.directory().shards().is_empty() && !self.is_lost() {
             self.refresh_directory().await;
             self.pause(&mut pause, None).await;
@@ -649,9 +649,12 @@ impl Shared {
     /// because it was moved and cleared is in a shard that the root has shown since before that.
     /// None: the attachment is lost.
     async fn present_shards(&self) -> Option<Vec<GroupId>> {
-        let mut pause = RETRY_FIRST;
+        let mut pause = BACKOFF_FIRST;
         while !self.is_lost() {
-            let asked = self.groups.root_query(RootQuery::Table, FENCE_LIMIT).await;
+            let asked = self
+                .groups
+                .root_query(RootQuery::Table, FENCE_TIMEOUT)
+                .await;
             if let Ok(RootAnswer::Table(table)) = asked {
                 let shards = table.distinct().into_iter();
                 let shards = shards.map(|shard| shard.group).collect();
@@ -664,7 +667,7 @@ impl Shared {
     }
 
     async fn fence_existing_in(&self, group: GroupId) -> Result<(), IoError> {
-        let mut pause = RETRY_FIRST;
+        let mut pause = BACKOFF_FIRST;
         let mut after = None;
         while !self.is_lost() {
             let request = ShardRequest::ContainersAfter {
@@ -673,7 +676,7 @@ impl Shared {
                 after,
             };
             let Ok(ShardReply::ContainersAfter { found, more }) =
-                self.groups.shard(group, request, FENCE_LIMIT).await
+                self.groups.shard(group, request, FENCE_TIMEOUT).await
             else {
                 self.pause(&mut pause, None).await;
                 continue;

@@ -2,7 +2,7 @@
 //!
 //! Pure cores: `lease` (until when a cache may answer), `pieces` (cutting ranges), `unit` (encoding),
 //! `metacache` (which cached map entries may be used), `sequences` (names and low-water marks),
-//! `claims` (which changes wait for which), `gather` (when the acknowledgements of several members
+//! `range_locks` (which changes wait for which), `ack_tracker` (when the acknowledgements of several members
 //! are enough), `suspects` (which copies are silently missing).
 //! Drivers: [`Proxy`] (attach, renew, detach; changes that outlast an attachment) and [`VirtualDisk`]
 //! (read, write, zero).
@@ -12,18 +12,18 @@
 //! holds, checked after the look-up; an outcome that is unknown stays so until the shard tells it.
 //! Does not: decide placements or quorums (the shard and HBlock do), or speak a client protocol.
 
+mod ack_tracker;
 mod change;
-mod claims;
 mod commit;
 mod container;
 mod disk;
-mod gather;
-mod lasting;
+mod in_doubt;
+mod inflight;
 mod lease;
-mod loose_ends;
 mod metacache;
 mod pieces;
 mod proxy;
+mod range_locks;
 mod read;
 mod relocate;
 mod sequences;
@@ -34,13 +34,20 @@ mod write;
 #[cfg(test)]
 mod tests;
 
-pub use change::{Change, ChangeError};
+pub use change::{ChangeError, WriteRequest};
 pub use disk::{IoError, VirtualDisk};
-pub use lasting::OperationTag;
+pub use inflight::OperationTag;
 pub use lease::Lease;
 pub use metacache::{CommitToken, FillToken, KnownExtent, Metacache};
 pub use pieces::{Piece, pieces};
 pub use proxy::{AttachError, Proxy, ProxyConfig};
 pub use sequences::Sequences;
 pub use unit::{UnitError, decode_unit, encode_units};
+pub use write::NO_SPACE_TIMEOUT;
+
+#[expect(deprecated, reason = "former names stay exported")]
 pub use write::ROOM_LIMIT;
+
+/// The former name of [`WriteRequest`].
+#[deprecated(note = "renamed to `WriteRequest`")]
+pub type Change = WriteRequest;

@@ -15,13 +15,13 @@ use hedgerow_protocol::{
 
 use crate::commit::Committers;
 use crate::disk::VirtualDisk;
-use crate::lasting::Lasting;
+use crate::in_doubt::InDoubt;
+use crate::inflight::InflightOperations;
 use crate::lease::Lease;
-use crate::loose_ends::LooseEnd;
 
 /// How long a clean stop tries to settle and release each disk. The root and a quorum answer in
 /// milliseconds when they answer at all, and the lease ends five seconds after the last renewal.
-const RELEASE_LIMIT: Duration = Duration::from_secs(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Times of a proxy.
 #[derive(Debug, Clone)]
@@ -75,8 +75,8 @@ struct State {
     session: ProxySession,
     lease: Arc<Mutex<Lease>>,
     disks: BTreeMap<VirtualDiskId, VirtualDisk>,
-    lasting: BTreeMap<VirtualDiskId, Weak<Lasting>>,
-    loose: BTreeMap<VirtualDiskId, LooseEnd>,
+    inflight: BTreeMap<VirtualDiskId, Weak<InflightOperations>>,
+    in_doubt: BTreeMap<VirtualDiskId, InDoubt>,
     random: Random,
     /// Attaches asked for so far, under whichever session.
     attaches: u64,
@@ -113,8 +113,8 @@ impl Proxy {
                 session,
                 lease: Arc::default(),
                 disks: BTreeMap::new(),
-                lasting: BTreeMap::new(),
-                loose: BTreeMap::new(),
+                inflight: BTreeMap::new(),
+                in_doubt: BTreeMap::new(),
                 random,
                 attaches: 0,
                 stopping: false,
@@ -136,13 +136,13 @@ impl Proxy {
     }
 
     /// What outlasts attachments of this disk; forgotten when nobody has one or changes anything.
-    pub(crate) fn lasting(&self, disk: VirtualDiskId) -> Arc<Lasting> {
+    pub(crate) fn inflight(&self, disk: VirtualDiskId) -> Arc<InflightOperations> {
         self.with(|state| {
-            state.lasting.retain(|_, known| known.strong_count() > 0);
-            let known = state.lasting.get(&disk).and_then(Weak::upgrade);
+            state.inflight.retain(|_, known| known.strong_count() > 0);
+            let known = state.inflight.get(&disk).and_then(Weak::upgrade);
             known.unwrap_or_else(|| {
-                let fresh = Arc::<Lasting>::default();
-                state.lasting.insert(disk, Arc::downgrade(&fresh));
+                let fresh = Arc::<InflightOperations>::default();
+                state.inflight.insert(disk, Arc::downgrade(&fresh));
                 fresh
             })
         })
@@ -210,8 +210,8 @@ impl Proxy {
 
     async fn attach_found(&self, record: DiskRecord) -> Result<VirtualDisk, AttachError> {
         let _phase = self.0.env.phase(Phase::Attach);
-        let lasting = self.lasting(record.disk);
-        let _one = lasting.attaching.lock().await;
+        let inflight = self.inflight(record.disk);
+        let _one = inflight.attaching.lock().await;
         if self.with(|state| state.stopping) {
             return Err(AttachError::TryAgain("the node is stopping".into()));
         }
@@ -221,11 +221,11 @@ impl Proxy {
         let (session, lease) = self.with(|state| (state.session, Arc::clone(&state.lease)));
         let sent = self.0.env.now();
         // Until the root has answered, which whoever asks may not wait for.
-        let end = LooseEnd::Grant(self.with(|state| state.attaches));
-        self.loosen(record.disk, end);
+        let end = InDoubt::Grant(self.with(|state| state.attaches));
+        self.mark_in_doubt(record.disk, end);
         let outcome = self.grant(record.disk).await;
         if outcome.is_ok() {
-            self.tied(record.disk, end);
+            self.resolved(record.disk, end);
         }
         match outcome.map_err(try_again)? {
             RootOutcome::Granted(grant) => {
@@ -234,7 +234,7 @@ impl Proxy {
                     .lock()
                     .expect("no panic under this lock")
                     .renewed(sent, received);
-                Ok(self.keep(session, (lease, Arc::clone(&lasting)), grant))
+                Ok(self.keep(session, (lease, Arc::clone(&inflight)), grant))
             }
             RootOutcome::Refused(RootRefusal::Held { holder }) => Err(AttachError::Held { holder }),
             RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => {
@@ -272,10 +272,10 @@ impl Proxy {
     }
 
     /// What the root did not answer yet.
-    pub(crate) fn loose_ends(&self) -> Vec<(VirtualDiskId, LooseEnd)> {
+    pub(crate) fn in_doubt(&self) -> Vec<(VirtualDiskId, InDoubt)> {
         self.with(|state| {
             state
-                .loose
+                .in_doubt
                 .iter()
                 .map(|(disk, end)| (*disk, *end))
                 .collect()
@@ -283,24 +283,24 @@ impl Proxy {
     }
 
     /// Notes what the root is about to be asked.
-    fn loosen(&self, disk: VirtualDiskId, end: LooseEnd) {
+    fn mark_in_doubt(&self, disk: VirtualDiskId, end: InDoubt) {
         self.with(|state| {
-            let loose = state.loose.entry(disk).or_insert(end);
-            *loose = end.max(*loose);
+            let in_doubt = state.in_doubt.entry(disk).or_insert(end);
+            *in_doubt = end.max(*in_doubt);
         });
     }
 
     /// The grant of this disk that is in doubt, if one is.
-    pub(crate) fn loose_grant(&self, disk: VirtualDiskId) -> Option<LooseEnd> {
-        let end = self.with(|state| state.loose.get(&disk).copied());
-        end.filter(|end| matches!(end, LooseEnd::Grant(_)))
+    pub(crate) fn grant_in_doubt(&self, disk: VirtualDiskId) -> Option<InDoubt> {
+        let end = self.with(|state| state.in_doubt.get(&disk).copied());
+        end.filter(|end| matches!(end, InDoubt::Grant(_)))
     }
 
-    /// The root has answered, unless something else of the disk is loose by now.
-    pub(crate) fn tied(&self, disk: VirtualDiskId, end: LooseEnd) {
+    /// The root has answered, unless something else of the disk is in doubt by now.
+    pub(crate) fn resolved(&self, disk: VirtualDiskId, end: InDoubt) {
         self.with(|state| {
-            if state.loose.get(&disk) == Some(&end) {
-                state.loose.remove(&disk);
+            if state.in_doubt.get(&disk) == Some(&end) {
+                state.in_doubt.remove(&disk);
             }
         });
     }
@@ -308,7 +308,7 @@ impl Proxy {
     fn keep(
         &self,
         session: ProxySession,
-        (lease, lasting): (Arc<Mutex<Lease>>, Arc<Lasting>),
+        (lease, inflight): (Arc<Mutex<Lease>>, Arc<InflightOperations>),
         grant: hedgerow_protocol::Grant,
     ) -> VirtualDisk {
         let id = grant.disk.disk;
@@ -318,7 +318,7 @@ impl Proxy {
             self.0.groups.clone(),
             Arc::clone(&self.0.committers),
             lease,
-            lasting,
+            inflight,
             grant,
         );
         let (replaced, current) = self.with(|state| {
@@ -376,12 +376,12 @@ impl Proxy {
             }
         });
         let (disk, writer) = (disk.id(), disk.writer());
-        let end = LooseEnd::Release(writer);
-        self.loosen(disk, end);
+        let end = InDoubt::Release(writer);
+        self.mark_in_doubt(disk, end);
         self.root(RootCommand::Detach { disk, writer })
             .await
             .map_err(try_again)?;
-        self.tied(disk, end);
+        self.resolved(disk, end);
         Ok(())
     }
 
@@ -394,12 +394,12 @@ impl Proxy {
         });
     }
 
-    /// Releases everything, within [`RELEASE_LIMIT`]; for a clean stop. What cannot be released by
+    /// Releases everything, within [`RELEASE_TIMEOUT`]; for a clean stop. What cannot be released by
     /// then (a write without a quorum, a root without a leader) is left to the end of the lease.
     pub async fn shutdown(&self) {
         self.with(|state| state.stopping = true);
         let releasing = self.attached().into_iter().map(|disk| async move {
-            let release = self.0.env.timeout(RELEASE_LIMIT, self.detach(&disk));
+            let release = self.0.env.timeout(RELEASE_TIMEOUT, self.detach(&disk));
             let text = match release.await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error.to_string(),
@@ -425,7 +425,7 @@ impl Proxy {
             state.session.incarnation = state.random.bits();
             state.lease = Arc::default();
             // Whatever the root had of it is gone.
-            state.loose.clear();
+            state.in_doubt.clear();
             std::mem::take(&mut state.disks).into_values().collect()
         });
         if active(Mutant::EndedLeaseKeepsDisks) {
@@ -465,7 +465,7 @@ impl Proxy {
             for disk in self.attached() {
                 disk.tell_low_water().await;
             }
-            self.tie_loose_ends().await;
+            self.resolve_in_doubt().await;
         }
     }
 

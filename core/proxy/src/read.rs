@@ -21,27 +21,27 @@ use hedgerow_protocol::{
 };
 
 use crate::container::{Container, known_extents};
-use crate::disk::{IoError, READ_LIMIT, RETRY_FIRST, Shared};
+use crate::disk::{Attachment, BACKOFF_FIRST, IoError, READ_TIMEOUT};
 use crate::metacache::{FillToken, KnownExtent};
 use crate::pieces::Piece;
 use crate::suspects::{Lacking, suspects};
 use crate::unit::decode_unit;
 
 /// One look-up at the shard.
-const LOOK_UP_LIMIT: Duration = Duration::from_secs(3);
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// One member is given this long to answer a read.
-const MEMBER_LIMIT: Duration = Duration::from_millis(800);
+const MEMBER_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// The plain bytes of units, by (blob, unit).
 pub(crate) type Units = BTreeMap<(BlobName, u16), Bytes>;
 
-impl Shared {
+impl Attachment {
     /// Reads one piece.
     pub(crate) async fn read_piece(self: &Arc<Self>, piece: &Piece) -> Result<Bytes, IoError> {
         let container = self.container(piece.index);
         let range = piece.first_block..piece.first_block + piece.blocks;
-        let give_up = self.env.now() + READ_LIMIT;
-        let mut pause = RETRY_FIRST;
+        let give_up = self.env.now() + READ_TIMEOUT;
+        let mut pause = BACKOFF_FIRST;
         let mut distrust_cache = false;
         loop {
             if self.is_lost() && !active(Mutant::LostAttachmentReads) {
@@ -101,7 +101,7 @@ impl Shared {
             first_block: range.start,
             blocks: range.end - range.start,
         };
-        let reply = self.groups.shard(group, request, LOOK_UP_LIMIT).await;
+        let reply = self.groups.shard(group, request, LOOK_UP_TIMEOUT).await;
         let view = match reply {
             Ok(ShardReply::View(view)) => view,
             other => {
@@ -290,7 +290,7 @@ impl Shared {
 
     async fn ask_member(&self, peer: &Peer, request: &HBlockRequest) -> Option<Message> {
         let message = Message::new(encode(request), Bytes::new());
-        let options = CallOptions::within(MEMBER_LIMIT);
+        let options = CallOptions::within(MEMBER_TIMEOUT);
         self.rpc
             .call_with(peer, ServiceId(SERVICE_HBLOCK), message, options)
             .await
@@ -303,7 +303,7 @@ impl Shared {
             encode(&HBlockRequest::Suspect { store, name }),
             Bytes::new(),
         );
-        let options = CallOptions::within(MEMBER_LIMIT);
+        let options = CallOptions::within(MEMBER_TIMEOUT);
         let call = self
             .rpc
             .call_with(&peer, ServiceId(SERVICE_HBLOCK), message, options);

@@ -2,7 +2,7 @@
 //!
 //! Invariants: the bytes that are written are those that were read under the digests of the map;
 //! the shard moves only entries that still refer to what was read, whatever was written meanwhile;
-//! at most one blob ([`MAXIMUM_BLOB_BYTES`]) is on its way for an attachment, and at most one in
+//! at most one blob ([`BLOB_BYTES_MAX`]) is on its way for an attachment, and at most one in
 //! [`STEP_PAUSE`]; it gives way to clients: a step begins only while none of their operations is
 //! under way, and one that cannot end soon is made void, so that it never holds the low-water mark.
 //! It ends with the attachment.
@@ -16,26 +16,26 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::{AbortOnDrop, BLOCK_UNIT_BYTES, BlobName, ContainerIndex, Phase, event};
 use hedgerow_protocol::{
-    BlobHeader, MAXIMUM_UNIT_BYTES, MapTarget, Move, MovedRange, ShardReply, ShardRequest,
-    UnitRecord, Version,
+    BlobHeader, MapTarget, Move, MovedRange, ShardReply, ShardRequest, UNIT_BYTES_MAX, UnitRecord,
+    Version,
 };
 
 use crate::container::{Container, ContainerState, known_extents};
-use crate::disk::{IoError, Shared};
-use crate::lasting::Operation;
+use crate::disk::{Attachment, IoError};
+use crate::inflight::Operation;
 use crate::metacache::KnownExtent;
 use crate::read::Units;
 use crate::unit::encode_units;
-use crate::write::{Attempt, Change, Ended, Frame};
+use crate::write::{Attempt, Ended, Frame, MapUpdate};
 
 /// Pause between two steps of one attachment: with a blob of at most 1 MiB in each, relocation reads
 /// and writes half a MiB a second at most, beside clients that move hundreds.
 const STEP_PAUSE: Duration = Duration::from_secs(2);
 /// A question to the shard.
-const ASK_LIMIT: Duration = Duration::from_secs(2);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A relocation that has not ended by then is made void: nobody waits for it, and while it is open it
 /// keeps the low-water mark down.
-const MOVE_LIMIT: Duration = Duration::from_secs(5);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How far the walk over the containers of an attachment has come.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ struct Packed {
     moves: Vec<Move>,
 }
 
-impl Shared {
+impl Attachment {
     /// Relocates until the attachment ends.
     pub(crate) async fn relocate(self: Arc<Self>) {
         let mut walk = Walk::default();
@@ -142,7 +142,7 @@ impl Shared {
             layer: self.layer(),
             first_block,
         };
-        match self.groups.shard(group, request, ASK_LIMIT).await {
+        match self.groups.shard(group, request, ASK_TIMEOUT).await {
             Ok(ShardReply::Sparse { view, next }) => {
                 for (id, placement) in &view.placements {
                     container.learn(*id, placement.clone());
@@ -189,7 +189,7 @@ impl Shared {
         let attempt = Attempt {
             container,
             operation: &operation,
-            change: Change::Relocate(moves.clone()),
+            change: MapUpdate::Relocate(moves.clone()),
             sequence,
             frame: Some(Frame {
                 header,
@@ -233,7 +233,7 @@ impl Shared {
     fn cancel_later(&self, operation: &Arc<Operation>) -> AbortOnDrop {
         let (env, operation) = (self.env.clone(), Arc::clone(operation));
         let wait = async move {
-            env.sleep(MOVE_LIMIT).await;
+            env.sleep(MOVE_TIMEOUT).await;
             operation.cancel();
         };
         self.env.spawn("proxy-relocate-limit", wait).abort_on_drop()
@@ -242,7 +242,7 @@ impl Shared {
 
 /// Puts the ranges of `extents` together, each within one unit.
 fn pack(extents: &[KnownExtent], units: &Units, compression: bool) -> Packed {
-    let unit_bytes = usize::try_from(MAXIMUM_UNIT_BYTES).expect("64 KiB");
+    let unit_bytes = usize::try_from(UNIT_BYTES_MAX).expect("64 KiB");
     let bytes_of =
         |blocks: u64| usize::try_from(blocks * BLOCK_UNIT_BYTES).expect("a blob is at most 1 MiB");
     let mut plain: Vec<BytesMut> = Vec::new();

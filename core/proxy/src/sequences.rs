@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::Sequence;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::MAXIMUM_MARKS;
+use hedgerow_protocol::MARKS_MAX;
 
 /// Hands out sequences and knows which are unsettled.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Sequences {
     /// The next sequence; none while the shard could not remember one more above the mark.
     pub fn begin(&mut self) -> Option<Sequence> {
         let span = self.next - self.low_water().0;
-        if span >= MAXIMUM_MARKS as u64 / 2 {
+        if span >= MARKS_MAX as u64 / 2 {
             return None;
         }
         let sequence = self.next;

@@ -1,7 +1,7 @@
 //! Copies that a member silently lacks: which answers of *missing* mean damage.
 //!
 //! Invariant: *missing* is no damage until a look-up made after it still names the blob, and the
-//! shard still counts that member among those that hold it (DESIGN section 5.3).
+//! shard still counts that member among those that hold it.
 //! Does not: repair; the member asks the shard itself before it fetches anything.
 
 use std::collections::BTreeMap;

@@ -20,9 +20,9 @@ use hedgerow_net::{
     ServiceId,
 };
 use hedgerow_protocol::{
-    Attachment, AttemptEnd, BlobHeader, Commit, DiskRecord, DiskState, Grant, GroupBody,
-    GroupMember, GroupRecord, GroupReply, GroupRequest, HBlockRefusal, HBlockReply, HBlockRequest,
-    Layout, Location, MapExtent, MapTarget, MapView, MemberId, MemberState, MovedRange, NodeRecord,
+    AttemptEnd, BlobHeader, Commit, DiskRecord, DiskState, Grant, GroupBody, GroupMember,
+    GroupRecord, GroupReply, GroupRequest, HBlockRefusal, HBlockReply, HBlockRequest, Layout,
+    Location, MapExtent, MapTarget, MapView, MemberId, MemberState, MovedRange, NodeRecord,
     NodeState, Placement, PlacementMember, Policy, ProxySession, ROOT_GROUP, Relocate, Residence,
     Roles, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, RootReply, RootRequest,
     SERVICE_GROUP, SERVICE_HBLOCK, ShardCommand, ShardOutcome, ShardRefusal, ShardReply,
@@ -145,7 +145,7 @@ impl Other {
             policy: Policy::default(),
             layers: vec![LayerId(1)],
             generation: Generation(1),
-            attachments: Vec::<Attachment>::new(),
+            attachments: Vec::new(),
             state: DiskState::Ready,
             tenant: TenantId(0),
             qos_class: 0,

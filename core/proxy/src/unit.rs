@@ -5,7 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::{Digest, MAXIMUM_UNIT_BYTES, UnitEncoding, UnitRecord, digest};
+use hedgerow_protocol::{Digest, UNIT_BYTES_MAX, UnitEncoding, UnitRecord, digest};
 
 /// A unit is stored compressed only when that saves at least an eighth.
 const WORTHWHILE_EIGHTHS: usize = 7;
@@ -24,7 +24,7 @@ pub enum UnitError {
 /// Cuts `data` into units and encodes them; answers their records and their stored bytes in order.
 #[must_use]
 pub fn encode_units(data: &Bytes, compression: bool) -> (Vec<UnitRecord>, Bytes) {
-    let unit_bytes = MAXIMUM_UNIT_BYTES as usize;
+    let unit_bytes = UNIT_BYTES_MAX as usize;
     let mut records = Vec::with_capacity(data.len().div_ceil(unit_bytes));
     let mut stored = BytesMut::new();
     for start in (0..data.len()).step_by(unit_bytes) {
@@ -80,7 +80,7 @@ pub fn decode_unit(
         UnitEncoding::Plain => stored,
         UnitEncoding::Snappy => {
             let claimed = snap::raw::decompress_len(&stored).map_err(|_| UnitError::Encoding)?;
-            if claimed > MAXIMUM_UNIT_BYTES as usize {
+            if claimed > UNIT_BYTES_MAX as usize {
                 return Err(UnitError::Encoding);
             }
             let plain = snap::raw::Decoder::new().decompress_vec(&stored);

@@ -24,34 +24,37 @@ use hedgerow_protocol::{
     WriteTarget, decode, encode,
 };
 
+use crate::ack_tracker::{AckOutcome, AckTracker, Shortfall};
 use crate::container::Container;
-use crate::disk::{IoError, RETRY_FIRST, Shared};
-use crate::gather::{Gathering, Heard, Lack};
-use crate::lasting::Operation;
+use crate::disk::{Attachment, BACKOFF_FIRST, IoError};
+use crate::inflight::Operation;
 use crate::metacache::KnownExtent;
 use crate::pieces::Piece;
 use crate::unit::encode_units;
 
 /// One member is given this long to gather W before another is asked to.
-const STORE_LIMIT: Duration = Duration::from_millis(1000);
+const STORE_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Members are given this long to say whether they hold a name: they answer from their index.
-const HELD_LIMIT: Duration = Duration::from_millis(300);
+const HELD_TIMEOUT: Duration = Duration::from_millis(300);
 /// Missing W for this long, a substitute is asked for.
 const SUBSTITUTE_AFTER: Duration = Duration::from_millis(300);
 /// A placement question to the shard.
-const PLACE_LIMIT: Duration = Duration::from_secs(2);
+const PLACE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a write is offered to full stores before it is withdrawn. Space that is being freed
 /// comes back within a few seconds (collection every second, compaction behind it), and initiators
 /// should be told long before they lose patience (30 s).
-pub const ROOM_LIMIT: Duration = Duration::from_secs(5);
+pub const NO_SPACE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The former name of `NO_SPACE_TIMEOUT`.
+#[deprecated(note = "renamed to `NO_SPACE_TIMEOUT`")]
+pub const ROOM_LIMIT: Duration = NO_SPACE_TIMEOUT;
 
 /// How an attempt under one name ended.
 pub(crate) enum Ended {
     Applied,
     Void,
     /// Void, since no stores had room for it.
-    NoRoom,
+    NoSpace,
 }
 
 /// What an attempt at storing a blob came to.
@@ -59,11 +62,11 @@ enum Stored {
     /// On a quorum, under this epoch.
     Enough(hedgerow_env::PlacementEpoch, BTreeSet<StoreId>),
     /// Try again after a pause.
-    NotYet(Lack),
+    NotYet(Shortfall),
 }
 
 /// What an attempt does to the map.
-pub(crate) enum Change {
+pub(crate) enum MapUpdate {
     /// A client's write of this range: of the frame, or of zeros without one.
     Write(Range<u32>),
     /// Ranges that refer to other blobs are to refer to the frame, which has the same bytes.
@@ -74,7 +77,7 @@ pub(crate) enum Change {
 pub(crate) struct Attempt<'a> {
     pub(crate) container: &'a Container,
     pub(crate) operation: &'a Operation,
-    pub(crate) change: Change,
+    pub(crate) change: MapUpdate,
     pub(crate) sequence: Sequence,
     /// The blob; none for zeros.
     pub(crate) frame: Option<Frame>,
@@ -100,7 +103,7 @@ struct Rounds {
     held_under: Option<PlacementEpoch>,
 }
 
-impl Shared {
+impl Attachment {
     /// Writes one piece (`None`: zeros); returns when it is applied.
     pub(crate) async fn write_piece(
         &self,
@@ -120,7 +123,7 @@ impl Shared {
             let attempt = Attempt {
                 container: &container,
                 operation,
-                change: Change::Write(range.clone()),
+                change: MapUpdate::Write(range.clone()),
                 sequence,
                 frame,
             };
@@ -147,10 +150,10 @@ impl Shared {
                     return Err(IoError::Cancelled);
                 }
                 Ended::Applied => return Ok(()),
-                Ended::Void | Ended::NoRoom if operation.is_cancelled() => {
+                Ended::Void | Ended::NoSpace if operation.is_cancelled() => {
                     return Err(IoError::Cancelled);
                 }
-                Ended::NoRoom => return Err(IoError::NoRoom { in_part: false }),
+                Ended::NoSpace => return Err(IoError::NoRoom { in_part: false }),
                 Ended::Void => {}
             }
         }
@@ -161,7 +164,7 @@ impl Shared {
         container: &Container,
         operation: &Operation,
     ) -> Result<Sequence, IoError> {
-        let mut pause = RETRY_FIRST;
+        let mut pause = BACKOFF_FIRST;
         loop {
             if self.is_lost() {
                 return Err(IoError::Fenced);
@@ -210,7 +213,7 @@ impl Shared {
         attempt: &Attempt<'_>,
     ) -> Result<(Ended, BTreeSet<StoreId>), IoError> {
         let mut rounds = Rounds {
-            pause: RETRY_FIRST,
+            pause: BACKOFF_FIRST,
             held_under: None,
         };
         // Whose acknowledgements were of no use, for a mutant.
@@ -232,11 +235,11 @@ impl Shared {
                 Stored::Enough(epoch, acknowledged) => (epoch, acknowledged),
                 Stored::NotYet(lack) => {
                     let now = self.env.now();
-                    full_since = (lack == Lack::Room).then(|| full_since.unwrap_or(now));
-                    if full_since.is_some_and(|since| now.since(since) >= ROOM_LIMIT) {
+                    full_since = (lack == Shortfall::Room).then(|| full_since.unwrap_or(now));
+                    if full_since.is_some_and(|since| now.since(since) >= NO_SPACE_TIMEOUT) {
                         let ended = match self.void(attempt).await? {
                             Ended::Applied => Ended::Applied,
-                            Ended::Void | Ended::NoRoom => Ended::NoRoom,
+                            Ended::Void | Ended::NoSpace => Ended::NoSpace,
                         };
                         return Ok((ended, BTreeSet::new()));
                     }
@@ -267,7 +270,7 @@ impl Shared {
 
     /// Stores the blob on a quorum.
     async fn store(&self, attempt: &Attempt<'_>, rounds: &mut Rounds) -> Result<Stored, IoError> {
-        const NOT_YET: Stored = Stored::NotYet(Lack::Other);
+        const NOT_YET: Stored = Stored::NotYet(Shortfall::Other);
         let _phase = self.env.phase(Phase::Store);
         let Some(frame) = &attempt.frame else {
             return Ok(Stored::Enough(PlacementEpoch(0), BTreeSet::new()));
@@ -288,14 +291,14 @@ impl Shared {
                 return Ok(NOT_YET);
             }
         };
-        let mut gathering = Gathering::new(quorum);
+        let mut tracker = AckTracker::new(quorum);
         let mut ended = ControlFlow::Continue(());
         if rounds
             .held_under
             .is_some_and(|epoch| epoch != placement.epoch)
         {
             ended = self
-                .ask_by_name(attempt, frame, &placement, &mut gathering)
+                .ask_by_name(attempt, frame, &placement, &mut tracker)
                 .await?;
         }
         if ended.is_continue() {
@@ -309,10 +312,10 @@ impl Shared {
                 domains: domains.clone(),
             };
             ended = self
-                .send_frame(attempt, frame, &placement, &request, &mut gathering)
+                .send_frame(attempt, frame, &placement, &request, &mut tracker)
                 .await?;
         }
-        let acknowledged = gathering.acknowledged();
+        let acknowledged = tracker.acknowledged();
         if !acknowledged.is_empty() {
             rounds.held_under = Some(placement.epoch);
         }
@@ -327,7 +330,7 @@ impl Shared {
             self.substitute(attempt.container, &placement, acknowledged)
                 .await;
         }
-        Ok(Stored::NotYet(gathering.lack()))
+        Ok(Stored::NotYet(tracker.lack()))
     }
 
     /// Asks all members at once whether they hold the blob already, by its name.
@@ -336,7 +339,7 @@ impl Shared {
         attempt: &Attempt<'_>,
         frame: &Frame,
         placement: &Placement,
-        gathering: &mut Gathering,
+        tracker: &mut AckTracker,
     ) -> Result<ControlFlow<Round>, IoError> {
         let name = frame.header.name;
         let asking = |(store, peer): (StoreId, Peer)| async move {
@@ -347,12 +350,12 @@ impl Shared {
                 names: vec![(name, frame.header.identity_digest())],
             };
             let message = Message::new(encode(&request), Bytes::new());
-            (store, self.ask_hblock(&peer, message, HELD_LIMIT).await)
+            (store, self.ask_hblock(&peer, message, HELD_TIMEOUT).await)
         };
         let members = self.members_to_ask(placement, attempt.sequence);
         let mut answers: FuturesUnordered<_> = members.into_iter().map(asking).collect();
         while let Some((store, reply)) = answers.next().await {
-            let heard = gathering.hear_of(store, name, reply.as_ref());
+            let heard = tracker.hear_of(store, name, reply.as_ref());
             let next = self.act_on(attempt, heard)?;
             if next.is_break() {
                 return Ok(next);
@@ -368,12 +371,12 @@ impl Shared {
         frame: &Frame,
         placement: &Placement,
         request: &(dyn Fn(StoreId) -> HBlockRequest + Sync),
-        gathering: &mut Gathering,
+        tracker: &mut AckTracker,
     ) -> Result<ControlFlow<Round>, IoError> {
         for (store, peer) in self.members_to_ask(placement, attempt.sequence) {
             let message = Message::new(encode(&request(store)), frame.payload.clone());
-            let reply = self.ask_hblock(&peer, message, STORE_LIMIT).await;
-            let next = self.act_on(attempt, gathering.hear(reply.as_ref()))?;
+            let reply = self.ask_hblock(&peer, message, STORE_TIMEOUT).await;
+            let next = self.act_on(attempt, tracker.hear(reply.as_ref()))?;
             if next.is_break() {
                 return Ok(next);
             }
@@ -385,19 +388,23 @@ impl Shared {
     }
 
     /// What a member's answer means for the round.
-    fn act_on(&self, attempt: &Attempt<'_>, heard: Heard) -> Result<ControlFlow<Round>, IoError> {
+    fn act_on(
+        &self,
+        attempt: &Attempt<'_>,
+        heard: AckOutcome,
+    ) -> Result<ControlFlow<Round>, IoError> {
         match heard {
-            Heard::Enough => Ok(ControlFlow::Break(Round::Stored)),
-            Heard::More => Ok(ControlFlow::Continue(())),
-            Heard::StaleEpoch => {
+            AckOutcome::Enough => Ok(ControlFlow::Break(Round::Stored)),
+            AckOutcome::More => Ok(ControlFlow::Continue(())),
+            AckOutcome::StaleEpoch => {
                 attempt.container.forget_placement();
                 Ok(ControlFlow::Break(Round::Again))
             }
-            Heard::Fenced(refusal) => {
+            AckOutcome::Fenced(refusal) => {
                 self.lose_fenced(&refusal.to_string());
                 Err(IoError::Fenced)
             }
-            Heard::Broken(refusal) => {
+            AckOutcome::Broken(refusal) => {
                 let text = format!("{}: {refusal}", attempt.sequence);
                 event!(self.env, Error, "proxy", "broken invariant: {text}");
                 self.lose(&text);
@@ -496,7 +503,7 @@ impl Shared {
             generation: self.generation,
             policy: self.record.policy.clone(),
         };
-        match self.groups.shard(group, request, PLACE_LIMIT).await {
+        match self.groups.shard(group, request, PLACE_TIMEOUT).await {
             Ok(ShardReply::Placed { placement }) => {
                 container.learn(container.id, placement.clone());
                 self.know_members(&placement).await;
@@ -548,7 +555,7 @@ impl Shared {
             unavailable,
         };
         if let Ok(ShardReply::Placed { placement }) =
-            self.groups.shard(group, request, PLACE_LIMIT).await
+            self.groups.shard(group, request, PLACE_TIMEOUT).await
         {
             container.learn(container.id, placement.clone());
             self.know_members(&placement).await;
@@ -572,7 +579,7 @@ impl Shared {
             .map_or(0, |frame| frame.payload.len());
         let stored_bytes = u32::try_from(stored).expect("a blob is at most 1 MiB");
         match &attempt.change {
-            Change::Write(range) => ShardCommand::Commit(Commit {
+            MapUpdate::Write(range) => ShardCommand::Commit(Commit {
                 container,
                 layer,
                 generation,
@@ -584,7 +591,7 @@ impl Shared {
                 acknowledged,
                 stored_bytes,
             }),
-            Change::Relocate(moves) => ShardCommand::Relocate(Relocate {
+            MapUpdate::Relocate(moves) => ShardCommand::Relocate(Relocate {
                 container,
                 layer,
                 generation,
@@ -652,7 +659,7 @@ impl Shared {
     /// Ends the attempt: the shard says whether it was applied, else it never will be.
     async fn void(&self, attempt: &Attempt<'_>) -> Result<Ended, IoError> {
         let _phase = self.env.phase(Phase::Void);
-        let mut pause = RETRY_FIRST;
+        let mut pause = BACKOFF_FIRST;
         loop {
             if self.is_lost() {
                 return Err(IoError::Fenced);
@@ -703,7 +710,7 @@ impl Shared {
         if attempt.frame.is_some() && acknowledged.is_empty() {
             return Vec::new();
         }
-        let Change::Write(range) = &attempt.change else {
+        let MapUpdate::Write(range) = &attempt.change else {
             return Vec::new();
         };
         let known = |extent: &CommitExtent| KnownExtent {

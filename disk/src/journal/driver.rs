@@ -27,7 +27,10 @@ const MARK_PAUSE: Duration = Duration::from_millis(100);
 /// A device that has answered none of the calls under way for so long, or up to a [`LOOK`] longer, has failed. Whoever
 /// went on waiting would lead Raft groups in which nothing is done, and keep others from taking over. Well within the
 /// 30 s that initiators wait for an answer.
-pub const SILENCE_LIMIT: Duration = Duration::from_secs(10);
+pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The former name of `SILENCE_TIMEOUT`.
+#[deprecated(note = "renamed to `SILENCE_TIMEOUT`")]
+pub const SILENCE_LIMIT: Duration = SILENCE_TIMEOUT;
 /// Between two looks at whether anything was answered. A process that was paused itself sees one of them.
 const LOOK: Duration = Duration::from_secs(2);
 /// So many in a row.
@@ -100,7 +103,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
             let answers = shared.answers.load(Ordering::Relaxed);
             let has_failed = looks && watch.look(answers);
             if has_failed && shared.must_answer.load(Ordering::Relaxed) {
-                shared.stop(format!("the disk is silent for {SILENCE_LIMIT:?} or more"));
+                shared.stop(format!(
+                    "the disk is silent for {SILENCE_TIMEOUT:?} or more"
+                ));
                 return;
             }
             outcome

@@ -27,12 +27,15 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{AbortOnDrop, DiskError, Env, File, StoreId};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-pub use driver::SILENCE_LIMIT;
+pub use driver::SILENCE_TIMEOUT;
 pub(crate) use open::{JournalOpenError, JournalRecovery, Opening};
 pub use record::{
     AppendError, Class, CopyForward, DamagedRange, HeaderCopy, JournalReadError, Position, Receipt,
     Record, RecoveredRecord, Stopped, StreamTag,
 };
+
+#[expect(deprecated, reason = "former names stay exported")]
+pub use driver::SILENCE_LIMIT;
 
 use self::core::Core;
 use crate::read_around::Around;
@@ -453,7 +456,7 @@ impl Journal {
             .expect("the reason is set before the core stops")
     }
 
-    /// Has the disk show that it answers: from now on the journal stops when it does not for [`SILENCE_LIMIT`], and
+    /// Has the disk show that it answers: from now on the journal stops when it does not for [`SILENCE_TIMEOUT`], and
     /// an idle one writes another mark, since a disk that hangs while nothing is written would never be found out.
     pub fn probe(&self) {
         self.shared.must_answer.store(true, Ordering::Relaxed);

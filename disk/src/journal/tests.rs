@@ -602,20 +602,20 @@ fn a_disk_that_answers_nothing_stops_the_journal_and_one_that_is_slow_does_not()
         let begin = |number| journal.append(record(number, 300)).unwrap();
         disk.hold_syncs(Some("journal"));
         let awaited = begin(0);
-        env.sleep(SILENCE_LIMIT * 3).await;
+        env.sleep(SILENCE_TIMEOUT * 3).await;
         disk.hold_syncs(None);
         awaited.durable().await.unwrap();
         journal.probe();
         disk.hold_syncs(Some("journal"));
         let slow = begin(0);
-        env.sleep(SILENCE_LIMIT * 9 / 10).await;
+        env.sleep(SILENCE_TIMEOUT * 9 / 10).await;
         disk.hold_syncs(None);
         slow.durable().await.unwrap();
         disk.hold_syncs(Some("journal"));
         let (lost, since) = (begin(1), env.now());
         let reason = journal.stopped().await;
         assert!(reason.reason.contains("silent"), "{reason}");
-        assert!(env.now() >= since + SILENCE_LIMIT);
+        assert!(env.now() >= since + SILENCE_TIMEOUT);
         assert_eq!(lost.durable().await, Err(reason));
     });
 }

@@ -9,7 +9,7 @@ use hedgerow_net::{Rpc, admin};
 use hedgerow_protocol::{AdminReply, AdminRequest, NodeState, PlacementRule, Policy};
 
 /// A cluster forms within seconds; a busy machine takes longer.
-const FORM_LIMIT: Duration = Duration::from_secs(90);
+const FORM_TIMEOUT: Duration = Duration::from_secs(90);
 /// Pause between questions to a cluster that is not ready.
 const ASK_PAUSE: Duration = Duration::from_millis(250);
 
@@ -23,7 +23,7 @@ pub(crate) struct Formation<'a> {
 impl Formation<'_> {
     /// Waits until `nodes` nodes are up and every group answers.
     pub(crate) async fn wait(&self, nodes: u16) -> Result<(), TargetError> {
-        let give_up = self.env.now() + FORM_LIMIT;
+        let give_up = self.env.now() + FORM_TIMEOUT;
         let mut last = String::new();
         while self.env.now() < give_up {
             match admin::ask(self.rpc, self.address, &AdminRequest::Status).await {
@@ -40,7 +40,7 @@ impl Formation<'_> {
             }
             self.env.sleep(ASK_PAUSE).await;
         }
-        let seconds = FORM_LIMIT.as_secs();
+        let seconds = FORM_TIMEOUT.as_secs();
         Err(TargetError(format!(
             "the cluster did not form in {seconds} s: {last}"
         )))
@@ -67,7 +67,7 @@ impl Formation<'_> {
             description: "a test's disk".into(),
         };
         let failed = |why: String| Err(TargetError(format!("creating the disk: {why}")));
-        let give_up = self.env.now() + FORM_LIMIT;
+        let give_up = self.env.now() + FORM_TIMEOUT;
         loop {
             match admin::ask(self.rpc, self.address, &request).await {
                 Ok(AdminReply::Disk(_)) => return Ok(()),

@@ -10,7 +10,7 @@ use hedgerow_net::{Rpc, admin};
 use hedgerow_protocol::{AdminReply, AdminRequest, NodeRecord, NodeState};
 
 /// One node's answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(6);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 /// A cluster that has no leader for so long is not asked again.
 const PATIENCE: Duration = Duration::from_secs(30);
 const ASK_PAUSE: Duration = Duration::from_millis(500);
@@ -46,7 +46,7 @@ impl Operator {
         while self.env.now() < give_up {
             for address in &self.addresses {
                 let asked = admin::ask(&self.rpc, address, request);
-                if let Ok(Ok(reply)) = self.env.timeout(ANSWER_LIMIT, asked).await
+                if let Ok(Ok(reply)) = self.env.timeout(ANSWER_TIMEOUT, asked).await
                     && let Some(answer) = wanted(reply)
                 {
                     return Some(answer);

@@ -23,7 +23,7 @@ use crate::history::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Edges tried as the single rw edge of a cycle before it is just called G2.
-const MOST_SINGLE_TRIES: usize = 256;
+const SINGLE_TRIES_MAX: usize = 256;
 
 /// The lists before the calls with what failed transactions appended, and the calls.
 pub(super) fn prepare(steps: &[Step<'_>]) -> Result<(Lists, Vec<Call<ListTxn>>), Stop> {
@@ -323,7 +323,7 @@ fn no_cycle(graph: &Graph, txns: usize) -> Result<(), Refusal> {
             .map(|cycle| ("G0", cycle))
             .or_else(|| graph.cycle(&both).map(|cycle| ("G1c", cycle)))
             .or_else(|| {
-                let cycle = graph.cycle_with_one(rw, &both, MOST_SINGLE_TRIES)?;
+                let cycle = graph.cycle_with_one(rw, &both, SINGLE_TRIES_MAX)?;
                 Some(("G-single", cycle))
             })
             .or_else(|| graph.cycle(&all).map(|cycle| ("G2", cycle)));

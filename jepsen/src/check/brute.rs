@@ -8,11 +8,14 @@ use super::spec::{Call, Spec};
 use std::collections::BTreeSet;
 
 /// The most calls it takes: they are kept in one word.
-pub const MOST_CALLS: usize = 64;
+pub const CALLS_MAX: usize = 64;
+/// The former name of `CALLS_MAX`.
+#[deprecated(note = "renamed to `CALLS_MAX`")]
+pub const MOST_CALLS: usize = CALLS_MAX;
 
 /// Whether some order explains every answer; nothing if there are too many calls.
 pub fn is_linearizable<S: Spec>(spec: &S, calls: &[Call<S::Op>]) -> Option<bool> {
-    if calls.len() > MOST_CALLS {
+    if calls.len() > CALLS_MAX {
         return None;
     }
     let mut dead_ends = BTreeSet::new();

@@ -12,7 +12,7 @@ use super::{Verdict, Witness, append, minimise, queues, sets};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Witnesses of so many calls at most are confirmed by the verifier, which takes exponential time.
-const CONFIRMED_MAXIMUM: usize = 10;
+const CONFIRMED_MAX: usize = 10;
 
 /// Judges registers in which each call is one step.
 pub(crate) fn judge_txn(initial: Vec<u64>, calls: &[Call<Txn>]) -> Verdict {
@@ -76,7 +76,7 @@ fn judge<S: Witnessed>(
         },
     };
     let chosen = minimise::minimise(spec, calls, &hint, stuck);
-    if chosen.len() <= CONFIRMED_MAXIMUM && !confirms(spec, calls, &chosen) {
+    if chosen.len() <= CONFIRMED_MAX && !confirms(spec, calls, &chosen) {
         // The engines and the verifier share nothing: one of them is wrong, and nobody is accused.
         let ids: Vec<u64> = chosen.iter().map(|&at| calls[at].id).collect();
         return Verdict::Unknown(format!(

@@ -4,7 +4,7 @@
 //! it takes calls away as long as what is left is still a proof in the sense of
 //! [`Witnessed::weaken`]. The result is minimal: taking away any single call leaves a set that can
 //! be explained. It is of the fewest calls that any proof needs if there are few enough smaller sets
-//! to try them all ([`MOST_TRIALS`]); else it need not be.
+//! to try them all ([`TRIALS_MAX`]); else it need not be.
 
 use super::search::{Limits, SearchAnswer, search};
 use super::spec::Call;
@@ -20,9 +20,9 @@ const FIRST_STRETCH: usize = 16;
 
 /// Smaller sets that are tried: a proof of two calls is the smallest of any history up to this
 /// length, one of three of two hundred calls, one of five of two dozen.
-const MOST_TRIALS: usize = 20_000;
+const TRIALS_MAX: usize = 20_000;
 /// Calls that these trials look at in all, so that a long history is judged no later for it.
-const MOST_LOOKS: usize = 20_000_000;
+const LOOKS_MAX: usize = 20_000_000;
 
 /// Minimises a refused history to a witness: places in `full`, ascending. `hint` holds calls that
 /// are suspected, `stuck` the call after whose ending nothing matters.
@@ -45,7 +45,7 @@ pub(super) fn is_proof<S: Witnessed>(spec: &S, full: &[Call<S::Op>], chosen: &[u
 
 /// A proof of fewer than `known` of the `calls`, as small as can be, if one is found.
 fn fewest(calls: usize, known: usize, refused: &dyn Fn(&[usize]) -> bool) -> Option<Vec<usize>> {
-    let mut trials = MOST_TRIALS.min(MOST_LOOKS / calls.max(1));
+    let mut trials = TRIALS_MAX.min(LOOKS_MAX / calls.max(1));
     for size in 1..known {
         let mut chosen: Vec<usize> = (0..size).collect();
         loop {

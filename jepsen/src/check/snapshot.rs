@@ -18,9 +18,9 @@ use crate::history::{HistoryError, Value};
 use std::collections::BTreeMap;
 
 /// The most blocks of one request: far beyond any device's, little enough to list them.
-const MOST_BLOCKS: u64 = 1 << 20;
+const BLOCKS_MAX: u64 = 1 << 20;
 /// The most blocks of all requests together: a gigabyte or two.
-const MOST_ACCESSES: u64 = 1 << 25;
+const ACCESSES_MAX: u64 = 1 << 25;
 
 /// The block accesses of a history, without snapshots.
 pub(super) fn accesses(steps: &[Step<'_>]) -> Result<ByBlock, Stop> {
@@ -37,10 +37,10 @@ fn check_size(steps: &[Step<'_>]) -> Result<(), HistoryError> {
     let mut sum = 0;
     for step in steps.iter().filter(|step| !step.failed()) {
         if let Some([_, count, ..]) = step.argument.sequence() {
-            sum += natural(count).unwrap_or(0).min(MOST_BLOCKS);
+            sum += natural(count).unwrap_or(0).min(BLOCKS_MAX);
         }
-        if sum > MOST_ACCESSES {
-            let expected = format!("at most {MOST_ACCESSES} blocks in all requests together");
+        if sum > ACCESSES_MAX {
+            let expected = format!("at most {ACCESSES_MAX} blocks in all requests together");
             return Err(step.refuse(&expected, step.argument));
         }
     }
@@ -98,7 +98,7 @@ fn range(
 ) -> Result<std::ops::Range<u64>, HistoryError> {
     let bounds = natural(first).zip(natural(count));
     match bounds.and_then(|(first, count)| Some((first, count, first.checked_add(count)?))) {
-        Some((first, count, end)) if count <= MOST_BLOCKS => Ok(first..end),
+        Some((first, count, end)) if count <= BLOCKS_MAX => Ok(first..end),
         _ => Err(step.refuse("a first block and at most 1048576 blocks", step.argument)),
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::check::spec::Call;
 use crate::check::specs::RegisterOp;
-use crate::fuzz::{Dice, histories};
+use crate::fuzz::{Rng, histories};
 
 fn feed(checker: &mut ZoneChecker, call: &Call<RegisterOp>) {
     match call.op {
@@ -78,7 +78,7 @@ fn stream(mut calls: Vec<Call<RegisterOp>>) -> ZoneAnswer {
 fn streaming_and_forgetting_changes_no_verdict() {
     let mut counts = [0; 3];
     for number in 0..100_000 {
-        let calls = histories::unique_register(&mut Dice::new(7, number));
+        let calls = histories::unique_register(&mut Rng::new(7, number));
         let mut batch = ZoneChecker::new(0);
         calls.iter().for_each(|call| feed(&mut batch, call));
         match (batch.finish(), stream(calls.clone())) {
@@ -97,14 +97,14 @@ type OpenCall = (u64, Option<u64>, Option<u64>);
 /// A long history of `clients` on one register, answers taken at a point inside each call; after
 /// `stale_after` operations one read returns the first value again.
 fn long_run(operations: u64, clients: u64, stale_after: u64) -> (ZoneAnswer, usize) {
-    let mut dice = Dice::new(3, operations);
+    let mut rng = Rng::new(3, operations);
     let mut checker = ZoneChecker::new(0);
     let (mut value, mut most_live) = (0, 0);
     let mut open: Vec<Option<OpenCall>> = (0..clients).map(|_| None).collect();
     for time in 0..operations {
-        let client = usize::try_from(dice.below(clients)).expect("few clients");
+        let client = usize::try_from(rng.below(clients)).expect("few clients");
         match open[client] {
-            None => open[client] = Some((time, dice.once_in(2).then_some(time + 1), None)),
+            None => open[client] = Some((time, rng.once_in(2).then_some(time + 1), None)),
             Some((invoke, write, None)) => {
                 value = write.unwrap_or(value);
                 open[client] = Some((invoke, write, Some(value)));
@@ -114,7 +114,7 @@ fn long_run(operations: u64, clients: u64, stale_after: u64) -> (ZoneAnswer, usi
                 match write {
                     Some(written) => checker.write(invoke, Some(time), written),
                     None if time > stale_after => {
-                        checker.read(invoke, time, if dice.once_in(50) { 0 } else { read })
+                        checker.read(invoke, time, if rng.once_in(50) { 0 } else { read })
                     }
                     None => checker.read(invoke, time, read),
                 };

@@ -5,12 +5,12 @@
 //! goes to the independent verifier. It does not print: a disagreement is returned with the
 //! history that shows it.
 
-mod dice;
 pub(crate) mod histories;
 mod meaning;
+mod rng;
 mod texts;
 
-pub use dice::Dice;
+pub use rng::Rng;
 pub use texts::{TextReport, fuzz_texts};
 
 use crate::check::Verdict;
@@ -60,8 +60,8 @@ const KINDS: u64 = 9;
 pub fn fuzz(seed: u64, count: u64) -> Result<FuzzReport, Box<Disagreement>> {
     let mut report = FuzzReport::default();
     for number in 0..count {
-        let mut dice = Dice::new(seed, number);
-        let (object, compared) = one(number % KINDS, &mut dice);
+        let mut rng = Rng::new(seed, number);
+        let (object, compared) = one(number % KINDS, &mut rng);
         match compared {
             Ok(None) => report.valid += 1,
             Ok(Some(witness)) => {
@@ -84,42 +84,42 @@ pub fn fuzz(seed: u64, count: u64) -> Result<FuzzReport, Box<Disagreement>> {
 /// The size of the witness of a refused history, or the problem and the history.
 type Compared = Result<Option<usize>, (String, String)>;
 
-fn one(kind: u64, dice: &mut Dice) -> (&'static str, Compared) {
+fn one(kind: u64, rng: &mut Rng) -> (&'static str, Compared) {
     match kind {
         0 | 1 => {
-            let calls = to_txns(random::unique_register(dice));
+            let calls = to_txns(random::unique_register(rng));
             ("register, unique values and zeros", txn(vec![0], &calls))
         }
         2 => {
-            let calls = to_txns(random::repeating_register(dice));
+            let calls = to_txns(random::repeating_register(rng));
             ("register, repeated values", txn(vec![0], &calls))
         }
         3 => (
             "multi-register",
-            txn(vec![0; 3], &random::multi_register(dice)),
+            txn(vec![0; 3], &random::multi_register(rng)),
         ),
         4 => {
-            let calls = random::counter_or_lock(dice);
+            let calls = random::counter_or_lock(rng);
             (
                 "sum",
                 compare(&Sum { initial: 0 }, &calls, &judge::judge_sum(0, &calls)),
             )
         }
         5 => {
-            let calls = random::set(dice);
+            let calls = random::set(rng);
             let initial = BTreeSet::from([0]);
             let verdict = judge::judge_set(initial.clone(), &calls);
             ("set", compare(&Set { initial }, &calls, &verdict))
         }
         6 => {
-            let calls = random::queue(dice);
+            let calls = random::queue(rng);
             (
                 "queue",
                 compare(&Queue, &calls, &judge::judge_queue(&calls)),
             )
         }
         7 => {
-            let calls = random::text(dice);
+            let calls = random::text(rng);
             let text = Text::default();
             (
                 "text",
@@ -127,7 +127,7 @@ fn one(kind: u64, dice: &mut Dice) -> (&'static str, Compared) {
             )
         }
         _ => {
-            let calls = random::lists(dice);
+            let calls = random::lists(rng);
             let lists = Lists::default();
             (
                 "lists",
@@ -207,3 +207,7 @@ fn smaller_proof<S: Witnessed>(
         .map(places)
         .find(|chosen| confirms(spec, calls, chosen))
 }
+
+/// The former name of [`Rng`].
+#[deprecated(note = "renamed to `Rng`")]
+pub type Dice = Rng;

@@ -5,8 +5,8 @@
 //! some order within their times; half of the histories have one answer spoilt.
 
 use super::Disagreement;
-use super::dice::Dice;
 use super::meaning::{self, End, Request};
+use super::rng::Rng;
 use crate::command;
 use crate::history::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,9 +55,9 @@ pub struct TextReport {
 pub fn fuzz_texts(seed: u64, count: u64) -> Result<TextReport, Box<Disagreement>> {
     let mut report = TextReport::default();
     for (number, model) in (0..count).zip(MODELS.into_iter().cycle()) {
-        let mut dice = Dice::new(seed, number);
-        let drawn = Drawn::new(&mut dice, model);
-        let text = drawn.text(&mut dice);
+        let mut rng = Rng::new(seed, number);
+        let drawn = Drawn::new(&mut rng, model);
+        let text = drawn.text(&mut rng);
         let initial = drawn.initial.as_ref().map(Value::to_string);
         let (code, output) = command::check(model, initial.as_deref(), text.as_bytes(), false);
         let start = drawn.initial.clone().unwrap_or_else(|| usual(model));
@@ -114,16 +114,16 @@ struct Drawn {
 }
 
 impl Drawn {
-    fn new(dice: &mut Dice, model: &'static str) -> Self {
-        let mut keys = *dice.pick(&[Keys::None, Keys::Pairs, Keys::Fields]);
+    fn new(rng: &mut Rng, model: &'static str) -> Self {
+        let mut keys = *rng.pick(&[Keys::None, Keys::Pairs, Keys::Fields]);
         if model == "kv" && keys == Keys::None {
             keys = Keys::Pairs;
         }
-        let initial = unusual(model).filter(|_| dice.once_in(3));
+        let initial = unusual(model).filter(|_| rng.once_in(3));
         let mut play = Play {
             model,
-            several: keys != Keys::None && !dice.once_in(3),
-            texts: model == "kv" && dice.once_in(2),
+            several: keys != Keys::None && !rng.once_in(3),
+            texts: model == "kv" && rng.once_in(2),
             fresh: 1,
             place: 0,
             start: initial.clone().unwrap_or_else(|| usual(model)),
@@ -131,20 +131,20 @@ impl Drawn {
             requests: Vec::new(),
             processes: Vec::new(),
         };
-        play.out(dice);
+        play.out(rng);
         let mut drawn = Self {
             keys,
             initial,
             requests: play.requests,
             processes: play.processes,
         };
-        if dice.once_in(2) {
-            drawn.spoil(dice, model);
+        if rng.once_in(2) {
+            drawn.spoil(rng, model);
         }
         drawn
     }
 
-    fn spoil(&mut self, dice: &mut Dice, model: &str) {
+    fn spoil(&mut self, rng: &mut Rng, model: &str) {
         let is_read = |function: &str| !matches!(function, "write" | "add" | "enqueue" | "put");
         let answered = self.requests.iter_mut().filter_map(|request| {
             let end = request.ended.as_mut().map(|(_, end)| end);
@@ -155,14 +155,14 @@ impl Drawn {
         });
         let mut answers: Vec<&mut Value> = answered.collect();
         if !answers.is_empty() {
-            let at = place(dice, answers.len());
-            spoil(dice, model, answers[at]);
+            let at = place(rng, answers.len());
+            spoil(rng, model, answers[at]);
         }
     }
 
     /// The history as lines of EDN, or as the columns of `history.txt`.
-    fn text(&self, dice: &mut Dice) -> String {
-        let columns = self.keys != Keys::Fields && dice.once_in(3);
+    fn text(&self, rng: &mut Rng) -> String {
+        let columns = self.keys != Keys::Fields && rng.once_in(3);
         let mut lines: BTreeMap<usize, String> = BTreeMap::new();
         for (request, process) in self.requests.iter().zip(&self.processes) {
             let mut line = |at: usize, kind: &str, value: &Value| {
@@ -192,29 +192,29 @@ impl Drawn {
         }
         let text: String = lines.into_values().collect();
         match columns {
-            false if dice.once_in(3) => format!("[{text}]"),
+            false if rng.once_in(3) => format!("[{text}]"),
             _ => text,
         }
     }
 }
 
-fn place(dice: &mut Dice, length: usize) -> usize {
-    usize::try_from(dice.below(length as u64)).expect("a place in memory")
+fn place(rng: &mut Rng, length: usize) -> usize {
+    usize::try_from(rng.below(length as u64)).expect("a place in memory")
 }
 
 /// Makes an answer say something else, if it happens to.
-fn spoil(dice: &mut Dice, model: &str, answer: &mut Value) {
+fn spoil(rng: &mut Rng, model: &str, answer: &mut Value) {
     match answer {
         Value::Vector(items) if matches!(model, "block" | "snapshot") => {
             if let Some(Value::Vector(tags)) = items.last_mut()
                 && !tags.is_empty()
             {
-                let at = place(dice, tags.len());
-                tags[at] = number(dice, 4);
+                let at = place(rng, tags.len());
+                tags[at] = number(rng, 4);
             }
         }
         Value::Vector(items) if matches!(model, "append" | "multi-register") => {
-            let at = place(dice, items.len());
+            let at = place(rng, items.len());
             if let Value::Vector(step) = &mut items[at]
                 && step[0].name() == Some("r")
             {
@@ -224,39 +224,39 @@ fn spoil(dice: &mut Dice, model: &str, answer: &mut Value) {
                 } else {
                     &step[2]
                 };
-                step[2] = other(dice, found);
+                step[2] = other(rng, found);
             }
         }
         Value::Nil if model == "kv" => *answer = Value::String("b".into()),
-        whole => *whole = other(dice, whole),
+        whole => *whole = other(rng, whole),
     }
 }
 
-fn other(dice: &mut Dice, value: &Value) -> Value {
+fn other(rng: &mut Rng, value: &Value) -> Value {
     match value {
         Value::Vector(items) => {
             let mut items = items.clone();
-            match dice.below(3) {
+            match rng.below(3) {
                 0 => {
                     items.pop();
                 }
                 1 => items.reverse(),
-                _ => items.push(number(dice, 4)),
+                _ => items.push(number(rng, 4)),
             }
             Value::Vector(items)
         }
         // As a vector, to have an element twice.
-        Value::Set(items) => other(dice, &Value::Vector(items.iter().cloned().collect())),
-        Value::String(text) if dice.once_in(2) => Value::String(text.chars().skip(1).collect()),
+        Value::Set(items) => other(rng, &Value::Vector(items.iter().cloned().collect())),
+        Value::String(text) if rng.once_in(2) => Value::String(text.chars().skip(1).collect()),
         Value::String(_) => Value::String("b".into()),
-        Value::Int(number) if dice.once_in(3) => Value::Int(number + 1),
-        Value::Int(_) | Value::Nil => number(dice, 4),
+        Value::Int(number) if rng.once_in(3) => Value::Int(number + 1),
+        Value::Int(_) | Value::Nil => number(rng, 4),
         other => other.clone(),
     }
 }
 
-fn number(dice: &mut Dice, bound: u64) -> Value {
-    Value::Int(i64::try_from(dice.below(bound)).expect("a small number"))
+fn number(rng: &mut Rng, bound: u64) -> Value {
+    Value::Int(i64::try_from(rng.below(bound)).expect("a small number"))
 }
 
 /// A history in the making.
@@ -282,24 +282,24 @@ enum Doing {
 }
 
 impl Play {
-    fn out(&mut self, dice: &mut Dice) {
-        let count = 2 + place(dice, 5);
+    fn out(&mut self, rng: &mut Rng) {
+        let count = 2 + place(rng, 5);
         let mut doing = [const { Doing::Nothing }; 3];
         for _ in 0..8 * count {
-            let process = place(dice, doing.len());
+            let process = place(rng, doing.len());
             doing[process] = match std::mem::replace(&mut doing[process], Doing::Nothing) {
                 Doing::Nothing if self.requests.len() == count => Doing::Nothing,
                 Doing::Nothing => {
-                    self.send(dice);
+                    self.send(rng);
                     self.processes.push(process as u64);
                     Doing::Asking(self.requests.len() - 1)
                 }
-                Doing::Asking(at) if dice.once_in(8) => {
+                Doing::Asking(at) if rng.once_in(8) => {
                     self.end(at, End::Failed);
                     Doing::Nothing
                 }
                 Doing::Asking(at) => self.strike(at),
-                Doing::Knowing(at, _) if dice.once_in(6) => {
+                Doing::Knowing(at, _) if rng.once_in(6) => {
                     self.end(at, End::Unknown);
                     Doing::Nothing
                 }
@@ -329,9 +329,9 @@ impl Play {
         }
     }
 
-    fn send(&mut self, dice: &mut Dice) {
-        let (function, argument) = self.draw(dice);
-        let key = if self.several { dice.below(2) } else { 0 };
+    fn send(&mut self, rng: &mut Rng) {
+        let (function, argument) = self.draw(rng);
+        let key = if self.several { rng.below(2) } else { 0 };
         self.requests.push(Request {
             key,
             function,
@@ -343,45 +343,45 @@ impl Play {
     }
 
     /// A value that was not there yet, most often.
-    fn value(&mut self, dice: &mut Dice) -> Value {
-        if dice.once_in(4) {
-            return number(dice, 3);
+    fn value(&mut self, rng: &mut Rng) -> Value {
+        if rng.once_in(4) {
+            return number(rng, 3);
         }
         self.fresh += 1;
         Value::Int(self.fresh)
     }
 
-    fn draw(&mut self, dice: &mut Dice) -> (&'static str, Value) {
-        let reads = dice.once_in(2);
+    fn draw(&mut self, rng: &mut Rng) -> (&'static str, Value) {
+        let reads = rng.once_in(2);
         match self.model {
             "register" | "cas-register" if reads => ("read", Value::Nil),
-            "cas-register" if dice.once_in(2) => {
-                let from = number(dice, 4);
-                ("cas", Value::Vector(vec![from, self.value(dice)]))
+            "cas-register" if rng.once_in(2) => {
+                let from = number(rng, 4);
+                ("cas", Value::Vector(vec![from, self.value(rng)]))
             }
-            "register" | "cas-register" => ("write", self.value(dice)),
+            "register" | "cas-register" => ("write", self.value(rng)),
             "kv" if reads => ("get", Value::Nil),
             "kv" if self.texts => {
-                let text = Value::String((*dice.pick(&["", "a", "b", "ab"])).into());
-                (*dice.pick(&["put", "append"]), text)
+                let text = Value::String((*rng.pick(&["", "a", "b", "ab"])).into());
+                (*rng.pick(&["put", "append"]), text)
             }
-            "kv" => ("put", self.value(dice)),
-            "mutex" => (*dice.pick(&["acquire", "release"]), Value::Nil),
+            "kv" => ("put", self.value(rng)),
+            "mutex" => (*rng.pick(&["acquire", "release"]), Value::Nil),
             "set" | "counter" if reads => ("read", Value::Nil),
-            "set" => (*dice.pick(&["add", "add", "remove"]), number(dice, 3)),
-            "counter" => match dice.below(3) {
-                0 => ("add", Value::Int(1 - i64::from(dice.once_in(2)) * 3)),
+            "set" => (*rng.pick(&["add", "add", "remove"]), number(rng, 3)),
+            "counter" => match rng.below(3) {
+                0 => ("add", Value::Int(1 - i64::from(rng.once_in(2)) * 3)),
                 1 => ("increment", Value::Nil),
                 _ => ("decrement", Value::Nil),
             },
             "queue" if reads => ("dequeue", Value::Nil),
-            "queue" => ("enqueue", self.value(dice)),
-            "append" | "multi-register" => ("txn", self.transaction(dice)),
-            _ => self.blocks(dice, reads),
+            "queue" => ("enqueue", self.value(rng)),
+            "append" | "multi-register" => ("txn", self.transaction(rng)),
+            _ => self.blocks(rng, reads),
         }
     }
 
-    fn transaction(&mut self, dice: &mut Dice) -> Value {
+    fn transaction(&mut self, rng: &mut Rng) -> Value {
         let writes = if self.model == "append" {
             "append"
         } else {
@@ -389,36 +389,36 @@ impl Play {
         };
         let count = 1 + self.place % 2;
         let step = |_| {
-            let key = number(dice, 2);
-            let (function, value) = if dice.once_in(2) {
+            let key = number(rng, 2);
+            let (function, value) = if rng.once_in(2) {
                 ("r", Value::Nil)
             } else {
-                (writes, self.value(dice))
+                (writes, self.value(rng))
             };
             Value::Vector(vec![Value::keyword(function), key, value])
         };
         Value::Vector((0..count).map(step).collect())
     }
 
-    fn blocks(&mut self, dice: &mut Dice, reads: bool) -> (&'static str, Value) {
-        let mut range = vec![number(dice, 2), Value::Int(1 + i64::from(dice.once_in(2)))];
+    fn blocks(&mut self, rng: &mut Rng, reads: bool) -> (&'static str, Value) {
+        let mut range = vec![number(rng, 2), Value::Int(1 + i64::from(rng.once_in(2)))];
         let snapshots = self.requests.iter().filter(|r| r.function == "snapshot");
         let names: Vec<Value> = snapshots.map(|request| request.argument.clone()).collect();
-        if self.model == "snapshot" && dice.once_in(2) {
-            if names.is_empty() || dice.once_in(4) {
+        if self.model == "snapshot" && rng.once_in(2) {
+            if names.is_empty() || rng.once_in(4) {
                 self.fresh += 1;
                 return ("snapshot", Value::Int(self.fresh));
             }
-            range.insert(0, dice.pick(&names).clone());
+            range.insert(0, rng.pick(&names).clone());
             return ("read-snapshot", Value::Vector(range));
         }
         if reads {
             return ("read", Value::Vector(range));
         }
-        if dice.once_in(4) {
+        if rng.once_in(4) {
             return ("zero", Value::Vector(range));
         }
-        range.push(self.value(dice));
+        range.push(self.value(rng));
         ("write", Value::Vector(range))
     }
 }

@@ -115,10 +115,10 @@ pub struct HistoryError {
 impl HistoryError {
     pub(crate) fn at(line: u64, expected: impl Into<String>, found: impl Into<String>) -> Self {
         let (expected, mut found) = (expected.into(), found.into());
-        if found.chars().count() > MOST_QUOTED {
+        if found.chars().count() > QUOTED_MAX {
             found = found
                 .chars()
-                .take(MOST_QUOTED)
+                .take(QUOTED_MAX)
                 .chain("...".chars())
                 .collect();
         }
@@ -132,7 +132,7 @@ impl HistoryError {
 }
 
 /// Characters of the input quoted in an error: enough to recognise it, little enough for a line.
-const MOST_QUOTED: usize = 80;
+const QUOTED_MAX: usize = 80;
 
 /// A parsed history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -35,7 +35,10 @@ const LARGEST_JSON_BYTES: u64 = 64 << 20;
 /// Bytes read of each log, from its end: more than a page shows.
 const LOG_TAIL_BYTES: u64 = 8 << 20;
 /// Runs listed of a store: the newest.
-pub const RUNS_MAXIMUM: usize = 10_000;
+pub const RUNS_MAX: usize = 10_000;
+/// The former name of `RUNS_MAX`.
+#[deprecated(note = "renamed to `RUNS_MAX`")]
+pub const RUNS_MAXIMUM: usize = RUNS_MAX;
 
 /// Why there is no page.
 #[derive(Debug, Error)]
@@ -340,7 +343,7 @@ pub fn list(store: &Path) -> Result<Vec<RunEntry>, ReportError> {
         }
     }
     runs.sort_by(|(a, ..), (b, ..)| in_time(b).cmp(&in_time(a)));
-    runs.truncate(RUNS_MAXIMUM);
+    runs.truncate(RUNS_MAX);
     let entry = |(time, test, dir): (String, String, PathBuf)| RunEntry {
         results: read_json(&dir, "results.json", &mut Vec::new()),
         has_history: dir.join(HISTORY_FILE).is_file()

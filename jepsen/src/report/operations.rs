@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Characters kept of one operation's value: what fits a line of the list.
 const LONGEST_TEXT: usize = 160;
 /// Bytes of all values of a page; half of it is left after compression, and a page is to be small.
-const TEXTS_MAXIMUM_BYTES: usize = 4 << 20;
+const TEXTS_BYTES_MAX: usize = 4 << 20;
 /// Above so many operations times are kept in microseconds: the last digits do not compress.
-const EXACT_TIMES_MAXIMUM: usize = 200_000;
+const EXACT_TIMES_MAX: usize = 200_000;
 /// Functions told apart by colour and filter; later ones are called "other".
-const FUNCTIONS_MAXIMUM: usize = 64;
+const FUNCTIONS_MAX: usize = 64;
 
 /// How an operation ended, as the page's scripts know it.
 const OK: u64 = 0;
@@ -130,7 +130,7 @@ impl Clock {
         } else {
             0
         };
-        let unit_ns = match (timed, events.len() / 2 > EXACT_TIMES_MAXIMUM) {
+        let unit_ns = match (timed, events.len() / 2 > EXACT_TIMES_MAX) {
             (false, _) => 0,
             (true, false) => 1,
             (true, true) => 1_000,
@@ -225,7 +225,7 @@ fn chosen_texts(operations: &[Operation<'_>], matter: &BTreeSet<u64>) -> BTreeSe
     for at in first.chain(rest.flatten().flatten()) {
         if chosen.insert(at) {
             bytes += text_of(&operations[at]).len();
-            if bytes > TEXTS_MAXIMUM_BYTES {
+            if bytes > TEXTS_BYTES_MAX {
                 break;
             }
         }
@@ -277,9 +277,9 @@ impl Functions {
     fn number(&mut self, name: &str) -> u64 {
         let known = self.names.iter().position(|known| known == name);
         let at = known.unwrap_or_else(|| {
-            if self.names.len() < FUNCTIONS_MAXIMUM - 1 {
+            if self.names.len() < FUNCTIONS_MAX - 1 {
                 self.names.push(name.to_owned());
-            } else if self.names.len() < FUNCTIONS_MAXIMUM {
+            } else if self.names.len() < FUNCTIONS_MAX {
                 self.names.push("other".to_owned());
             }
             self.names.len() - 1
@@ -291,13 +291,13 @@ impl Functions {
 /// What named processes said, as far as it fits.
 fn remarks(history: &History, clock: &Clock) -> Vec<(u64, String, String)> {
     /// More remarks than anyone reads; a nemesis makes a few a second.
-    const REMARKS_MAXIMUM: usize = 5_000;
+    const REMARKS_MAX: usize = 5_000;
     let mut remarks = Vec::new();
     for (event, &time) in history.events.iter().zip(&clock.times) {
         let Process::Named(_) = &event.process else {
             continue;
         };
-        if remarks.len() >= REMARKS_MAXIMUM {
+        if remarks.len() >= REMARKS_MAX {
             break;
         }
         let mut text = event.value.to_string();

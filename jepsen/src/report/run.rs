@@ -13,11 +13,14 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// Log lines of a page: the last ones of each node, together.
-pub const LOG_LINES_MAXIMUM: usize = 30_000;
+pub const LOG_LINES_MAX: usize = 30_000;
+/// The former name of `LOG_LINES_MAX`.
+#[deprecated(note = "renamed to `LOG_LINES_MAX`")]
+pub const LOG_LINES_MAXIMUM: usize = LOG_LINES_MAX;
 /// Characters kept of a log line.
 const LONGEST_LINE: usize = 400;
 /// Fault spans of a page; more could not be told apart on a screen.
-const FAULTS_MAXIMUM: usize = 20_000;
+const FAULTS_MAX: usize = 20_000;
 
 /// Everything that a run's page shows.
 #[derive(Debug, Default)]
@@ -186,7 +189,7 @@ fn assemble(
 fn faults(faults: &[FaultSpan], shape: &Shape) -> Vec<Value> {
     let unit = i64::try_from(shape.unit_ns.max(1)).expect("at most a microsecond");
     let place = |time_ns: i64| (time_ns.saturating_sub(shape.origin_ns) / unit).max(0);
-    let spans = faults.iter().take(FAULTS_MAXIMUM).map(|span| {
+    let spans = faults.iter().take(FAULTS_MAX).map(|span| {
         json!([
             place(span.at_ns),
             span.until_ns.map(place),
@@ -203,7 +206,7 @@ fn faults(faults: &[FaultSpan], shape: &Shape) -> Vec<Value> {
 /// before it. Times are milliseconds since the history began, or the run, when that is known, else since the first
 /// line.
 fn pack_logs(data: &RunData, shape: &Shape, pack: &mut Pack) -> Value {
-    let each = LOG_LINES_MAXIMUM / data.logs.len().max(1);
+    let each = LOG_LINES_MAX / data.logs.len().max(1);
     let mut lines: Vec<(u64, usize, &str)> = Vec::new();
     let mut left_out = 0;
     for (node, (_, text)) in data.logs.iter().enumerate() {
@@ -313,17 +316,17 @@ mod tests {
             .iter()
             .chain(&["18446744073709551615", "", "-1", "\u{663}"]);
         let parts: Vec<&str> = odd.copied().collect();
-        let mut dice = crate::fuzz::Dice::new(14, 1);
-        let drawn = |dice: &mut crate::fuzz::Dice, usual: &'static str| {
-            let place = usize::try_from(dice.below(parts.len() as u64)).unwrap();
-            if dice.once_in(2) { usual } else { parts[place] }
+        let mut rng = crate::fuzz::Rng::new(14, 1);
+        let drawn = |rng: &mut crate::fuzz::Rng, usual: &'static str| {
+            let place = usize::try_from(rng.below(parts.len() as u64)).unwrap();
+            if rng.once_in(2) { usual } else { parts[place] }
         };
         let year_10000_ms = 253_402_300_800_000;
         for _ in 0..20_000 {
-            let date = ["9999", "12", "31"].map(|usual| drawn(&mut dice, usual));
-            let clock = ["23", "59", "60"].map(|usual| drawn(&mut dice, usual));
+            let date = ["9999", "12", "31"].map(|usual| drawn(&mut rng, usual));
+            let clock = ["23", "59", "60"].map(|usual| drawn(&mut rng, usual));
             let stamp = format!("{}T{}", date.join("-"), clock.join(":"));
-            let stamp = format!("{stamp}.{}Z", drawn(&mut dice, "999999"));
+            let stamp = format!("{stamp}.{}Z", drawn(&mut rng, "999999"));
             let time = milliseconds(&stamp);
             assert!(
                 time.is_none_or(|time| time < year_10000_ms + 1_000),

@@ -47,7 +47,7 @@ const WALL_OFFSET_MS: RangeInclusive<u64> = 0..=366 * 24 * 3_600_000;
 /// What is later than this never comes.
 const LATE_MS: RangeInclusive<u64> = 0..=600_000;
 /// A day's test has a fault every few seconds in each of several lanes.
-const MOST_FAULTS: u64 = 100_000;
+const FAULTS_MAX: u64 = 100_000;
 
 /// Refuses a number out of bounds. `option` is empty if none sets it.
 pub(super) fn within(
@@ -81,7 +81,7 @@ pub(super) fn faults(
         "the number of faults",
         "",
         faults.len() as u64,
-        &(0..=MOST_FAULTS),
+        &(0..=FAULTS_MAX),
     )?;
     for (number, timed) in faults.iter().enumerate() {
         let field = |name: &str| format!("faults[{number}].{name}");

@@ -23,7 +23,7 @@ use super::target::{Incident, Target, TargetError};
 use super::watch::until_decided;
 
 /// What has to succeed before faults strike must do so within this time.
-const PREPARE_LIMIT: Duration = Duration::from_secs(60);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why there is no verdict.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -124,7 +124,7 @@ async fn phases(shared: &Shared, plan: &TestPlan) -> (Vec<FaultRecord>, Option<N
     let env = &shared.env;
     let prepare = with(&shared.generator, |generator| generator.prepare());
     let mut first = Slot::new(shared, plan, plan.clients.concurrency);
-    if !first.all(prepare, PREPARE_LIMIT).await {
+    if !first.all(prepare, PREPARE_TIMEOUT).await {
         event!(env, Error, "jepsen", "the preparation did not succeed");
         return (Vec::new(), Some(None));
     }

@@ -17,7 +17,7 @@ use crate::{CallError, CallOptions, Message, Peer, RefusalCode, ServiceId};
 /// A node that gave no answer is asked through others for so long, and then once more by itself.
 const SILENCE: Duration = Duration::from_secs(10);
 /// The leader has this long to answer whoever passes a request on: less than an attempt may take.
-const PASSING_LIMIT: Duration = Duration::from_millis(1_200);
+const PASSING_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 impl GroupClient {
     /// Notes whether a node gave an answer, whatever it was.
@@ -39,7 +39,7 @@ impl GroupClient {
             to: leader.clone(),
             request: head.to_vec(),
         };
-        let limit = deadline.since(self.env.now()).min(super::ATTEMPT_LIMIT);
+        let limit = deadline.since(self.env.now()).min(super::ATTEMPT_TIMEOUT);
         match self.ask_node(member, &request, limit).await {
             Ok(NodeReply::Relayed(reply)) => Self::judged(Some(leader.node), &reply),
             Ok(NodeReply::NotRelayed {
@@ -58,7 +58,7 @@ impl GroupClient {
         let address = self.directory.address_of(to.node);
         let peer = Peer::new(address.unwrap_or_else(|| to.address.clone()), to.node);
         let message = Message::new(request, Bytes::new());
-        let options = CallOptions::within(PASSING_LIMIT);
+        let options = CallOptions::within(PASSING_TIMEOUT);
         let asked = self
             .rpc
             .call_with(&peer, ServiceId(SERVICE_GROUP), message, options);

@@ -1,7 +1,7 @@
 //! The pure cores: request tables, keep-alive, back-off, the decisions of a handshake.
 
 use super::*;
-use crate::back_off::BackOff;
+use crate::backoff::Backoff;
 use crate::frame::RequestId;
 use crate::handshake::{answer, common_version, conclude};
 use crate::hello::{Hello, Introduction, Verdict, VersionRange};
@@ -164,13 +164,13 @@ fn latency_follows_slowly() {
 #[test]
 fn pauses_double_up_to_the_limit_and_use_forgives() {
     let limit = Duration::from_millis(1000);
-    let mut back_off = BackOff::new(Duration::from_millis(20), limit);
-    assert_eq!(back_off.paused_until(at(0)), None);
+    let mut backoff = Backoff::new(Duration::from_millis(20), limit);
+    assert_eq!(backoff.paused_until(at(0)), None);
     let mut shortest = Vec::new();
     for _ in 0..8 {
-        back_off.failed(at(0), 0);
+        backoff.failed(at(0), 0);
         shortest.push(
-            back_off
+            backoff
                 .paused_until(at(0))
                 .unwrap()
                 .since(at(0))
@@ -178,22 +178,22 @@ fn pauses_double_up_to_the_limit_and_use_forgives() {
         );
     }
     assert_eq!(shortest, [10, 20, 40, 80, 160, 320, 500, 500]);
-    back_off.failed(at(0), u64::MAX);
-    let longest = back_off.paused_until(at(0)).unwrap().since(at(0));
+    backoff.failed(at(0), u64::MAX);
+    let longest = backoff.paused_until(at(0)).unwrap().since(at(0));
     assert!(
         longest > Duration::from_millis(999) && longest <= limit,
         "{longest:?}"
     );
-    assert_eq!(back_off.paused_until(at(1000)), None, "over");
+    assert_eq!(backoff.paused_until(at(1000)), None, "over");
     // A short life without an answer counts as one failure more; a useful one starts again.
-    back_off.ended(at(2000), at(2100), false, 0);
-    assert_eq!(back_off.paused_until(at(2100)), Some(at(2600)));
-    back_off.ended(at(3000), at(3100), true, 0);
-    assert_eq!(back_off.paused_until(at(3100)), Some(at(3110)));
+    backoff.ended(at(2000), at(2100), false, 0);
+    assert_eq!(backoff.paused_until(at(2100)), Some(at(2600)));
+    backoff.ended(at(3000), at(3100), true, 0);
+    assert_eq!(backoff.paused_until(at(3100)), Some(at(3110)));
     for _ in 0..100 {
-        back_off.failed(at(0), u64::MAX);
+        backoff.failed(at(0), u64::MAX);
     }
-    assert!(back_off.paused_until(at(0)).unwrap() <= at(1000));
+    assert!(backoff.paused_until(at(0)).unwrap() <= at(1000));
 }
 
 #[test]

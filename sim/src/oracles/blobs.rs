@@ -23,7 +23,7 @@ use crate::world::{NodeIndex, World};
 const ORACLE: &str = "blobs";
 /// A lease and the wait for its end, the floors that it leaves, a shard's collection and a store's
 /// sweep over its names, each more than once: a step may fail and come round again.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const LOOK_PAUSE: Duration = Duration::from_millis(500);
 /// Names of one page.
 const PAGE: usize = 1_024;
@@ -44,14 +44,14 @@ struct Stray {
 /// Waits until no store holds anything that it need not.
 ///
 /// # Errors
-/// Some store still does after [`LIMIT`].
+/// Some store still does after [`TIMEOUT`].
 pub async fn check(
     world: &World,
     cluster: &Cluster,
     disks: &[DiskRecord],
     seen: Option<&BTreeSet<BlobName>>,
 ) -> Result<(), Failure> {
-    let give_up_ns = world.now_ns() + u64::try_from(LIMIT.as_nanos()).expect("a minute");
+    let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
     loop {
         let mut strays = strays(cluster, disks).await?;
         if let Some(seen) = seen {
@@ -121,7 +121,7 @@ fn has_left(placement: Option<&Placement>, store: StoreId) -> bool {
 /// The failure, with what the shards say of the first names: it helps whoever looks for the cause.
 async fn leaked(cluster: &Cluster, strays: &[Stray]) -> Failure {
     let mut text = format!(
-        "{} blobs that nothing refers to after {LIMIT:?}",
+        "{} blobs that nothing refers to after {TIMEOUT:?}",
         strays.len()
     );
     for stray in strays.iter().take(SHOWN) {

@@ -1,7 +1,7 @@
 //! Nothing is damaged where the disk is sound and reads true: no journal calls records lost, and no blob is found
 //! damaged when it is read, moved or scrubbed.
 
-use hedgerow_disk::Life;
+use hedgerow_disk::Incarnation;
 
 use crate::scenario::{Cluster, Failure};
 use crate::world::NodeIndex;
@@ -27,7 +27,11 @@ pub fn check(errors: &[(NodeIndex, String)], cluster: &Cluster) -> Result<(), Fa
 ///
 /// # Errors
 /// A blob was found damaged on a disk that is sound.
-pub(super) fn check_life(cluster: &Cluster, node: NodeIndex, life: &Life) -> Result<(), Failure> {
+pub(super) fn check_life(
+    cluster: &Cluster,
+    node: NodeIndex,
+    life: &Incarnation,
+) -> Result<(), Failure> {
     if life.damage() == 0 || cluster.may_look_damaged(node) {
         return Ok(());
     }

@@ -12,7 +12,7 @@ use hedgerow_protocol::{
 
 use crate::scenario::{Cluster, Failure};
 
-const ASK_LIMIT: Duration = Duration::from_secs(5);
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often everybody is asked, and how long after one another.
 const ROUNDS: usize = 10;
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
@@ -103,7 +103,7 @@ pub(super) async fn ask(
             let Some(group) = node.groups().directory().shard_of(container) else {
                 continue;
             };
-            let asked = node.groups().shard(group, request.clone(), ASK_LIMIT);
+            let asked = node.groups().shard(group, request.clone(), ASK_TIMEOUT);
             match asked.await {
                 Err(_)
                 | Ok(ShardReply::Refused(ShardRefusal::Moved { .. } | ShardRefusal::NotServing)) => {

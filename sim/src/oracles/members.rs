@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use hedgerow_env::StoreId;
 use hedgerow_protocol::{NodeState, Policy, RootAnswer, RootQuery, Topology};
 
-use super::new_disk::{self, ASK_LIMIT, NewDisk, eventually};
+use super::new_disk::{self, ASK_TIMEOUT, NewDisk, eventually};
 use crate::scenario::{Addition, Cluster, Failure, on_node};
 use crate::world::World;
 
@@ -70,7 +70,12 @@ async fn known_to_be_up(
         return Err("no node runs".into());
     };
     let groups = asked.groups().clone();
-    let asking = async move { groups.root_query(RootQuery::Topology, ASK_LIMIT).await.ok() };
+    let asking = async move {
+        groups
+            .root_query(RootQuery::Topology, ASK_TIMEOUT)
+            .await
+            .ok()
+    };
     let Some(RootAnswer::Topology(topology)) = on_node(world, &asked, asking).await.flatten()
     else {
         return Err("the root does not answer".into());

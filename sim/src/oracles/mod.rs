@@ -6,6 +6,7 @@ pub mod blobs;
 pub mod commits;
 pub mod copies;
 pub mod damage;
+pub mod durability_audit;
 pub mod electorates;
 pub mod invariants;
 pub mod leaders;
@@ -19,6 +20,9 @@ mod new_disk;
 pub mod openings;
 mod place;
 pub mod placement;
-pub mod promises;
 pub mod replicas;
 pub mod shards;
+
+/// The former name of [`durability_audit`].
+#[deprecated(note = "renamed to `durability_audit`")]
+pub use durability_audit as promises;

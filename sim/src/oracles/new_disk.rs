@@ -17,8 +17,8 @@ use crate::scenario::{Cluster, Failure, on_node};
 use crate::world::World;
 
 /// Whatever is asked of a quiet cluster is done within this time.
-pub(super) const LIMIT: Duration = Duration::from_secs(60);
-pub(super) const ASK_LIMIT: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(500);
 const CONTAINER_BYTES: u64 = 1 << 20;
 
@@ -33,7 +33,7 @@ impl NewDisk {
     /// Makes and uses it: one node after the other is asked to.
     ///
     /// # Errors
-    /// None of them could within [`LIMIT`].
+    /// None of them could within [`TIMEOUT`].
     pub(super) async fn make(
         &self,
         world: &World,
@@ -70,7 +70,7 @@ impl NewDisk {
         };
         let (groups, proxy) = (node.groups().clone(), node.proxy());
         async move {
-            let made = groups.root_command(command, ASK_LIMIT).await.ok()?;
+            let made = groups.root_command(command, ASK_TIMEOUT).await.ok()?;
             let RootOutcome::Disk(record) = made else {
                 return None;
             };
@@ -108,18 +108,18 @@ pub(super) async fn placements(
 /// Tries until it works out.
 ///
 /// # Errors
-/// It did not within [`LIMIT`], and what it lacked last.
+/// It did not within [`TIMEOUT`], and what it lacked last.
 pub(super) async fn eventually<T>(
     world: &World,
     oracle: &'static str,
     mut attempt: impl AsyncFnMut() -> Result<T, String>,
 ) -> Result<T, Failure> {
-    let give_up_ns = world.now_ns() + u64::try_from(LIMIT.as_nanos()).expect("a minute");
+    let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
     loop {
         match attempt().await {
             Ok(done) => return Ok(done),
             Err(lack) if world.now_ns() >= give_up_ns => {
-                return Err(Failure::liveness(oracle, format!("{lack} in {LIMIT:?}")));
+                return Err(Failure::liveness(oracle, format!("{lack} in {TIMEOUT:?}")));
             }
             Err(_) => world.sleep(PAUSE).await,
         }

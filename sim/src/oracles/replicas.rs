@@ -18,7 +18,7 @@ use crate::world::{NodeIndex, World};
 
 const ORACLE: &str = "replicas";
 /// Members that lag behind have caught up within this time.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pairs read at once.
 const PAGE: usize = 512;
 
@@ -78,7 +78,7 @@ pub async fn check_groups(
     cluster: &Cluster,
     lost_disks: usize,
 ) -> Result<(), Failure> {
-    let give_up_ns = world.now_ns() + u64::try_from(LIMIT.as_nanos()).expect("a minute");
+    let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
     let mut open: BTreeSet<GroupId> = groups(cluster);
     if open.is_empty() {
         return Err(Failure::liveness(ORACLE, "no node knows a group"));
@@ -96,9 +96,9 @@ pub async fn check_groups(
         if open.is_empty() {
             return Ok(());
         }
-        world.sleep(LIMIT / 120).await;
+        world.sleep(TIMEOUT / 120).await;
     }
-    let text = format!("{} groups after {LIMIT:?}; {last}", open.len());
+    let text = format!("{} groups after {TIMEOUT:?}; {last}", open.len());
     Err(Failure::liveness(ORACLE, text))
 }
 

@@ -20,9 +20,9 @@ type Floors = BTreeMap<GroupId, BTreeSet<VirtualDiskId>>;
 
 const ORACLE: &str = "shards";
 /// A split of the few rows of a run has ended so long after the faults.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// One question to the root.
-const ASK_LIMIT: Duration = Duration::from_secs(5);
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits for the end of splits, then looks at every row of every replica.
 ///
@@ -31,14 +31,14 @@ const ASK_LIMIT: Duration = Duration::from_secs(5);
 pub async fn check(world: &World, cluster: &Cluster) -> Result<(), Failure> {
     let table = ended(world, cluster).await?;
     // Replicas may yet have to apply what their leaders have.
-    let give_up_ns = world.now_ns() + u64::try_from(LIMIT.as_nanos()).expect("a minute");
+    let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
     loop {
         match astray(cluster, &table).await? {
             None => return Ok(()),
             Some(text) if world.now_ns() >= give_up_ns => {
                 return Err(Failure::correctness(ORACLE, text));
             }
-            Some(_) => world.sleep(LIMIT / 120).await,
+            Some(_) => world.sleep(TIMEOUT / 120).await,
         }
     }
 }
@@ -92,14 +92,20 @@ fn unlike(floors: &Floors) -> Option<String> {
 
 /// The table, once no split is under way.
 async fn ended(world: &World, cluster: &Cluster) -> Result<ShardTable, Failure> {
-    let give_up_ns = world.now_ns() + u64::try_from(LIMIT.as_nanos()).expect("a minute");
+    let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
     let mut last = String::from("no node runs");
     while world.now_ns() < give_up_ns {
         for (_, node) in cluster.nodes() {
             let groups = node.groups().clone();
             let asked = on_node(world, &node, async move {
-                let split = groups.root_query(RootQuery::Split, ASK_LIMIT).await.ok()?;
-                let table = groups.root_query(RootQuery::Table, ASK_LIMIT).await.ok()?;
+                let split = groups
+                    .root_query(RootQuery::Split, ASK_TIMEOUT)
+                    .await
+                    .ok()?;
+                let table = groups
+                    .root_query(RootQuery::Table, ASK_TIMEOUT)
+                    .await
+                    .ok()?;
                 Some((split, table))
             });
             match asked.await.flatten() {
@@ -108,8 +114,8 @@ async fn ended(world: &World, cluster: &Cluster) -> Result<ShardTable, Failure> 
                 None => "the root does not answer".clone_into(&mut last),
             }
         }
-        world.sleep(LIMIT / 120).await;
+        world.sleep(TIMEOUT / 120).await;
     }
-    let text = format!("after {LIMIT:?} a split is under way: {last}");
+    let text = format!("after {TIMEOUT:?} a split is under way: {last}");
     Err(Failure::liveness(ORACLE, text))
 }

@@ -15,9 +15,9 @@ use crate::world::{Crash, World};
 use super::clients::{Agents, DISK, fresh_process, operate};
 use super::cluster::Cluster;
 use super::failure::Failure;
-use super::operations::{ClientId, ClientOperation, Deed};
+use super::operations::{ClientId, ClientOperation, Op};
 use super::plan::Abandonment;
-use super::run::{LOOK_PAUSE, SERVE_LIMIT, nanoseconds, on_node};
+use super::run::{LOOK_PAUSE, SERVE_TIMEOUT, nanoseconds, on_node};
 
 /// The client that abandons the disk; no plan gives a node so many.
 const CLIENT: u32 = ClientId::FIRST_INITIATOR - 1;
@@ -33,7 +33,7 @@ pub(super) async fn abandon(
     abandonment: &Abandonment,
     begun: &Arc<AtomicUsize>,
 ) -> Result<(), Failure> {
-    let give_up = world.now_ns() + nanoseconds(SERVE_LIMIT);
+    let give_up = world.now_ns() + nanoseconds(SERVE_TIMEOUT);
     let index = abandonment.node;
     while world.now_ns() < give_up {
         world.sleep(LOOK_PAUSE).await;
@@ -66,7 +66,7 @@ pub(super) async fn abandon(
         world.restart_if_down(index);
         return Ok(());
     }
-    let text = format!("node {index} could not take the disk within {SERVE_LIMIT:?}");
+    let text = format!("node {index} could not take the disk within {SERVE_TIMEOUT:?}");
     Err(Failure::liveness("service", text))
 }
 
@@ -89,7 +89,7 @@ async fn write(
             number,
             block: number % agents.hot_blocks(),
             count: 1,
-            deed: Deed::Write,
+            deed: Op::Write,
         };
         begun.fetch_add(1, Ordering::Relaxed);
         let process = fresh_process(&agents);

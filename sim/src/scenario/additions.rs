@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::world::{FaultAction, NodeIndex, TimedFault};
 
-use super::blows::{self, Blow, HARMLESS};
 use super::classes::Class;
 use super::cluster::Cluster;
+use super::fault_kinds::{self, FaultKind, HARMLESS};
 use super::nemesis::Numbers;
 use super::plan::Plan;
 
@@ -70,10 +70,10 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
                 let phase = JOINING[random.index(JOINING.len())];
                 let blow = match HARMLESS[random.index(HARMLESS.len())] {
                     // A first start needs room for a store: without any it is right to refuse.
-                    Blow::FullDisk => Blow::SlowDisk,
+                    FaultKind::FullDisk => FaultKind::SlowDisk,
                     blow => blow,
                 };
-                let then = blows::strike(random, ground, &mut numbers, (blow, false), node);
+                let then = fault_kinds::strike(random, ground, &mut numbers, (blow, false), node);
                 let action = FaultAction::AtPhase(node, phase.name().to_owned(), then);
                 plan.faults.push(TimedFault { at_ns: 0, action });
             }

@@ -17,7 +17,7 @@ use super::deep_damage::{QUIET_NS, may_lose_writes};
 use super::operations::identity_seed;
 
 /// An operator comes so long after he could have seen it, at most.
-const WAIT_MAXIMUM_MS: u64 = 4_000;
+const WAIT_MS_MAX: u64 = 4_000;
 
 /// When somebody comes to which life of which node.
 type Visits = BTreeMap<(NodeIndex, u32), u64>;
@@ -79,7 +79,7 @@ fn is_due(visits: &mut Visits, world: &World, index: NodeIndex, after_ns: u64) -
     let at_ns = visits.entry((index, incarnation)).or_insert_with(|| {
         let identity = [u64::from(index.0), u64::from(incarnation)];
         let seed = identity_seed(world.seed(), "operator", identity);
-        let wait_ms = Random::from_seed(seed).below(WAIT_MAXIMUM_MS);
+        let wait_ms = Random::from_seed(seed).below(WAIT_MS_MAX);
         world.now_ns() + after_ns + wait_ms * 1_000_000
     });
     *at_ns <= world.now_ns()

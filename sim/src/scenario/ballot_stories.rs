@@ -14,7 +14,7 @@ use crate::world::{Crash, DiskFaults, FaultAction, NodeIndex, Survival, TimedFau
 
 use super::nemesis::{Draw, Ground};
 use super::shape::Tunables;
-use super::stories::{SETTLED_NS, Setting, Story, Work};
+use super::stories::{SETTLED_NS, Scenario, Setting, Work};
 
 /// Of so many seeds that tell no other story one tells such a one.
 const ONE_TELLS_OF: u64 = 6;
@@ -30,7 +30,7 @@ const ROUND_NS: u64 = 5_000_000_000;
 const ROTTEN_BITS: usize = 4;
 
 /// Draws such a story, and gives it the time that it takes.
-pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
+pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) || ground.nodes < u16::from(REPLICAS) {
         return None;
     }
@@ -63,7 +63,7 @@ pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
         }),
         ..Setting::default()
     };
-    Some(Story::of(draw, work, setting))
+    Some(Scenario::of(draw, work, setting))
 }
 
 fn timed(at_ns: u64, action: FaultAction) -> TimedFault {

@@ -20,7 +20,7 @@ use crate::world::{Crash, DiskFaults, FaultAction, LinkRules, NodeIndex, Surviva
 use super::nemesis::{CUT, Draw, Ground};
 use super::operators::{OperatorAction, OperatorDeed};
 use super::shape::Tunables;
-use super::stories::{SETTLED_NS, Setting, Story, Work};
+use super::stories::{SETTLED_NS, Scenario, Setting, Work};
 
 /// Of so many seeds one tells such a story.
 const ONE_TELLS_OF: u64 = 11;
@@ -40,7 +40,7 @@ const TURN_TAKERS: u16 = 5;
 const TURNS_MS: u64 = 8_000;
 
 /// Draws such a story for some seeds, and gives it the time that it takes.
-pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
+pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) {
         return None;
     }
@@ -65,7 +65,7 @@ pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
         watches_openings: true,
         ..Work::default()
     };
-    Some(Story::of(draw, work, setting))
+    Some(Scenario::of(draw, work, setting))
 }
 
 impl Draw<'_> {

@@ -77,7 +77,7 @@ classes! {
     /// Figures of the nodes are at their extremes.
     Extremes = "extremes",
     /// Sweeps, scrubs, feeds and resending are at their most eager or their slowest.
-    Paces = "paces",
+    BackgroundKnobs = "paces",
     /// A process dies again and again, shortly after each of its starts.
     CrashLoops = "crash-loops",
     /// Blank nodes join the cluster while it is used.
@@ -122,7 +122,7 @@ impl Class {
                 | Self::Phases
                 | Self::Shapes
                 | Self::Extremes
-                | Self::Paces
+                | Self::BackgroundKnobs
                 | Self::CrashLoops
                 | Self::Additions
                 | Self::SeveralDisks

@@ -13,7 +13,7 @@ use super::nemesis::{CUT, Ground, Numbers};
 /// Of so many seeds one has such faults.
 const ONE_STRUCK_OF: u64 = 2;
 /// How many there are, at most.
-const FAULTS_MAXIMUM: u64 = 12;
+const FAULTS_MAX: u64 = 12;
 /// The scales of their lengths. Initiators wait 20 s for an answer, and connections 15 s for theirs.
 const LENGTHS_MS: [u64; 4] = [20, 400, 4_000, 16_000];
 
@@ -25,7 +25,7 @@ pub(super) fn draw(random: &mut Random, ground: Ground, wanted: &[Class]) -> Vec
     }
     let end_ns = u64::try_from(ground.safety.as_nanos()).expect("a run is short");
     let mut numbers = Numbers::CLIENT_LINKS;
-    for _ in 0..=random.below(FAULTS_MAXIMUM) {
+    for _ in 0..=random.below(FAULTS_MAX) {
         let at_ns = random.below(end_ns);
         let scale = LENGTHS_MS[random.index(LENGTHS_MS.len())];
         let until_ns = at_ns + 1_000_000 * (scale / 2 + random.below(scale));

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 
 use crate::world::{NodeIndex, World};
 
-use super::operations::{ClientId, ClientOperation, Deed, Operations, identity_seed};
+use super::operations::{ClientId, ClientOperation, Op, Operations, identity_seed};
 use super::other_disks::{self, OtherDisk};
 use super::plan::{Move, Plan};
 use super::run::Journal;
@@ -35,7 +35,7 @@ const FORMER_HOLDER_PATIENCE: Duration = Duration::from_millis(120);
 
 /// A host that recovers goes on reading for so long at most before its first write, unless the plan
 /// says for how long.
-const RECOVERY_MAXIMUM_MS: u64 = 1_500;
+const RECOVERY_MS_MAX: u64 = 1_500;
 
 /// The disk of a run.
 pub(crate) const DISK: &str = "d0";
@@ -444,7 +444,7 @@ async fn recover(agents: &Arc<Agents>, env: &Env, index: NodeIndex, disk: &Virtu
     let drawn_ns = || {
         let identity = [u64::from(index.0), disk.writer().0];
         let seed = identity_seed(agents.plan.seed, "recovery", identity);
-        1_000_000 * Random::from_seed(seed).below(RECOVERY_MAXIMUM_MS)
+        1_000_000 * Random::from_seed(seed).below(RECOVERY_MS_MAX)
     };
     let length_ns = agents
         .with(|state| state.recovery_ns)
@@ -557,10 +557,10 @@ pub(super) async fn operate(
     process: u64,
 ) -> bool {
     match operation.deed {
-        Deed::Read => read(agents, env, disk, operation, process).await,
-        Deed::Zero => zero(agents, env, disk, operation, process).await,
-        Deed::Write => write(agents, env, disk, operation, process, None).await,
-        Deed::WriteThenCancel { after_us } => {
+        Op::Read => read(agents, env, disk, operation, process).await,
+        Op::Zero => zero(agents, env, disk, operation, process).await,
+        Op::Write => write(agents, env, disk, operation, process, None).await,
+        Op::WriteThenCancel { after_us } => {
             let after = Duration::from_micros(after_us);
             write(agents, env, disk, operation, process, Some(after)).await
         }
@@ -721,7 +721,7 @@ fn reading_of(block: u64) -> ClientOperation {
         number: 0,
         block,
         count: 1,
-        deed: Deed::Read,
+        deed: Op::Read,
     }
 }
 

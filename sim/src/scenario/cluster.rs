@@ -9,11 +9,11 @@ use hedgerow_env::{BlobName, Env, GroupId, HaltReason, StoreId, event};
 use hedgerow_node::{Exports, GroupTiming, IscsiConfig, Node, NodeConfig, PoolConfig, StoreScale};
 use hedgerow_protocol::{Location, Residence};
 
+use crate::oracles::durability_audit::Lives;
 use crate::oracles::electorates::Electorates;
 use crate::oracles::leaders::Leaders;
 use crate::oracles::logs::Logs;
 use crate::oracles::openings::{self, Openings};
-use crate::oracles::promises::Lives;
 use crate::world::{DiskIndex, NodeIndex, NodeSpec, Strike, World};
 
 use super::clients::{Agents, run_agents};

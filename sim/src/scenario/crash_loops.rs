@@ -14,7 +14,7 @@ use super::nemesis::{Ground, Numbers};
 /// Of so many seeds one has crash loops.
 const ONE_LOOPS_OF: u64 = 8;
 /// The longest.
-pub(super) const LOOP_MAXIMUM_NS: u64 = 8_000_000_000;
+pub(super) const LOOP_NS_MAX: u64 = 8_000_000_000;
 /// Lives end before anything was read, in the midst of recovery, or some time after it.
 const LIVES_NS: [u64; 4] = [3_000_000, 40_000_000, 300_000_000, 1_200_000_000];
 /// Between two lives, in milliseconds.
@@ -37,7 +37,7 @@ pub(super) fn draw(random: &mut Random, ground: Ground, wanted: &[Class]) -> Vec
             down_ns: 1_000_000 * DOWN_MS[random.index(DOWN_MS.len())],
         };
         let at_ns = random.below(end_ns);
-        let length_ns = LOOP_MAXIMUM_NS / 4 + random.below(LOOP_MAXIMUM_NS * 3 / 4);
+        let length_ns = LOOP_NS_MAX / 4 + random.below(LOOP_NS_MAX * 3 / 4);
         let until_ns = at_ns + length_ns;
         faults.extend(numbers.standing(at_ns, until_ns, FaultAction::CrashLoop(node, rule)));
         // It may be between two lives.

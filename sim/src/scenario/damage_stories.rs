@@ -19,7 +19,7 @@ use crate::world::{Crash, DiskArea, DiskFaults, FaultAction, NodeIndex};
 
 use super::nemesis::{Draw, Ground};
 use super::shape::{RARE_SWEEPS_S, Tunables};
-use super::stories::{SETTLED_NS, Setting, Story, Work};
+use super::stories::{SETTLED_NS, Scenario, Setting, Work};
 
 /// Of so many seeds one tells such a story.
 const ONE_TELLS_OF: u64 = 16;
@@ -62,7 +62,7 @@ const ALL: [Theme; 5] = [
 ];
 
 /// Draws such a story for one seed of sixteen, and gives it the time that it takes.
-pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
+pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) || ground.nodes < FEWEST_NODES {
         return None;
     }
@@ -113,7 +113,7 @@ pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
             });
         }
     }
-    Some(Story::of(draw, work, setting))
+    Some(Scenario::of(draw, work, setting))
 }
 
 impl Draw<'_> {

@@ -14,7 +14,7 @@ use hedgerow_env::Random;
 use crate::world::{Crash, DiskArea, DiskFaults, FaultAction, NodeIndex, SyncMode, TimedFault};
 
 use super::classes::Class;
-use super::crash_loops::LOOP_MAXIMUM_NS;
+use super::crash_loops::LOOP_NS_MAX;
 use super::disk_nemesis;
 use super::nemesis::{Ground, Numbers};
 
@@ -185,7 +185,7 @@ pub(super) fn keep_quiet(deep: &[TimedFault], faults: &mut Vec<TimedFault>) {
             FaultAction::Begin(_, ref begun) => match **begun {
                 // So may a call that fails, and stops the node.
                 FaultAction::Disk(node, _) => Some((node, QUIET_NS)),
-                FaultAction::CrashLoop(node, _) => Some((node, LOOP_MAXIMUM_NS)),
+                FaultAction::CrashLoop(node, _) => Some((node, LOOP_NS_MAX)),
                 _ => None,
             },
             _ => None,
@@ -209,7 +209,7 @@ pub(super) fn leave_alone(node: NodeIndex, from_ns: u64, faults: &mut Vec<TimedF
             | FaultAction::CrashAtSync(..)
             | FaultAction::AtPhase(..) => false,
             FaultAction::Begin(_, ref begun) if matches!(**begun, FaultAction::CrashLoop(..)) => {
-                fault.at_ns < from_ns.saturating_sub(QUIET_NS + LOOP_MAXIMUM_NS)
+                fault.at_ns < from_ns.saturating_sub(QUIET_NS + LOOP_NS_MAX)
             }
             _ => fault.at_ns < from_ns.saturating_sub(QUIET_NS),
         };
@@ -300,7 +300,7 @@ impl Draw<'_> {
             | Class::Phases
             | Class::Shapes
             | Class::Extremes
-            | Class::Paces
+            | Class::BackgroundKnobs
             | Class::CrashLoops
             | Class::Additions
             | Class::SeveralDisks

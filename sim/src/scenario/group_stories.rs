@@ -16,11 +16,11 @@ use crate::world::{
 };
 
 use super::nemesis::{CUT, Draw, Ground};
-use super::operators::{OTHER_DISKS_MAXIMUM, OperatorAction, OperatorDeed};
+use super::operators::{OTHER_DISKS_MAX, OperatorAction, OperatorDeed};
 use super::plan::Move;
 use super::shape::Tunables;
 use super::splits::Split;
-use super::stories::{SETTLED_NS, Setting, Story, Work};
+use super::stories::{SETTLED_NS, Scenario, Setting, Work};
 
 /// Of so many seeds that tell no other story one tells such a one.
 const ONE_TELLS_OF: u64 = 4;
@@ -101,7 +101,7 @@ const ALL: [Theme; 10] = [
 ];
 
 /// Draws such a story for one seed of four, and gives it the time that it takes.
-pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
+pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) || ground.nodes < FEWEST_NODES {
         return None;
     }
@@ -110,12 +110,12 @@ pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
 }
 
 /// Draws the story of interrupted changes, which comes last, from a stream of its own, for one seed of fifteen.
-pub(super) fn draw_interrupted(random: &mut Random, ground: &mut Ground) -> Option<Story> {
+pub(super) fn draw_interrupted(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     let is_told = random.chance(1, 15) && ground.nodes >= FEWEST_NODES;
     is_told.then(|| tell(random, ground, Theme::Interrupted))
 }
 
-fn tell(random: &mut Random, ground: &mut Ground, theme: Theme) -> Story {
+fn tell(random: &mut Random, ground: &mut Ground, theme: Theme) -> Scenario {
     ground.safety = Duration::from_millis(SHORTEST_MS + random.below(LONGER_MS));
     let mut moves = Vec::new();
     let mut draw = Draw::new(random, *ground, &mut moves);
@@ -131,7 +131,7 @@ fn tell(random: &mut Random, ground: &mut Ground, theme: Theme) -> Story {
         Theme::Divided => draw.divide(),
         Theme::Interrupted => draw.interrupt(),
     };
-    Story::of(draw, work, setting)
+    Scenario::of(draw, work, setting)
 }
 
 fn small(value: u64) -> u32 {
@@ -566,7 +566,7 @@ impl Draw<'_> {
         let mut operators = Vec::new();
         let mut splits = Vec::new();
         let mut at_ns = USED_NS;
-        for disk in 1..=OTHER_DISKS_MAXIMUM {
+        for disk in 1..=OTHER_DISKS_MAX {
             let create = OperatorDeed::Create {
                 disk,
                 client: self.pair()[0],

@@ -25,16 +25,16 @@ use hedgerow_jepsen::check::Outcome;
 use crate::world::NodeIndex;
 
 use super::clients::{Agents, DISK, all_of, fresh_process, turn};
-use super::operations::{ClientId, ClientOperation, Deed};
+use super::operations::{ClientId, ClientOperation, Op};
 
 /// The portal of every node.
 pub(super) const PORTAL_PORT: u16 = 3260;
 /// A session that is not there by then is tried anew, perhaps elsewhere.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// What an initiator waits for an answer before it drops the session.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// A logout that is not confirmed by then is none.
-const LOG_OUT_LIMIT: Duration = Duration::from_secs(2);
+const LOG_OUT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before a new session.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -73,7 +73,7 @@ async fn one(agents: &Arc<Agents>, env: &Env, number: u32) {
                     agents.complain(client(node, number), &format!("a session ended: {error}"));
                 }
                 if goes_on {
-                    let _told = env.timeout(LOG_OUT_LIMIT, session.log_out()).await;
+                    let _told = env.timeout(LOG_OUT_TIMEOUT, session.log_out()).await;
                 }
             }
             None => env.sleep(PAUSE).await,
@@ -122,7 +122,7 @@ async fn log_in(
     let portal = format!("node-{}:{PORTAL_PORT}", node.0);
     let session = match env
         .timeout(
-            CONNECT_LIMIT,
+            CONNECT_TIMEOUT,
             InitiatorSession::connect(env, &portal, config),
         )
         .await
@@ -134,7 +134,7 @@ async fn log_in(
         }
         Err(_) => return None,
     };
-    match env.timeout(ANSWER_LIMIT, session.geometry()).await {
+    match env.timeout(ANSWER_TIMEOUT, session.geometry()).await {
         Ok(Ok(_)) => Some(session),
         Ok(Err(error)) => {
             if is_wrong(&error, false) {
@@ -175,22 +175,22 @@ fn command(agents: &Agents, operation: &ClientOperation) -> Command {
     let first_block = offset / u64::from(block_size_bytes);
     let block_count = u32::try_from(operation.count).expect("an operation has few blocks");
     match operation.deed {
-        Deed::Read => Command::Read {
+        Op::Read => Command::Read {
             first_block,
             block_count,
             block_size_bytes,
         },
         // A range for each block: none may be forgotten.
-        Deed::Zero if operation.number.is_multiple_of(2) => Command::Unmap {
+        Op::Zero if operation.number.is_multiple_of(2) => Command::Unmap {
             ranges: (0..block_count)
                 .map(|block| (first_block + u64::from(block), 1))
                 .collect(),
         },
-        Deed::Zero => Command::WriteZeroes {
+        Op::Zero => Command::WriteZeroes {
             first_block,
             block_count,
         },
-        Deed::Write | Deed::WriteThenCancel { .. } => Command::Write {
+        Op::Write | Op::WriteThenCancel { .. } => Command::Write {
             first_block,
             block_count: block_count + u32::from(is_short(agents, operation)),
             data: agents.contents(operation),
@@ -201,7 +201,7 @@ fn command(agents: &Agents, operation: &ClientOperation) -> Command {
 /// Whether a write's CDB names one block more than it brings: that one must stay as it is.
 fn is_short(agents: &Agents, operation: &ClientOperation) -> bool {
     let (offset, length) = agents.range(operation);
-    operation.deed == Deed::Write
+    operation.deed == Op::Write
         && operation.number % ROUND == SHORT
         && offset + length < agents.disk_bytes()
 }
@@ -245,7 +245,7 @@ async fn operate(
     operation: &ClientOperation,
     process: u64,
 ) -> bool {
-    if operation.deed == Deed::Write && operation.number % ROUND == ORDERED {
+    if operation.deed == Op::Write && operation.number % ROUND == ORDERED {
         return write_behind(agents, env, session, operation, process).await;
     }
     let id = agents.begin(process, operation.recorded());
@@ -263,23 +263,23 @@ async fn ask(
 ) -> Answer {
     let command = command(agents, operation);
     let answer = match operation.deed {
-        Deed::WriteThenCancel { after_us } if operation.number.is_multiple_of(2) => {
+        Op::WriteThenCancel { after_us } if operation.number.is_multiple_of(2) => {
             let patience = env.sleep(Duration::from_micros(after_us));
             let ended = session.perform_or_abort(command, patience);
-            env.timeout(ANSWER_LIMIT, ended).await
+            env.timeout(ANSWER_TIMEOUT, ended).await
         }
-        Deed::WriteThenCancel { after_us } => {
+        Op::WriteThenCancel { after_us } => {
             let limit = Duration::from_micros(after_us);
             env.timeout(limit, session.perform(command)).await
         }
-        Deed::Write if is_short(agents, operation) => {
+        Op::Write if is_short(agents, operation) => {
             let manner = Manner::Short {
                 missing_bytes: agents.block_bytes(),
             };
-            env.timeout(ANSWER_LIMIT, session.perform_as(command, manner))
+            env.timeout(ANSWER_TIMEOUT, session.perform_as(command, manner))
                 .await
         }
-        _ => env.timeout(ANSWER_LIMIT, session.perform(command)).await,
+        _ => env.timeout(ANSWER_TIMEOUT, session.perform(command)).await,
     };
     answer.ok()
 }
@@ -292,18 +292,18 @@ fn judge(
     answer: Answer,
 ) -> (Outcome, bool) {
     if let Some(Err(error)) = &answer
-        && is_wrong(error, operation.deed == Deed::Read)
+        && is_wrong(error, operation.deed == Op::Read)
     {
         let answer = format!("{:?} was answered: {error}", operation.recorded());
         agents.complain(operation.id(), &answer);
     }
     match answer {
-        Some(Ok(bytes)) if operation.deed == Deed::Read => {
+        Some(Ok(bytes)) if operation.deed == Op::Read => {
             (Outcome::Ok(Some(agents.tags(env, operation, &bytes))), true)
         }
         Some(Ok(_)) => (Outcome::Ok(None), true),
         // A read that failed says nothing.
-        Some(Err(_)) if operation.deed == Deed::Read => (Outcome::Fail, false),
+        Some(Err(_)) if operation.deed == Op::Read => (Outcome::Fail, false),
         Some(Err(CommandError::Busy | CommandError::ReservationConflict)) => (Outcome::Fail, true),
         Some(Err(CommandError::Aborted)) => (Outcome::Ended, true),
         Some(Err(CommandError::Sense { key, code })) if is_not_begun(key, code) => {
@@ -330,7 +330,7 @@ async fn write_behind(
     let older_id = agents.begin(fresh_process(agents), older.recorded());
     let id = agents.begin(process, operation.recorded());
     let both = session.perform_in_order(command(agents, &older), command(agents, operation));
-    let answers = env.timeout(ANSWER_LIMIT, both).await;
+    let answers = env.timeout(ANSWER_TIMEOUT, both).await;
     let [older_answer, answer] = answers.map_or([None, None], |both| both.map(Some));
     let both_succeeded = matches!((&older_answer, &answer), (Some(Ok(_)), Some(Ok(_))));
     let (outcome, older_goes_on) = judge(agents, env, &older, older_answer);
@@ -341,7 +341,7 @@ async fn write_behind(
         return older_goes_on && goes_on;
     }
     let look = ClientOperation {
-        deed: Deed::Read,
+        deed: Op::Read,
         ..*operation
     };
     let id = agents.begin(process, look.recorded());

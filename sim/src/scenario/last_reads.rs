@@ -8,10 +8,10 @@ use crate::world::World;
 use super::clients::{Agents, DISK, read_all};
 use super::cluster::Cluster;
 use super::failure::Failure;
-use super::run::{LOOK_PAUSE, SERVE_LIMIT, nanoseconds, on_node};
+use super::run::{LOOK_PAUSE, SERVE_TIMEOUT, nanoseconds, on_node};
 
 /// What is left of a cluster that stopped is asked for so long.
-const LEFT_LIMIT: Duration = Duration::from_secs(60);
+const LEFT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads every block.
 pub(super) async fn final_reads(
@@ -19,18 +19,18 @@ pub(super) async fn final_reads(
     cluster: &Cluster,
     agents: &Arc<Agents>,
 ) -> Result<(), Failure> {
-    if are_read(world, cluster, agents, SERVE_LIMIT, false).await {
+    if are_read(world, cluster, agents, SERVE_TIMEOUT, false).await {
         return Ok(());
     }
     Err(Failure::liveness(
         "final-reads",
-        format!("not possible within {SERVE_LIMIT:?}"),
+        format!("not possible within {SERVE_TIMEOUT:?}"),
     ))
 }
 
 /// Reads what can still be read where more has struck than is survivable: it may fail, and may not be wrong.
 pub(super) async fn read_what_is_left(world: &World, cluster: &Cluster, agents: &Arc<Agents>) {
-    are_read(world, cluster, agents, LEFT_LIMIT, true).await;
+    are_read(world, cluster, agents, LEFT_TIMEOUT, true).await;
 }
 
 /// Whether some proxy has read all blocks before the limit; `goes_on` has each try the others where one cannot be read.

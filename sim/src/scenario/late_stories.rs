@@ -16,7 +16,7 @@ use crate::world::{FaultAction, LinkRules, NodeIndex};
 
 use super::nemesis::{CUT, Draw, Ground};
 use super::plan::Move;
-use super::stories::{SETTLED_NS, Setting, Story, Work};
+use super::stories::{SETTLED_NS, Scenario, Setting, Work};
 
 /// Of so many seeds one tells such a story.
 const ONE_TELLS_OF: u64 = 6;
@@ -52,7 +52,7 @@ const ALL: [Theme; 4] = [
 ];
 
 /// Draws such a story for one seed of six, and gives it the time that it takes.
-pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
+pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) {
         return None;
     }
@@ -81,7 +81,7 @@ pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
         one_cancels_of: Some(one_cancels_of),
         ..Work::default()
     };
-    Some(Story::of(draw, work, Setting::default()))
+    Some(Scenario::of(draw, work, Setting::default()))
 }
 
 impl Draw<'_> {

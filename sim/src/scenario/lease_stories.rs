@@ -14,9 +14,9 @@ use hedgerow_protocol::Policy;
 use crate::world::{LinkRules, NodeIndex};
 
 use super::nemesis::{Draw, Ground};
-use super::operators::{OTHER_DISKS_MAXIMUM, OperatorAction, OperatorDeed};
+use super::operators::{OTHER_DISKS_MAX, OperatorAction, OperatorDeed};
 use super::plan::Move;
-use super::stories::{SETTLED_NS, Setting, Story, Work};
+use super::stories::{SETTLED_NS, Scenario, Setting, Work};
 
 /// Of so many seeds one tells such a story.
 const ONE_TELLS_OF: u64 = 10;
@@ -39,7 +39,7 @@ enum Theme {
 }
 
 /// Draws such a story for one seed of ten, and gives it the time that it takes.
-pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
+pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) {
         return None;
     }
@@ -77,7 +77,7 @@ pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
         operators,
         ..Setting::default()
     };
-    Some(Story::of(draw, work, setting))
+    Some(Scenario::of(draw, work, setting))
 }
 
 /// A small disk that is used on `client` from the beginning: its lease is renewed whatever becomes of others.
@@ -157,7 +157,7 @@ impl Draw<'_> {
             holder = next;
             at += LATE_NS + self.milliseconds(0, 1_500);
         }
-        let disks = (1..=OTHER_DISKS_MAXIMUM).zip(holders);
+        let disks = (1..=OTHER_DISKS_MAX).zip(holders);
         disks
             .map(|(number, holder)| disk_beside(number, holder))
             .collect()

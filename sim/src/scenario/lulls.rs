@@ -11,18 +11,18 @@ use hedgerow_env::Random;
 use super::classes::Class;
 use super::plan::Plan;
 use super::run::nanoseconds;
-use super::service_watch::LIMIT;
+use super::service_watch::TIMEOUT;
 
 /// Of so many seeds without a story one has a lull.
 const ONE_OUT_OF: u64 = 8;
 /// Runs of larger clusters are costly enough.
-const MOST_NODES: u16 = 8;
+const NODES_MAX: u16 = 8;
 /// Longer than clients may have to wait, and than it takes to ask why.
-const LENGTH: Duration = Duration::from_secs(LIMIT.as_secs() + 10);
+const LENGTH: Duration = Duration::from_secs(TIMEOUT.as_secs() + 10);
 
 /// Gives some plans a lull.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    if !Class::Lulls.is_due(random, ONE_OUT_OF, wanted) || plan.nodes > MOST_NODES {
+    if !Class::Lulls.is_due(random, ONE_OUT_OF, wanted) || plan.nodes > NODES_MAX {
         return;
     }
     let begins_ns = random.below(nanoseconds(plan.safety));
@@ -55,7 +55,7 @@ mod tests {
     fn nothing_strikes_in_a_lull_and_nothing_is_left_out() {
         for seed in 0..50 {
             let usual = Plan::draw(seed);
-            if usual.nodes > MOST_NODES {
+            if usual.nodes > NODES_MAX {
                 continue;
             }
             let mut plan = usual.clone();

@@ -13,7 +13,7 @@ use super::failure::Failure;
 use super::run::{LOOK_PAUSE, converge, nanoseconds};
 
 /// A node has looked at its disks by then.
-const NOTICE_LIMIT: Duration = Duration::from_secs(60);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Which disk of which nodes is exchanged, once the faults have ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub struct MixUp {
 pub(super) async fn mix_up(world: &World, cluster: &Cluster, one: &MixUp) -> Result<(), Failure> {
     exchange(world, one);
     for node in one.nodes {
-        let give_up = world.now_ns() + nanoseconds(NOTICE_LIMIT);
+        let give_up = world.now_ns() + nanoseconds(NOTICE_TIMEOUT);
         while !refuses(world, cluster, node)? {
             if world.now_ns() >= give_up {
                 let text = format!("node {node} runs with {} of another", one.disk);

@@ -11,7 +11,6 @@ mod attendance;
 mod availability;
 mod ballot_stories;
 mod beyond;
-mod blows;
 mod catch_up_stories;
 mod classes;
 mod client_links;
@@ -22,6 +21,7 @@ mod damage_stories;
 mod deep_damage;
 mod disk_nemesis;
 mod failure;
+mod fault_kinds;
 mod group_stories;
 mod images;
 mod initiators;
@@ -64,8 +64,8 @@ pub use failure::{Failure, FailureKind};
 pub use last_disk::LastDisk;
 pub use mix_up::MixUp;
 pub(crate) use operating::disks;
-pub use operations::{ClientId, ClientOperation, Deed, Operations};
-pub use operators::{HALVES_MAXIMUM, OTHER_DISKS_MAXIMUM, OperatorAction, OperatorDeed};
+pub use operations::{ClientId, ClientOperation, Op, Operations};
+pub use operators::{HALVES_MAX, OTHER_DISKS_MAX, OperatorAction, OperatorDeed};
 pub use outage::{Absence, Outage};
 pub use plan::{Abandonment, Move, Plan, Restoration};
 pub use residences::Flash;
@@ -76,3 +76,10 @@ pub use shape::Tunables;
 pub use specialists::{Lack, Specialist};
 pub use splits::Split;
 pub use upgrades::Release;
+
+#[expect(deprecated, reason = "former names stay exported")]
+pub use operators::{HALVES_MAXIMUM, OTHER_DISKS_MAXIMUM};
+
+/// The former name of [`Op`].
+#[deprecated(note = "renamed to `Op`")]
+pub use Op as Deed;

@@ -26,7 +26,7 @@ use super::operations::identity_seed;
 use super::operators::{OperatorAction, OperatorDeed, Subject};
 use super::other_disks::name;
 use super::plan::Plan;
-use super::run::{ASK_LIMIT, LOOK_PAUSE, SERVE_LIMIT, ask, nanoseconds, on_node};
+use super::run::{ASK_TIMEOUT, LOOK_PAUSE, SERVE_TIMEOUT, ask, nanoseconds, on_node};
 use super::upgrades;
 
 const ORACLE: &str = "operators";
@@ -97,12 +97,12 @@ impl Operators {
     /// It is not within the bound of service from now on, or something came out otherwise than asked.
     pub(super) async fn finish(&self) -> Result<(), Failure> {
         let world = &self.0.world;
-        let give_up = world.now_ns() + nanoseconds(SERVE_LIMIT);
+        let give_up = world.now_ns() + nanoseconds(SERVE_TIMEOUT);
         while self.0.at_work.load(Ordering::Relaxed) > 0 {
             if world.now_ns() >= give_up {
                 let doing = self.0.doing.lock().expect("no panic under this lock");
                 let last = self.0.last.lock().expect("no panic under this lock");
-                let text = format!("not done {SERVE_LIMIT:?} after service: {doing:?}; {last}");
+                let text = format!("not done {SERVE_TIMEOUT:?} after service: {doing:?}; {last}");
                 return Err(Failure::liveness(ORACLE, text));
             }
             for index in self.0.cluster.indexes() {
@@ -183,12 +183,12 @@ impl Operators {
 
     /// The nodes as the root has them, once somebody answers; none when nobody does within the bound of service.
     async fn nodes(&self) -> Option<Vec<NodeRecord>> {
-        let give_up = self.0.world.now_ns() + nanoseconds(SERVE_LIMIT);
+        let give_up = self.0.world.now_ns() + nanoseconds(SERVE_TIMEOUT);
         while self.0.world.now_ns() < give_up {
             if let Some(node) = self.any_node() {
                 let groups = node.groups().clone();
                 let asking = async move {
-                    let asked = groups.root_query(RootQuery::Topology, ASK_LIMIT).await;
+                    let asked = groups.root_query(RootQuery::Topology, ASK_TIMEOUT).await;
                     asked.ok()
                 };
                 let answer = on_node(&self.0.world, &node, asking).await.flatten();
@@ -419,11 +419,11 @@ impl Operators {
 /// # Errors
 /// Nobody answers within the bound of service.
 pub(crate) async fn disks(world: &World, cluster: &Cluster) -> Result<Vec<DiskRecord>, Failure> {
-    let give_up = world.now_ns() + nanoseconds(SERVE_LIMIT);
+    let give_up = world.now_ns() + nanoseconds(SERVE_TIMEOUT);
     while world.now_ns() < give_up {
         for (_, node) in cluster.nodes() {
             let groups = node.groups().clone();
-            let asking = async move { groups.root_query(RootQuery::Disks, ASK_LIMIT).await.ok() };
+            let asking = async move { groups.root_query(RootQuery::Disks, ASK_TIMEOUT).await.ok() };
             let answer = on_node(world, &node, asking).await.flatten();
             if let Some(RootAnswer::Disks(records)) = answer {
                 return Ok(records);

@@ -30,10 +30,10 @@ const FORMER_HOLDER_PAUSE_MS: u64 = 40;
 const ONE_RESTS_OF: u64 = 40;
 /// The longest rest. Most of a fast client's time is rest, so that a run's cost lies in what
 /// happens to it and not in tens of thousands of operations that nothing happens to.
-const REST_MAXIMUM_MS: u64 = 2_000;
+const REST_MS_MAX: u64 = 2_000;
 
 /// A client cancels its write at most so long after it began.
-const CANCEL_AFTER_MAXIMUM_US: u64 = 60_000;
+const CANCEL_AFTER_US_MAX: u64 = 60_000;
 
 /// Numbers of generated operations that follow a list begin here, so that none is given out twice.
 const FIRST_NUMBER_AFTER_LIST: u64 = 1 << 32;
@@ -65,7 +65,7 @@ impl ClientId {
 /// What an operation does to its block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Deed {
+pub enum Op {
     /// Reads it.
     Read,
     /// Fills it with the operation's tag.
@@ -97,7 +97,7 @@ pub struct ClientOperation {
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub count: u64,
     /// What it does.
-    pub deed: Deed,
+    pub deed: Op,
 }
 
 impl ClientOperation {
@@ -121,9 +121,9 @@ impl ClientOperation {
     pub fn recorded(&self) -> BlockOp {
         let (first_block, count) = (self.block, self.count);
         match self.deed {
-            Deed::Read => BlockOp::Read { first_block, count },
-            Deed::Zero => BlockOp::Zero { first_block, count },
-            Deed::Write | Deed::WriteThenCancel { .. } => BlockOp::Write {
+            Op::Read => BlockOp::Read { first_block, count },
+            Op::Zero => BlockOp::Zero { first_block, count },
+            Op::Write | Op::WriteThenCancel { .. } => BlockOp::Write {
                 first_block,
                 count,
                 tag: self.tag(),
@@ -233,20 +233,20 @@ impl Operations {
         // A former holder mostly shows what it believes, and overwrites little of what others see.
         let may_write = !former || random.chance(1, 4);
         let deed = if !may_write || random.chance(1, 2) {
-            Deed::Read
+            Op::Read
         } else if random.chance(1, self.one_zeroes_of) {
-            Deed::Zero
+            Op::Zero
         } else if random.chance(1, self.one_cancels_of) {
-            let after_us = random.below(CANCEL_AFTER_MAXIMUM_US);
-            Deed::WriteThenCancel { after_us }
+            let after_us = random.below(CANCEL_AFTER_US_MAX);
+            Op::WriteThenCancel { after_us }
         } else {
-            Deed::Write
+            Op::Write
         };
         let count = self.draw_count(&mut random, block);
         let pause_ms = if former {
             1 + random.below(FORMER_HOLDER_PAUSE_MS)
         } else {
-            let rest_ms = u64::from(random.chance(1, ONE_RESTS_OF)) * REST_MAXIMUM_MS;
+            let rest_ms = u64::from(random.chance(1, ONE_RESTS_OF)) * REST_MS_MAX;
             random.below(self.pause_ms + 1) + random.below(rest_ms + 1)
         };
         ClientOperation {
@@ -300,7 +300,7 @@ impl Operations {
                 number: *number.or_default(),
                 block: 0,
                 count: 1,
-                deed: if reads { Deed::Read } else { Deed::Write },
+                deed: if reads { Op::Read } else { Op::Write },
             });
         }
     }
@@ -337,9 +337,9 @@ fn asks(
 ) -> bool {
     let counts = |one: &ClientOperation| {
         let is_wanted = match one.deed {
-            Deed::Read => reads,
-            Deed::Write | Deed::Zero => !reads,
-            Deed::WriteThenCancel { .. } => false,
+            Op::Read => reads,
+            Op::Write | Op::Zero => !reads,
+            Op::WriteThenCancel { .. } => false,
         };
         one.node == node && one.client != ClientId::FORMER_HOLDER && is_wanted
     };

@@ -18,15 +18,21 @@ use super::classes::Class;
 use super::upgrades::Release;
 
 /// Disks besides the first, at most.
-pub const OTHER_DISKS_MAXIMUM: u32 = 8;
+pub const OTHER_DISKS_MAX: u32 = 8;
+/// The former name of `OTHER_DISKS_MAX`.
+#[deprecated(note = "renamed to `OTHER_DISKS_MAX`")]
+pub const OTHER_DISKS_MAXIMUM: u32 = OTHER_DISKS_MAX;
 /// Halves of containers of a disk, at most.
-pub const HALVES_MAXIMUM: u32 = 256;
+pub const HALVES_MAX: u32 = 256;
+/// The former name of `HALVES_MAX`.
+#[deprecated(note = "renamed to `HALVES_MAX`")]
+pub const HALVES_MAXIMUM: u32 = HALVES_MAX;
 /// Drawn: disks besides the first.
 const OTHER_DISKS: u64 = 2;
 /// Drawn: halves of containers of one.
 const HALVES: u64 = 5;
 /// Drawn: the longest drain.
-const DRAIN_MAXIMUM_MS: u64 = 12_000;
+const DRAIN_MS_MAX: u64 = 12_000;
 
 /// What an operator does at one moment, and to what: that and its number are its identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,7 +162,7 @@ pub(super) fn draw(random: &mut Random, estate: Estate, wanted: &[Class]) -> Vec
     if random.chance(1, 2) {
         let node = node(random, estate.nodes);
         let at_ns = random.below(end_ns);
-        let until_ns = at_ns + 1_000_000 * (500 + random.below(DRAIN_MAXIMUM_MS));
+        let until_ns = at_ns + 1_000_000 * (500 + random.below(DRAIN_MS_MAX));
         let until_ns = until_ns.min(end_ns);
         let deed = OperatorDeed::Drain { node, until_ns };
         actions.push(OperatorAction { at_ns, deed });

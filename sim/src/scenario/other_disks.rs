@@ -26,14 +26,14 @@ use super::failure::Failure;
 use super::operations::{ClientId, identity_seed};
 use super::operators::{OperatorAction, OperatorDeed};
 use super::plan::Plan;
-use super::run::{LOOK_PAUSE, SERVE_LIMIT, nanoseconds, on_node};
+use super::run::{LOOK_PAUSE, SERVE_TIMEOUT, nanoseconds, on_node};
 
 /// The clients of other disks: below those of initiators, and no plan draws so many of a node's own.
 const FIRST_CLIENT: u32 = 96;
 /// Blocks of the first disk have lower numbers than this one's, and each other disk its own range.
 const BLOCKS_OF_A_DISK: u64 = 1 << 32;
 /// The longest pause between two operations.
-const PAUSE_MAXIMUM_MS: u64 = 120;
+const PAUSE_MS_MAX: u64 = 120;
 /// The longest pause from so long before the disk is to be deleted, and for a moment afterwards: its client is writing
 /// when it is, as a rule.
 const LAST_PAUSE_MS: u64 = 10;
@@ -188,11 +188,7 @@ async fn operate(
     let is_last = one
         .ends_ns
         .is_some_and(|ends_ns| now_ns + LAST_NS > ends_ns && now_ns < ends_ns + LATE_NS);
-    let pause_ms = if is_last {
-        LAST_PAUSE_MS
-    } else {
-        PAUSE_MAXIMUM_MS
-    };
+    let pause_ms = if is_last { LAST_PAUSE_MS } else { PAUSE_MS_MAX };
     let pause = Duration::from_millis(random.below(pause_ms));
     env.sleep(pause).await;
     if number > one.operations_max {
@@ -280,11 +276,11 @@ pub(super) async fn final_reads(
             let text = format!("the disk {} is gone", name(one.number));
             return Err(Failure::correctness("operators", text));
         }
-        let give_up = world.now_ns() + nanoseconds(SERVE_LIMIT);
+        let give_up = world.now_ns() + nanoseconds(SERVE_TIMEOUT);
         let mut turn = usize::from(one.client.0);
         loop {
             if world.now_ns() >= give_up {
-                let text = format!("disk {}: not possible within {SERVE_LIMIT:?}", one.number);
+                let text = format!("disk {}: not possible within {SERVE_TIMEOUT:?}", one.number);
                 return Err(Failure::liveness("final-reads", text));
             }
             world.sleep(LOOK_PAUSE).await;

@@ -14,9 +14,9 @@ use hedgerow_env::{Phase, Random};
 
 use crate::world::{Crash, DiskArea, FaultAction, NodeIndex, TimedFault};
 
-use super::blows::{self, Blow, DAMAGING, HARMLESS};
 use super::classes::Class;
 use super::deep_damage::leave_alone;
+use super::fault_kinds::{self, DAMAGING, FaultKind, HARMLESS};
 use super::nemesis::Numbers;
 use super::operators::{OperatorAction, OperatorDeed};
 use super::phase_nemesis::Waiting;
@@ -192,7 +192,8 @@ impl Draw<'_> {
         for node in &struck {
             let deep = self.fate == Fate::Rots;
             let ground = self.waiting.ground;
-            let then = blows::strike(self.random, ground, &mut self.numbers, (blow, deep), *node);
+            let then =
+                fault_kinds::strike(self.random, ground, &mut self.numbers, (blow, deep), *node);
             self.push(
                 at_ns,
                 FaultAction::AtPhase(*node, phase.name().to_owned(), then),
@@ -203,12 +204,12 @@ impl Draw<'_> {
     }
 
     /// The blow, or a lighter one where the victim's fate is another.
-    fn as_fated(&mut self, blow: Blow, victim: NodeIndex, at_ns: u64) -> Blow {
-        if blow != Blow::LostJournal {
+    fn as_fated(&mut self, blow: FaultKind, victim: NodeIndex, at_ns: u64) -> FaultKind {
+        if blow != FaultKind::LostJournal {
             return blow;
         }
         if self.fate != Fate::LosesWrites {
-            return Blow::LostBlobs;
+            return FaultKind::LostBlobs;
         }
         let before = self.aims.left_alone;
         let since_ns = before.map_or(at_ns, |(_, since_ns)| since_ns.min(at_ns));

@@ -19,7 +19,7 @@ const ONE_WAITS_OF: u64 = 3;
 /// Of so many seeds one has faults that wait while the cluster forms.
 const ONE_FORMS_OF: u64 = 6;
 /// How many they are, at most.
-const WAITING_MAXIMUM: u64 = 8;
+const WAITING_MAX: u64 = 8;
 /// A fault comes so long after the phase began, at most: most phases are over soon.
 const DELAYS_NS: [u64; 4] = [1_000, 100_000, 1_000_000, 20_000_000];
 
@@ -87,7 +87,7 @@ pub(super) fn draw(random: &mut Random, waiting: &Waiting<'_>) -> Vec<TimedFault
     }
     let end_ns = u64::try_from(waiting.ground.safety.as_nanos()).expect("a run is short");
     let mut numbers = Numbers::PHASES;
-    for _ in 0..=random.below(WAITING_MAXIMUM) {
+    for _ in 0..=random.below(WAITING_MAX) {
         let lists = [Phase::ALL, RARE, RARE, AFTER_DAMAGE];
         let lists = &lists[..3 + usize::from(waiting.goes_deep)];
         let list = lists[random.index(lists.len())];

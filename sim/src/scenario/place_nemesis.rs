@@ -15,7 +15,7 @@ const ONE_STRUCK_OF: u64 = 3;
 /// Of so many seeds one has other distances than usual.
 const ONE_DISTANT_OF: u64 = 4;
 /// How many faults there are, at most.
-const FAULTS_MAXIMUM: u64 = 4;
+const FAULTS_MAX: u64 = 4;
 /// The scales of their lengths.
 const LENGTHS_MS: [u64; 3] = [300, 3_000, 9_000];
 /// Of a narrow link.
@@ -55,7 +55,7 @@ pub(super) fn draw(random: &mut Random, ground: Ground, wanted: &[Class]) -> Vec
     }
     let end_ns = u64::try_from(ground.safety.as_nanos()).expect("a run is short");
     let mut numbers = Numbers::PLACES;
-    for _ in 0..=random.below(FAULTS_MAXIMUM) {
+    for _ in 0..=random.below(FAULTS_MAX) {
         let node = NodeIndex(u16::try_from(random.below(u64::from(ground.nodes))).expect("few"));
         let is_centre = random.chance(1, 2);
         let is_inside = |other: &NodeIndex| match is_centre {

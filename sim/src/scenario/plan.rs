@@ -488,7 +488,7 @@ fn draw_moves(random: &mut Random, nodes: u16, safety: Duration) -> Vec<Move> {
 struct Struck {
     faults: Vec<TimedFault>,
     /// Takes the place of all others.
-    story: Option<stories::Story>,
+    story: Option<stories::Scenario>,
     moves_or_loses_disks: bool,
     /// What brings about the phases that faults are aimed at.
     operators: Vec<OperatorAction>,
@@ -506,7 +506,7 @@ impl Struck {
         let mut faults = nemesis::draw(&mut stream(seed, 5), *ground, moves);
         // Whoever asks for damage is not told a story instead. (It would set the length of the run, too.)
         let is_told_all_the_same =
-            |class: &Class| matches!(class, Class::SeveralDisks | Class::Paces);
+            |class: &Class| matches!(class, Class::SeveralDisks | Class::BackgroundKnobs);
         let is_mixed = stream(seed, 106).chance(1, ONE_IS_MIXED_OF);
         let story = match wanted.iter().all(is_told_all_the_same) && !is_mixed {
             true => draw_story(seed, ground),
@@ -555,7 +555,7 @@ impl Struck {
 }
 
 /// One story at most, each kind from a stream of its own.
-fn draw_story(seed: u64, ground: &mut nemesis::Ground) -> Option<stories::Story> {
+fn draw_story(seed: u64, ground: &mut nemesis::Ground) -> Option<stories::Scenario> {
     damage_stories::draw(&mut stream(seed, 61), ground)
         .or_else(|| power_stories::draw(&mut stream(seed, 51), ground))
         .or_else(|| power_stories::draw_torn(&mut stream(seed, 57), ground))

@@ -17,7 +17,7 @@ use hedgerow_env::{Phase, Random};
 use crate::world::{Crash, DiskArea, DiskFaults, FaultAction, NodeIndex, Survival};
 
 use super::nemesis::{Draw, Ground};
-use super::stories::{SETTLED_NS, Setting, Story, Work};
+use super::stories::{SETTLED_NS, Scenario, Setting, Work};
 
 /// Of so many seeds one tells such a story.
 const ONE_TELLS_OF: u64 = 8;
@@ -67,7 +67,7 @@ const LARGE_BLOCK_BYTES: u32 = 65_536;
 const SMALL_JOURNAL: u64 = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Blow {
+enum FaultKind {
     /// The power fails, at any time.
     Dark,
     /// The power fails at one disk call or another, three times.
@@ -91,14 +91,14 @@ enum Blow {
     Stall,
 }
 
-const BLOWS: [Blow; 7] = [
-    Blow::Stall,
-    Blow::Dark,
-    Blow::Compaction,
-    Blow::BetweenCalls,
-    Blow::BetweenCalls,
-    Blow::FailedSync,
-    Blow::TwoCrashes,
+const BLOWS: [FaultKind; 7] = [
+    FaultKind::Stall,
+    FaultKind::Dark,
+    FaultKind::Compaction,
+    FaultKind::BetweenCalls,
+    FaultKind::BetweenCalls,
+    FaultKind::FailedSync,
+    FaultKind::TwoCrashes,
 ];
 
 /// What a story is about.
@@ -107,28 +107,28 @@ enum Theme {
     /// One blow after the other, each another one.
     Mixed,
     /// The same one each time, on the same node.
-    Each(Blow),
+    Each(FaultKind),
 }
 
 /// What is torn in the midst, by how seldom a power loss hits what would matter.
-const TORN: [Blow; 6] = [
-    Blow::AtSeal,
-    Blow::AtSeal,
-    Blow::AtSeal,
-    Blow::AtWriteBack,
-    Blow::AtRecycling,
-    Blow::AtRecycling,
+const TORN: [FaultKind; 6] = [
+    FaultKind::AtSeal,
+    FaultKind::AtSeal,
+    FaultKind::AtSeal,
+    FaultKind::AtWriteBack,
+    FaultKind::AtRecycling,
+    FaultKind::AtRecycling,
 ];
 
 /// Draws such a story for one seed of eight, and gives it the time that it takes.
-pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
+pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     random
         .chance(1, ONE_TELLS_OF)
         .then(|| tell(random, ground, None))
 }
 
 /// Draws a story of segments and pages that are torn while they are finished, for one seed of [`ONE_TEARS_OF`].
-pub(super) fn draw_torn(random: &mut Random, ground: &mut Ground) -> Option<Story> {
+pub(super) fn draw_torn(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     random.chance(1, ONE_TEARS_OF).then(|| {
         let blow = TORN[random.index(TORN.len())];
         tell(random, ground, Some(blow))
@@ -136,17 +136,17 @@ pub(super) fn draw_torn(random: &mut Random, ground: &mut Ground) -> Option<Stor
 }
 
 /// A story of one blow, or of one kind of story or another.
-fn tell(random: &mut Random, ground: &mut Ground, each: Option<Blow>) -> Story {
+fn tell(random: &mut Random, ground: &mut Ground, each: Option<FaultKind>) -> Scenario {
     ground.safety = Duration::from_millis(SHORTEST_MS + random.below(LONGER_MS));
     let mut moves = Vec::new();
     let mut draw = Draw::new(random, *ground, &mut moves);
     let is_slow = draw.fail_power(each);
     // Small journals that small commits go round in sooner than their blobs fill an extent; large ones
     // whose frames differ in size.
-    let goes_round = draw.random.chance(1, 2) || each == Some(Blow::AtRecycling);
+    let goes_round = draw.random.chance(1, 2) || each == Some(FaultKind::AtRecycling);
     // What is lost is not soon overwritten, and of a whole segment something is read before it is.
     let hot_blocks = match each {
-        Some(Blow::AtSeal) => 450,
+        Some(FaultKind::AtSeal) => 450,
         _ => 48,
     };
     let work = Work {
@@ -157,7 +157,7 @@ fn tell(random: &mut Random, ground: &mut Ground, each: Option<Blow>) -> Story {
         pause: Some(HURRY),
         hot_blocks: Some(hot_blocks + draw.random.below(40)),
         block_size: match (goes_round, draw.random.chance(1, 2)) {
-            (true, _) if each == Some(Blow::AtRecycling) => Some(LARGE_BLOCK_BYTES),
+            (true, _) if each == Some(FaultKind::AtRecycling) => Some(LARGE_BLOCK_BYTES),
             (true, _) => Some(512),
             (false, true) => Some(LARGE_BLOCK_BYTES),
             (false, false) => None,
@@ -168,19 +168,19 @@ fn tell(random: &mut Random, ground: &mut Ground, each: Option<Blow>) -> Story {
     };
     let setting = Setting {
         // Whoever is struck is a member of some.
-        containers: (each == Some(Blow::AtSeal)).then_some(CONTAINERS),
+        containers: (each == Some(FaultKind::AtSeal)).then_some(CONTAINERS),
         ..Setting::default()
     };
-    Story::of(draw, work, setting)
+    Scenario::of(draw, work, setting)
 }
 
 impl Draw<'_> {
     /// Answers whether disks are slow.
-    fn fail_power(&mut self, each: Option<Blow>) -> bool {
+    fn fail_power(&mut self, each: Option<FaultKind>) -> bool {
         let holder = self.settle();
         let theme = match each {
             Some(blow) => Theme::Each(blow),
-            None if self.random.chance(1, 4) => Theme::Each(Blow::AtStart),
+            None if self.random.chance(1, 4) => Theme::Each(FaultKind::AtStart),
             None => Theme::Mixed,
         };
         let (slow_factor, hesitation_ppm) = match theme {
@@ -199,7 +199,7 @@ impl Draw<'_> {
         }
         let mut at = SETTLED_NS + self.milliseconds(500, 2_000);
         let worn = self.beside(holder);
-        if theme == Theme::Each(Blow::AtStart) {
+        if theme == Theme::Each(FaultKind::AtStart) {
             at = self.wear(at, worn);
         }
         while at + ROUND_NS < self.end {
@@ -214,21 +214,23 @@ impl Draw<'_> {
     }
 
     /// Strikes; answers when the node has been started for good.
-    fn strike_power(&mut self, blow: Blow, victim: NodeIndex, at: u64) -> u64 {
+    fn strike_power(&mut self, blow: FaultKind, victim: NodeIndex, at: u64) -> u64 {
         let kept = match blow {
             // Both copies of a superblock are torn only sector by sector.
-            Blow::AtStart | Blow::AtWriteBack => Some(Survival::Sectors),
+            FaultKind::AtStart | FaultKind::AtWriteBack => Some(Survival::Sectors),
             // A footer as a whole, and not what it speaks of.
-            Blow::AtSeal => Some(Survival::Suffix),
+            FaultKind::AtSeal => Some(Survival::Suffix),
             // The new name of a segment, and no frame that was under way.
-            Blow::AtRecycling => Some([Survival::Nothing, Survival::Changes][self.random.index(2)]),
-            Blow::Compaction | Blow::Stall => Some(Survival::Nothing),
+            FaultKind::AtRecycling => {
+                Some([Survival::Nothing, Survival::Changes][self.random.index(2)])
+            }
+            FaultKind::Compaction | FaultKind::Stall => Some(Survival::Nothing),
             _ if self.random.chance(1, 2) => Some(Survival::Nothing),
             // Any, drawn for each loss.
             _ => None,
         };
         let slow_factor = match blow {
-            Blow::AtStart => START_SLOW_FACTOR,
+            FaultKind::AtStart => START_SLOW_FACTOR,
             _ => 0,
         };
         let forgets = DiskFaults {
@@ -237,20 +239,20 @@ impl Draw<'_> {
             ..DiskFaults::default()
         };
         let over = match blow {
-            Blow::Dark => self.darken(at, victim),
-            Blow::FailedSync => self.fail_sync(at, victim),
-            Blow::TwoCrashes => {
+            FaultKind::Dark => self.darken(at, victim),
+            FaultKind::FailedSync => self.fail_sync(at, victim),
+            FaultKind::TwoCrashes => {
                 let back = at + self.milliseconds(1, 40);
                 self.down(at, back, victim, Crash::KILL);
                 self.darken(back + 200_000_000, victim)
             }
-            Blow::AtStart => self.crash_at_starts(at, victim),
-            Blow::AtSeal => self.crash_at_seal(at, victim),
-            Blow::AtWriteBack => self.crash_at_write_back(at, victim),
-            Blow::AtRecycling => self.crash_at_recycling(at, victim),
-            Blow::BetweenCalls => self.crash_at_calls(at, victim),
-            Blow::Compaction => self.crash_behind_compaction(at, victim),
-            Blow::Stall => self.stall(at, victim),
+            FaultKind::AtStart => self.crash_at_starts(at, victim),
+            FaultKind::AtSeal => self.crash_at_seal(at, victim),
+            FaultKind::AtWriteBack => self.crash_at_write_back(at, victim),
+            FaultKind::AtRecycling => self.crash_at_recycling(at, victim),
+            FaultKind::BetweenCalls => self.crash_at_calls(at, victim),
+            FaultKind::Compaction => self.crash_behind_compaction(at, victim),
+            FaultKind::Stall => self.stall(at, victim),
         };
         // What waits for a phase may come late.
         let until = match TORN.contains(&blow) {

@@ -21,7 +21,7 @@ const ORACLE: &str = "rollback";
 /// Nodes tell a peer what is durable with them every few seconds; a younger image is not noticed.
 const AGE: Duration = Duration::from_secs(15);
 /// Within this time the node has met a peer that knows better, and stopped.
-const NOTICE_LIMIT: Duration = Duration::from_secs(60);
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Restores `image` while the node is down, starts it, and waits until it stops over it; then once
 /// more: it must not serve after a restart either, also when it reaches nobody who could tell it.
@@ -48,7 +48,7 @@ pub(super) async fn restore(
             world.partition(&[vec![node], others]);
         }
         world.restart_if_down(node);
-        let give_up = world.now_ns() + nanoseconds(NOTICE_LIMIT);
+        let give_up = world.now_ns() + nanoseconds(NOTICE_TIMEOUT);
         loop {
             world.sleep(LOOK_PAUSE).await;
             match world.halted(node) {

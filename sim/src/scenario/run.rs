@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hedgerow_disk::journal::SILENCE_LIMIT;
+use hedgerow_disk::journal::SILENCE_TIMEOUT;
 use hedgerow_env::{BlobName, HaltReason};
 use hedgerow_jepsen::check::BlockHistory;
 use hedgerow_net::GroupClient;
@@ -41,18 +41,18 @@ use super::splits::Splitter;
 use super::survival;
 
 /// A cluster forms within this time; faults may strike in its first twelve seconds.
-const FORM_LIMIT: Duration = Duration::from_secs(60);
+const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 /// After the last fault is healed the cluster serves again within this time: an election, the wait
 /// for a lease, back-offs, and the recovery of stores.
-pub(super) const SERVE_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// ... and every copy is where it belongs within this time.
-const CONVERGE_LIMIT: Duration = Duration::from_secs(120);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The whole run, as a backstop against a scenario that never ends.
-const RUN_LIMIT: Duration = Duration::from_secs(1_200);
+const RUN_TIMEOUT: Duration = Duration::from_secs(1_200);
 /// Pause between two looks at the cluster.
 pub(super) const LOOK_PAUSE: Duration = Duration::from_millis(250);
 /// One question to a group.
-pub(super) const ASK_LIMIT: Duration = Duration::from_secs(3);
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a run came to.
 #[derive(Debug)]
@@ -231,7 +231,7 @@ fn until(mut events: Vec<TraceEvent>, ended_ns: u64) -> Vec<TraceEvent> {
 
 fn config(script: &Script) -> WorldConfig {
     let mut config = WorldConfig::new(script.plan.seed);
-    config.time_limit = RUN_LIMIT;
+    config.time_limit = RUN_TIMEOUT;
     config.latency = script.plan.latency.unwrap_or_default();
     config
 }
@@ -407,7 +407,7 @@ async fn use_anew(
 
 /// Waits for the cluster, every node of it, and makes the disk.
 async fn form(world: &World, plan: &Plan, cluster: &Cluster) -> Result<(), Failure> {
-    let give_up = world.now_ns() + nanoseconds(FORM_LIMIT);
+    let give_up = world.now_ns() + nanoseconds(FORM_TIMEOUT);
     let last_fault = plan.formation.iter().map(|fault| fault.at_ns).max();
     let over_ns = world.now_ns() + last_fault.unwrap_or_default();
     let mut last = String::from("no node runs");
@@ -448,7 +448,7 @@ async fn form(world: &World, plan: &Plan, cluster: &Cluster) -> Result<(), Failu
     }
     Err(Failure::liveness(
         "formation",
-        format!("no cluster after {FORM_LIMIT:?}: {last}"),
+        format!("no cluster after {FORM_TIMEOUT:?}: {last}"),
     ))
 }
 
@@ -460,7 +460,7 @@ pub(super) async fn ask(
 ) -> Option<RootOutcome> {
     let groups = node.groups().clone();
     on_node(world, node, async move {
-        groups.root_command(command, ASK_LIMIT).await.ok()
+        groups.root_command(command, ASK_TIMEOUT).await.ok()
     })
     .await
     .flatten()
@@ -588,7 +588,7 @@ async fn serve(
         agents.go_on_after_list();
     }
     let mut attendance = Attendance::default();
-    let give_up = world.now_ns() + nanoseconds(SERVE_LIMIT);
+    let give_up = world.now_ns() + nanoseconds(SERVE_TIMEOUT);
     let (mut asks_ns, mut excuses) = (world.now_ns() + nanoseconds(availability::PAUSE), 0);
     while world.now_ns() < give_up {
         world.sleep(LOOK_PAUSE).await;
@@ -620,7 +620,7 @@ async fn serve(
         }
     }
     let succeeded = agents.succeeded() - before;
-    let text = format!("{succeeded} operations succeeded in {SERVE_LIMIT:?} after the faults");
+    let text = format!("{succeeded} operations succeeded in {SERVE_TIMEOUT:?} after the faults");
     let waits = agents.waits(begun);
     Err(match outage.is_none() {
         true => Failure::liveness("service", format!("{text} were healed; {waits}")),
@@ -634,7 +634,7 @@ async fn serve(
 
 /// Waits until no copy is missing but on disks that are lost.
 pub(crate) async fn converge(world: &World, cluster: &Cluster) -> Result<(), Failure> {
-    let give_up = world.now_ns() + nanoseconds(CONVERGE_LIMIT);
+    let give_up = world.now_ns() + nanoseconds(CONVERGE_TIMEOUT);
     let mut last = String::from("nothing was heard");
     let mut attendance = Attendance::default();
     let mut halts = BTreeMap::new();
@@ -681,7 +681,7 @@ pub(crate) async fn converge(world: &World, cluster: &Cluster) -> Result<(), Fai
     }
     Err(Failure::liveness(
         "convergence",
-        format!("after {CONVERGE_LIMIT:?}: {last}"),
+        format!("after {CONVERGE_TIMEOUT:?}: {last}"),
     ))
 }
 
@@ -721,7 +721,7 @@ async fn statistics(groups: &GroupClient) -> Option<ShardStatistics> {
     let mut sum = ShardStatistics::default();
     for group in groups.directory().shards() {
         match groups
-            .shard(group, ShardRequest::Statistics, ASK_LIMIT)
+            .shard(group, ShardRequest::Statistics, ASK_TIMEOUT)
             .await
         {
             Ok(ShardReply::Statistics(one)) => {
@@ -740,7 +740,7 @@ async fn statistics(groups: &GroupClient) -> Option<ShardStatistics> {
 /// something else than it was given.
 async fn no_invariant_broke(world: &World, cluster: &Cluster) -> Result<(), Failure> {
     // Clocks run up to a tenth too fast.
-    let hangs = SILENCE_LIMIT * 9 / 10;
+    let hangs = SILENCE_TIMEOUT * 9 / 10;
     for index in cluster.indexes() {
         // A node goes on without any other.
         let first_disk = index.disk(DiskIndex(0));

@@ -3,7 +3,7 @@
 //!
 //! Nodes are *away* here while they are down, paused or starting, while a disk of theirs does anything wrong, and as many
 //! more as it takes for all links between the others to be sound. If the world has been left as it is for
-//! [`LIMIT`], and whoever is to hold the disk is not away, the others must have served him, unless [`availability`] finds in
+//! [`TIMEOUT`], and whoever is to hold the disk is not away, the others must have served him, unless [`availability`] finds in
 //! what they hold that this may be impossible.
 //!
 //! Two nodes that do not reach each other may both reach a third. Whom a leader does not hear asks others to ask him then,
@@ -25,7 +25,7 @@ use super::run::nanoseconds;
 use super::upgrades::Release;
 
 /// Elections, the wait for a lease, and back-offs take less than this after the last thing that struck.
-pub(super) const LIMIT: Duration = Duration::from_secs(25);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// What stays as it is while clients wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,7 +85,7 @@ struct Waiting {
 impl Waiting {
     fn begin(&mut self, now_ns: u64) {
         self.since_ns = now_ns;
-        self.asks_ns = now_ns + nanoseconds(LIMIT);
+        self.asks_ns = now_ns + nanoseconds(TIMEOUT);
         self.looks = 0;
     }
 
@@ -112,7 +112,7 @@ impl Waiting {
         }
         let holder = agents.designated();
         let asks = holder.is_some_and(|holder| !self.away.contains(&holder))
-            && agents.asked_between(reads, self.since_ns, now_ns - nanoseconds(LIMIT));
+            && agents.asked_between(reads, self.since_ns, now_ns - nanoseconds(TIMEOUT));
         let is_excused = || availability::may_be_lost(world, cluster, &self.away);
         if !asks || may_ask_in_vain(world, cluster, &self.away) || is_excused().await.is_some() {
             self.begin(now_ns);
@@ -123,7 +123,7 @@ impl Waiting {
         if self.looks < LOOKS {
             return false;
         }
-        agents.note_wait(reads, self.since_ns, now_ns - nanoseconds(LIMIT));
+        agents.note_wait(reads, self.since_ns, now_ns - nanoseconds(TIMEOUT));
         true
     }
 

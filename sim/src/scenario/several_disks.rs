@@ -25,7 +25,7 @@ const ONE_HAS_SEVERAL_OF: u64 = 4;
 /// A disk that dies has been used for so long.
 const USED_NS: u64 = 1_000_000_000;
 /// Until it is replaced, at most.
-const DEAD_MAXIMUM_MS: u64 = 8_000;
+const DEAD_MS_MAX: u64 = 8_000;
 
 /// Gives the nodes of a plan several disks, and has one of them struck where all were.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
@@ -102,7 +102,7 @@ fn draw_death(random: &mut Random, plan: &Plan) -> Vec<TimedFault> {
     let node = survival.damaged().first().copied().unwrap_or(any);
     let disk = DiskIndex(1 + u16::try_from(random.below(u64::from(plan.pools) - 1)).expect("few"));
     let at_ns = USED_NS + random.below(end_ns / 2);
-    let until_ns = at_ns + 1_000_000 * (200 + random.below(DEAD_MAXIMUM_MS));
+    let until_ns = at_ns + 1_000_000 * (200 + random.below(DEAD_MS_MAX));
     let starts_ns = until_ns + 1_000_000 * (50 + random.below(1_500));
     if starts_ns >= end_ns || may_lose_writes(&plan.faults, node) {
         return Vec::new();

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use hedgerow_env::Random;
-use hedgerow_node::{Extremes, GroupTiming, Limits, Paces, Traffic};
+use hedgerow_node::{BackgroundKnobs, Extremes, GroupTiming, Limits, RpcKnobs};
 use serde::{Deserialize, Serialize};
 
 use super::classes::Class;
@@ -29,7 +29,7 @@ const SERVER_ALIGNMENT: u32 = 4_096;
 /// Between two sweeps of a server's store.
 pub(super) const RARE_SWEEPS_S: u64 = 1_800;
 /// The largest cluster that is drawn.
-const NODES_MAXIMUM: u16 = 15;
+const NODES_MAX: u16 = 15;
 /// A cluster of more nodes than this is large.
 const LARGE: u16 = 8;
 
@@ -58,11 +58,7 @@ pub(super) fn draw(random: &mut Random, replication_factor: u8, wanted: &[Class]
     }
     let least = u16::from(replication_factor).max(3);
     // Half of them small: the fewer nodes, the less there is to choose from.
-    let most = if random.chance(1, 2) {
-        5
-    } else {
-        NODES_MAXIMUM
-    };
+    let most = if random.chance(1, 2) { 5 } else { NODES_MAX };
     let more = u64::from(most.saturating_sub(least)) + 1;
     let mut upto = |most: u64| 1 + u16::try_from(random.below(most)).expect("small");
     let nodes = least + upto(more) - 1;
@@ -113,10 +109,10 @@ pub struct Tunables {
     pub limits: Limits,
     /// What bounds the traffic between them.
     #[serde(default)]
-    pub traffic: Traffic,
+    pub traffic: RpcKnobs,
     /// How eagerly they do what no client waits for.
     #[serde(default)]
-    pub paces: Paces,
+    pub paces: BackgroundKnobs,
 }
 
 fn usual_sweep_s() -> u64 {
@@ -148,8 +144,8 @@ impl Tunables {
         feed_page: 1_024,
         state_rows_bytes: 4 << 20,
         limits: Limits::USUAL,
-        traffic: Traffic::USUAL,
-        paces: Paces::USUAL,
+        traffic: RpcKnobs::USUAL,
+        paces: BackgroundKnobs::USUAL,
     };
 
     /// As usual, but for leaders that look five times as often at what they have to do.
@@ -271,7 +267,7 @@ pub(super) fn draw_tunables(
         tunables.get_or_insert(Tunables::USUAL).state_rows_bytes = [0, 4 << 10][random.index(2)];
     }
     if Class::Extremes.is_due(traffic, ONE_EXTREME_OF, wanted) {
-        tunables.get_or_insert(Tunables::USUAL).traffic = Traffic::chosen(|| traffic.index(3));
+        tunables.get_or_insert(Tunables::USUAL).traffic = RpcKnobs::chosen(|| traffic.index(3));
     }
     if traffic.chance(1, ONE_ALIGNED_OF) {
         let tunables = tunables.get_or_insert(Tunables::USUAL);
@@ -282,8 +278,9 @@ pub(super) fn draw_tunables(
         let frame_bytes = &mut tunables.limits.frame_bytes;
         *frame_bytes = Limits::USUAL.frame_bytes.max(*frame_bytes);
     }
-    if Class::Paces.is_due(traffic, ONE_PACED_OF, wanted) {
-        tunables.get_or_insert(Tunables::USUAL).paces = Paces::chosen(|| traffic.index(3));
+    if Class::BackgroundKnobs.is_due(traffic, ONE_PACED_OF, wanted) {
+        tunables.get_or_insert(Tunables::USUAL).paces =
+            BackgroundKnobs::chosen(|| traffic.index(3));
     }
     tunables
 }
@@ -310,8 +307,8 @@ fn draw_extremes(random: &mut Random, wanted: &[Class]) -> Option<Tunables> {
         feed_page: u32::try_from(of([1, 16, 1_024])).expect("small"),
         state_rows_bytes: usual_state_rows_bytes(),
         limits: Limits::chosen(|| random.index(3)),
-        traffic: Traffic::USUAL,
-        paces: Paces::USUAL,
+        traffic: RpcKnobs::USUAL,
+        paces: BackgroundKnobs::USUAL,
     })
 }
 
@@ -323,14 +320,14 @@ mod tests {
     fn every_shape_holds_the_copies_and_every_extreme_can_run() {
         // In one seed of eight, as they would be drawn.
         let wanted = |seed: u64| match seed % 8 {
-            0 => vec![Class::Shapes, Class::Extremes, Class::Paces],
+            0 => vec![Class::Shapes, Class::Extremes, Class::BackgroundKnobs],
             _ => Vec::new(),
         };
         let mut shapes = Vec::new();
         for seed in 0..2_000 {
             let factor = 1 + u8::try_from(seed % 6).expect("small");
             if let Some(shape) = draw(&mut Random::from_seed(seed), factor, &wanted(seed)) {
-                assert!(shape.nodes >= u16::from(factor).max(3) && shape.nodes <= NODES_MAXIMUM);
+                assert!(shape.nodes >= u16::from(factor).max(3) && shape.nodes <= NODES_MAX);
                 assert!((1..=8).contains(&shape.racks) && shape.racks <= shape.nodes);
                 assert!((1..=5).contains(&shape.data_centres));
                 shapes.push(shape.nodes);

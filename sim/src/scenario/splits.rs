@@ -17,7 +17,7 @@ use crate::world::World;
 use super::Cluster;
 
 /// One question of the operator to the root.
-const ASK_LIMIT: Duration = Duration::from_secs(2);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two attempts of the operator.
 const AGAIN_NS: u64 = 1_000_000_000;
 
@@ -93,7 +93,7 @@ impl Splitter {
 }
 
 async fn ask(groups: &GroupClient, split: Split) -> Option<RootOutcome> {
-    let asked = groups.root_query(RootQuery::Table, ASK_LIMIT).await;
+    let asked = groups.root_query(RootQuery::Table, ASK_TIMEOUT).await;
     let Ok(RootAnswer::Table(table)) = asked else {
         return None;
     };
@@ -104,5 +104,5 @@ async fn ask(groups: &GroupClient, split: Split) -> Option<RootOutcome> {
         group: shard.group,
         epoch: table.epoch,
     };
-    groups.root_command(command, ASK_LIMIT).await.ok()
+    groups.root_command(command, ASK_TIMEOUT).await.ok()
 }

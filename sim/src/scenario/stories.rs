@@ -33,7 +33,7 @@ pub(super) const SETTLED_NS: u64 = 2_000_000_000;
 /// anybody can write.
 const BLACKOUT_GAP_NS: u64 = 7_500_000_000;
 /// Machines come back so long after a blackout, at most.
-const BLACKOUT_MAXIMUM_MS: u64 = 2_000;
+const BLACKOUT_MS_MAX: u64 = 2_000;
 /// The longest pause of clients in a hurry.
 const HURRY: Duration = Duration::from_millis(2);
 /// Clients that pause so long are in no hurry.
@@ -42,7 +42,7 @@ const SMALL_BLOCK: u32 = 4096;
 /// Clients in a hurry fill a small journal within this time.
 const JOURNAL_ROUND_NS: u64 = 8_000_000_000;
 /// Copies where nearly every node is to have its own.
-const MOST_COPIES: u16 = 5;
+const COPIES_MAX: u16 = 5;
 /// What a relocation reads is asked for within this time.
 const FETCH_IS_ASKED_NS: u64 = 1_000_000;
 /// Links that say things twice are drawn anew after this time.
@@ -80,7 +80,7 @@ const ALL: [Theme; 7] = [
 
 /// What a story makes of a plan.
 #[derive(Debug)]
-pub(super) struct Story {
+pub(super) struct Scenario {
     pub(super) moves: Vec<Move>,
     pub(super) faults: Vec<TimedFault>,
     /// How the clients' work differs from what the plan had.
@@ -133,7 +133,7 @@ pub(super) struct Work {
     pub(super) watches_openings: bool,
 }
 
-impl Story {
+impl Scenario {
     /// The story of what was drawn, in the order of time.
     pub(super) fn of(draw: Draw<'_>, work: Work, setting: Setting) -> Self {
         let mut faults = draw.faults;
@@ -182,7 +182,7 @@ impl Story {
 }
 
 /// Draws a story for three seeds of ten, and gives it the time that it takes.
-pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
+pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(3, 10) {
         return None;
     }
@@ -192,12 +192,12 @@ pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Story> {
 
 /// Draws the story of slow moves once more, from a stream of its own, for one seed of fifteen that tells no other: few blobs
 /// are moved in a run, and fewer while a client writes what they hold.
-pub(super) fn draw_moved(random: &mut Random, ground: &mut Ground) -> Option<Story> {
+pub(super) fn draw_moved(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     let is_told = random.chance(1, 15);
     is_told.then(|| tell(random, ground, Theme::MovedSlowly))
 }
 
-fn tell(random: &mut Random, ground: &mut Ground, story: Theme) -> Story {
+fn tell(random: &mut Random, ground: &mut Ground, story: Theme) -> Scenario {
     let shortest_ms = match story {
         Theme::Unreached => UNREACHED_MS,
         _ => SHORTEST_MS,
@@ -221,7 +221,7 @@ fn tell(random: &mut Random, ground: &mut Ground, story: Theme) -> Story {
             work.pause = Some(HURRY * 3);
             work.hot_blocks = Some(5 + draw.random.below(6));
             setting.replication_factor =
-                Some(u8::try_from(draw.nodes.min(MOST_COPIES)).expect("few"));
+                Some(u8::try_from(draw.nodes.min(COPIES_MAX)).expect("few"));
         }
         Theme::Blackout => {
             draw.blackouts();
@@ -258,7 +258,7 @@ fn tell(random: &mut Random, ground: &mut Ground, story: Theme) -> Story {
             setting.replication_factor = Some(2);
         }
     }
-    Story::of(draw, work, setting)
+    Scenario::of(draw, work, setting)
 }
 
 impl Draw<'_> {
@@ -304,7 +304,7 @@ impl Draw<'_> {
             let spared = self.random.chance(1, 3).then(|| self.beside(NodeIndex(0)));
             for node in self.all() {
                 if Some(node) != spared {
-                    let until = at + self.milliseconds(100, BLACKOUT_MAXIMUM_MS);
+                    let until = at + self.milliseconds(100, BLACKOUT_MS_MAX);
                     self.down(at, until, node, Crash::POWER);
                 }
             }
@@ -399,8 +399,8 @@ impl Draw<'_> {
 #[cfg(test)]
 pub(super) fn told(
     seeds: std::ops::Range<u64>,
-    draw: fn(&mut Random, &mut Ground) -> Option<Story>,
-) -> Vec<(Story, Ground)> {
+    draw: fn(&mut Random, &mut Ground) -> Option<Scenario>,
+) -> Vec<(Scenario, Ground)> {
     let one = |seed| {
         let mut ground = Ground {
             nodes: 5,

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use hedgerow_protocol::{PlacementRule, Residence};
 
-use crate::scenario::{ClientId, ClientOperation, Deed, Flash, Release, Script, Tunables};
+use crate::scenario::{ClientId, ClientOperation, Flash, Op, Release, Script, Tunables};
 use crate::tape;
 use crate::world::{DiskIndex, FaultAction, NodeIndex, Strike, TimedFault};
 
@@ -218,8 +218,8 @@ impl Edit {
             Self::DeleteDeeds(kind) => retain(script, |one| !kind.holds(one)),
             Self::CancelNothing => {
                 for operation in script.operations.iter_mut().flatten() {
-                    if matches!(operation.deed, Deed::WriteThenCancel { .. }) {
-                        operation.deed = Deed::Write;
+                    if matches!(operation.deed, Op::WriteThenCancel { .. }) {
+                        operation.deed = Op::Write;
                     }
                 }
             }
@@ -263,8 +263,8 @@ impl Edit {
 impl DeedKind {
     fn holds(self, operation: &ClientOperation) -> bool {
         match self {
-            Self::Read => operation.deed == Deed::Read,
-            Self::Zero => operation.deed == Deed::Zero,
+            Self::Read => operation.deed == Op::Read,
+            Self::Zero => operation.deed == Op::Zero,
             Self::FormerHolder => operation.client == ClientId::FORMER_HOLDER,
         }
     }
@@ -394,7 +394,7 @@ fn stay_at(script: &mut Script, node: NodeIndex) {
     // Nobody has held the disk before.
     for operation in script.operations.iter_mut().flatten() {
         if operation.client == ClientId::FORMER_HOLDER {
-            operation.client = tape::CLIENTS_MAXIMUM;
+            operation.client = tape::CLIENTS_MAX;
         }
     }
     move_clients(script, |_| node);

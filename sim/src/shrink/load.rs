@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-use crate::scenario::{ClientId, ClientOperation, Deed, Script};
-use crate::tape::PIECE_BYTES_MAXIMUM;
+use crate::scenario::{ClientId, ClientOperation, Op, Script};
+use crate::tape::PIECE_BYTES_MAX;
 use crate::world::NodeIndex;
 
 use super::edit::{Edit, Feature};
@@ -20,7 +20,7 @@ use super::times;
 /// The largest that a policy can have.
 const BLOCK_BYTES: u32 = 65_536;
 /// A large write has a piece on either side of the border of two containers.
-const LARGE_BLOCKS: u64 = 2 * PIECE_BYTES_MAXIMUM / BLOCK_BYTES as u64;
+const LARGE_BLOCKS: u64 = 2 * PIECE_BYTES_MAX / BLOCK_BYTES as u64;
 /// Large writes take longer, and those of a young cluster wait for its shards. A later round cuts what is too much.
 const WRITING_TIME: Duration = Duration::from_secs(4);
 /// So many writers are left of an abandonment, at first and if that fails.
@@ -97,13 +97,13 @@ pub(super) fn write_large(script: &mut Script, count: usize) {
             number,
             block: 0,
             count: LARGE_BLOCKS,
-            deed: Deed::Write,
+            deed: Op::Write,
         }
     };
     script.operations = Some((0..count).zip(0..).map(write).collect());
     let plan = &mut script.plan;
     plan.safety += WRITING_TIME;
     (plan.containers, plan.hot_blocks) = (2, LARGE_BLOCKS);
-    plan.container_bytes = plan.container_bytes.max(2 * PIECE_BYTES_MAXIMUM);
+    plan.container_bytes = plan.container_bytes.max(2 * PIECE_BYTES_MAX);
     (plan.policy.block_size, plan.policy.compression) = (BLOCK_BYTES, false);
 }

@@ -34,7 +34,7 @@ const SHORT_WAITS_NS: [u64; 8] = [
 /// The safety phase goes on for so long after the last thing that happens in it.
 const LAST_WAITS_NS: [u64; 3] = [0, 500_000_000, 2_000_000_000];
 /// More strikes than this are not worth listing in the place of rates.
-const STRIKES_MAXIMUM: usize = 5_000;
+const STRIKES_MAX: usize = 5_000;
 /// In bulk: pieces down to this part of the list.
 const BULK_PARTS: usize = 8;
 /// Of more operations than this no single ones are tried before several seeds are: in a long list any one of them may
@@ -405,7 +405,7 @@ fn waits(script: &Script) -> Vec<Edit> {
 }
 
 fn strikes(script: &Script, outcome: &Outcome) -> Vec<Edit> {
-    if !rules::has_rates(script) || outcome.strikes.len() > STRIKES_MAXIMUM {
+    if !rules::has_rates(script) || outcome.strikes.len() > STRIKES_MAX {
         return Vec::new();
     }
     vec![Edit::Strikes(outcome.strikes.clone())]

@@ -18,7 +18,7 @@ use super::size::Size;
 
 /// Later rounds try each edit under so many seeds at most: another order of ready tasks may show
 /// the failure where this one does not. The step of the nodes has as many in every round.
-const SEEDS_MAXIMUM: u64 = 4;
+const SEEDS_MAX: u64 = 4;
 
 /// What the search offered, and which part of its walk that was.
 #[derive(Debug)]
@@ -179,7 +179,7 @@ impl Search {
         if !self.changed && self.is_last {
             return false;
         }
-        self.is_last = !self.changed && self.round >= SEEDS_MAXIMUM;
+        self.is_last = !self.changed && self.round >= SEEDS_MAX;
         self.changed = false;
         self.round += 1;
         true
@@ -222,8 +222,8 @@ impl Search {
         let others = match self.steps[self.step] {
             Step::Nodes if self.is_last => OTHER_SEEDS,
             Step::Load if self.round > 1 => OTHER_SEEDS,
-            Step::Nodes => SEEDS_MAXIMUM - 1,
-            _ => self.round.min(SEEDS_MAXIMUM) - 1,
+            Step::Nodes => SEEDS_MAX - 1,
+            _ => self.round.min(SEEDS_MAX) - 1,
         };
         let others = (1..=others).map(|number| other_seed(own, number));
         // A later attempt has one that no other has, and prefers it.

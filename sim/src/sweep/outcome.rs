@@ -42,7 +42,7 @@ impl Outcome {
         self.line(COVERAGE).unwrap_or_default()
     }
 
-    /// The planted bugs whose places it came to, if that was asked.
+    /// The mutants whose places it came to, if that was asked.
     fn reached(&self) -> Option<Vec<&str>> {
         let names = self.line(REACHED)?.split(' ');
         Some(names.filter(|name| !name.is_empty()).collect())

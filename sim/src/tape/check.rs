@@ -6,38 +6,53 @@ use std::collections::BTreeSet;
 use hedgerow_env::Phase;
 
 use crate::scenario::{
-    ClientId, ClientOperation, HALVES_MAXIMUM, OTHER_DISKS_MAXIMUM, OperatorDeed, Plan, Script,
+    ClientId, ClientOperation, HALVES_MAX, OTHER_DISKS_MAX, OperatorDeed, Plan, Script,
 };
 use crate::world::{FaultAction, NodeIndex, Strike};
 
 use super::TapeError;
 
 /// Nodes at most; the largest cluster that is simulated.
-pub const NODES_MAXIMUM: u16 = 128;
+pub const NODES_MAX: u16 = 128;
+/// The former name of `NODES_MAX`.
+#[deprecated(note = "renamed to `NODES_MAX`")]
+pub const NODES_MAXIMUM: u16 = NODES_MAX;
 /// Storage pools of a node at most.
-const POOLS_MAXIMUM: u16 = 4;
+const POOLS_MAX: u16 = 4;
 /// Clients of a node at most; their tags have eight bits for it.
-pub const CLIENTS_MAXIMUM: u32 = ClientId::FIRST_INITIATOR - 1;
+pub const CLIENTS_MAX: u32 = ClientId::FIRST_INITIATOR - 1;
+/// The former name of `CLIENTS_MAX`.
+#[deprecated(note = "renamed to `CLIENTS_MAX`")]
+pub const CLIENTS_MAXIMUM: u32 = CLIENTS_MAX;
 /// Blocks in use at most: each is read at the end.
-pub const BLOCKS_MAXIMUM: u64 = 100_000;
+pub const BLOCKS_MAX: u64 = 100_000;
+/// The former name of `BLOCKS_MAX`.
+#[deprecated(note = "renamed to `BLOCKS_MAX`")]
+pub const BLOCKS_MAXIMUM: u64 = BLOCKS_MAX;
 /// Operations at most.
-pub const OPERATIONS_MAXIMUM: usize = 1_000_000;
+pub const OPERATIONS_MAX: usize = 1_000_000;
+/// The former name of `OPERATIONS_MAX`.
+#[deprecated(note = "renamed to `OPERATIONS_MAX`")]
+pub const OPERATIONS_MAXIMUM: usize = OPERATIONS_MAX;
 /// Bytes of an operation in one container: with its header a blob must fit half a segment of a simulated journal.
-pub const PIECE_BYTES_MAXIMUM: u64 = 192 << 10;
+pub const PIECE_BYTES_MAX: u64 = 192 << 10;
+/// The former name of `PIECE_BYTES_MAX`.
+#[deprecated(note = "renamed to `PIECE_BYTES_MAX`")]
+pub const PIECE_BYTES_MAXIMUM: u64 = PIECE_BYTES_MAX;
 /// Its blocks.
-const PIECE_BLOCKS_MAXIMUM: u64 = 8;
+const PIECE_BLOCKS_MAX: u64 = 8;
 /// Numbers of operations; their tags have forty bits for it.
-const NUMBERS_MAXIMUM: u64 = 1 << 40;
+const NUMBERS_MAX: u64 = 1 << 40;
 /// Writes that are under way at once when the disk is abandoned.
-const WRITES_MAXIMUM: u32 = 1_024;
+const WRITES_MAX: u32 = 1_024;
 /// Most splits of shards: each costs the nodes a group more.
-const SPLITS_MAXIMUM: u32 = 64;
+const SPLITS_MAX: u32 = 64;
 /// Faults strike for so long at most: the run as a whole has 1,200 s.
-const SAFETY_MAXIMUM_S: u64 = 600;
+const SAFETY_S_MAX: u64 = 600;
 /// Nothing is scheduled later than the whole run may last.
-const TIME_MAXIMUM_NS: u64 = 1_200_000_000_000;
+const TIME_NS_MAX: u64 = 1_200_000_000_000;
 /// Clocks may be this wrong at most, either way: a node's clock still runs forward.
-const DRIFT_MAXIMUM_PPM: i32 = 900_000;
+const DRIFT_PPM_MAX: i32 = 900_000;
 
 /// Checks every limit and every reference of a script.
 pub(crate) fn check(script: &Script) -> Result<(), TapeError> {
@@ -46,25 +61,20 @@ pub(crate) fn check(script: &Script) -> Result<(), TapeError> {
     for (at, one) in script.plan.moves.iter().enumerate() {
         let place = format!("plan.moves[{at}]");
         known(nodes, one.to, || format!("{place}.to"))?;
-        within(&format!("{place}.at_ns"), one.at_ns, 0, TIME_MAXIMUM_NS)?;
+        within(&format!("{place}.at_ns"), one.at_ns, 0, TIME_NS_MAX)?;
         let goes_on = format!("{place}.former_goes_on_ns");
-        within(&goes_on, one.former_goes_on_ns, 0, TIME_MAXIMUM_NS)?;
+        within(&goes_on, one.former_goes_on_ns, 0, TIME_NS_MAX)?;
         let recovery_ns = one.recovery_ns.unwrap_or_default();
-        within(
-            &format!("{place}.recovery_ns"),
-            recovery_ns,
-            0,
-            TIME_MAXIMUM_NS,
-        )?;
+        within(&format!("{place}.recovery_ns"), recovery_ns, 0, TIME_NS_MAX)?;
     }
     check_operators(script)?;
     check_additions(script)?;
     check_what_comes_last(&script.plan)?;
     let splits = u64::try_from(script.plan.splits.len()).unwrap_or(u64::MAX);
-    within("plan.splits", splits, 0, SPLITS_MAXIMUM)?;
+    within("plan.splits", splits, 0, SPLITS_MAX)?;
     for (at, split) in script.plan.splits.iter().enumerate() {
         let place = format!("plan.splits[{at}].at_ns");
-        within(&place, split.at_ns, 0, TIME_MAXIMUM_NS)?;
+        within(&place, split.at_ns, 0, TIME_NS_MAX)?;
     }
     check_faults(&script.plan)?;
     for (at, strike) in script.strikes.iter().enumerate() {
@@ -86,14 +96,14 @@ fn check_what_comes_last(plan: &Plan) -> Result<(), TapeError> {
         let place = "plan.abandonment";
         known(nodes, abandonment.node, || format!("{place}.node"))?;
         let (writes, after) = (abandonment.writes, abandonment.after_ns);
-        within(&format!("{place}.writes"), writes, 0, WRITES_MAXIMUM)?;
-        within(&format!("{place}.after_ns"), after, 0, TIME_MAXIMUM_NS)?;
+        within(&format!("{place}.writes"), writes, 0, WRITES_MAX)?;
+        within(&format!("{place}.after_ns"), after, 0, TIME_NS_MAX)?;
     }
     if let Some(restoration) = &plan.restoration {
         let place = "plan.restoration";
         known(nodes, restoration.node, || format!("{place}.node"))?;
         let at_ns = restoration.image_at_ns;
-        within(&format!("{place}.image_at_ns"), at_ns, 0, TIME_MAXIMUM_NS)?;
+        within(&format!("{place}.image_at_ns"), at_ns, 0, TIME_NS_MAX)?;
     }
     if let Some(mix_up) = &plan.mix_up {
         let place = "plan.mix_up";
@@ -131,7 +141,7 @@ fn check_faults(plan: &Plan) -> Result<(), TapeError> {
     for (list, faults) in [("formation", &plan.formation), ("faults", &plan.faults)] {
         for (at, fault) in faults.iter().enumerate() {
             let place = format!("plan.{list}[{at}].at_ns");
-            within(&place, fault.at_ns, 0, TIME_MAXIMUM_NS)?;
+            within(&place, fault.at_ns, 0, TIME_NS_MAX)?;
             let mut action = fault.action.clone();
             if let FaultAction::AtPhase(_, phase, faults) = &action {
                 let place = format!("plan.{list}[{at}].action");
@@ -140,7 +150,7 @@ fn check_faults(plan: &Plan) -> Result<(), TapeError> {
                     return Err(TapeError::field(place, reason));
                 }
                 for later in faults {
-                    within(&place, later.at_ns, 0, TIME_MAXIMUM_NS)?;
+                    within(&place, later.at_ns, 0, TIME_NS_MAX)?;
                 }
             }
             if let Some(disk) = action.disk() {
@@ -174,7 +184,7 @@ fn check_operators(script: &Script) -> Result<(), TapeError> {
     let mut size = 2 * plan.containers;
     for (at, action) in plan.operators.iter().enumerate() {
         let place = |field: &str| format!("plan.operators[{at}].{field}");
-        within(&place("at_ns"), action.at_ns, 0, TIME_MAXIMUM_NS)?;
+        within(&place("at_ns"), action.at_ns, 0, TIME_NS_MAX)?;
         if let Some(node) = action.clone().node_mut() {
             known(plan.nodes, *node, || place("deed"))?;
         }
@@ -201,7 +211,7 @@ fn check_operators(script: &Script) -> Result<(), TapeError> {
                     &place("deed.resize.halves"),
                     *halves,
                     size.into(),
-                    HALVES_MAXIMUM,
+                    HALVES_MAX,
                 )?;
                 size = *halves;
                 continue;
@@ -210,12 +220,12 @@ fn check_operators(script: &Script) -> Result<(), TapeError> {
             OperatorDeed::Delete { disk } => (*disk, 1),
             OperatorDeed::Restart { .. } => continue,
             OperatorDeed::Drain { until_ns, .. } => {
-                within(&place("deed.drain.until_ns"), *until_ns, 0, TIME_MAXIMUM_NS)?;
+                within(&place("deed.drain.until_ns"), *until_ns, 0, TIME_NS_MAX)?;
                 continue;
             }
         };
-        within(&place("deed.disk"), disk, 1, OTHER_DISKS_MAXIMUM)?;
-        within(&place("deed.halves"), halves, 1, HALVES_MAXIMUM)?;
+        within(&place("deed.disk"), disk, 1, OTHER_DISKS_MAX)?;
+        within(&place("deed.halves"), halves, 1, HALVES_MAX)?;
     }
     Ok(())
 }
@@ -226,7 +236,7 @@ fn check_additions(script: &Script) -> Result<(), TapeError> {
     let mut seen = BTreeSet::from([NodeIndex(0)]);
     for (at, addition) in plan.additions.iter().enumerate() {
         let place = |field: &str| format!("plan.additions[{at}].{field}");
-        within(&place("at_ns"), addition.at_ns, 0, TIME_MAXIMUM_NS)?;
+        within(&place("at_ns"), addition.at_ns, 0, TIME_NS_MAX)?;
         known(plan.nodes, addition.node, || place("node"))?;
         if !seen.insert(addition.node) {
             let reason = format!("node {} is there already", addition.node);
@@ -260,21 +270,16 @@ fn within(
 
 fn check_shape(script: &Script) -> Result<(), TapeError> {
     let plan = &script.plan;
-    within("plan.nodes", plan.nodes, 1, NODES_MAXIMUM)?;
-    within("plan.racks", plan.racks, 1, NODES_MAXIMUM)?;
-    within("plan.data_centres", plan.data_centres, 1, NODES_MAXIMUM)?;
-    within("plan.pools", plan.pools, 1, POOLS_MAXIMUM)?;
+    within("plan.nodes", plan.nodes, 1, NODES_MAX)?;
+    within("plan.racks", plan.racks, 1, NODES_MAX)?;
+    within("plan.data_centres", plan.data_centres, 1, NODES_MAX)?;
+    within("plan.pools", plan.pools, 1, POOLS_MAX)?;
     within("plan.shards", plan.shards, 1, 64_u32)?;
     within("plan.containers", plan.containers, 1, 1_024_u32)?;
-    within("plan.clients", plan.clients, 1, CLIENTS_MAXIMUM)?;
-    within("plan.initiators", plan.initiators, 0, CLIENTS_MAXIMUM)?;
-    within(
-        "plan.safety.secs",
-        plan.safety.as_secs(),
-        0,
-        SAFETY_MAXIMUM_S,
-    )?;
-    within("plan.pause.secs", plan.pause.as_secs(), 0, SAFETY_MAXIMUM_S)?;
+    within("plan.clients", plan.clients, 1, CLIENTS_MAX)?;
+    within("plan.initiators", plan.initiators, 0, CLIENTS_MAX)?;
+    within("plan.safety.secs", plan.safety.as_secs(), 0, SAFETY_S_MAX)?;
+    within("plan.pause.secs", plan.pause.as_secs(), 0, SAFETY_S_MAX)?;
     if let Some(tunables) = &plan.tunables
         && let Err(problem) = tunables.check()
     {
@@ -298,10 +303,10 @@ fn check_shape(script: &Script) -> Result<(), TapeError> {
         "plan.hot_blocks",
         plan.hot_blocks,
         1,
-        plan.room().min(BLOCKS_MAXIMUM),
+        plan.room().min(BLOCKS_MAX),
     )?;
     for (at, drift) in plan.drift_ppm.iter().enumerate() {
-        let most = DRIFT_MAXIMUM_PPM;
+        let most = DRIFT_PPM_MAX;
         if !(-most..=most).contains(drift) {
             let reason = format!("{drift} is not within -{most} to {most}");
             return Err(TapeError::field(format!("plan.drift_ppm[{at}]"), reason));
@@ -316,7 +321,7 @@ fn most_blocks(plan: &Plan, operation: &ClientOperation) -> u64 {
         return plan.most_blocks();
     }
     let size = u64::from(plan.policy.block_size);
-    let piece = (PIECE_BYTES_MAXIMUM / size).min(PIECE_BLOCKS_MAXIMUM);
+    let piece = (PIECE_BYTES_MAX / size).min(PIECE_BLOCKS_MAX);
     let left = plan.container_bytes - plan.offset(operation.block) % plan.container_bytes;
     match left / size {
         before_border if before_border <= piece => before_border + piece,
@@ -326,14 +331,14 @@ fn most_blocks(plan: &Plan, operation: &ClientOperation) -> u64 {
 
 fn check_operations(script: &Script) -> Result<(), TapeError> {
     let operations = script.operations.as_deref().unwrap_or_default();
-    if operations.len() > OPERATIONS_MAXIMUM {
-        let reason = format!("{} are more than {OPERATIONS_MAXIMUM}", operations.len());
+    if operations.len() > OPERATIONS_MAX {
+        let reason = format!("{} are more than {OPERATIONS_MAX}", operations.len());
         return Err(TapeError::field("operations", reason));
     }
     let mut seen: BTreeSet<(ClientId, u64)> = BTreeSet::new();
     for (at, operation) in operations.iter().enumerate() {
         let place = |field: &str| format!("operations[{at}].{field}");
-        within(&place("at_ns"), operation.at_ns, 0, TIME_MAXIMUM_NS)?;
+        within(&place("at_ns"), operation.at_ns, 0, TIME_NS_MAX)?;
         known(script.plan.nodes, operation.node, || place("node"))?;
         let (first, most) = match operation.client {
             ClientId::FIRST_INITIATOR.. => {
@@ -349,7 +354,7 @@ fn check_operations(script: &Script) -> Result<(), TapeError> {
         let left = (window - operation.block % window).min(last - operation.block + 1);
         let most = left.min(most_blocks(&script.plan, operation));
         within(&place("count"), operation.count, 1, most)?;
-        within(&place("number"), operation.number, 0, NUMBERS_MAXIMUM - 2)?;
+        within(&place("number"), operation.number, 0, NUMBERS_MAX - 2)?;
         if !seen.insert((operation.id(), operation.number)) {
             let reason = "its client has this number already";
             return Err(TapeError::field(place("number"), reason));

@@ -20,7 +20,7 @@ const FORMAT: &str = "hedgerow tape";
 /// The version that is written, and the only one that is read.
 const VERSION: u64 = 1;
 /// No tape is longer; a million operations take about 100 MB.
-const LENGTH_MAXIMUM: u64 = 256 << 20;
+const LENGTH_MAX: u64 = 256 << 20;
 
 /// Why a tape could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +29,7 @@ pub enum TapeError {
     #[error("{0}")]
     File(#[from] std::io::Error),
     /// The file is too long.
-    #[error("a tape has at most {LENGTH_MAXIMUM} bytes, this has {0}")]
+    #[error("a tape has at most {LENGTH_MAX} bytes, this has {0}")]
     TooLong(u64),
     /// It is no JSON.
     #[error("this is no JSON: {0}; a tape is what `hedgerow-sim run --tape FILE` writes")]
@@ -126,7 +126,7 @@ impl Tape {
     /// [`TapeError`] as [`Tape::parse`] has it, or when there is no such file.
     pub fn read(path: &Path) -> Result<Self, TapeError> {
         let length = std::fs::metadata(path)?.len();
-        if length > LENGTH_MAXIMUM {
+        if length > LENGTH_MAX {
             return Err(TapeError::TooLong(length));
         }
         Self::parse(&std::fs::read_to_string(path)?)

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use serde_json::Value;
 
 use crate::scenario::{
-    ClientId, ClientOperation, Deed, Move, OperatorAction, OperatorDeed, Plan, Release, Specialist,
+    ClientId, ClientOperation, Move, Op, OperatorAction, OperatorDeed, Plan, Release, Specialist,
     Tunables,
 };
 use crate::world::{
@@ -22,7 +22,7 @@ pub fn describe(tape: &Tape) -> String {
     let plan = &tape.script.plan;
     let mut text = shape(plan);
     if let Some(mutant) = &tape.mutant {
-        push(&mut text, &format!("planted bug: {mutant}"));
+        push(&mut text, &format!("mutant: {mutant}"));
     }
     for strike in &tape.script.strikes {
         push(&mut text, &format!("struck: {}", strike_words(strike)));
@@ -266,12 +266,12 @@ fn operation_words(operation: &ClientOperation, seen: bool) -> (u64, String, Str
         count => format!("{} to {}", operation.block, operation.block + count - 1),
     };
     let what = match operation.deed {
-        Deed::Read => format!("reads block {block}"),
-        Deed::Write => format!("writes block {block}"),
-        Deed::WriteThenCancel { after_us } => {
+        Op::Read => format!("reads block {block}"),
+        Op::Write => format!("writes block {block}"),
+        Op::WriteThenCancel { after_us } => {
             format!("writes block {block} and cancels after {after_us} us")
         }
-        Deed::Zero => format!("zeroes block {block}"),
+        Op::Zero => format!("zeroes block {block}"),
     };
     let tag = match seen {
         true => format!(" (tag {})", operation.tag()),

@@ -19,14 +19,17 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::scenario::{Failure, FailureKind, Report, Script};
 
 pub(crate) use check::check;
-pub use check::{
-    BLOCKS_MAXIMUM, CLIENTS_MAXIMUM, NODES_MAXIMUM, OPERATIONS_MAXIMUM, PIECE_BYTES_MAXIMUM,
-};
+pub use check::{BLOCKS_MAX, CLIENTS_MAX, NODES_MAX, OPERATIONS_MAX, PIECE_BYTES_MAX};
 pub use format::TapeError;
 pub use listing::describe;
 
+#[expect(deprecated, reason = "former names stay exported")]
+pub use check::{
+    BLOCKS_MAXIMUM, CLIENTS_MAXIMUM, NODES_MAXIMUM, OPERATIONS_MAXIMUM, PIECE_BYTES_MAXIMUM,
+};
+
 /// So many other seeds are tried where a tape no longer fails under its own. Of the twelve tapes of
-/// planted bugs that were kept when this was chosen, eleven fail under one of these, too, and nine
+/// mutants that were kept when this was chosen, eleven fail under one of these, too, and nine
 /// under one of the first dozen.
 pub const OTHER_SEEDS: u64 = 24;
 
@@ -71,7 +74,7 @@ impl From<&Failure> for Verdict {
 pub struct Tape {
     /// The commit of the simulator that ran it.
     pub commit: String,
-    /// The planted bug that it shows, if it is not one of the code as it stands.
+    /// The mutant that it shows, if it is not one of the code as it stands.
     pub mutant: Option<String>,
     /// How the run failed, if it did.
     pub failure: Option<Verdict>,

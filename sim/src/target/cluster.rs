@@ -21,7 +21,7 @@ use crate::world::{DiskFaults, LinkTally, NodeIndex, NodeStatus, Survival, World
 use super::repeated::WrongClock;
 
 /// A store that is refused is refused within this time of the start.
-const REFUSAL_LIMIT: Duration = Duration::from_secs(8);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Shards of the cluster, as processes under test have them.
 const SHARDS: u32 = 2;
 /// How much slower than an SSD a disk is where power is lost: like a hard disk, so that what is
@@ -218,7 +218,7 @@ impl SimCluster {
 
     /// A node that refuses its damaged store is wiped and joins anew, as its message advises.
     async fn replace_refused(&self) {
-        self.env().sleep(REFUSAL_LIMIT).await;
+        self.env().sleep(REFUSAL_TIMEOUT).await;
         self.note_ends();
         for index in self.cluster.indexes() {
             let absent = !self.cluster.has_appeared(index);

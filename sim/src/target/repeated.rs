@@ -13,7 +13,7 @@ use crate::world::{Crash, NodeIndex, World};
 use super::cluster::SimCluster;
 
 /// A clean stop that takes longer is a hang; the limit of the target `processes`.
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_POLL: Duration = Duration::from_millis(50);
 /// How often links that break connections may do so.
 const BREAK_PERIOD: Duration = Duration::from_millis(250);
@@ -163,7 +163,7 @@ impl SimCluster {
             return Struck::No("it never began".to_owned());
         };
         let index = NodeIndex(node);
-        let give_up = self.env().now() + STOP_LIMIT;
+        let give_up = self.env().now() + STOP_TIMEOUT;
         while !stopped.load(Ordering::Relaxed) && self.env().now() < give_up {
             self.env().sleep(STOP_POLL).await;
         }
@@ -175,7 +175,7 @@ impl SimCluster {
         if in_time {
             Struck::Yes("stopped in order, started again".to_owned())
         } else {
-            let seconds = STOP_LIMIT.as_secs();
+            let seconds = STOP_TIMEOUT.as_secs();
             Struck::No(format!("it did not stop within {seconds} s"))
         }
     }

@@ -7,13 +7,13 @@
 use hedgerow_jepsen::report::pack::{Column, Pack, Texts};
 use serde_json::{Value, json};
 
-use super::PAGE_MAXIMUM_BYTES;
+use super::PAGE_BYTES_MAX;
 use crate::world::{EventKind, TraceEvent};
 
 /// Pieces of the run for which messages are counted, whether or not they are kept.
 const DENSITY_PIECES: u64 = 2_048;
 /// Above so many messages their times are kept in microseconds.
-const EXACT_MESSAGES_MAXIMUM: usize = 150_000;
+const EXACT_MESSAGES_MAX: usize = 150_000;
 
 /// The words of what lies nearest to the failure are worth more than messages far from it.
 const WORDS_MINIMUM_BYTES: usize = 3 << 20;
@@ -39,7 +39,7 @@ impl Budget {
         self.words = (self.words / 4).max(WORDS_MINIMUM_BYTES);
         if few {
             // A page twice too large keeps somewhat less than half.
-            let share = (PAGE_MAXIMUM_BYTES * 90 / bytes.max(1)).min(80);
+            let share = (PAGE_BYTES_MAX * 90 / bytes.max(1)).min(80);
             self.messages = self.messages * share / 100;
             self.lines = self.lines * 3 / 4;
             self.disk_calls /= 2;
@@ -104,7 +104,7 @@ impl<'a> Recorded<'a> {
         let messages = nearest(&self.messages, budget.messages, self.focus_ns);
         let lines = nearest(&self.lines, budget.lines, self.focus_ns);
         let disk = nearest(&self.disk, budget.disk_calls, self.focus_ns);
-        let unit_ns = if messages.len() > EXACT_MESSAGES_MAXIMUM {
+        let unit_ns = if messages.len() > EXACT_MESSAGES_MAX {
             1_000
         } else {
             1

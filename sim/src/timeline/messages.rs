@@ -13,7 +13,7 @@ use hedgerow_protocol::{
 };
 
 /// Characters of detail kept: more than a line shows.
-const DETAIL_MAXIMUM: usize = 240;
+const DETAIL_MAX: usize = 240;
 /// Variants that say little without the one inside them.
 const WRAPPERS: [&str; 7] = [
     "GroupRequest",
@@ -111,7 +111,7 @@ fn split_word(text: &str) -> (String, &str) {
 
 fn cut(text: &str) -> &str {
     text.char_indices()
-        .nth(DETAIL_MAXIMUM)
+        .nth(DETAIL_MAX)
         .map_or(text, |(end, _)| &text[..end])
 }
 
@@ -120,7 +120,7 @@ struct Limited(String);
 
 impl Write for Limited {
     fn write_str(&mut self, text: &str) -> std::fmt::Result {
-        if self.0.len() + text.len() > DETAIL_MAXIMUM {
+        if self.0.len() + text.len() > DETAIL_MAX {
             self.0.push_str(cut(text));
             return Err(std::fmt::Error);
         }

@@ -4,12 +4,12 @@
 //! The drawing is done by `assets/`, on the widgets that `hedgerow-jepsen`'s reports share.
 //!
 //! Invariants: the page is a function of the script and the report; it stays below
-//! [`PAGE_MAXIMUM_BYTES`] however long the run was, and says what it leaves out. It judges nothing:
+//! [`PAGE_BYTES_MAX`] however long the run was, and says what it leaves out. It judges nothing:
 //! the violating operations are those that the checker names.
 
 mod columns;
-mod deeds;
 mod messages;
+mod ops;
 mod spans;
 #[cfg(test)]
 mod tests;
@@ -29,17 +29,20 @@ pub use messages::describe;
 use spans::Span;
 
 /// A page can be mailed and opens at once.
-pub const PAGE_MAXIMUM_BYTES: usize = 5_000_000;
+pub const PAGE_BYTES_MAX: usize = 5_000_000;
+/// The former name of `PAGE_BYTES_MAX`.
+#[deprecated(note = "renamed to `PAGE_BYTES_MAX`")]
+pub const PAGE_MAXIMUM_BYTES: usize = PAGE_BYTES_MAX;
 /// Lines of the log that a page keeps at first.
-const LINES_MAXIMUM: usize = 100_000;
+const LINES_MAX: usize = 100_000;
 /// Disk calls that a page keeps at first.
-const DISK_CALLS_MAXIMUM: usize = 200_000;
+const DISK_CALLS_MAX: usize = 200_000;
 /// Bytes of messages' words at first; a tenth is left of them when they are compressed.
-const WORDS_MAXIMUM_BYTES: usize = 24 << 20;
+const WORDS_BYTES_MAX: usize = 24 << 20;
 /// Faults that a page has at most: the last ones.
-const FAULTS_MAXIMUM: usize = 5_000;
+const FAULTS_MAX: usize = 5_000;
 /// Times that the budget is cut before the page is taken as it is: by then it keeps next to nothing.
-const CUTS_MAXIMUM: u32 = 12;
+const CUTS_MAX: u32 = 12;
 
 /// What was run, for the page's head.
 #[derive(Debug, Clone)]
@@ -50,7 +53,7 @@ pub struct Subject<'a> {
     pub command: String,
     /// The code's commit.
     pub commit: &'a str,
-    /// The planted bug.
+    /// The mutant.
     pub mutant: Option<&'a str>,
     /// What a reader should know besides.
     pub remarks: Vec<String>,
@@ -71,12 +74,12 @@ pub fn page(script: &Script, report: &Report, subject: &Subject<'_>) -> String {
     let recorded = Recorded::new(&report.recorded, focus_ns, end_ns);
     let mut budget = Budget {
         messages: recorded.messages(),
-        words: WORDS_MAXIMUM_BYTES,
-        lines: LINES_MAXIMUM,
-        disk_calls: DISK_CALLS_MAXIMUM,
+        words: WORDS_BYTES_MAX,
+        lines: LINES_MAX,
+        disk_calls: DISK_CALLS_MAX,
     };
     let mut html = String::new();
-    for _ in 0..CUTS_MAXIMUM {
+    for _ in 0..CUTS_MAX {
         html = render(
             script,
             report,
@@ -84,7 +87,7 @@ pub fn page(script: &Script, report: &Report, subject: &Subject<'_>) -> String {
             witness.as_ref(),
             (&recorded, budget),
         );
-        if html.len() <= PAGE_MAXIMUM_BYTES {
+        if html.len() <= PAGE_BYTES_MAX {
             break;
         }
         budget.cut(html.len());
@@ -125,7 +128,7 @@ fn render(
     let shape = operations::pack(&report.history.to_history(), &marked, &mut pack);
     let kept = recorded.pack(budget, &mut pack);
     let faults = spans::spans(&report.applied, &report.stages, end_ns(report));
-    let faults_left_out = faults.len().saturating_sub(FAULTS_MAXIMUM);
+    let faults_left_out = faults.len().saturating_sub(FAULTS_MAX);
     let faults = faults[faults_left_out..].iter().map(Span::json);
     let failure = report.verdict.as_ref().err();
     let meta = json!({

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::world::{FaultAction, NodeIndex, TimedFault};
 
-use super::deeds::{TEXT_MAXIMUM, breaks, ends, lasts};
+use super::ops::{TEXT_MAX, breaks, ends, lasts};
 
 /// The stages that begin with the end of every fault until then.
 const HEALED: [&str; 2] = ["nodes away", "healed"];
@@ -38,7 +38,7 @@ impl Span {
         }
         let mut all = String::new();
         for (nodes, text) in &self.texts {
-            if all.len() >= TEXT_MAXIMUM {
+            if all.len() >= TEXT_MAX {
                 break;
             }
             if !all.is_empty() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hedgerow_jepsen::check::{BlockHistory, BlockOp, Outcome};
 
-use super::{PAGE_MAXIMUM_BYTES, Subject, page};
+use super::{PAGE_BYTES_MAX, Subject, page};
 use crate::scenario::{Failure, Plan, Report, Script};
 use crate::world::{Crash, EventKind, FaultAction, NodeIndex, TimedFault, TraceEvent};
 
@@ -138,7 +138,7 @@ fn a_million_messages_fit_a_page() {
     let recorded = (0..COUNT).map(|number| message(number, COUNT)).collect();
     let report = report(recorded, BlockHistory::new(), Ok(()));
     let html = page(&Script::from(Plan::plain()), &report, &subject());
-    assert!(html.len() <= PAGE_MAXIMUM_BYTES, "{} bytes", html.len());
+    assert!(html.len() <= PAGE_BYTES_MAX, "{} bytes", html.len());
     let kept = |name: &str| -> u64 {
         let (_, rest) = html
             .split_once(&format!("\"{name}\":"))

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::seeds::Dice;
+use super::seeds::Rng;
 
 /// A page of contents.
 pub(super) const PAGE_BYTES: u64 = 4_096;
@@ -244,9 +244,9 @@ impl CachedFile {
     }
 
     /// Writes some sectors of `data` only, at random: a write that failed.
-    pub(super) fn write_partly(&mut self, offset: u64, data: &Bytes, at_ns: u64, dice: Dice) {
+    pub(super) fn write_partly(&mut self, offset: u64, data: &Bytes, at_ns: u64, rng: Rng) {
         for (number, (at, part)) in sectors(offset, data).enumerate() {
-            if dice.chance(long(number), 500_000) {
+            if rng.chance(long(number), 500_000) {
                 self.write(at, data.slice(part), at_ns);
             }
         }
@@ -374,7 +374,7 @@ impl CachedFile {
     }
 
     /// The power fails. What is left is durable.
-    pub(super) fn power_loss(&mut self, survival: Survival, dice: Dice) {
+    pub(super) fn power_loss(&mut self, survival: Survival, rng: Rng) {
         let mut left = std::mem::take(&mut self.cache);
         for (page, durable) in std::mem::take(&mut self.shadow) {
             match durable {
@@ -384,7 +384,7 @@ impl CachedFile {
         }
         left.length = self.durable_length;
         let pending = std::mem::take(&mut self.pending);
-        let point = dice.below(u64::MAX, long(pending.len()) + 1);
+        let point = rng.below(u64::MAX, long(pending.len()) + 1);
         for (
             number,
             Pending {
@@ -392,17 +392,17 @@ impl CachedFile {
             },
         ) in pending.iter().enumerate()
         {
-            let dice = dice.of(long(number));
+            let rng = rng.of(long(number));
             let (whole, torn) = match survival {
                 _ if *durable => (true, false),
                 Survival::Everything => (true, false),
                 Survival::Nothing => (false, false),
                 Survival::Prefix => (long(number) < point, long(number) == point),
                 Survival::Suffix => (long(number) >= point, false),
-                Survival::Changes => (dice.chance(0, 500_000), false),
-                Survival::Sectors => (dice.chance(0, 200_000), true),
+                Survival::Changes => (rng.chance(0, 500_000), false),
+                Survival::Sectors => (rng.chance(0, 200_000), true),
             };
-            leave(&mut left, change, whole, torn, dice);
+            leave(&mut left, change, whole, torn, rng);
         }
         self.durable_length = left.length;
         self.cache = left;
@@ -445,7 +445,7 @@ impl CachedFile {
 }
 
 /// Leaves a change on the medium: whole, torn at random sectors, or not at all.
-fn leave(left: &mut Sparse, change: &Change, whole: bool, torn: bool, dice: Dice) {
+fn leave(left: &mut Sparse, change: &Change, whole: bool, torn: bool, rng: Rng) {
     match change {
         Change::Resize { length } if whole => left.resize(*length),
         Change::Resize { .. } => {}
@@ -454,12 +454,12 @@ fn leave(left: &mut Sparse, change: &Change, whole: bool, torn: bool, dice: Dice
             // The length and the data are made durable apart from each other.
             let end = offset + long(data.len());
             let grows = end > left.length;
-            if grows && dice.chance(1, 500_000) {
+            if grows && rng.chance(1, 500_000) {
                 left.resize(end);
             }
-            let rate_ppm = [100_000, 500_000, 900_000][position(dice.below(2, 3))];
+            let rate_ppm = [100_000, 500_000, 900_000][position(rng.below(2, 3))];
             for (number, (at, part)) in sectors(*offset, data).enumerate() {
-                if dice.chance(3 + long(number), rate_ppm) {
+                if rng.chance(3 + long(number), rate_ppm) {
                     left.write(at, &data.slice(part));
                 }
             }
@@ -520,29 +520,29 @@ mod tests {
 
     /// Random changes and syncs, some of which overlap; then the power fails.
     fn compare(seed: u64, survival: Survival) -> (CachedFile, Model) {
-        let dice = Dice::new(seed, "cached file");
+        let rng = Rng::new(seed, "cached file");
         let (mut file, mut model) = (CachedFile::default(), Model::default());
         for step in 0..60 {
-            let dice = dice.of(step);
+            let rng = rng.of(step);
             // Some changes complete only after the next syncs have begun.
-            let completes_ns = step + dice.below(1, 2) * 3;
-            match dice.below(0, 10) {
+            let completes_ns = step + rng.below(1, 2) * 3;
+            match rng.below(0, 10) {
                 0 | 1 => {
                     file.sync(step);
                     model.sync(step);
                 }
-                2 if step > 50 || dice.chance(9, 300_000) => {
-                    let length = dice.below(2, 20_000);
+                2 if step > 50 || rng.chance(9, 300_000) => {
+                    let length = rng.below(2, 20_000);
                     file.resize(length, completes_ns);
                     model.change(completes_ns, Change::Resize { length });
                 }
                 _ => {
-                    let (offset, size) = (dice.below(2, 16_000), 1 + dice.below(3, 6_000));
+                    let (offset, size) = (rng.below(2, 16_000), 1 + rng.below(3, 6_000));
                     let byte = u8::try_from(step + 1).expect("few steps");
                     let data = Bytes::from(vec![byte; position(size)]);
                     file.write(offset, data.clone(), completes_ns);
                     model.change(completes_ns, Change::Write { offset, data });
-                    if dice.chance(4, 300_000) {
+                    if rng.chance(4, 300_000) {
                         file.sync_change(file.last_change().expect("a write is a change"));
                         model.0.last_mut().expect("it was added").1 = true;
                     }
@@ -551,7 +551,7 @@ mod tests {
             let seen = model.contents(false);
             assert_eq!(whole(&file, false), seen, "seed {seed}, step {step}");
         }
-        file.power_loss(survival, dice);
+        file.power_loss(survival, rng);
         (file, model)
     }
 

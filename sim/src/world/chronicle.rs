@@ -9,7 +9,7 @@ use super::World;
 use super::faults::{FaultAction, TimedFault};
 
 /// Deeds that are kept at most; the first ones.
-const DEEDS_MAXIMUM: usize = 100_000;
+const OPS_MAX: usize = 100_000;
 
 /// The deeds of one run. Whoever makes the world keeps a handle.
 #[derive(Debug, Clone, Default)]
@@ -37,7 +37,7 @@ impl World {
             return;
         }
         let mut deeds = self.0.config.chronicle.lock();
-        if deeds.len() < DEEDS_MAXIMUM {
+        if deeds.len() < OPS_MAX {
             deeds.push(TimedFault {
                 at_ns: self.now_ns(),
                 action: action.clone(),

@@ -15,8 +15,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use super::World;
 use super::link::LinkState;
 use super::network::NetworkSpec;
-use super::node::Life;
-use super::seeds::Dice;
+use super::node::Incarnation;
+use super::seeds::Rng;
 use super::topology::NodeIndex;
 use super::trace::EventKind;
 
@@ -43,8 +43,8 @@ pub(super) enum Packet {
 /// One connection.
 pub(super) struct Connection {
     pub(super) kind: StreamKind,
-    pub(super) lives: [Arc<Life>; 2],
-    dice: Dice,
+    pub(super) lives: [Arc<Incarnation>; 2],
+    rng: Rng,
     spec: NetworkSpec,
     ends: Mutex<[End; 2]>,
 }
@@ -127,14 +127,14 @@ fn flipped(parts: &[Bytes], bit: u64) -> Vec<Bytes> {
 impl Connection {
     pub(super) fn new(
         kind: StreamKind,
-        lives: [Arc<Life>; 2],
-        dice: Dice,
+        lives: [Arc<Incarnation>; 2],
+        rng: Rng,
         spec: NetworkSpec,
     ) -> Arc<Self> {
         Arc::new(Self {
             kind,
             lives,
-            dice,
+            rng,
             spec,
             ends: Mutex::default(),
         })
@@ -406,11 +406,11 @@ impl Connection {
         }
         let number = u64::try_from(end).expect("0 or 1") + 2 * own.reads;
         own.reads += 1;
-        let dice = self.dice.of(number);
+        let rng = self.rng.of(number);
         let mut limit = maximum.min(own.inbox_bytes);
-        if dice.chance(0, self.spec.short_read_ppm) {
+        if rng.chance(0, self.spec.short_read_ppm) {
             let bound = u64::try_from(limit).expect("a length fits 64 bits");
-            limit = 1 + usize::try_from(dice.below(1, bound)).expect("below a length");
+            limit = 1 + usize::try_from(rng.below(1, bound)).expect("below a length");
         }
         let bytes = take(&mut own.inbox, limit);
         own.inbox_bytes -= bytes.len();

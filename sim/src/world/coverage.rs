@@ -14,7 +14,7 @@ use super::World;
 use super::disk_faults::DiskFaults;
 use super::faults::DiskFault;
 use super::link::{LinkRules, LinkState, Passage};
-use super::node::{Life, Node};
+use super::node::{Incarnation, Node};
 use super::topology::NodeIndex;
 
 macro_rules! kinds {
@@ -138,7 +138,7 @@ impl World {
     }
 
     /// A phase begins or ends in a life.
-    pub(super) fn phase(&self, node: &Node, life: &Life, phase: Phase, begins: bool) {
+    pub(super) fn phase(&self, node: &Node, life: &Incarnation, phase: Phase, begins: bool) {
         let count = &life.phases.0[phase as usize];
         if !begins {
             count.fetch_sub(1, Ordering::Relaxed);
@@ -161,7 +161,7 @@ impl World {
         }
     }
 
-    pub(super) fn struck_life(&self, kind: FaultKind, life: &Life) {
+    pub(super) fn struck_life(&self, kind: FaultKind, life: &Incarnation) {
         for phase in life.phases.present() {
             self.0.coverage.add(kind, phase);
         }

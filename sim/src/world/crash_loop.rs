@@ -34,9 +34,9 @@ impl World {
     fn crash_again(&self, node: NodeIndex, number: FaultNumber, rule: CrashLoop) {
         let is_up = self.node(node).life().is_some();
         let wait_ns = if is_up {
-            let dice = self.dice("crash-loop").of(u64::from(node.0));
-            let dice = dice.of(u64::from(self.incarnation(node)));
-            dice.below(0, rule.life_ns)
+            let rng = self.rng("crash-loop").of(u64::from(node.0));
+            let rng = rng.of(u64::from(self.incarnation(node)));
+            rng.below(0, rule.life_ns)
         } else {
             rule.down_ns
         };

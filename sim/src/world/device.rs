@@ -19,7 +19,7 @@ use super::disk_faults::{DiskArea, DiskFaults, HESITATION, StandingFaults, SyncM
 use super::faults::{DiskCall, DiskCallId, DiskFault};
 use super::file_system::{FileId, FileSystem};
 use super::rot::WrittenPlaces;
-use super::seeds::Dice;
+use super::seeds::Rng;
 use super::topology::NodeIndex;
 
 // Tags one to five, eight and eleven are those of `disk_faults`.
@@ -70,7 +70,7 @@ pub(super) struct Device {
     pub(super) name: String,
     /// Where it is.
     node: NodeIndex,
-    pub(super) dice: Dice,
+    pub(super) rng: Rng,
     spec: DiskSpec,
     /// Whether [`Self::write_durably`] is to be had.
     pub(super) writes_durably: bool,
@@ -121,13 +121,13 @@ pub(super) struct Taken<T> {
 
 impl Device {
     pub(super) fn new(world: &World, node: NodeIndex, name: &str, spec: DiskSpec) -> Self {
-        let dice = Dice::new(world.seed(), "disk").of(xxh3_64(name.as_bytes()));
+        let rng = Rng::new(world.seed(), "disk").of(xxh3_64(name.as_bytes()));
         Self {
             name: name.to_owned(),
             node,
-            dice,
+            rng,
             spec,
-            writes_durably: dice.chance(TAG_DURABLE_WRITES, DURABLE_WRITES_PPM),
+            writes_durably: rng.chance(TAG_DURABLE_WRITES, DURABLE_WRITES_PPM),
             state: Mutex::new(DeviceState {
                 files: FileSystem::new(spec.capacity_bytes),
                 written: WrittenPlaces::default(),
@@ -156,34 +156,34 @@ impl Device {
         state: &mut DeviceState,
         (path, path_hash): (&str, u64),
         call: DiskCall,
-    ) -> (Dice, Option<DiskFault>) {
+    ) -> (Rng, Option<DiskFault>) {
         let count = state.numbers.entry((path_hash, call)).or_insert(0);
         let number = *count;
         *count += 1;
-        let dice = self.dice.of(path_hash).of(call as u64).of(number);
+        let rng = self.rng.of(path_hash).of(call as u64).of(number);
         let id = || DiskCallId {
             disk: self.name.clone(),
             path: path.to_owned(),
             call,
             number,
         };
-        let by_chance = || state.wrong.chance(dice, call, path);
+        let by_chance = || state.wrong.chance(rng, call, path);
         let fault = world.0.faults.disk_call(id, by_chance);
         if let Some(fault) = fault {
             world.disk_struck(self.node, fault);
         }
-        (dice, fault)
+        (rng, fault)
     }
 
     /// When a call begun at `now_ns` comes back: it waits for a free channel, then for the medium.
-    fn serve(&self, state: &mut DeviceState, now_ns: u64, base_ns: u64, dice: Dice) -> (u64, u64) {
+    fn serve(&self, state: &mut DeviceState, now_ns: u64, base_ns: u64, rng: Rng) -> (u64, u64) {
         let jitter = u64::from(self.spec.jitter_ppm) * (base_ns / 1_000) / 1_000;
         let mut slow = u64::from(state.faults.slow_factor.max(1));
-        if dice.chance(TAG_HESITATION, state.faults.hesitation_ppm) {
+        if rng.chance(TAG_HESITATION, state.faults.hesitation_ppm) {
             // Not slower still where all calls are: one would outlast the fault by minutes.
             slow = slow.max(HESITATION);
         }
-        let work_ns = (base_ns + dice.below(TAG_JITTER, jitter + 1)).max(1) * slow;
+        let work_ns = (base_ns + rng.below(TAG_JITTER, jitter + 1)).max(1) * slow;
         let channel = state
             .channels
             .iter_mut()
@@ -207,10 +207,10 @@ impl Device {
     ) -> Taken<Bytes> {
         let mut state = self.lock();
         let path = (handle.path.as_str(), handle.path_hash);
-        let (dice, fault) = self.draw(world, &mut state, path, DiskCall::Read);
+        let (rng, fault) = self.draw(world, &mut state, path, DiskCall::Read);
         let bytes = u64::try_from(length).expect("a length fits 64 bits");
         let base_ns = self.spec.read_ns + self.pages_ns(bytes);
-        let (done_ns, work_ns) = self.serve(&mut state, world.now_ns(), base_ns, dice);
+        let (done_ns, work_ns) = self.serve(&mut state, world.now_ns(), base_ns, rng);
         let fails = state.faults.lost || fault == Some(DiskFault::Error);
         let file = state.files.file(handle.file);
         let result = if fails || !file.is_readable(offset, length) {
@@ -250,11 +250,11 @@ impl Device {
     ) -> Taken<()> {
         let mut state = self.lock();
         let path = (handle.path.as_str(), handle.path_hash);
-        let (dice, fault) = self.draw(world, &mut state, path, DiskCall::Write);
+        let (rng, fault) = self.draw(world, &mut state, path, DiskCall::Write);
         let bytes = u64::try_from(data.len()).expect("a length fits 64 bits");
         let base_ns = self.spec.write_ns + self.pages_ns(bytes);
         let now_ns = world.now_ns();
-        let (done_ns, work_ns) = self.serve(&mut state, now_ns, base_ns, dice);
+        let (done_ns, work_ns) = self.serve(&mut state, now_ns, base_ns, rng);
         let at_ns = if immediate { now_ns } else { done_ns };
         if state.faults.lost {
             let result = Err(state.fail(&handle.path, "write", "no such device"));
@@ -271,7 +271,7 @@ impl Device {
                 state
                     .files
                     .file(handle.file)
-                    .write_partly(offset, data, at_ns, dice);
+                    .write_partly(offset, data, at_ns, rng);
                 Err(state.fail(&handle.path, "write", "input/output error"))
             }
             Some(DiskFault::Phantom) => Ok(true),
@@ -315,8 +315,8 @@ impl Device {
         let change = last().filter(|_| last() != before);
         let mut state = self.lock();
         let path = (handle.path.as_str(), handle.path_hash);
-        let (dice, fault) = self.draw(world, &mut state, path, DiskCall::Sync);
-        let (done_ns, work_ns) = self.serve(&mut state, written.done_ns, self.spec.sync_ns, dice);
+        let (rng, fault) = self.draw(world, &mut state, path, DiskCall::Sync);
+        let (done_ns, work_ns) = self.serve(&mut state, written.done_ns, self.spec.sync_ns, rng);
         let (failed, lied) = state.sync_outcome(fault);
         let result = written.result.and_then(|()| match failed {
             true => Err(state.fail(&handle.path, "write", "input/output error")),
@@ -352,9 +352,9 @@ impl Device {
     ) -> Taken<()> {
         let mut state = self.lock();
         let path = (handle.path.as_str(), handle.path_hash);
-        let (dice, fault) = self.draw(world, &mut state, path, DiskCall::Resize);
+        let (rng, fault) = self.draw(world, &mut state, path, DiskCall::Resize);
         let now_ns = world.now_ns();
-        let (done_ns, work_ns) = self.serve(&mut state, now_ns, self.spec.write_ns, dice);
+        let (done_ns, work_ns) = self.serve(&mut state, now_ns, self.spec.write_ns, rng);
         let at_ns = if immediate { now_ns } else { done_ns };
         let result = if state.faults.lost || fault == Some(DiskFault::Error) {
             Err(state.fail(&handle.path, "resize", "input/output error"))
@@ -374,11 +374,11 @@ impl Device {
     pub(super) fn begin_sync(&self, world: &World, handle: &Handle) -> Taken<()> {
         let mut state = self.lock();
         let path = (handle.path.as_str(), handle.path_hash);
-        let (dice, fault) = self.draw(world, &mut state, path, DiskCall::Sync);
+        let (rng, fault) = self.draw(world, &mut state, path, DiskCall::Sync);
         let now_ns = world.now_ns();
         let dirty = state.files.file(handle.file).dirty_bytes(now_ns);
         let base_ns = self.spec.sync_ns + self.pages_ns(dirty);
-        let (done_ns, work_ns) = self.serve(&mut state, now_ns, base_ns, dice);
+        let (done_ns, work_ns) = self.serve(&mut state, now_ns, base_ns, rng);
         let (failed, lied) = state.sync_outcome(fault);
         let error = failed.then(|| state.fail(&handle.path, "sync", "input/output error"));
         let fault = if lied {
@@ -415,9 +415,9 @@ impl Device {
     ) -> Taken<T> {
         let mut state = self.lock();
         let key = (path, xxh3_64(path.as_bytes()));
-        let (dice, fault) = self.draw(world, &mut state, key, DiskCall::Name);
+        let (rng, fault) = self.draw(world, &mut state, key, DiskCall::Name);
         let now_ns = world.now_ns();
-        let (done_ns, work_ns) = self.serve(&mut state, now_ns, self.spec.write_ns, dice);
+        let (done_ns, work_ns) = self.serve(&mut state, now_ns, self.spec.write_ns, rng);
         let result = if state.faults.lost || fault == Some(DiskFault::Error) {
             Err(state.fail(path, operation, "input/output error"))
         } else {
@@ -512,10 +512,10 @@ impl Device {
     /// The power fails.
     pub(super) fn power_loss(&self) -> Survival {
         let mut state = self.lock();
-        let dice = self.dice.of(u64::MAX).of(state.power_losses);
+        let rng = self.rng.of(u64::MAX).of(state.power_losses);
         state.power_losses += 1;
         state.written.forget();
-        let survival = state.faults.survival.unwrap_or(match dice.below(0, 8) {
+        let survival = state.faults.survival.unwrap_or(match rng.below(0, 8) {
             0 => Survival::Nothing,
             1 => Survival::Everything,
             2 => Survival::Prefix,
@@ -523,7 +523,7 @@ impl Device {
             4 | 5 => Survival::Changes,
             _ => Survival::Sectors,
         });
-        state.files.power_loss(survival, dice.of(1));
+        state.files.power_loss(survival, rng.of(1));
         state.channels.fill(0);
         survival
     }
@@ -613,7 +613,7 @@ impl Device {
     /// The contents as a power loss that spares everything would leave them.
     pub(super) fn image(&self) -> FileSystem {
         let mut files = self.lock().files.clone();
-        files.power_loss(Survival::Everything, self.dice);
+        files.power_loss(Survival::Everything, self.rng);
         files
     }
 
@@ -624,7 +624,7 @@ impl Device {
     /// Durably, and so is everything else then.
     pub(super) fn restore_files(&self, image: &FileSystem, area: DiskArea) {
         let files = &mut self.lock().files;
-        files.power_loss(Survival::Everything, self.dice);
+        files.power_loss(Survival::Everything, self.rng);
         files.take_over(image, |path| area.holds(path));
     }
 }

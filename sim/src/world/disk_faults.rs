@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::cached_file::Survival;
 use super::device::TAG_PLACE;
 use super::faults::{DiskCall, DiskFault, FaultNumber};
-use super::seeds::Dice;
+use super::seeds::Rng;
 
 const TAG_ERROR: u64 = 1;
 const TAG_PHANTOM: u64 = 2;
@@ -173,52 +173,52 @@ impl StandingFaults {
     }
 
     /// The fault that chance has for a call on `path`, each fault's by itself.
-    pub(super) fn chance(&self, dice: Dice, call: DiskCall, path: &str) -> Option<DiskFault> {
-        let of = |dice, faults: &DiskFaults| {
+    pub(super) fn chance(&self, rng: Rng, call: DiskCall, path: &str) -> Option<DiskFault> {
+        let of = |rng, faults: &DiskFaults| {
             let struck = faults.area.holds(path);
-            struck.then(|| chance(dice, call, faults)).flatten()
+            struck.then(|| chance(rng, call, faults)).flatten()
         };
-        of(dice, &self.set).or_else(|| {
+        of(rng, &self.set).or_else(|| {
             let mut standing = self.standing.iter();
-            standing.find_map(|(number, faults)| of(dice.of(u64::from(number.0)), faults))
+            standing.find_map(|(number, faults)| of(rng.of(u64::from(number.0)), faults))
         })
     }
 }
 
 /// The fault that chance has for a call, if any.
-fn chance(dice: Dice, call: DiskCall, faults: &DiskFaults) -> Option<DiskFault> {
+fn chance(rng: Rng, call: DiskCall, faults: &DiskFaults) -> Option<DiskFault> {
     let error_ppm = match call {
         DiskCall::Read => faults.read_error_ppm,
         DiskCall::Write | DiskCall::Resize => faults.write_error_ppm,
         DiskCall::Sync => faults.sync_error_ppm,
         DiskCall::Name => 0,
     };
-    if dice.chance(TAG_ERROR, error_ppm) {
+    if rng.chance(TAG_ERROR, error_ppm) {
         return Some(DiskFault::Error);
     }
     match call {
-        DiskCall::Write if dice.chance(TAG_PHANTOM, faults.phantom_write_ppm) => {
+        DiskCall::Write if rng.chance(TAG_PHANTOM, faults.phantom_write_ppm) => {
             Some(DiskFault::Phantom)
         }
-        DiskCall::Write if dice.chance(TAG_MISDIRECT, faults.misdirected_write_ppm) => {
+        DiskCall::Write if rng.chance(TAG_MISDIRECT, faults.misdirected_write_ppm) => {
             Some(DiskFault::Misdirect {
-                sector: dice.bits(TAG_PLACE),
+                sector: rng.bits(TAG_PLACE),
             })
         }
-        DiskCall::Write if dice.chance(TAG_MISPLACE, faults.misplaced_write_ppm) => {
+        DiskCall::Write if rng.chance(TAG_MISPLACE, faults.misplaced_write_ppm) => {
             Some(DiskFault::Misplace {
-                choice: dice.bits(TAG_PLACE),
+                choice: rng.bits(TAG_PLACE),
             })
         }
-        DiskCall::Read if dice.chance(TAG_STALE, faults.stale_read_ppm) => Some(DiskFault::Stale),
-        DiskCall::Read if dice.chance(TAG_READ_ELSEWHERE, faults.misdirected_read_ppm) => {
+        DiskCall::Read if rng.chance(TAG_STALE, faults.stale_read_ppm) => Some(DiskFault::Stale),
+        DiskCall::Read if rng.chance(TAG_READ_ELSEWHERE, faults.misdirected_read_ppm) => {
             Some(DiskFault::ReadElsewhere {
-                sector: dice.bits(TAG_PLACE),
+                sector: rng.bits(TAG_PLACE),
             })
         }
-        DiskCall::Read if dice.chance(TAG_FLIP, faults.flip_on_read_ppm) => {
+        DiskCall::Read if rng.chance(TAG_FLIP, faults.flip_on_read_ppm) => {
             Some(DiskFault::FlipOnRead {
-                bit: dice.bits(TAG_PLACE),
+                bit: rng.bits(TAG_PLACE),
             })
         }
         _ => None,

@@ -22,7 +22,7 @@ use super::topology::NodeIndex;
 use super::trace::EventKind;
 
 /// Strikes noted at most in one run; later ones still strike.
-const NOTED_STRIKES_MAXIMUM: usize = 1_000_000;
+const NOTED_STRIKES_MAX: usize = 1_000_000;
 
 /// A message's identity: its number on its directed link, over the whole run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -161,7 +161,7 @@ impl Faults {
 
     fn note(&self, strike: Strike) {
         let mut noted = self.noted.lock().expect("no panic while a strike is noted");
-        if noted.len() < NOTED_STRIKES_MAXIMUM {
+        if noted.len() < NOTED_STRIKES_MAX {
             noted.push(strike);
         }
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use hedgerow_env::{DiskError, OpenMode};
 
 use super::cached_file::{CachedFile, PAGE_BYTES, Survival};
-use super::seeds::Dice;
+use super::seeds::Rng;
 
 /// A file, whatever its name is now.
 pub(super) type FileId = u64;
@@ -332,10 +332,10 @@ impl FileSystem {
     }
 
     /// The power fails: handles are gone, and of what was not synced only some is left.
-    pub(super) fn power_loss(&mut self, survival: Survival, dice: Dice) {
+    pub(super) fn power_loss(&mut self, survival: Survival, rng: Rng) {
         let pending = std::mem::take(&mut self.pending_names);
         let count = u64::try_from(pending.len()).expect("a length fits 64 bits");
-        let names_dice = dice.of(0);
+        let names_dice = rng.of(0);
         let point = names_dice.below(u64::MAX, count + 1);
         for (number, PendingName { change, .. }) in (0..).zip(&pending) {
             let kept = match survival {
@@ -356,7 +356,7 @@ impl FileSystem {
         for (file, entry) in &mut self.files {
             entry.handles = 0;
             entry.linked = true;
-            entry.file.power_loss(survival, dice.of(file + 1));
+            entry.file.power_loss(survival, rng.of(file + 1));
             self.used_bytes += allocated(entry.file.length());
         }
     }
@@ -430,12 +430,12 @@ mod tests {
 
     #[test]
     fn files_of_an_image_take_the_places_of_those_chosen() {
-        let dice = Dice::new(1, "disk");
+        let rng = Rng::new(1, "disk");
         let mut files = FileSystem::new(1 << 20);
         let write = |files: &mut FileSystem, path: &str, data: &'static [u8]| {
             let file = files.open(path, OpenMode::Create, 0).unwrap();
             assert!(files.write(file, 0, Bytes::from_static(data), 0));
-            files.power_loss(Survival::Everything, dice);
+            files.power_loss(Survival::Everything, rng);
         };
         write(&mut files, "pages/a", b"old");
         write(&mut files, "journal/a", b"old");

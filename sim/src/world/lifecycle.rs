@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::World;
 use super::coverage::FaultKind;
 use super::faults::FaultAction;
-use super::node::{Life, Main, Node, NodeEnv, NodeStatus};
+use super::node::{Incarnation, Main, Node, NodeEnv, NodeStatus};
 use super::topology::NodeIndex;
 use super::trace::EventKind;
 
@@ -92,7 +92,7 @@ impl World {
                 .expect("a node is started before it is restarted");
             state.incarnation += 1;
             node.disks.process_began();
-            let life = Arc::new(Life::new(node.index, state.incarnation, spawner));
+            let life = Arc::new(Incarnation::new(node.index, state.incarnation, spawner));
             state.life = Some(Arc::clone(&life));
             state.ended = None;
             let env = NodeEnv {
@@ -105,11 +105,11 @@ impl World {
             (env, main, state.incarnation)
         };
         node.powered.store(true, Ordering::Relaxed);
-        let dice = self
-            .dice("clock")
+        let rng = self
+            .rng("clock")
             .of(u64::from(node.index.0))
             .of(u64::from(incarnation));
-        let zero_ns = CLOCK_MINIMUM_NS + dice.below(0, CLOCK_SPREAD_NS);
+        let zero_ns = CLOCK_MINIMUM_NS + rng.below(0, CLOCK_SPREAD_NS);
         node.clock.restart(self.now_ns(), zero_ns);
         self.record(
             EventKind::Start,
@@ -167,7 +167,7 @@ impl World {
     pub(super) fn end_life(
         &self,
         node: &Arc<Node>,
-        life: &Arc<Life>,
+        life: &Arc<Incarnation>,
         crash: Crash,
         status: NodeStatus,
     ) -> bool {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::World;
 use super::faults::{FaultNumber, Faults, MessageFault, MessageId};
-use super::seeds::Dice;
+use super::seeds::Rng;
 use super::topology::{Latency, NodeIndex};
 
 /// Extra delay of the second copy of a doubled message, at most, unless the rules say more.
@@ -118,7 +118,7 @@ pub(super) struct Link {
     standing: BTreeMap<FaultNumber, LinkRules>,
     pub(super) tally: LinkTally,
     latency: Latency,
-    dice: Dice,
+    rng: Rng,
     sent: u64,
     busy_until_ns: u64,
 }
@@ -137,25 +137,25 @@ pub(super) struct Passage {
 }
 
 impl Link {
-    pub(super) fn new(latency: Latency, dice: Dice) -> Self {
+    pub(super) fn new(latency: Latency, rng: Rng) -> Self {
         Self {
             rules: LinkRules::default(),
             set: LinkRules::default(),
             standing: BTreeMap::new(),
             tally: LinkTally::default(),
             latency,
-            dice,
+            rng,
             sent: 0,
             busy_until_ns: 0,
         }
     }
 
     /// The one-way delay of the next message, `size` bytes long, sent at `now_ns`.
-    fn delay(&mut self, dice: Dice, now_ns: u64, size: u64) -> u64 {
+    fn delay(&mut self, rng: Rng, now_ns: u64, size: u64) -> u64 {
         let mut delay_ns = self.latency.minimum_ns
-            + dice.below(TAG_LATENCY, self.latency.jitter_ns + 1)
+            + rng.below(TAG_LATENCY, self.latency.jitter_ns + 1)
             + self.rules.delay_ns
-            + dice.below(TAG_JITTER, self.rules.jitter_ns + 1);
+            + rng.below(TAG_JITTER, self.rules.jitter_ns + 1);
         let transmission = size.saturating_mul(1_000_000_000);
         if let Some(busy_ns) = transmission.checked_div(self.rules.bytes_per_second) {
             self.busy_until_ns = self.busy_until_ns.max(now_ns) + busy_ns;
@@ -166,9 +166,9 @@ impl Link {
 
     /// When a control packet (an open, a close, a reset) sent now arrives: it is never lost here.
     pub(super) fn control(&mut self, now_ns: u64) -> u64 {
-        let dice = self.dice.of(self.sent);
+        let rng = self.rng.of(self.sent);
         self.sent += 1;
-        now_ns + self.delay(dice, now_ns, 0)
+        now_ns + self.delay(rng, now_ns, 0)
     }
 
     /// Decides on the next message of this link.
@@ -180,9 +180,9 @@ impl Link {
         faults: &Faults,
     ) -> Passage {
         let number = self.sent;
-        let dice = self.dice.of(number);
+        let rng = self.rng.of(number);
         self.sent += 1;
-        let at_ns = now_ns + self.delay(dice, now_ns, size);
+        let at_ns = now_ns + self.delay(rng, now_ns, size);
         let mut passage = Passage {
             arrives_ns: Some(at_ns),
             again_ns: None,
@@ -194,7 +194,7 @@ impl Link {
         if kind == StreamKind::Client {
             return passage;
         }
-        let fault = faults.message(MessageId { from, to, number }, || self.draw(dice));
+        let fault = faults.message(MessageId { from, to, number }, || self.draw(rng));
         match fault {
             None => {}
             Some(MessageFault::Lose) => passage.arrives_ns = None,
@@ -212,20 +212,20 @@ impl Link {
     }
 
     /// The fault that chance has for a message, if any.
-    fn draw(&self, dice: Dice) -> Option<MessageFault> {
+    fn draw(&self, rng: Rng) -> Option<MessageFault> {
         let rules = &self.rules;
-        if dice.chance(TAG_LOSS, rules.loss_ppm) {
+        if rng.chance(TAG_LOSS, rules.loss_ppm) {
             Some(MessageFault::Lose)
-        } else if dice.chance(TAG_DUPLICATE, rules.duplicate_ppm) {
+        } else if rng.chance(TAG_DUPLICATE, rules.duplicate_ppm) {
             let most_ns = rules.duplicate_ns.max(DUPLICATE_DELAY_NS);
-            let after_ns = dice.below(TAG_DUPLICATE_DELAY, most_ns);
+            let after_ns = rng.below(TAG_DUPLICATE_DELAY, most_ns);
             Some(MessageFault::Duplicate { after_ns })
-        } else if dice.chance(TAG_REORDER, rules.reorder_ppm) {
-            let for_ns = dice.below(TAG_REORDER_DELAY, rules.reorder_ns + 1);
+        } else if rng.chance(TAG_REORDER, rules.reorder_ppm) {
+            let for_ns = rng.below(TAG_REORDER_DELAY, rules.reorder_ns + 1);
             Some(MessageFault::HoldBack { for_ns })
-        } else if dice.chance(TAG_CORRUPT, rules.corrupt_ppm) {
+        } else if rng.chance(TAG_CORRUPT, rules.corrupt_ppm) {
             Some(MessageFault::Corrupt {
-                bit: dice.bits(TAG_CORRUPT_BIT),
+                bit: rng.bits(TAG_CORRUPT_BIT),
             })
         } else {
             None

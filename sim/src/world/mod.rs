@@ -63,7 +63,7 @@ pub use trace::{CHECKPOINT_EVENTS, EventKind, Left, Recording, TraceEvent, Trace
 
 use node::Node;
 use run::TIME_IS_UP;
-use seeds::Dice;
+use seeds::Rng;
 use timers::{Action, TimerKey, Timers, TrueSleep};
 use trace::Trace;
 
@@ -170,7 +170,7 @@ impl World {
         let specs: Vec<&NodeSpec> = nodes.iter().map(|node| &node.spec).collect();
         self.0
             .network
-            .grow(&specs, &self.0.config.latency, self.dice("link"));
+            .grow(&specs, &self.0.config.latency, self.rng("link"));
         index
     }
 
@@ -223,8 +223,8 @@ impl World {
         Arc::clone(&self.nodes()[node.position()])
     }
 
-    fn dice(&self, label: &str) -> Dice {
-        Dice::new(self.seed(), label)
+    fn rng(&self, label: &str) -> Rng {
+        Rng::new(self.seed(), label)
     }
 
     fn time(&self) -> &TimeHandle {

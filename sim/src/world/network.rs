@@ -18,8 +18,8 @@ use super::World;
 use super::connection::{Connection, EndIndex};
 use super::coverage::FaultKind;
 use super::link::{Link, LinkState};
-use super::node::{Life, NodeEnv};
-use super::seeds::Dice;
+use super::node::{Incarnation, NodeEnv};
+use super::seeds::Rng;
 use super::timers::TrueSleep;
 use super::topology::{LatencyMatrix, NodeIndex, NodeSpec};
 use super::trace::EventKind;
@@ -79,7 +79,7 @@ struct Connections {
 /// One listening address.
 struct Listening {
     kind: StreamKind,
-    life: Arc<Life>,
+    life: Arc<Incarnation>,
     port: u16,
     waiting: Mutex<Waiting>,
 }
@@ -109,14 +109,14 @@ impl NetworkState {
     }
 
     /// Makes the links of the nodes that are new.
-    pub(super) fn grow(&self, specs: &[&NodeSpec], latency: &LatencyMatrix, dice: Dice) {
+    pub(super) fn grow(&self, specs: &[&NodeSpec], latency: &LatencyMatrix, rng: Rng) {
         let mut links = self.links.lock().expect("no panic while links are held");
         links.resize_with(specs.len(), Vec::new);
         for (from, row) in links.iter_mut().enumerate() {
             for to in row.len()..specs.len() {
                 let ids = [from, to].map(|id| u64::try_from(id).expect("an index fits 64 bits"));
                 let between = latency.between(specs[from], specs[to]);
-                row.push(Link::new(between, dice.of(ids[0]).of(ids[1])));
+                row.push(Link::new(between, rng.of(ids[0]).of(ids[1])));
             }
         }
     }
@@ -202,7 +202,7 @@ impl World {
     }
 
     /// A process is gone: its listeners close, its connections are abandoned, in fixed order.
-    pub(super) fn drop_connections_of(&self, life: &Arc<Life>, reset: bool) {
+    pub(super) fn drop_connections_of(&self, life: &Arc<Incarnation>, reset: bool) {
         let closed: Vec<Arc<Listening>> = {
             let mut listeners = self.0.network.listeners();
             let ports: Vec<u16> = listeners
@@ -356,13 +356,13 @@ impl NodeEnv {
         if listening.lock().streams.len() >= BACKLOG {
             return Knock::Full;
         }
-        let dice = world
-            .dice("connection")
+        let rng = world
+            .rng("connection")
             .of(u64::from(self.node.index.0))
             .of(u64::from(self.life.incarnation))
             .of(number);
         let lives = [Arc::clone(&self.life), Arc::clone(&listening.life)];
-        let connection = Connection::new(kind, lives, dice, world.0.network.spec);
+        let connection = Connection::new(kind, lives, rng, world.0.network.spec);
         world.0.network.enter(&connection);
         let ports = u64::from(u16::MAX - FIRST_CHOSEN_PORT);
         let client_port = u64::from(FIRST_CHOSEN_PORT) + number % ports;

@@ -1,4 +1,4 @@
-//! A node of the world and its lives: one [`Life`] from each start to the next crash.
+//! A node of the world and its lives: one [`Incarnation`] from each start to the next crash.
 //!
 //! Invariants: once a life is over nothing of it acts: its disk calls write nothing, its messages are
 //! not sent, its tasks are only dropped. A node has at most one life that is not over.
@@ -51,7 +51,7 @@ pub(super) struct Node {
 pub(super) struct NodeState {
     pub(super) incarnation: u32,
     pub(super) main: Option<Main>,
-    pub(super) life: Option<Arc<Life>>,
+    pub(super) life: Option<Arc<Incarnation>>,
     pub(super) env: Option<Env>,
     /// Why the last life ended, if by itself.
     pub(super) ended: Option<NodeStatus>,
@@ -67,7 +67,7 @@ impl Node {
     }
 
     /// The present life, if the node is up.
-    pub(super) fn life(&self) -> Option<Arc<Life>> {
+    pub(super) fn life(&self) -> Option<Arc<Incarnation>> {
         self.lock().life.clone()
     }
 
@@ -77,7 +77,7 @@ impl Node {
 }
 
 /// One run of a node's program.
-pub(super) struct Life {
+pub(super) struct Incarnation {
     pub(super) node: NodeIndex,
     pub(super) incarnation: u32,
     over: AtomicBool,
@@ -93,7 +93,7 @@ pub(super) struct Life {
     pub(super) spawner: madsim::runtime::NodeHandle,
 }
 
-impl Life {
+impl Incarnation {
     pub(super) fn new(
         node: NodeIndex,
         incarnation: u32,
@@ -170,7 +170,7 @@ impl Life {
 pub(super) struct NodeEnv {
     pub(super) world: World,
     pub(super) node: Arc<Node>,
-    pub(super) life: Arc<Life>,
+    pub(super) life: Arc<Incarnation>,
 }
 
 impl NodeEnv {

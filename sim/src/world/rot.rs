@@ -13,7 +13,7 @@ use super::cached_file::{CachedFile, PAGE_BYTES};
 use super::device::{Device, TAG_PLACE};
 use super::disk_faults::DiskArea;
 use super::file_system::FileSystem;
-use super::seeds::Dice;
+use super::seeds::Rng;
 
 /// Writes of journals that are remembered.
 const REMEMBERED: usize = 48;
@@ -104,22 +104,22 @@ impl WrittenPlaces {
 
 /// Where one of the bytes that hold something is, among `bytes` from `from` on. Most of a page is padding as a
 /// rule, of which nobody would ever know whether it rots.
-fn held_byte(file: &CachedFile, from: u64, bytes: u64, dice: Dice) -> u64 {
+fn held_byte(file: &CachedFile, from: u64, bytes: u64, rng: Rng) -> u64 {
     let length = usize::try_from(bytes).expect("one write, or a page");
     let contents = file.read(from, length, false);
     let held = contents.iter().filter(|byte| **byte != 0).count();
     let held = u64::try_from(held).expect("a length fits 64 bits");
     if held == 0 {
-        return from + dice.below(1, bytes);
+        return from + rng.below(1, bytes);
     }
-    let chosen = usize::try_from(dice.below(1, held)).expect("below a length");
+    let chosen = usize::try_from(rng.below(1, held)).expect("below a length");
     let mut places = (from..).zip(&contents).filter(|(_, byte)| **byte != 0);
     let (place, _) = places.nth(chosen).expect("it was counted");
     place
 }
 
 /// One of the pages that files of an area hold anything in.
-fn written_page(files: &mut FileSystem, area: DiskArea, dice: Dice) -> Option<(String, u64)> {
+fn written_page(files: &mut FileSystem, area: DiskArea, rng: Rng) -> Option<(String, u64)> {
     let mut places = Vec::new();
     let paths = files.paths().into_iter();
     for path in paths.filter(|path| area.holds(path)) {
@@ -127,7 +127,7 @@ fn written_page(files: &mut FileSystem, area: DiskArea, dice: Dice) -> Option<(S
         places.extend(pages.map(|offset| (path.clone(), offset)));
     }
     let count = u64::try_from(places.len()).expect("a length fits 64 bits");
-    let at = usize::try_from(dice.below(0, count)).expect("below a length");
+    let at = usize::try_from(rng.below(0, count)).expect("below a length");
     places.get(at).cloned()
 }
 
@@ -143,11 +143,11 @@ impl Device {
     /// Flips one bit somewhere in a written page of an area that `choice` chooses; the path and
     /// offset.
     pub(super) fn rot_somewhere(&self, area: DiskArea, choice: u64) -> Option<(String, u64)> {
-        let dice = self.dice.of(TAG_PLACE).of(choice);
+        let rng = self.rng.of(TAG_PLACE).of(choice);
         let mut state = self.lock();
-        let (path, page) = written_page(&mut state.files, area, dice)?;
-        let offset = held_byte(state.files.named(&path)?, page, PAGE_BYTES, dice);
-        let bit = u32::try_from(dice.below(2, 8)).expect("below eight");
+        let (path, page) = written_page(&mut state.files, area, rng)?;
+        let offset = held_byte(state.files.named(&path)?, page, PAGE_BYTES, rng);
+        let bit = u32::try_from(rng.below(2, 8)).expect("below eight");
         state
             .files
             .named(&path)?
@@ -157,9 +157,9 @@ impl Device {
 
     /// Has a written page of an area that `choice` chooses fail every read until it is written; the path and offset.
     pub(super) fn lose_page_somewhere(&self, area: DiskArea, choice: u64) -> Option<(String, u64)> {
-        let dice = self.dice.of(TAG_PLACE).of(choice);
+        let rng = self.rng.of(TAG_PLACE).of(choice);
         let mut state = self.lock();
-        let (path, page) = written_page(&mut state.files, area, dice)?;
+        let (path, page) = written_page(&mut state.files, area, rng)?;
         let lost = state.files.named(&path)?.lose_page(page);
         lost.then_some((path, page))
     }
@@ -176,16 +176,16 @@ impl Device {
 
     /// Flips one bit of a settled write of the journal that `choice` chooses; the path and offset.
     pub(super) fn rot_settled(&self, choice: u64, now_ns: u64) -> Option<(String, u64)> {
-        let dice = self.dice.of(TAG_PLACE).of(choice);
+        let rng = self.rng.of(TAG_PLACE).of(choice);
         let mut state = self.lock();
-        let depth = DEPTHS[usize::try_from(dice.below(3, 3)).expect("below three")];
+        let depth = DEPTHS[usize::try_from(rng.below(3, 3)).expect("below three")];
         let count = state.written.settled(now_ns).take(depth).count();
         let count = u64::try_from(count).expect("few");
-        let at = usize::try_from(dice.below(0, count)).expect("below a length");
+        let at = usize::try_from(rng.below(0, count)).expect("below a length");
         let place = state.written.settled(now_ns).nth(at)?;
         let (path, from, bytes) = (place.path.clone(), place.offset, place.bytes);
-        let offset = held_byte(state.files.named(&path)?, from, bytes, dice);
-        let bit = u32::try_from(dice.below(2, 8)).expect("below eight");
+        let offset = held_byte(state.files.named(&path)?, from, bytes, rng);
+        let bit = u32::try_from(rng.below(2, 8)).expect("below eight");
         state.written.spare_around(&path, from);
         state
             .files

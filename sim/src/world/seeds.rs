@@ -1,6 +1,6 @@
 //! Where every random number of a world comes from: hashes of names, never a shared generator.
 //!
-//! A [`Dice`] answers a question about one event (a message, a disk call, a crash) from the event's
+//! A [`Rng`] answers a question about one event (a message, a disk call, a crash) from the event's
 //! identity alone, so that a new draw in one place cannot shift a decision in any other. Streams for
 //! the code under test are seeded in the same way from (seed, node, incarnation, label, call count).
 //! Does not: hold any state but the call counts of one incarnation.
@@ -19,9 +19,9 @@ pub const PPM: u32 = 1_000_000;
 
 /// Answers about one event, drawn from its identity.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Dice(u64);
+pub(super) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     /// The dice of the things called `label`, under `seed`.
     pub(super) fn new(seed: u64, label: &str) -> Self {
         Self(xxh3_64_with_seed(label.as_bytes(), seed))
@@ -128,12 +128,12 @@ mod tests {
 
     #[test]
     fn dice_keep_to_their_rates() {
-        let dice = Dice::new(7, "loss");
+        let rng = Rng::new(7, "loss");
         let hits = (0..100_000)
-            .filter(|id| dice.of(*id).chance(3, 50_000))
+            .filter(|id| rng.of(*id).chance(3, 50_000))
             .count();
         assert!((4_600..5_400).contains(&hits), "5 % of 100,000, got {hits}");
-        assert!((0..1_000).all(|id| !dice.of(id).chance(3, 0)));
-        assert!((0..1_000).all(|id| dice.of(id).chance(3, PPM)));
+        assert!((0..1_000).all(|id| !rng.of(id).chance(3, 0)));
+        assert!((0..1_000).all(|id| rng.of(id).chance(3, PPM)));
     }
 }

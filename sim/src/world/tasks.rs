@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::World;
 use super::lifecycle::Crash;
-use super::node::{Life, NodeEnv, NodeStatus};
+use super::node::{Incarnation, NodeEnv, NodeStatus};
 use super::timers::TrueSleep;
 
 /// After so many spawned tasks madsim is made to forget those that ended; it would keep a record
@@ -72,7 +72,7 @@ pub(super) fn in_name_of<T>(task: Option<TaskKey>, act: impl FnOnce() -> T) -> T
 struct NodeTask {
     key: TaskKey,
     world: World,
-    life: Arc<Life>,
+    life: Arc<Incarnation>,
     future: BoxFuture<'static, ()>,
 }
 

@@ -16,19 +16,19 @@ use std::time::Duration;
 use madsim::time::TimeHandle;
 
 use super::World;
-use super::node::Life;
+use super::node::Incarnation;
 use super::tasks::{self, TaskKey};
 pub(super) use super::timer_order::TimerKey;
 use super::timer_order::{Place, TimerOrder};
 use super::trace::EventKind;
 
 /// More timers than any scenario has use for: a loop that sends or sleeps without ever waiting.
-const TIMERS_MAXIMUM: usize = 1_000_000;
+const TIMERS_MAX: usize = 1_000_000;
 
 /// What happens when a timer fires.
 pub(super) enum Action {
     /// A task is woken; of a paused node only once it resumes.
-    Wake(Waker, Option<Arc<Life>>),
+    Wake(Waker, Option<Arc<Incarnation>>),
     /// The world acts by itself: a message arrives, a fault strikes.
     Call(Box<dyn FnOnce(&World) + Send>),
 }
@@ -99,7 +99,7 @@ impl Timers {
         queue.arm(time);
         drop(queue);
         assert!(
-            count <= TIMERS_MAXIMUM,
+            count <= TIMERS_MAX,
             "{count} timers are armed: something loops"
         );
         key
@@ -126,7 +126,7 @@ impl Timers {
     }
 
     /// Fires all sleeping timers of `life` early: its clock changed, each must look again.
-    pub(super) fn wake_all_of(&self, life: &Arc<Life>) {
+    pub(super) fn wake_all_of(&self, life: &Arc<Incarnation>) {
         let woken: Vec<Timer> = {
             let mut queue = self.lock();
             let mut keys = queue.order.keys().to_vec();
@@ -187,7 +187,7 @@ impl Timers {
 
 impl Timer {
     /// Whether it wakes a task of `life`.
-    fn wakes(&self, life: &Arc<Life>) -> bool {
+    fn wakes(&self, life: &Arc<Incarnation>) -> bool {
         matches!(&self.action, Action::Wake(_, Some(owner)) if Arc::ptr_eq(owner, life))
     }
 }
@@ -252,13 +252,13 @@ pub(super) async fn drive(world: World) {
 /// Waits until a true time, as a device or the world itself does: no node's clock matters.
 pub(super) struct TrueSleep {
     world: World,
-    life: Option<Arc<Life>>,
+    life: Option<Arc<Incarnation>>,
     at_ns: u64,
     key: Option<TimerKey>,
 }
 
 impl TrueSleep {
-    pub(super) fn until(world: &World, life: Option<&Arc<Life>>, at_ns: u64) -> Self {
+    pub(super) fn until(world: &World, life: Option<&Arc<Incarnation>>, at_ns: u64) -> Self {
         Self {
             world: world.clone(),
             life: life.cloned(),

@@ -23,7 +23,7 @@ use super::topology::NodeIndex;
 pub const CHECKPOINT_EVENTS: u64 = 4_096;
 
 /// Log lines and events kept at most by any recording; about 1 GiB.
-const RECORDED_EVENTS_MAXIMUM: usize = 8_000_000;
+const RECORDED_EVENTS_MAX: usize = 8_000_000;
 
 /// What happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -163,7 +163,7 @@ impl TraceSummary {
 }
 
 /// Errors that are kept until somebody asks.
-const ERRORS_MAXIMUM: usize = 10_000;
+const ERRORS_MAX: usize = 10_000;
 
 /// What a node left to the oracles.
 pub type Left = (NodeIndex, Arc<dyn Any + Send + Sync>);
@@ -236,10 +236,10 @@ impl Trace {
     fn keep(&self, state: &mut TraceState, event: TraceEvent) {
         let (wanted, maximum) = match &self.recording {
             Recording::HashOnly => return,
-            Recording::Logs => (event.kind == EventKind::Log, RECORDED_EVENTS_MAXIMUM),
-            Recording::Last(count) => (true, (*count).min(RECORDED_EVENTS_MAXIMUM)),
-            Recording::Range(range) => (range.contains(&event.number), RECORDED_EVENTS_MAXIMUM),
-            Recording::All => (true, RECORDED_EVENTS_MAXIMUM),
+            Recording::Logs => (event.kind == EventKind::Log, RECORDED_EVENTS_MAX),
+            Recording::Last(count) => (true, (*count).min(RECORDED_EVENTS_MAX)),
+            Recording::Range(range) => (range.contains(&event.number), RECORDED_EVENTS_MAX),
+            Recording::All => (true, RECORDED_EVENTS_MAX),
         };
         if wanted && maximum > 0 {
             if state.recorded.len() >= maximum {
@@ -280,7 +280,7 @@ impl Trace {
 
     fn note_error(&self, node: NodeIndex, text: &str) {
         let mut state = self.state.lock().expect("no panic while tracing");
-        if !state.frozen && state.errors.len() < ERRORS_MAXIMUM {
+        if !state.frozen && state.errors.len() < ERRORS_MAX {
             state.errors.push((node, text.to_owned()));
         }
     }

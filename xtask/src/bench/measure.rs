@@ -14,11 +14,11 @@ use crate::run::{Background, expected, limited};
 use crate::usage::Usage;
 
 /// Beyond this a run of a few seconds hangs.
-const RUN_LIMIT: Duration = Duration::from_secs(300);
+const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The operations of the trial that finds out how many fit the time.
 const TRIAL_OPERATIONS: u64 = 64;
 /// qemu-img counts in 32 bits.
-const MOST_OPERATIONS: u64 = 1 << 30;
+const OPERATIONS_MAX: u64 = 1 << 30;
 
 /// What is done.
 pub(super) struct Workload {
@@ -144,7 +144,7 @@ impl Target {
         } else {
             TRIAL_OPERATIONS
         };
-        let operations = u64::try_from(fitting)?.clamp(least, MOST_OPERATIONS);
+        let operations = u64::try_from(fitting)?.clamp(least, OPERATIONS_MAX);
         let before = Usage::of(process.pid())?;
         let seconds = self.run(process, workload, operations)?.as_secs_f64();
         let cpu_s = match self {
@@ -191,7 +191,7 @@ fn by_process(
         "operations": operations,
     });
     process.say(&line.to_string())?;
-    let seconds = process.wait_line("ran ", RUN_LIMIT)?;
+    let seconds = process.wait_line("ran ", RUN_TIMEOUT)?;
     let time = seconds.parse().map(Duration::try_from_secs_f64);
     time.with_context(|| format!("ran {seconds}"))?
         .with_context(|| format!("ran {seconds}"))
@@ -204,7 +204,7 @@ fn by_qemu(
     workload: &Workload,
     operations: u64,
 ) -> anyhow::Result<Duration> {
-    let mut command: Command = limited(RUN_LIMIT, "qemu-img");
+    let mut command: Command = limited(RUN_TIMEOUT, "qemu-img");
     let (stride, bytes) = (workload.stride.to_string(), workload.bytes.to_string());
     command.args([
         "bench",

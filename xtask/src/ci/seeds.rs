@@ -12,7 +12,7 @@ use crate::mutants;
 use crate::repository;
 use crate::run::teed;
 
-/// The seeds that every change has to pass, beside those of planted bugs.
+/// The seeds that every change has to pass, beside those of mutants.
 pub(crate) const SEEDS: Range<u64> = 0..100;
 /// The seeds that run twice: enough to see a leak of chance, which shows in most seeds.
 const REPEATED: Range<u64> = 0..5;
@@ -93,7 +93,7 @@ fn parse(text: &str) -> anyhow::Result<Sweep> {
     Ok(sweep)
 }
 
-/// A sweep without any planted bug: tapes and pages of what fails all the same lie in `target/NAME`.
+/// A sweep without any mutant: tapes and pages of what fails all the same lie in `target/NAME`.
 fn all_pass(name: &str, seeds: &[Range<u64>], options: &[&str]) -> anyhow::Result<Tally> {
     let failures = repository::target().join(name);
     if failures.exists() {
@@ -117,7 +117,7 @@ fn all_pass(name: &str, seeds: &[Range<u64>], options: &[&str]) -> anyhow::Resul
     })
 }
 
-/// Every seed once, and every other one that has to find a planted bug: what it finds is that bug, if it
+/// Every seed once, and every other one that has to find a mutant: what it finds is that bug, if it
 /// passes without.
 pub(super) fn sweep() -> anyhow::Result<Tally> {
     let mut seeds = vec![SEEDS];
@@ -130,7 +130,7 @@ pub(super) fn repeat() -> anyhow::Result<Tally> {
     all_pass("ci-repeat", &[REPEATED], &["--twice"])
 }
 
-/// The tapes of bugs found before: those of planted bugs still show them, the others pass.
+/// The tapes of bugs found before: those of mutants still show them, the others pass.
 pub(super) fn regressions() -> anyhow::Result<Tally> {
     let mut command = Command::new(simulator());
     command.current_dir(repository::root()).arg("regressions");

@@ -10,9 +10,9 @@ use super::{qemu, step};
 use crate::run::{collected, limited};
 
 /// Forming and exporting take a second or two.
-const EXPORT_LIMIT: Duration = Duration::from_secs(30);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A login is refused or granted at once.
-const LOGIN_LIMIT: Duration = Duration::from_secs(20);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// What libiscsi says when a target refuses a login (RFC 7143 11.13.5: status class 2, detail 1).
 const REFUSED: &str = "Authentication failure";
 const DISK: &str = "guarded";
@@ -29,9 +29,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         node.start()?;
         let ask = |arguments: &[&str]| ask_node(&addresses[0], arguments);
         let alone = ["disk", "create", DISK, "64MiB", "--replication-factor", "1"];
-        wait_until(EXPORT_LIMIT, || ask(&alone), |_| Some(()))?;
+        wait_until(EXPORT_TIMEOUT, || ask(&alone), |_| Some(()))?;
         let list = || ask(&["disk", "list"]);
-        wait_until(EXPORT_LIMIT, list, |list| url_of(list, DISK))
+        wait_until(EXPORT_TIMEOUT, list, |list| url_of(list, DISK))
     })?;
     let with = |login: &str| url.replacen("iscsi://", &format!("iscsi://{login}"), 1);
     let good = with(&format!("{USER}%{SECRET}@"));
@@ -67,7 +67,7 @@ fn must_log_in(url: &str) -> anyhow::Result<()> {
 /// Whether an initiator gets in at `url` and hears who is there. Any other end than these two, also a
 /// time-out, tells nothing and is an error.
 fn logs_in(url: &str) -> anyhow::Result<bool> {
-    let finished = collected(limited(LOGIN_LIMIT, "iscsi-inq").arg(url))?;
+    let finished = collected(limited(LOGIN_TIMEOUT, "iscsi-inq").arg(url))?;
     if finished.status.success() {
         return Ok(true);
     }

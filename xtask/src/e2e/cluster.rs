@@ -13,9 +13,9 @@ use crate::repository;
 use crate::run::{Background, expected};
 
 /// A person waits no longer than this for `hedgerow dev`.
-pub(crate) const READY_LIMIT: Duration = Duration::from_secs(20);
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// A clean stop writes what it has to and closes sessions; more is a hang.
-const STOP_LIMIT: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The `hedgerow` of the profile that tests use.
 pub(crate) fn program() -> PathBuf {
@@ -51,7 +51,7 @@ impl DevStart<'_> {
             directory,
             port,
             mutant: None,
-            limit: READY_LIMIT,
+            limit: READY_TIMEOUT,
             bench_proxy: false,
         }
     }
@@ -104,7 +104,7 @@ impl Dev {
 
     /// Ctrl-C: it ends in time with exit code 0.
     pub(crate) fn interrupt(&mut self) -> anyhow::Result<()> {
-        let status = self.process.stop("INT", STOP_LIMIT)?;
+        let status = self.process.stop("INT", STOP_TIMEOUT)?;
         if !status.success() {
             bail!("after Ctrl-C: {status}{}", self.process.tail());
         }
@@ -237,7 +237,7 @@ impl Node {
             .args(["--log", "info", "node", "--config"])
             .arg(&self.config);
         let mut process = Background::start(&self.name, &mut command)?;
-        process.wait_line("ready node", READY_LIMIT)?;
+        process.wait_line("ready node", READY_TIMEOUT)?;
         self.process = Some(process);
         Ok(())
     }
@@ -251,7 +251,7 @@ impl Node {
     /// SIGTERM, as service managers do: it ends in time with exit code 0.
     pub(crate) fn terminate(&mut self) -> anyhow::Result<()> {
         let mut process = self.process.take().context("it is not running")?;
-        let status = process.stop("TERM", STOP_LIMIT)?;
+        let status = process.stop("TERM", STOP_TIMEOUT)?;
         if !status.success() {
             bail!("{}: after SIGTERM: {status}{}", self.name, process.tail());
         }

@@ -13,7 +13,7 @@ use super::image::path_with_sbin;
 use super::power::Power;
 use crate::run::{Background, collected, expected, is_root};
 
-const START_LIMIT: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The mounted file system.
 pub(super) struct LoopDisk {
@@ -59,7 +59,7 @@ impl LoopDisk {
             mounted: false,
             daemon: Background::start("qemu-storage-daemon", &mut command)?,
         };
-        let end = Instant::now() + START_LIMIT;
+        let end = Instant::now() + START_TIMEOUT;
         while std::fs::metadata(&file)?.len() == 0 {
             disk.daemon.must_run()?;
             if Instant::now() > end {
@@ -88,7 +88,7 @@ impl LoopDisk {
     /// Unmounts and lets go of the device. What the kernel still writes goes to the device as it is.
     pub(super) fn unmount(mut self) -> anyhow::Result<()> {
         self.release()?;
-        let status = self.daemon.stop("TERM", START_LIMIT)?;
+        let status = self.daemon.stop("TERM", START_TIMEOUT)?;
         if !status.success() {
             bail!("qemu-storage-daemon: {status}{}", self.daemon.tail());
         }
@@ -116,6 +116,6 @@ impl Drop for LoopDisk {
         }
         drop(self.release());
         // Asked to end it unmounts its export; killed, it would leave a dead mount behind.
-        drop(self.daemon.stop("TERM", START_LIMIT));
+        drop(self.daemon.stop("TERM", START_TIMEOUT));
     }
 }

@@ -22,7 +22,7 @@ use anyhow::{Context as _, bail};
 use crate::ci::{self, Tally};
 use crate::repository;
 
-struct Story {
+struct Scenario {
     name: &'static str,
     /// What is shown when it holds.
     claim: &'static str,
@@ -30,28 +30,28 @@ struct Story {
     tell: fn(&Path) -> anyhow::Result<String>,
 }
 
-const STORIES: &[Story] = &[
-    Story {
+const SCENARIOS: &[Scenario] = &[
+    Scenario {
         name: "dev",
         claim: "a disk of `hedgerow dev` holds a file system through kill -9 and Ctrl-C",
         tell: dev::tell,
     },
-    Story {
+    Scenario {
         name: "nodes",
         claim: "a copy goes on while a node of three is killed, and the node catches up",
         tell: nodes::tell,
     },
-    Story {
+    Scenario {
         name: "unsynced",
         claim: "what was acknowledged survives the loss of everything that was not synced",
         tell: unsynced::tell,
     },
-    Story {
+    Scenario {
         name: "chap",
         claim: "an initiator gets in with the secret, and with nothing else",
         tell: chap::tell,
     },
-    Story {
+    Scenario {
         name: "suites",
         claim: "the suites of iscsi-test-cu pass",
         tell: suites::tell,
@@ -67,9 +67,9 @@ pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
         .collect();
     if let Some(unknown) = names
         .iter()
-        .find(|name| !STORIES.iter().any(|s| s.name == **name))
+        .find(|name| !SCENARIOS.iter().any(|s| s.name == **name))
     {
-        let known: Vec<&str> = STORIES.iter().map(|story| story.name).collect();
+        let known: Vec<&str> = SCENARIOS.iter().map(|story| story.name).collect();
         bail!("e2e: no story {unknown:?}; there are {}", known.join(", "));
     }
     if names.len() == arguments.len() {
@@ -88,9 +88,9 @@ pub(crate) fn all() -> anyhow::Result<Tally> {
     tell(|_| true)
 }
 
-fn tell(wanted: impl Fn(&Story) -> bool) -> anyhow::Result<Tally> {
+fn tell(wanted: impl Fn(&Scenario) -> bool) -> anyhow::Result<Tally> {
     let mut tally = Tally::default();
-    for story in STORIES.iter().filter(|story| wanted(story)) {
+    for story in SCENARIOS.iter().filter(|story| wanted(story)) {
         eprintln!("-- {}: {}", story.name, story.claim);
         let folder = empty_folder(&format!("e2e/{}", story.name))?;
         let began = Instant::now();

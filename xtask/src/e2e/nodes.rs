@@ -15,9 +15,9 @@ use super::cluster::{Node, ask_node, free_ports, url_of, wait_until, whole};
 use super::{image, qemu, step};
 
 /// The cluster forms within the time that a person waits for `dev`.
-const FORM_LIMIT: Duration = Duration::from_secs(30);
+const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 /// A returned node fetches at most one image; it takes seconds.
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(90);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(90);
 /// The copy takes a few seconds, however fast the machine is; the node is killed well within them.
 const COPY_RATE: &str = "64M";
 const KILL_AFTER: Duration = Duration::from_millis(900);
@@ -87,13 +87,13 @@ fn start(folder: &Path) -> anyhow::Result<Cluster> {
     }
     let first = nodes[0].address.clone();
     wait_until(
-        FORM_LIMIT,
+        FORM_TIMEOUT,
         || ask_node(&first, &["status"]),
         |status| whole(status, 3),
     )?;
     ask_node(&first, &["disk", "create", DISK, "1GiB"])?;
     let list = || ask_node(&first, &["disk", "list"]);
-    let url = wait_until(FORM_LIMIT, list, |list| url_of(list, DISK))?;
+    let url = wait_until(FORM_TIMEOUT, list, |list| url_of(list, DISK))?;
     Ok(Cluster { nodes, url })
 }
 
@@ -117,7 +117,7 @@ impl Cluster {
     fn shard_in_use(&self) -> anyhow::Result<u64> {
         let status = || ask_node(&self.nodes[EXPORTER].address, &["status"]);
         let number = |status: &Value| in_use(status).ok()??["shard"].as_u64();
-        wait_until(FORM_LIMIT, status, number)
+        wait_until(FORM_TIMEOUT, status, number)
     }
 
     /// Splits the shard in use, and again the one in use then, until the disk is in a new one.
@@ -159,7 +159,7 @@ impl Cluster {
 
     /// As [`Cluster::leader_in_use`], once there is one that `wanted` takes.
     fn await_leader(&self, asked: usize, wanted: impl Fn(usize) -> bool) -> anyhow::Result<usize> {
-        let end = Instant::now() + FORM_LIMIT;
+        let end = Instant::now() + FORM_TIMEOUT;
         loop {
             // A cluster that elects may refuse to answer for a moment.
             let answer = self.leader_in_use(asked);
@@ -169,7 +169,7 @@ impl Cluster {
                 return Ok(leader);
             }
             if Instant::now() >= end {
-                bail!("not so after {} s: {answer:?}", FORM_LIMIT.as_secs());
+                bail!("not so after {} s: {answer:?}", FORM_TIMEOUT.as_secs());
             }
             std::thread::sleep(Duration::from_millis(200));
         }
@@ -197,17 +197,17 @@ impl Cluster {
                 .any(|node| node["state"] == "down")
                 .then_some(())
         };
-        wait_until(FORM_LIMIT, || ask_node(&other, &["status"]), down)?;
+        wait_until(FORM_TIMEOUT, || ask_node(&other, &["status"]), down)?;
         self.nodes[EXPORTER].start()?;
         wait_until(
-            FORM_LIMIT,
+            FORM_TIMEOUT,
             || ask_node(&other, &["status"]),
             |status| whole(status, 3),
         )?;
         // A node tells the URLs of its own portal.
         let exporter = self.nodes[EXPORTER].address.clone();
         let list = || ask_node(&exporter, &["disk", "list"]);
-        let url = wait_until(FORM_LIMIT, list, |list| url_of(list, DISK))?;
+        let url = wait_until(FORM_TIMEOUT, list, |list| url_of(list, DISK))?;
         if url != self.url {
             bail!("the URL changed from {} to {url}", self.url);
         }
@@ -262,7 +262,7 @@ impl Cluster {
             let bytes = status["under_replicated_bytes"].as_u64()?;
             (bytes > 0).then_some(bytes)
         };
-        wait_until(FORM_LIMIT, || ask_node(address, &["status"]), lacking)
+        wait_until(FORM_TIMEOUT, || ask_node(address, &["status"]), lacking)
             .context("a node is away, and nothing lacks a copy")
     }
 
@@ -285,7 +285,7 @@ impl Cluster {
             // That it led shows in that another one has to.
             self.await_leader(EXPORTER, |leader| leader != killed)?;
         }
-        copy.finish(qemu::COPY_LIMIT)?;
+        copy.finish(qemu::COPY_TIMEOUT)?;
         let others = self
             .nodes
             .iter_mut()
@@ -303,7 +303,7 @@ impl Cluster {
         self.nodes[victim].start()?;
         let address = self.nodes[EXPORTER].address.clone();
         let status = || ask_node(&address, &["status"]);
-        wait_until(CATCH_UP_LIMIT, status, |status| whole(status, 3))?;
+        wait_until(CATCH_UP_TIMEOUT, status, |status| whole(status, 3))?;
         Ok(began.elapsed().as_secs_f64())
     }
 }

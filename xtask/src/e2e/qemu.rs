@@ -13,8 +13,8 @@ use serde_json::json;
 use crate::run::{Background, expected, limited, typed};
 
 /// Copies of a few hundred MiB take seconds; beyond this they hang.
-pub(crate) const COPY_LIMIT: Duration = Duration::from_secs(240);
-const IO_LIMIT: Duration = Duration::from_secs(120);
+pub(crate) const COPY_TIMEOUT: Duration = Duration::from_secs(240);
+const IO_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// `qemu-img convert` of `image` onto the start of the disk at `url`.
 fn convert(image: &Path, url: &str, options: &[&str]) -> anyhow::Result<Background> {
@@ -31,14 +31,14 @@ pub(crate) fn start_copy(image: &Path, url: &str, rate: &str) -> anyhow::Result<
 
 /// Copies `image` onto the start of the disk at `url`.
 pub(crate) fn copy(image: &Path, url: &str) -> anyhow::Result<()> {
-    convert(image, url, &[])?.finish(COPY_LIMIT)
+    convert(image, url, &[])?.finish(COPY_TIMEOUT)
 }
 
 /// Reads the first `bytes` of the disk at `url` and compares them with `image`, byte for byte.
 pub(crate) fn compare(image: &Path, url: &str, bytes: u64) -> anyhow::Result<()> {
     let back = image.with_extension("back");
     let part = beginning(url, bytes)?;
-    let mut command = limited(COPY_LIMIT, "qemu-img");
+    let mut command = limited(COPY_TIMEOUT, "qemu-img");
     command.args(["convert", "-O", "raw", &part]).arg(&back);
     expected(&mut command)?;
     same(image, &back)?;
@@ -98,7 +98,7 @@ pub(crate) fn same(left: &Path, right: &Path) -> anyhow::Result<()> {
 
 /// Runs `qemu-io` commands on the disk at `url`; patterns that do not match are errors.
 pub(crate) fn io(url: &str, commands: &[&str]) -> anyhow::Result<()> {
-    let mut command = limited(IO_LIMIT, "qemu-io");
+    let mut command = limited(IO_TIMEOUT, "qemu-io");
     command.args(["-f", "raw"]);
     for text in commands {
         command.args(["-c", text]);

@@ -17,8 +17,8 @@ use crate::run::{collected, limited};
 
 const TABLE: &str = "tests/iscsi-suites.toml";
 /// The slowest suite takes a few seconds on an idle machine.
-const SUITE_LIMIT: Duration = Duration::from_secs(180);
-const EXPORT_LIMIT: Duration = Duration::from_secs(20);
+const SUITE_TIMEOUT: Duration = Duration::from_secs(180);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(20);
 const DISK: &str = "conformance";
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
@@ -28,7 +28,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let mut dev = DevStart::new(&data, free_ports(1)?[0]).start()?;
     dev.ask(&["disk", "create", DISK, "1GiB", "--block-size", "512"])?;
     let list = || dev.ask(&["disk", "list"]);
-    let url = wait_until(EXPORT_LIMIT, list, |list| url_of(list, DISK))?;
+    let url = wait_until(EXPORT_TIMEOUT, list, |list| url_of(list, DISK))?;
     let count = plan.suites.len();
     let report = step(&format!("run {count} suites"), || {
         run_all(&plan, &url, folder)
@@ -228,12 +228,12 @@ fn run_all(plan: &Plan, url: &str, folder: &Path) -> anyhow::Result<Report> {
 
 /// The kit's exit code says nothing about single tests; its log does.
 fn run_kit(name: &str, url: &str) -> anyhow::Result<String> {
-    let mut command = limited(SUITE_LIMIT, "iscsi-test-cu");
+    let mut command = limited(SUITE_TIMEOUT, "iscsi-test-cu");
     let finished = collected(command.args(["-d", "-v", "-t", name, url]))?;
     if finished.status.code() == Some(124) {
         bail!(
             "{name}: hangs: not done after {} s\n{}",
-            SUITE_LIMIT.as_secs(),
+            SUITE_TIMEOUT.as_secs(),
             finished.text
         );
     }

@@ -4,7 +4,7 @@
 //! the cluster lives on a disk with a slow flush and a cache that forgets ([`super::power`]): the
 //! power goes in the instant in which the client learns of its last write.
 //!
-//! The test is itself tested: with the planted bug `acknowledge-before-sync` it has to see a loss.
+//! The test is itself tested: with the mutant `acknowledge-before-sync` it has to see a loss.
 
 use std::fmt;
 use std::fs::File;
@@ -27,9 +27,9 @@ const DEVICE_BYTES: u64 = 4 << 30;
 const FLUSH_DELAY: Duration = Duration::from_millis(60);
 const WRITES: u32 = 24;
 const WRITE_BYTES: u32 = 16 << 10;
-const WRITE_LIMIT: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The journal is replayed on a slow disk.
-const RESTART_LIMIT: Duration = Duration::from_secs(60);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 const MUTANT: &str = "acknowledge-before-sync";
 
 /// What a cluster made of a power cut.
@@ -62,7 +62,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         cut(&folder.join("planted"), Some(MUTANT))
     })?;
     match planted {
-        Outcome::Kept => bail!("the planted bug {MUTANT} was not seen: this test sees nothing"),
+        Outcome::Kept => bail!("the mutant {MUTANT} was not seen: this test sees nothing"),
         Outcome::Lost(text) => Ok(format!("{WRITES} writes kept; with {MUTANT}: {text}")),
     }
 }
@@ -98,7 +98,7 @@ fn cut(folder: &Path, mutant: Option<&str>) -> anyhow::Result<Outcome> {
     let data = disk.mount.join("data");
     let mut start = DevStart::new(&data, free_ports(1)?[0]);
     start.mutant = mutant;
-    start.limit = RESTART_LIMIT;
+    start.limit = RESTART_TIMEOUT;
     let mut dev = start.start()?;
 
     power.set_flush_delay(FLUSH_DELAY);
@@ -138,7 +138,7 @@ fn write_one_by_one(url: &str) -> anyhow::Result<()> {
             "write -P {} {offset} {WRITE_BYTES}",
             pattern(number)
         ))?;
-        let rest = client.wait_line("wrote ", WRITE_LIMIT)?;
+        let rest = client.wait_line("wrote ", WRITE_TIMEOUT)?;
         if !rest.starts_with(&format!(
             "{WRITE_BYTES}/{WRITE_BYTES} bytes at offset {offset}"
         )) {

@@ -1,4 +1,4 @@
-//! `cargo xtask jepsen --mutants`: how many planted bugs do real processes show within ten minutes?
+//! `cargo xtask jepsen --mutants`: how many mutants do real processes show within ten minutes?
 //!
 //! The sample was drawn once, before anything was run, at even distances from the rows of
 //! `sim/mutants.toml` that the simulator was expected to kill (neither `explained` nor `needs`) and
@@ -21,7 +21,7 @@ use serde_json::Value;
 use crate::repository;
 use crate::run::collected;
 
-/// How many planted bugs are tried.
+/// How many mutants are tried.
 const SAMPLE: usize = 20;
 /// How long each is tried.
 const BUDGET: Duration = Duration::from_secs(600);
@@ -30,7 +30,7 @@ const GOAL_PERCENT: usize = 60;
 /// A test that could not be run (the cluster did not form) is tried so often before the bug is
 /// passed over for this time.
 const ATTEMPTS: usize = 3;
-/// The row of the program without a planted bug.
+/// The row of the program without a mutant.
 const NONE: &str = "(none)";
 /// What is tried in turn: each is for a class of mistakes, and none for one.
 const ROUNDS: &[(&str, u32)] = &[
@@ -229,7 +229,7 @@ pub(super) fn run(program: &Path, only: &[&str]) -> anyhow::Result<()> {
     print_table(&names, &record)
 }
 
-/// One more test of a planted bug.
+/// One more test of a mutant.
 fn test(
     program: &Path,
     name: &str,
@@ -332,7 +332,7 @@ fn write(path: &Path, record: &Record) -> anyhow::Result<()> {
 }
 
 fn print_table(names: &[String], record: &Record) -> anyhow::Result<()> {
-    println!("| planted bug | shown after | by | what was seen |");
+    println!("| mutant | shown after | by | what was seen |");
     println!("| --- | --- | --- | --- |");
     let mut shown_bugs = 0;
     for name in names {
@@ -352,10 +352,10 @@ fn print_table(names: &[String], record: &Record) -> anyhow::Result<()> {
     let bugs = names.len() - 1;
     println!("\n{shown_bugs} of {bugs} are shown");
     if shown(record.of(NONE)).is_some() {
-        bail!("the program without a planted bug failed a test");
+        bail!("the program without a mutant failed a test");
     }
     if shown_bugs * 100 < GOAL_PERCENT * bugs {
-        bail!("fewer than {GOAL_PERCENT} % of the planted bugs are shown");
+        bail!("fewer than {GOAL_PERCENT} % of the mutants are shown");
     }
     Ok(())
 }

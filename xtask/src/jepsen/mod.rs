@@ -139,7 +139,7 @@ const TESTS: &[Test] = &[
 /// The options of the command.
 const OPTIONS: [&str; 3] = ["--quick", "--no-build", "--mutants"];
 
-/// Before the planted bugs that the campaign is to go on with.
+/// Before the mutants that the campaign is to go on with.
 const SOME_MUTANTS: &str = "--mutants=";
 
 /// `cargo xtask jepsen [--quick | --mutants[=NAME,..]] [--no-build]`.

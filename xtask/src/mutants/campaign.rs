@@ -18,7 +18,7 @@ use super::record::{Clean, EARLY_SEEDS, Kill, Record};
 use crate::run::{collected, limited};
 
 /// A sweep that says nothing for so long is no result at all.
-const ANSWER_LIMIT: Duration = Duration::from_secs(4 * 3600);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(4 * 3600);
 /// What `timeout` exits with.
 const TIMED_OUT: i32 = 124;
 /// The results are saved at least every so many seeds.
@@ -261,7 +261,7 @@ pub(super) fn sweep(simulator: &Path, stretch: &Stretch<'_>, jobs: usize) -> any
         std::env::temp_dir().join(name)
     };
     let (json, coverage) = (file("results"), file("coverage"));
-    let mut command = limited(ANSWER_LIMIT, "env");
+    let mut command = limited(ANSWER_TIMEOUT, "env");
     command.arg(simulator).args(["sweep", "--no-html"]);
     command.args(["--seeds", &listed(&stretch.seeds)]);
     command.args(["--jobs", &jobs.to_string()]).arg("--json");
@@ -278,7 +278,7 @@ pub(super) fn sweep(simulator: &Path, stretch: &Stretch<'_>, jobs: usize) -> any
     }
     let finished = collected(&mut command)?;
     if finished.status.code() == Some(TIMED_OUT) {
-        bail!("{stretch:?}: no answer in {ANSWER_LIMIT:?}");
+        bail!("{stretch:?}: no answer in {ANSWER_TIMEOUT:?}");
     }
     let read = |path: &Path| {
         let text = std::fs::read_to_string(path)

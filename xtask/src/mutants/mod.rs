@@ -87,7 +87,7 @@ fn campaign(options: &Options, wanted: &[String]) -> anyhow::Result<Record> {
     Ok(record)
 }
 
-/// Refuses names that are no planted bug's.
+/// Refuses names that are no mutant's.
 pub(crate) fn check_names(names: &[String], chosen: &[String]) -> anyhow::Result<()> {
     if let Some(unknown) = chosen.iter().find(|name| !names.contains(name)) {
         bail!("no mutant {unknown:?}: sim/mutants.toml lists them");
@@ -95,7 +95,7 @@ pub(crate) fn check_names(names: &[String], chosen: &[String]) -> anyhow::Result
     Ok(())
 }
 
-/// The names of all planted bugs.
+/// The names of all mutants.
 pub(crate) fn names() -> anyhow::Result<Vec<String>> {
     let rows = table::read()?.into_iter();
     Ok(rows.map(|row| row.name).collect())

@@ -1,7 +1,7 @@
-//! `sim/mutants.toml`: what is known of each planted bug, and the step of CI that goes by it.
+//! `sim/mutants.toml`: what is known of each mutant, and the step of CI that goes by it.
 //!
 //! Invariants: every mutant of the catalogue has a row, and no other; the seeds of every row have to pass
-//! without it ([`seeds_beyond`]), so that what fails is the planted bug and nothing else.
+//! without it ([`seeds_beyond`]), so that what fails is the mutant and nothing else.
 //! Does not: search for seeds (the campaign does).
 
 use std::collections::BTreeSet;
@@ -18,11 +18,11 @@ use crate::run::expected;
 
 const TABLE: &str = "sim/mutants.toml";
 /// An oracle that needs more seeds than this to find a known bug is too weak to count.
-const MOST_SEEDS: u64 = 50;
+const SEEDS_MAX: u64 = 50;
 /// No row's seeds go beyond this one: whoever looks for seeds starts with the first.
 const LAST_SEED: u64 = 999;
 
-/// What is known of one planted bug.
+/// What is known of one mutant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Row {
     pub(super) name: String,
@@ -66,7 +66,7 @@ pub(super) fn read() -> anyhow::Result<Vec<Row>> {
     parse(&text).context(TABLE)
 }
 
-/// The seeds that have to find a planted bug and are not in `known`, ascending, none of them twice.
+/// The seeds that have to find a mutant and are not in `known`, ascending, none of them twice.
 pub(crate) fn seeds_beyond(known: &Range<u64>) -> anyhow::Result<Vec<Range<u64>>> {
     Ok(beyond(&read()?, known))
 }
@@ -190,8 +190,8 @@ fn parse_row(row: &toml::Value) -> anyhow::Result<Row> {
     if seeds.is_empty() || seeds.end > LAST_SEED + 1 {
         bail!("{name}: seeds: a range up to {LAST_SEED} is expected, which pass without it");
     }
-    if seeds.end - seeds.start > MOST_SEEDS {
-        bail!("{name}: seeds: {MOST_SEEDS} at most");
+    if seeds.end - seeds.start > SEEDS_MAX {
+        bail!("{name}: seeds: {SEEDS_MAX} at most");
     }
     let oracle = field("oracle")
         .filter(|oracle| *oracle != "any")

@@ -86,7 +86,7 @@ pub(super) fn machine_paths(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// Which seeds of CI find which planted bug.
+/// Which seeds of CI find which mutant.
 const CATALOGUE: &str = "sim/mutants.toml";
 
 /// A command of a document that plants a bug under a seed: CI sees to it that this one fails.
@@ -117,7 +117,7 @@ pub(super) fn examples(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// The seed and the planted bug of a `run` of the simulator.
+/// The seed and the mutant of a `run` of the simulator.
 fn planted(line: &str) -> Option<(u64, &str)> {
     let (_, options) = line.split_once(" run --seed ")?;
     let (_, mutant) = options.split_once("--mutant ")?;

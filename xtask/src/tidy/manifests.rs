@@ -10,7 +10,12 @@ use super::{Finding, Tree};
 /// Which crates of the workspace a crate may depend on. Lower layers never know higher ones.
 const EDGES: &[(&str, &[&str])] = &[
     ("hedgerow-env", &[]),
+    ("hedgerow-ports", &["hedgerow-env"]),
     ("hedgerow-protocol", &["hedgerow-env"]),
+    (
+        "hedgerow-admin",
+        &["hedgerow-env", "hedgerow-protocol", "hedgerow-net"],
+    ),
     ("hedgerow-net", &["hedgerow-env", "hedgerow-protocol"]),
     ("hedgerow-disk", &["hedgerow-env", "hedgerow-protocol"]),
     (
@@ -33,10 +38,16 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "hedgerow-proxy",
-        &["hedgerow-env", "hedgerow-protocol", "hedgerow-net"],
+        &[
+            "hedgerow-env",
+            "hedgerow-ports",
+            "hedgerow-protocol",
+            "hedgerow-net",
+        ],
     ),
-    ("hedgerow-iscsi", &["hedgerow-env", "hedgerow-proxy"]),
-    ("hedgerow-node", &[CORES, "hedgerow-iscsi"]),
+    ("hedgerow-iscsi", &["hedgerow-env", "hedgerow-ports"]),
+    ("hedgerow-nbd", &["hedgerow-env", "hedgerow-ports"]),
+    ("hedgerow-node", &[CORES, "hedgerow-iscsi", "hedgerow-nbd"]),
     ("hedgerow-jepsen", &["hedgerow-env"]),
     (
         "hedgerow-jepsen-clients",
@@ -44,8 +55,24 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-env",
             "hedgerow-protocol",
             "hedgerow-net",
+            "hedgerow-admin",
+            "hedgerow-iscsi",
+            "hedgerow-nbd",
+            "hedgerow-jepsen",
+        ],
+    ),
+    (
+        "hedgerow-jepsen-harness",
+        &[
+            "hedgerow-env",
+            "hedgerow-protocol",
+            "hedgerow-net",
+            "hedgerow-disk",
+            "hedgerow-admin",
+            "hedgerow-node",
             "hedgerow-iscsi",
             "hedgerow-jepsen",
+            "hedgerow-jepsen-clients",
         ],
     ),
     (
@@ -53,6 +80,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             CORES,
             "hedgerow-node",
+            "hedgerow-nbd",
             "hedgerow-iscsi",
             "hedgerow-jepsen",
             "hedgerow-jepsen-clients",
@@ -65,6 +93,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-protocol",
             "hedgerow-net",
             "hedgerow-disk",
+            "hedgerow-admin",
+            "hedgerow-jepsen-harness",
             "hedgerow-node",
             "hedgerow-iscsi",
             "hedgerow-jepsen",
@@ -73,7 +103,13 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "hedgerow-proptests",
-        &[CORES, "hedgerow-node", "hedgerow-iscsi", "hedgerow-jepsen"],
+        &[
+            CORES,
+            "hedgerow-node",
+            "hedgerow-iscsi",
+            "hedgerow-nbd",
+            "hedgerow-jepsen",
+        ],
     ),
     ("xtask", &[]),
 ];
@@ -82,6 +118,8 @@ const EDGES: &[(&str, &[&str])] = &[
 const CORES: &str = "the cores";
 const CORE_CRATES: &[&str] = &[
     "hedgerow-env",
+    "hedgerow-ports",
+    "hedgerow-admin",
     "hedgerow-protocol",
     "hedgerow-net",
     "hedgerow-disk",
@@ -240,7 +278,7 @@ pub(super) fn mutants(tree: &Tree) -> Vec<Finding> {
             let features = value.get("features").and_then(Value::as_array);
             let mut names = features.into_iter().flatten().filter_map(Value::as_str);
             if kind != "dev-dependencies" && names.any(|feature| feature == "mutants") {
-                let text = format!("{name} is taken with its planted bugs");
+                let text = format!("{name} is taken with its mutants");
                 findings.push(manifest.finding(name, text));
             }
         }

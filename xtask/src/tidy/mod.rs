@@ -103,7 +103,7 @@ const RULES: &[Rule] = &[
         check: manifests::homes,
     },
     Rule {
-        holds: "planted bugs are in no production build",
+        holds: "mutants are in no production build",
         check: manifests::mutants,
     },
     Rule {
@@ -135,7 +135,7 @@ const RULES: &[Rule] = &[
         check: documents::links,
     },
     Rule {
-        holds: "a planted bug that a document shows is found by the seed that it names",
+        holds: "a mutant that a document shows is found by the seed that it names",
         check: documents::examples,
     },
     Rule {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hedgerow_env::{BlobName, Instant, PlacementEpoch, Random, StoreId};
 
 use crate::testing::name;
-use crate::{Attempt, Expected, Feed, FeedConfig, MAXIMUM_LISTED, PULL_LIMIT, UNKNOWN_LIMIT};
+use crate::{Attempt, Expected, Feed, FeedConfig, LISTED_MAX, PULL_LIMIT, UNKNOWN_LIMIT};
 
 fn at(milliseconds: u64) -> Instant {
     Instant::from_nanoseconds(milliseconds * 1_000_000)
@@ -175,7 +175,7 @@ fn pulls_slow_down_while_nothing_comes_and_hints_hurry_them_within_reason() {
 fn a_full_list_stops_the_pulling_until_blobs_are_settled() {
     let mut feed = feed();
     let limit = u64::from(PULL_LIMIT);
-    let batches = u64::try_from(MAXIMUM_LISTED).unwrap() / limit;
+    let batches = u64::try_from(LISTED_MAX).unwrap() / limit;
     for batch in 0..batches {
         assert!(feed.pull_due(at(0)).is_some());
         let expected = (batch * limit..(batch + 1) * limit).map(expect).collect();

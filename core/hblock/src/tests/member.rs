@@ -4,7 +4,7 @@ use hedgerow_env::{Generation, PlacementEpoch, Sequence, StoreId, WriterId};
 use hedgerow_protocol::{Digest, HBlockRefusal};
 
 use crate::testing::{container, name};
-use crate::{Finished, MAXIMUM_COLLECTED_WRITERS, Member, RecordVersion, Role, StoreDecision};
+use crate::{COLLECTED_WRITERS_MAX, Finished, Member, RecordVersion, Role, StoreDecision};
 
 fn store(member: &mut Member, sequence: u64, generation: u64, epoch: u64) -> StoreDecision {
     let (generation, epoch) = (Generation(generation), PlacementEpoch(epoch));
@@ -211,12 +211,12 @@ fn confirmations_go_out_under_the_highest_epoch_seen() {
 #[test]
 fn the_memory_of_collected_names_is_bounded_by_forgetting_the_oldest_writers() {
     let mut member = Member::default();
-    let writers = u64::try_from(MAXIMUM_COLLECTED_WRITERS).unwrap() + 4;
+    let writers = u64::try_from(COLLECTED_WRITERS_MAX).unwrap() + 4;
     for writer in 1..=writers {
         member.collected(container(), WriterId(writer), &[Sequence(1)]);
     }
     let record = member.record(container()).unwrap();
-    assert_eq!(record.collected.len(), MAXIMUM_COLLECTED_WRITERS);
+    assert_eq!(record.collected.len(), COLLECTED_WRITERS_MAX);
     assert!(record.collected.contains_key(&WriterId(writers)));
     assert!(!record.collected.contains_key(&WriterId(1)));
 }

@@ -6,7 +6,7 @@ use hedgerow_iscsi::{BlockDevice, OperationTag, TargetCatalog as _, target_name}
 
 use super::stage::{Stage, State, demo};
 use crate::config::{Exports, IscsiConfig};
-use crate::exports::Catalog;
+use crate::gateways::iscsi::Catalog;
 
 /// Exports the disk, and has it attached by a first read.
 async fn exported(stage: &Stage) -> (Arc<Catalog>, Arc<dyn BlockDevice>) {

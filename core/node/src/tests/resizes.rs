@@ -7,7 +7,7 @@ use hedgerow_protocol::{AdminReply, AdminRequest, RootOutcome, RootRefusal};
 use super::record;
 use super::stage::{Stage, demo};
 use crate::admin::AdminService;
-use crate::resize::Clearing;
+use crate::admin::resize::Clearing;
 
 /// What an operator is told when the root answers the resize with `outcome`.
 async fn told(stage: &Stage, request: AdminRequest, outcome: RootOutcome) -> AdminReply {

@@ -22,7 +22,7 @@ use hedgerow_protocol::{
 };
 
 /// One question to a shard; a container of which nothing was heard counts as not drained.
-const ASK_LIMIT: Duration = Duration::from_secs(2);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two walks when all that drain are empty.
 const EMPTY_PAUSE: Duration = Duration::from_secs(10);
 /// Containers asked for at once, so that other duties of the shards have their turn.
@@ -210,7 +210,7 @@ impl Drivers {
             epoch,
             unavailable,
         };
-        self.client.shard(group, request, ASK_LIMIT).await.ok()
+        self.client.shard(group, request, ASK_TIMEOUT).await.ok()
     }
 }
 

@@ -13,11 +13,11 @@ use super::growth::{self, Step};
 use crate::{GroupReplica, root};
 
 /// A command to the root within one round.
-const ROOT_LIMIT: Duration = Duration::from_secs(2);
+const ROOT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Starting a replica makes files and syncs them.
-const START_LIMIT: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// A learner is caught up by a snapshot at most once; beyond this the step is tried again.
-const CHANGE_LIMIT: Duration = Duration::from_secs(60);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Drivers {
     /// The rounds of one group, as long as it is led here.
@@ -64,7 +64,7 @@ impl Drivers {
             Step::Add(node, store) => self.add(group, replica, &topology, node, store).await,
             Step::Record(record) => {
                 let command = RootCommand::SetGroupMembers(record);
-                if let Err(error) = self.client.root_command(command, ROOT_LIMIT).await {
+                if let Err(error) = self.client.root_command(command, ROOT_TIMEOUT).await {
                     event!(
                         self.env,
                         Info,
@@ -81,7 +81,7 @@ impl Drivers {
         group: GroupId,
         change: hedgerow_env::BoxFuture<'static, Result<(), crate::ProposeError>>,
     ) {
-        match self.env.timeout(CHANGE_LIMIT, change).await {
+        match self.env.timeout(CHANGE_TIMEOUT, change).await {
             Ok(Ok(())) => event!(self.env, Info, "pages", "{group}: members changed"),
             Ok(Err(error)) => event!(self.env, Info, "pages", "{group}: members: {error}"),
             Err(elapsed) => event!(self.env, Info, "pages", "{group}: members: {elapsed}"),
@@ -100,7 +100,7 @@ impl Drivers {
             return;
         }
         let command = RootCommand::NextReplica { group, store };
-        let number = match self.client.root_command(command, ROOT_LIMIT).await {
+        let number = match self.client.root_command(command, ROOT_TIMEOUT).await {
             Ok(RootOutcome::Replica(number)) => number,
             other => {
                 event!(
@@ -123,7 +123,10 @@ impl Drivers {
             initialise: false,
         };
         let peer = Peer::new(new.address.clone(), node);
-        let reply = self.client.node_request(&peer, &request, START_LIMIT).await;
+        let reply = self
+            .client
+            .node_request(&peer, &request, START_TIMEOUT)
+            .await;
         let Some(new) = growth::joining(new, reply.as_ref()) else {
             event!(
                 self.env,

@@ -17,7 +17,7 @@ use hedgerow_protocol::MemberId;
 use super::Drivers;
 
 /// One question to a leader; a group without one is asked again.
-const ASK_LIMIT: Duration = Duration::from_secs(2);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the next question to a group that still counts the member.
 const PENDING_PAUSE: Duration = Duration::from_secs(2);
 /// Pause once it does not.
@@ -73,7 +73,7 @@ impl Drivers {
 
     /// Whether the group counts the member no more, by its leader's word.
     async fn tell(&self, group: GroupId, member: MemberId) -> bool {
-        match self.client.retired(group, member, ASK_LIMIT).await {
+        match self.client.retired(group, member, ASK_TIMEOUT).await {
             Ok(true) => {
                 self.replicas.forget(group, member).await;
                 true

@@ -25,11 +25,11 @@ const LEASE_ROUND: Duration = Duration::from_millis(250);
 /// Nodes probed at once.
 const PROBES: usize = 64;
 /// A probe is answered from memory.
-const PROBE_LIMIT: Duration = Duration::from_millis(900);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
 /// One command to a shard; a shard that does not answer is tried again in the next round.
-const SHARD_LIMIT: Duration = Duration::from_secs(2);
+const SHARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Starting a replica makes files and syncs them.
-const START_LIMIT: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Steps of one drop in one round, so that other duties have their turn.
 const DROP_STEPS: usize = 64;
 
@@ -165,7 +165,10 @@ impl Drivers {
 
     async fn probe(&self, peer: Peer, node: NodeId, from: NodeId) -> Option<NodeId> {
         let request = NodeRequest::Heartbeat { from };
-        let reply = self.client.node_request(&peer, &request, PROBE_LIMIT).await;
+        let reply = self
+            .client
+            .node_request(&peer, &request, PROBE_TIMEOUT)
+            .await;
         (reply == Some(NodeReply::Alive)).then_some(node)
     }
 
@@ -270,7 +273,7 @@ impl Drivers {
     ) -> Option<ShardOutcome> {
         let asked = self
             .client
-            .shard_commands(group, vec![command], SHARD_LIMIT);
+            .shard_commands(group, vec![command], SHARD_TIMEOUT);
         match asked.await {
             Ok(mut outcomes) => outcomes.pop(),
             Err(error) => {
@@ -374,7 +377,11 @@ impl Drivers {
             members: shard.members.clone(),
             initialise,
         };
-        match self.client.node_request(peer, &request, START_LIMIT).await {
+        match self
+            .client
+            .node_request(peer, &request, START_TIMEOUT)
+            .await
+        {
             Some(NodeReply::Started) => Ok(()),
             other => Err(format!(
                 "{} did not start {member}: {other:?}",
@@ -389,7 +396,7 @@ impl Drivers {
             store: hedgerow_env::StoreId(0),
             names: Vec::new(),
         };
-        self.client.shard(group, names, SHARD_LIMIT).await.is_ok()
+        self.client.shard(group, names, SHARD_TIMEOUT).await.is_ok()
     }
 }
 

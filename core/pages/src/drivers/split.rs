@@ -19,7 +19,7 @@ use super::Drivers;
 use crate::GroupReplica;
 
 /// One page of rows, read.
-const PAGE_LIMIT: Duration = Duration::from_secs(2);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pages copied in one round, after which is seen whether this node leads the root still.
 const ROUND_PAGES: usize = 32;
 /// Steps of clearing in one round.
@@ -161,7 +161,7 @@ impl Drivers {
 
     async fn page(&self, group: GroupId, to: GroupId, from: Vec<u8>) -> Result<Page, String> {
         let request = ShardRequest::Moving { to, from };
-        match self.client.shard(group, request, PAGE_LIMIT).await {
+        match self.client.shard(group, request, PAGE_TIMEOUT).await {
             Ok(ShardReply::Moving { rows, next }) => Ok((rows, next)),
             Ok(other) => Err(format!("{group} hands nothing over: {other:?}")),
             Err(error) => Err(error.to_string()),

@@ -27,7 +27,7 @@ use crate::service::GroupService;
 use crate::service::fake::{FakeReplica, FakeReplicas, only_member};
 
 const ADDRESS: &str = "node1:700";
-const LIMIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// A store whose disk was replaced.
 const LOST_STORE: StoreId = StoreId(9);
 const SESSION: ProxySession = ProxySession {
@@ -149,17 +149,17 @@ impl Cluster {
     }
 
     async fn root(&self, command: RootCommand) -> RootOutcome {
-        self.client.root_command(command, LIMIT).await.unwrap()
+        self.client.root_command(command, TIMEOUT).await.unwrap()
     }
 
     async fn ask(&self, query: RootQuery) -> RootAnswer {
-        self.client.root_query(query, LIMIT).await.unwrap()
+        self.client.root_query(query, TIMEOUT).await.unwrap()
     }
 
     async fn shard(&self, group: GroupId, command: ShardCommand) -> ShardOutcome {
         let outcomes = self
             .client
-            .shard_commands(group, vec![command], LIMIT)
+            .shard_commands(group, vec![command], TIMEOUT)
             .await;
         outcomes.unwrap().remove(0)
     }

@@ -4,8 +4,8 @@
 //! durably, before that; a retired number never runs again; a replica whose log or state is damaged
 //! does not run until it is mended, or is retired, durably, before this start shows anything, while
 //! the others go on; a journal that stops halts the node.
-//! Does not: decide where replicas belong (the root does), mend (`heal`), wait for room (`room`), or
-//! leave (`departure`).
+//! Does not: decide where replicas belong (the root does), mend (`log_repair`), wait for room (`reserve`), or
+//! leave (`retire`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -25,26 +25,26 @@ use openraft::Raft;
 use tokio::sync::mpsc;
 
 use super::backend::{Health, Trouble};
-use super::departure::Departing;
-use super::heal::Healing;
+use super::durability_audit::ReplicaLife;
 use super::host_config::{DamagedReplica, HostConfig, HostError, Machines};
 use super::log::{Log, LogHandle};
 use super::log_core::LogCore;
 use super::log_record::Header;
+use super::log_repair::LogRepair;
 use super::machine::StateHandle;
 use super::network::{Addresses, Network};
-use super::promises::ReplicaLife;
-use super::quiet::{Quiet, QuietService, rounds};
+use super::quiesce::{QuiesceService, Quiescence, rounds};
 use super::recovery::{Judged, LogDamage, recover_log};
 use super::registry::{Key, REGISTRY_STREAM, Registry, ReplicaRecord};
 use super::replica::{Replica, ReplicaHandle};
-use super::room::{Pace, keep_reserve, new_reserve};
+use super::reserve::{Pace, keep_reserve, new_reserve};
+use super::retire::Departing;
 use super::serve::{LogService, RaftService};
 use super::store::StateStore;
 use super::timing::RaftTiming;
 use crate::{GroupReplica, Machine, StateError};
 
-pub(crate) struct Shared {
+pub(crate) struct HostState {
     pub(crate) env: Env,
     pub(crate) rpc: Rpc,
     pub(crate) store: StoreId,
@@ -59,7 +59,7 @@ pub(crate) struct Shared {
     running: Mutex<BTreeMap<GroupId, Arc<Replica>>>,
     damaged: Mutex<BTreeMap<GroupId, DamagedReplica>>,
     /// Logs that wait for entries of their peers.
-    pub(crate) healing: Mutex<BTreeMap<GroupId, Healing>>,
+    pub(crate) healing: Mutex<BTreeMap<GroupId, LogRepair>>,
     /// Retired replicas that their groups may still count as members.
     pub(crate) departing: Mutex<BTreeMap<GroupId, Departing>>,
     /// Replicas that are registered since this start and whose states could not be opened for the first
@@ -73,7 +73,7 @@ pub(crate) struct Shared {
     pub(crate) changing: tokio::sync::Mutex<()>,
 }
 
-impl Shared {
+impl HostState {
     /// The replica of `group` that runs here.
     pub(crate) fn running(&self, group: GroupId) -> Option<Arc<Replica>> {
         self.all_running().get(&group).cloned()
@@ -151,7 +151,7 @@ impl Shared {
             raft,
             state,
             log,
-            quiet: Quiet::default(),
+            quiet: Quiescence::default(),
             _tasks: [copying.abort_on_drop(), watching],
         });
         self.all_running().insert(group, Arc::clone(&replica));
@@ -411,7 +411,7 @@ fn last_writer(
 }
 
 /// Every replica of one node.
-pub struct PagesHost(pub(super) Arc<Shared>);
+pub struct PagesHost(pub(super) Arc<HostState>);
 
 impl PagesHost {
     /// Starts every replica that the store has, and serves Raft messages.
@@ -431,7 +431,7 @@ impl PagesHost {
             .config(String::new())
             .map_err(HostError::Configuration)?;
         let reserve = new_reserve(&config.env, &config.directory, &config.verified);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(HostState {
             env: config.env,
             rpc: config.rpc,
             store: config.store,
@@ -469,7 +469,7 @@ impl PagesHost {
         }
         let service = RaftService(Arc::downgrade(&host.0));
         host.0.rpc.serve(ServiceId(SERVICE_RAFT), Arc::new(service));
-        let quiet = QuietService(Arc::downgrade(&host.0));
+        let quiet = QuiesceService(Arc::downgrade(&host.0));
         host.0.rpc.serve(ServiceId(SERVICE_QUIET), Arc::new(quiet));
         let logs = LogService(Arc::downgrade(&host.0));
         host.0.rpc.serve(ServiceId(SERVICE_LOG), Arc::new(logs));

@@ -28,10 +28,10 @@ use openraft::RaftLogReader;
 use openraft::storage::{IOFlushed, LeaderBoundedStreamError, LogState, RaftLogStorage};
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use super::durability_audit::Promises;
 use super::log_core::{Carried, Found, LogCore, Placed};
 use super::log_record::{Body, Kind};
 use super::machine::StateHandle;
-use super::promises::Promises;
 use super::steps;
 use super::types::{Entry, LeaderId, LogId, Types, Vote};
 

@@ -5,25 +5,25 @@
 //! Env (`runtime`). What is durable when: `docs/protocol/raft.md`.
 
 mod backend;
-mod beginning;
 mod channels;
-mod departure;
 mod describe;
-mod heal;
+mod durability_audit;
 mod host;
 mod host_config;
+mod initialize;
 mod log;
 mod log_core;
-mod log_mending;
 mod log_record;
+mod log_repair;
+mod log_repair_core;
 mod machine;
 mod network;
-mod promises;
-mod quiet;
+mod quiesce;
 mod recovery;
 mod registry;
 mod replica;
-mod room;
+mod reserve;
+mod retire;
 mod row_key;
 mod rows;
 mod runtime;
@@ -37,11 +37,11 @@ mod views;
 mod watch;
 
 pub use describe::describe;
+pub use durability_audit::{Promises, ReplicaLife};
 pub use host::PagesHost;
 pub use host_config::{DamagedReplica, HostConfig, HostError, Machines};
 pub use network::Addresses;
-pub use promises::{Promises, ReplicaLife};
-pub use room::RESERVE_NAME;
+pub use reserve::RESERVE_NAME;
 pub use steps::{SeenEntry, Steps};
 pub use timing::RaftTiming;
 

@@ -18,7 +18,7 @@ use openraft::{ChangeMembers, Raft, ReadPolicy, ServerState};
 
 use super::log::Log;
 use super::machine::StateHandle;
-use super::quiet::Quiet;
+use super::quiesce::Quiescence;
 use super::types::{Batch, LogId, Types, Vote};
 use crate::replica::ReadJob;
 use crate::{GroupReplica, Leadership, ProposeError, Proposed};
@@ -33,7 +33,7 @@ pub(crate) struct Replica {
     pub(crate) raft: TypedRaft,
     pub(crate) state: StateHandle,
     pub(crate) log: Arc<Log>,
-    pub(crate) quiet: Quiet,
+    pub(crate) quiet: Quiescence,
     pub(crate) _tasks: [AbortOnDrop; 2],
 }
 

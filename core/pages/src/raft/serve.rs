@@ -16,7 +16,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::SnapshotResponse;
 use openraft::storage::Snapshot;
 
-use super::host::Shared;
+use super::host::HostState;
 use super::log::{Log, READ_BYTES_MAX};
 use super::machine::SnapshotData;
 use super::replica::Replica;
@@ -24,7 +24,7 @@ use super::staging::StagingError;
 use super::types::{LogId, RaftMessage, RaftReply, RaftRequest, SnapshotMeta, Vote};
 
 /// The service of one node.
-pub(crate) struct RaftService(pub(crate) Weak<Shared>);
+pub(crate) struct RaftService(pub(crate) Weak<HostState>);
 
 impl Service for RaftService {
     fn call(
@@ -57,7 +57,7 @@ impl Service for RaftService {
 }
 
 /// The log stores of one node.
-pub(crate) struct LogService(pub(crate) Weak<Shared>);
+pub(crate) struct LogService(pub(crate) Weak<HostState>);
 
 impl Service for LogService {
     fn call(

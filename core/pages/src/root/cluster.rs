@@ -8,8 +8,8 @@
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ClusterId, GroupId, NodeId, ReplicaNumber, StoreId};
 use hedgerow_protocol::{
-    Drain, GroupMember, GroupRecord, MAXIMUM_SLOTS, NodeRecord, NodeState, ROOT_GROUP, Roles,
-    RootOutcome, RootRefusal, encode,
+    Drain, GroupMember, GroupRecord, NodeRecord, NodeState, ROOT_GROUP, Roles, RootOutcome,
+    RootRefusal, SLOTS_MAX, encode,
 };
 
 use super::keys;
@@ -18,11 +18,11 @@ use crate::fields::{Put, Take};
 use crate::{StateError, Update};
 
 /// Most stores of a node: the limit of a handshake.
-const MAXIMUM_STORES: usize = 64;
+const STORES_MAX: usize = 64;
 /// Longest name, address, rack, data centre or reason, in bytes.
-const MAXIMUM_TEXT_BYTES: usize = 512;
+const TEXT_BYTES_MAX: usize = 512;
 /// Most members of a group: five voters, and as many that are joining.
-const MAXIMUM_GROUP_MEMBERS: usize = 10;
+const GROUP_MEMBERS_MAX: usize = 10;
 
 /// How often a store is offered the same number: one that was retired before it ever joined is then
 /// given up.
@@ -50,9 +50,9 @@ fn check_node(record: &NodeRecord) -> Result<(), RootRefusal> {
         ("reason", &record.reason),
     ];
     for (what, text) in texts {
-        if text.len() > MAXIMUM_TEXT_BYTES {
+        if text.len() > TEXT_BYTES_MAX {
             return Err(invalid(format!(
-                "the {what} of {} is longer than {MAXIMUM_TEXT_BYTES} bytes",
+                "the {what} of {} is longer than {TEXT_BYTES_MAX} bytes",
                 record.node
             )));
         }
@@ -60,21 +60,21 @@ fn check_node(record: &NodeRecord) -> Result<(), RootRefusal> {
     if record.address.is_empty() {
         return Err(invalid(format!("{} has no address", record.node)));
     }
-    if record.stores.len() > MAXIMUM_STORES {
-        return Err(invalid(format!("more than {MAXIMUM_STORES} stores")));
+    if record.stores.len() > STORES_MAX {
+        return Err(invalid(format!("more than {STORES_MAX} stores")));
     }
     Ok(())
 }
 
 fn check_members(record: &GroupRecord) -> Result<(), RootRefusal> {
-    if record.members.is_empty() || record.members.len() > MAXIMUM_GROUP_MEMBERS {
+    if record.members.is_empty() || record.members.len() > GROUP_MEMBERS_MAX {
         return Err(invalid(format!(
-            "{} must have 1 to {MAXIMUM_GROUP_MEMBERS} members",
+            "{} must have 1 to {GROUP_MEMBERS_MAX} members",
             record.group
         )));
     }
     for member in &record.members {
-        if member.address.len() > MAXIMUM_TEXT_BYTES {
+        if member.address.len() > TEXT_BYTES_MAX {
             return Err(invalid("an address is too long"));
         }
     }
@@ -198,7 +198,7 @@ pub(super) fn set_node_state(
     node_state: NodeState,
     reason: &str,
 ) -> Result<RootOutcome, Stop> {
-    if reason.len() > MAXIMUM_TEXT_BYTES {
+    if reason.len() > TEXT_BYTES_MAX {
         return Err(invalid("the reason is too long").into());
     }
     let Some(mut record) = tables::read::<NodeRecord>(state, &keys::node(node))? else {
@@ -308,11 +308,8 @@ pub(super) fn create_shards(
         // Made once; whoever asks again goes by the table.
         return Ok(RootOutcome::Done);
     }
-    if !shards.len().is_power_of_two() || shards.len() > MAXIMUM_SLOTS {
-        let reason = format!(
-            "{} shards: use a power of two to {MAXIMUM_SLOTS}",
-            shards.len()
-        );
+    if !shards.len().is_power_of_two() || shards.len() > SLOTS_MAX {
+        let reason = format!("{} shards: use a power of two to {SLOTS_MAX}", shards.len());
         return Err(invalid(reason).into());
     }
     for (number, shard) in (1_u32..).zip(shards) {

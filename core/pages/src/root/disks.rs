@@ -15,7 +15,10 @@ use super::tables::{self, Stop};
 use crate::Update;
 
 /// Longest description, in bytes.
-pub const MAXIMUM_DESCRIPTION_BYTES: usize = 1024;
+pub const DESCRIPTION_BYTES_MAX: usize = 1024;
+/// The former name of `DESCRIPTION_BYTES_MAX`.
+#[deprecated(note = "renamed to `DESCRIPTION_BYTES_MAX`")]
+pub const MAXIMUM_DESCRIPTION_BYTES: usize = DESCRIPTION_BYTES_MAX;
 /// Containers lie between these sizes; blocks within one are numbered by 32 bits of 512 bytes.
 pub const CONTAINER_BYTES: std::ops::RangeInclusive<u64> = (1 << 20)..=(1 << 36);
 
@@ -56,9 +59,9 @@ fn check_wish(wish: &Wish<'_>) -> Result<(), RootRefusal> {
         )));
     }
     check_size(wish.size_bytes, wish.container_bytes, wish.policy)?;
-    if wish.description.len() > MAXIMUM_DESCRIPTION_BYTES {
+    if wish.description.len() > DESCRIPTION_BYTES_MAX {
         return Err(invalid(format!(
-            "the description is longer than {MAXIMUM_DESCRIPTION_BYTES} bytes"
+            "the description is longer than {DESCRIPTION_BYTES_MAX} bytes"
         )));
     }
     Ok(())

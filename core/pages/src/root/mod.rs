@@ -15,8 +15,11 @@ pub mod query;
 mod split;
 mod tables;
 
-pub use disks::{CONTAINER_BYTES, MAXIMUM_DESCRIPTION_BYTES};
+pub use disks::{CONTAINER_BYTES, DESCRIPTION_BYTES_MAX};
 pub use machine::RootMachine;
+
+#[expect(deprecated, reason = "former names stay exported")]
+pub use disks::MAXIMUM_DESCRIPTION_BYTES;
 
 #[cfg(test)]
 mod tests;

@@ -9,7 +9,7 @@
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{GroupId, MapEpoch, ReplicaNumber};
 use hedgerow_protocol::{
-    GroupMember, GroupRecord, MAXIMUM_SLOTS, MemberId, NodeState, RootOutcome, RootRefusal,
+    GroupMember, GroupRecord, MemberId, NodeState, RootOutcome, RootRefusal, SLOTS_MAX,
     SplitRecord, encode,
 };
 
@@ -43,9 +43,9 @@ pub(super) fn begin(
         return Err(invalid(reason).into());
     };
     let (_, moves) = range.halves();
-    if 1 << moves.bits > MAXIMUM_SLOTS {
+    if 1 << moves.bits > SLOTS_MAX {
         let reason = format!(
-            "{group} has one of {MAXIMUM_SLOTS} parts of all containers: there are no smaller ones"
+            "{group} has one of {SLOTS_MAX} parts of all containers: there are no smaller ones"
         );
         return Err(invalid(reason).into());
     }

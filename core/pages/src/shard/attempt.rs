@@ -15,7 +15,7 @@ use super::rows::{BlobRow, ContainerRow, PlacementRow};
 use super::tables;
 
 /// Largest sequence: leaves room for arithmetic, and no writer lives that long.
-const MAXIMUM_SEQUENCE: u64 = 1 << 62;
+const SEQUENCE_MAX: u64 = 1 << 62;
 
 /// What a repeated attempt is answered when the index of its change is no longer kept: a cache fill
 /// at this index is older than every change, so nothing is filled.
@@ -28,7 +28,7 @@ pub(super) fn malformed(reason: impl Into<String>) -> ShardRefusal {
 }
 
 pub(super) fn check_sequence(sequence: Sequence) -> Result<(), ShardRefusal> {
-    if (1..=MAXIMUM_SEQUENCE).contains(&sequence.0) {
+    if (1..=SEQUENCE_MAX).contains(&sequence.0) {
         Ok(())
     } else {
         Err(malformed(format!("{sequence} is no sequence")))
@@ -49,7 +49,7 @@ pub(super) struct Attempt<'a> {
 impl Attempt<'_> {
     pub(super) fn check_shape(&self) -> Result<(), ShardRefusal> {
         check_sequence(self.name.sequence)?;
-        if self.low_water.0 > MAXIMUM_SEQUENCE {
+        if self.low_water.0 > SEQUENCE_MAX {
             return Err(malformed("no such low-water mark"));
         }
         Ok(())

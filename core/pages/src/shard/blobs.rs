@@ -7,7 +7,7 @@
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId, PlacementEpoch, Sequence, StoreId, WriterId};
-use hedgerow_protocol::{MAXIMUM_NAMES, NameState, ShardOutcome, ShardRefusal};
+use hedgerow_protocol::{NAMES_MAX, NameState, ShardOutcome, ShardRefusal};
 
 use super::apply::{Apply, Stop};
 use super::keys::{self, Position};
@@ -20,7 +20,7 @@ use crate::{StateError, View};
 
 /// Rows that a store's collected feed may hold: about a day of one store's deletions. A store that
 /// is further behind is told to check every name that it holds.
-const MAXIMUM_COLLECTED_ROWS: u32 = 65_536;
+const COLLECTED_ROWS_MAX: u32 = 65_536;
 
 /// Rows that are looked at for the oldest one that may go. The first may, but in a shard that hands
 /// its older half over; its feed is then longer for a while.
@@ -31,7 +31,7 @@ const HANDLED_STEP_ROWS: usize = 1024;
 
 fn too_many_names() -> Stop {
     Stop::Refused(ShardRefusal::Malformed {
-        reason: format!("more than {MAXIMUM_NAMES} names"),
+        reason: format!("more than {NAMES_MAX} names"),
     })
 }
 
@@ -41,7 +41,7 @@ pub(super) fn confirm(
     store: StoreId,
     names: &[(BlobName, PlacementEpoch)],
 ) -> Result<ShardOutcome, Stop> {
-    if names.len() > MAXIMUM_NAMES {
+    if names.len() > NAMES_MAX {
         return Err(too_many_names());
     }
     let mut known = Vec::with_capacity(names.len());
@@ -163,7 +163,7 @@ pub(super) fn collect(
     writer: WriterId,
     sequences: &[Sequence],
 ) -> Result<ShardOutcome, Stop> {
-    if sequences.len() > MAXIMUM_NAMES {
+    if sequences.len() > NAMES_MAX {
         return Err(too_many_names());
     }
     let floor = apply.floor(container.disk)?;
@@ -203,7 +203,7 @@ fn tell_collected(
     news: &CollectedRow,
 ) -> Result<(), StateError> {
     let mut row: StoreRow = tables::store(apply.view(), store)?;
-    if row.collected >= MAXIMUM_COLLECTED_ROWS {
+    if row.collected >= COLLECTED_ROWS_MAX {
         let from = keys::collected(store, Position::default());
         let [_, (_, to)] = keys::feed_from(store, 0);
         let own = Own::of(apply.view())?;

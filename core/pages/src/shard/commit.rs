@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use hedgerow_env::{BlobName, ContainerId, Sequence, WriterId, mutants};
 use hedgerow_protocol::{
-    AttemptEnd, Commit, CommitTarget, MAXIMUM_EXTENTS, MAXIMUM_UNIT_BYTES, MapTarget, ShardOutcome,
-    ShardRefusal, Version,
+    AttemptEnd, Commit, CommitTarget, EXTENTS_MAX, MapTarget, ShardOutcome, ShardRefusal,
+    UNIT_BYTES_MAX, Version,
 };
 
 use super::apply::{Apply, Stop};
@@ -21,15 +21,15 @@ use super::rows::Fence;
 use super::tables::{self, standing_fence};
 
 /// Blocks of the largest unit.
-const MAXIMUM_UNIT_BLOCKS: u32 = MAXIMUM_UNIT_BYTES / 512;
+const UNIT_BLOCKS_MAX: u32 = UNIT_BYTES_MAX / 512;
 
 /// Holes that one command lets vanish beyond as many as it makes.
 const VANISHING_HOLES: usize = 8;
 
 /// Whether the commit has a blob; refuses what contradicts itself.
 fn check_shape(commit: &Commit) -> Result<bool, ShardRefusal> {
-    if commit.extents.is_empty() || commit.extents.len() > MAXIMUM_EXTENTS {
-        return Err(malformed(format!("1 to {MAXIMUM_EXTENTS} extents")));
+    if commit.extents.is_empty() || commit.extents.len() > EXTENTS_MAX {
+        return Err(malformed(format!("1 to {EXTENTS_MAX} extents")));
     }
     let mut next = 0;
     let mut has_data = false;
@@ -45,7 +45,7 @@ fn check_shape(commit: &Commit) -> Result<bool, ShardRefusal> {
         } = extent.target
         {
             has_data = true;
-            if u32::from(unit_offset_blocks).saturating_add(extent.blocks) > MAXIMUM_UNIT_BLOCKS {
+            if u32::from(unit_offset_blocks).saturating_add(extent.blocks) > UNIT_BLOCKS_MAX {
                 return Err(malformed("an extent reaches beyond the largest unit"));
             }
         }
@@ -192,7 +192,7 @@ pub(super) fn void(
     sequences: &[Sequence],
     low_water: Sequence,
 ) -> Result<ShardOutcome, Stop> {
-    if sequences.len() > hedgerow_protocol::MAXIMUM_MARKS {
+    if sequences.len() > hedgerow_protocol::MARKS_MAX {
         return Err(malformed("too many sequences").into());
     }
     for sequence in sequences {

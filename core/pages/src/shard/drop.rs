@@ -21,7 +21,7 @@ use super::{keys, place, tables};
 const DROP_STEP_ROWS: usize = 512;
 
 /// Layers of one disk in one command.
-const MAXIMUM_LAYERS: usize = 4096;
+const LAYERS_MAX: usize = 4096;
 
 /// DROP.
 pub(super) fn drop_step(
@@ -30,9 +30,9 @@ pub(super) fn drop_step(
     family: FamilyId,
     layers: &[LayerId],
 ) -> Result<ShardOutcome, Stop> {
-    if layers.len() > MAXIMUM_LAYERS {
+    if layers.len() > LAYERS_MAX {
         return Err(Stop::Refused(ShardRefusal::Malformed {
-            reason: format!("more than {MAXIMUM_LAYERS} layers in one step"),
+            reason: format!("more than {LAYERS_MAX} layers in one step"),
         }));
     }
     if !active(Mutant::DropWithoutFloor) {

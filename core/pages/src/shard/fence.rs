@@ -16,7 +16,7 @@ use super::rows::{ContainerRow, Fence, FloorRow};
 use super::tables::{highest_writer, standing_fence, walk};
 
 /// Most writers admitted to one disk: one for each proxy of a large clustered file system.
-pub(super) const MAXIMUM_WRITERS: usize = 256;
+pub(super) const WRITERS_MAX: usize = 256;
 
 /// The generation of a deleted disk's floor.
 const HIGHEST: Generation = Generation(u64::MAX);
@@ -36,8 +36,8 @@ fn check_succeeds(
     fence: &Fence,
 ) -> Result<(), ShardRefusal> {
     let malformed = |reason: String| Err(ShardRefusal::Malformed { reason });
-    if fence.writers.len() > MAXIMUM_WRITERS {
-        return malformed(format!("more than {MAXIMUM_WRITERS} writers"));
+    if fence.writers.len() > WRITERS_MAX {
+        return malformed(format!("more than {WRITERS_MAX} writers"));
     }
     if fence.generation == HIGHEST {
         return malformed("the highest generation is kept for deleted disks".into());

@@ -1,13 +1,13 @@
 //! What a shard remembers of one writer's sequences in one container.
 //!
 //! Invariants: every sequence ends at most once, as applied or as void; L only rises; nothing below
-//! L is kept; at most [`MAXIMUM_MARKS`] sequences are kept above it.
+//! L is kept; at most [`MARKS_MAX`] sequences are kept above it.
 
 use std::collections::BTreeMap;
 
 use hedgerow_env::Sequence;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::{AttemptEnd, MAXIMUM_MARKS};
+use hedgerow_protocol::{AttemptEnd, MARKS_MAX};
 
 use crate::StateError;
 use crate::fields::{Put, Take};
@@ -44,7 +44,7 @@ impl Marks {
     /// Whether `more` further sequences can be kept once L stands at `low_water`.
     pub(super) fn has_room(&self, low_water: Sequence, more: usize) -> bool {
         let more = u64::try_from(more).unwrap_or(u64::MAX);
-        let limit = u64::try_from(MAXIMUM_MARKS).unwrap_or(u64::MAX);
+        let limit = u64::try_from(MARKS_MAX).unwrap_or(u64::MAX);
         if self.count.saturating_add(more) <= limit {
             return true;
         }
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn room_ends_at_the_limit_and_returns_with_l() {
         let mut marks = Marks::default();
-        for sequence in 0..u64::try_from(MAXIMUM_MARKS).expect("small") {
+        for sequence in 0..u64::try_from(MARKS_MAX).expect("small") {
             marks.record(Sequence(2 * sequence + 1), AttemptEnd::Applied);
         }
         assert!(!marks.has_room(Sequence(0), 1));

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, Generation, NodeId, PlacementEpoch, StoreId};
 use hedgerow_protocol::{
-    Layout, MAXIMUM_REPLICATION_FACTOR, MemberState, PlacementMember, ShardOutcome, ShardRefusal,
+    Layout, MemberState, PlacementMember, REPLICATION_FACTOR_MAX, ShardOutcome, ShardRefusal,
 };
 
 use super::apply::{Apply, Stop};
@@ -21,7 +21,7 @@ use super::rows::{ContainerRow, FeedRow, MemberRow, PlacementRow, RetiringRow};
 use super::tables::{self, is_drained_to, standing_fence};
 
 /// Most members in all states: twice the most copies, so that each may rest beside its substitute.
-const MAXIMUM_MEMBERS: usize = 2 * MAXIMUM_REPLICATION_FACTOR as usize;
+const MEMBERS_MAX: usize = 2 * REPLICATION_FACTOR_MAX as usize;
 
 /// A PLACE as it was proposed.
 pub(super) struct Proposal<'a> {
@@ -47,7 +47,7 @@ fn check_members(
     current: Option<&PlacementRow>,
 ) -> Result<(), ShardRefusal> {
     let Layout::Replicated { copies } = proposal.layout;
-    if !(1..=MAXIMUM_REPLICATION_FACTOR).contains(&copies) {
+    if !(1..=REPLICATION_FACTOR_MAX).contains(&copies) {
         return Err(bad(
             format!("{copies} copies: 1 to 6 are possible"),
             current,
@@ -62,8 +62,8 @@ fn check_members(
             current,
         ));
     }
-    if proposal.members.len() > MAXIMUM_MEMBERS {
-        return Err(bad(format!("more than {MAXIMUM_MEMBERS} members"), current));
+    if proposal.members.len() > MEMBERS_MAX {
+        return Err(bad(format!("more than {MEMBERS_MAX} members"), current));
     }
     let stores: BTreeSet<StoreId> = proposal.members.iter().map(|member| member.store).collect();
     if stores.len() != proposal.members.len() {

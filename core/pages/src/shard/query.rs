@@ -11,8 +11,8 @@ use hedgerow_env::{
     VirtualDiskId,
 };
 use hedgerow_protocol::{
-    Change, MAXIMUM_BLOB_BYTES, MAXIMUM_MOVES, MAXIMUM_NAMES, MapExtent, MapTarget, MapView,
-    Placement, ShardRefusal, ShardReply, ShardStatistics,
+    BLOB_BYTES_MAX, Change, MOVES_MAX, MapExtent, MapTarget, MapView, NAMES_MAX, Placement,
+    ShardRefusal, ShardReply, ShardStatistics,
 };
 
 use super::blobs::name_state;
@@ -25,10 +25,16 @@ use crate::fields::after_prefix;
 use crate::{Pair, StateError, View};
 
 /// Most blocks in one look-up: 64 MiB. Its answer stays within one message, whatever is mapped.
-pub const MAXIMUM_LOOKUP_BLOCKS: u32 = 1 << 17;
+pub const LOOKUP_BLOCKS_MAX: u32 = 1 << 17;
+/// The former name of `LOOKUP_BLOCKS_MAX`.
+#[deprecated(note = "renamed to `LOOKUP_BLOCKS_MAX`")]
+pub const MAXIMUM_LOOKUP_BLOCKS: u32 = LOOKUP_BLOCKS_MAX;
 
 /// Most changes in one pull; a page that ends within one log index is completed beyond it.
-pub const MAXIMUM_PULL_CHANGES: u32 = 4096;
+pub const PULL_CHANGES_MAX: u32 = 4096;
+/// The former name of `PULL_CHANGES_MAX`.
+#[deprecated(note = "renamed to `PULL_CHANGES_MAX`")]
+pub const MAXIMUM_PULL_CHANGES: u32 = PULL_CHANGES_MAX;
 
 /// Containers in one answer: some 200 bytes each.
 pub const CONTAINERS_PAGE: usize = 1024;
@@ -62,9 +68,9 @@ pub fn look_up(
     first_block: u32,
     blocks: u32,
 ) -> Result<ShardReply, StateError> {
-    if blocks == 0 || blocks > MAXIMUM_LOOKUP_BLOCKS {
+    if blocks == 0 || blocks > LOOKUP_BLOCKS_MAX {
         return Ok(refused(format!(
-            "{blocks} blocks: look 1 to {MAXIMUM_LOOKUP_BLOCKS} up at once"
+            "{blocks} blocks: look 1 to {LOOKUP_BLOCKS_MAX} up at once"
         )));
     }
     let Some(end) = first_block.checked_add(blocks) else {
@@ -152,7 +158,7 @@ pub fn sparse(
     let is_whole = page.len() < SPARSE_STEP_ROWS;
     let mut next = page.last().map(Entry::end).filter(|_| !is_whole);
     let mut known = BTreeMap::<BlobName, bool>::new();
-    let mut room = u64::from(MAXIMUM_BLOB_BYTES) / BLOCK_UNIT_BYTES;
+    let mut room = u64::from(BLOB_BYTES_MAX) / BLOCK_UNIT_BYTES;
     let mut extents = Vec::new();
     for entry in page {
         let MapTarget::Data { blob: name, .. } = entry.target else {
@@ -170,7 +176,7 @@ pub fn sparse(
         if !is_dead {
             continue;
         }
-        if extents.len() == MAXIMUM_MOVES || room < u64::from(entry.blocks) {
+        if extents.len() == MOVES_MAX || room < u64::from(entry.blocks) {
             next = Some(entry.first_block);
             break;
         }
@@ -224,7 +230,7 @@ pub fn pull(
     let behind = !goes_on && position < tables::store(view, store)?.dropped;
     let full = goes_on || behind;
     let from = if behind { 0 } else { position + 1 };
-    let (rows, end) = feed_page(view, store, from, limit.clamp(1, MAXIMUM_PULL_CHANGES))?;
+    let (rows, end) = feed_page(view, store, from, limit.clamp(1, PULL_CHANGES_MAX))?;
     let own = Own::of(view)?;
     let mut changes = Vec::with_capacity(rows.len());
     for (key, value) in rows {
@@ -341,8 +347,8 @@ fn resolve(
 /// # Errors
 /// [`StateError`].
 pub fn names(view: &dyn View, names: &[BlobName]) -> Result<ShardReply, StateError> {
-    if names.len() > MAXIMUM_NAMES {
-        return Ok(refused(format!("more than {MAXIMUM_NAMES} names")));
+    if names.len() > NAMES_MAX {
+        return Ok(refused(format!("more than {NAMES_MAX} names")));
     }
     let mut states = Vec::with_capacity(names.len());
     for name in names {
@@ -427,7 +433,7 @@ pub fn holdings(
             names.push(name);
         }
         looked_at += 1;
-        if looked_at < HOLDINGS_STEP && names.len() < MAXIMUM_NAMES {
+        if looked_at < HOLDINGS_STEP && names.len() < NAMES_MAX {
             return Ok(true);
         }
         next = Some(name);

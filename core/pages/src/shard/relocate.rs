@@ -14,8 +14,7 @@ use std::collections::BTreeMap;
 use hedgerow_env::BlobName;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    MAXIMUM_MOVES, MAXIMUM_UNIT_BYTES, MapTarget, Move, Relocate, ShardOutcome, ShardRefusal,
-    Version,
+    MOVES_MAX, MapTarget, Move, Relocate, ShardOutcome, ShardRefusal, UNIT_BYTES_MAX, Version,
 };
 
 use super::apply::{Apply, Stop};
@@ -25,11 +24,11 @@ use super::map::{Entry, LayerAt, replace_parts};
 use super::tables::standing_fence;
 
 /// Blocks of the largest unit.
-const MAXIMUM_UNIT_BLOCKS: u32 = MAXIMUM_UNIT_BYTES / 512;
+const UNIT_BLOCKS_MAX: u32 = UNIT_BYTES_MAX / 512;
 
 fn check_shape(relocate: &Relocate) -> Result<(), ShardRefusal> {
-    if relocate.moves.is_empty() || relocate.moves.len() > MAXIMUM_MOVES {
-        return Err(malformed(format!("1 to {MAXIMUM_MOVES} moves")));
+    if relocate.moves.is_empty() || relocate.moves.len() > MOVES_MAX {
+        return Err(malformed(format!("1 to {MOVES_MAX} moves")));
     }
     let mut next = 0;
     for one in &relocate.moves {
@@ -40,7 +39,7 @@ fn check_shape(relocate: &Relocate) -> Result<(), ShardRefusal> {
             return Err(malformed("moves must be ascending and not overlap"));
         }
         let offset = one.from_offset_blocks.max(one.unit_offset_blocks);
-        if u32::from(offset).saturating_add(one.blocks) > MAXIMUM_UNIT_BLOCKS {
+        if u32::from(offset).saturating_add(one.blocks) > UNIT_BLOCKS_MAX {
             return Err(malformed("a move reaches beyond the largest unit"));
         }
         if one.from.container != relocate.container {

@@ -7,9 +7,7 @@
 use std::collections::BTreeMap;
 
 use hedgerow_env::{ContainerId, PlacementEpoch, Sequence, StoreId, WriterId};
-use hedgerow_protocol::{
-    Layout, MAXIMUM_NAMES, MemberState, NameState, PlacementMember, ShardCommand,
-};
+use hedgerow_protocol::{Layout, MemberState, NAMES_MAX, NameState, PlacementMember, ShardCommand};
 
 use super::blobs::name_state;
 use super::keys;
@@ -67,7 +65,7 @@ pub fn collectable(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<ShardComm
     }
     let mut commands = Vec::new();
     for ((container, writer), sequences) in found {
-        for sequences in sequences.chunks(MAXIMUM_NAMES) {
+        for sequences in sequences.chunks(NAMES_MAX) {
             commands.push(ShardCommand::Collect {
                 container,
                 writer,

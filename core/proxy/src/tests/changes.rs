@@ -1,7 +1,7 @@
 //! Changes that outlive their attachment, and those for which there is no room.
 
 use super::*;
-use crate::{Change, ChangeError, ROOM_LIMIT};
+use crate::{ChangeError, NO_SPACE_TIMEOUT, WriteRequest};
 
 /// A change that goes on by itself, and what became of it.
 type Changing = Arc<Mutex<Option<Result<(), ChangeError>>>>;
@@ -10,7 +10,7 @@ impl Stage {
     /// Zeroes blocks of 512 bytes of the first container, seen through.
     fn change(&self, disk: &VirtualDisk, blocks: std::ops::Range<u64>, tag: u64) -> Changing {
         let (proxy, disk) = (self.proxy.clone(), disk.clone());
-        let change = Change::zero(blocks.start * 512, (blocks.end - blocks.start) * 512);
+        let change = WriteRequest::zero(blocks.start * 512, (blocks.end - blocks.start) * 512);
         let ended = Changing::default();
         let told = Arc::clone(&ended);
         self.env.spawn("change", async move {
@@ -154,7 +154,7 @@ async fn a_write_that_finds_no_room_is_withdrawn_before_it_is_refused() {
     stage.other.with(|state| state.full = [StoreId(20)].into());
     let (result, took) = stage.write(&disk, 1).await;
     assert_eq!(result, Err(IoError::NoRoom { in_part: false }));
-    assert!(took >= ROOM_LIMIT && took < ROOM_LIMIT + Duration::from_secs(2));
+    assert!(took >= NO_SPACE_TIMEOUT && took < NO_SPACE_TIMEOUT + Duration::from_secs(2));
     let applied = stage.applied();
     assert!(applied.iter().any(|what| what.contains("void")));
     assert!(!applied.iter().any(|what| what.contains("commit")));
@@ -174,12 +174,12 @@ async fn a_write_goes_on_when_a_full_cluster_gets_room() {
     let freed = Arc::clone(&stage.other);
     let env = stage.env.clone();
     stage.env.spawn("free", async move {
-        env.sleep(ROOM_LIMIT / 2).await;
+        env.sleep(NO_SPACE_TIMEOUT / 2).await;
         freed.with(|state| state.full.clear());
     });
     let (result, took) = stage.write(&disk, 1).await;
     assert_eq!(result, Ok(()));
-    assert!(took >= ROOM_LIMIT / 2 && took < ROOM_LIMIT);
+    assert!(took >= NO_SPACE_TIMEOUT / 2 && took < NO_SPACE_TIMEOUT);
     let applied = stage.applied();
     assert!(!applied.iter().any(|what| what.contains("void")));
 }

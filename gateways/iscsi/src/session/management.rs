@@ -2,7 +2,7 @@
 //!
 //! Invariant: a function is answered only when no operation that it aborted can change the disk any
 //! more (SAM-5 7.1), whichever session started it; a reset also waits until nothing that a former
-//! user of the disk began elsewhere can take effect any more (DESIGN section 4.2).
+//! user of the disk began elsewhere can take effect any more.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

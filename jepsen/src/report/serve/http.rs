@@ -11,7 +11,7 @@ use thiserror::Error;
 /// The longest head that is read; browsers send about one kibibyte.
 pub(super) const LONGEST_HEAD_BYTES: usize = 16 << 10;
 /// Segments of a path; runs lie three deep.
-const SEGMENTS_MAXIMUM: usize = 16;
+const SEGMENTS_MAX: usize = 16;
 
 /// A request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,7 +101,7 @@ pub(super) fn parse(head: &[u8]) -> Result<Request, BadRequest> {
     } else {
         path.split('/').map(segment).collect::<Result<_, _>>()?
     };
-    if segments.len() > SEGMENTS_MAXIMUM {
+    if segments.len() > SEGMENTS_MAX {
         return Err(BadRequest::Path);
     }
     Ok(Request {

@@ -3,7 +3,7 @@
 //! A thin driver: it takes connections from Env's network, reads one request of each, has
 //! [`site`] decide in a blocking task, and sends the answer.
 //!
-//! Invariants: at most [`CONNECTIONS_MAXIMUM`] connections at a time, each within its deadlines (others
+//! Invariants: at most [`CONNECTIONS_MAX`] connections at a time, each within its deadlines (others
 //! wait to be accepted, and no connection outlives its answer by more than a moment); a server that listens on loopback answers only requests addressed to loopback. It changes nothing
 //! but the pages of runs, and authenticates nobody: whoever reaches its address can read the store.
 
@@ -22,11 +22,14 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Connections served at once: a browser opens six.
-pub const CONNECTIONS_MAXIMUM: usize = 64;
+pub const CONNECTIONS_MAX: usize = 64;
+/// The former name of `CONNECTIONS_MAX`.
+#[deprecated(note = "renamed to `CONNECTIONS_MAX`")]
+pub const CONNECTIONS_MAXIMUM: usize = CONNECTIONS_MAX;
 /// A request's head arrives in this time, or the connection is closed.
-const HEAD_LIMIT: Duration = Duration::from_secs(10);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// One piece of an answer is taken in this time.
-const SEND_LIMIT: Duration = Duration::from_secs(30);
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// A peer that has its answer may read it for so long before the connection is closed on it: one that
 /// keeps it open keeps somebody else out.
 const LINGER: Duration = Duration::from_secs(1);
@@ -69,7 +72,7 @@ impl Server {
             loopback_only: http::is_loopback(http::without_port(&address)),
             store: self.store,
         });
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAXIMUM));
+        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         loop {
             let taken = Arc::clone(&places).acquire_owned().await;
             let taken = taken.expect("nobody closes it");
@@ -106,7 +109,7 @@ fn late(what: &str) -> NetworkError {
 impl Site {
     async fn serve(self: Arc<Self>, env: &Env, mut stream: Stream) -> Result<(), NetworkError> {
         let head = env
-            .timeout(HEAD_LIMIT, read_head(&mut stream))
+            .timeout(HEAD_TIMEOUT, read_head(&mut stream))
             .await
             .map_err(|_| late("ask"))??;
         if head.is_empty() {
@@ -223,6 +226,6 @@ async fn send_file(
 }
 
 async fn write(env: &Env, writer: &mut dyn StreamWriter, bytes: Bytes) -> Result<(), NetworkError> {
-    let sending = env.timeout(SEND_LIMIT, writer.write(vec![bytes]));
+    let sending = env.timeout(SEND_TIMEOUT, writer.write(vec![bytes]));
     sending.await.map_err(|_| late("take the answer"))?
 }

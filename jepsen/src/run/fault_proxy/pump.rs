@@ -16,7 +16,7 @@ const PIECE_BYTES: usize = 64 << 10;
 /// Pieces on their way; a slow link holds its sender back beyond it.
 const PIECES_ON_THE_WAY: usize = 256;
 /// A node that is up takes a connection at once.
-const CONNECT_LIMIT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A proxied connection.
 pub(super) struct Pipe {
@@ -62,7 +62,11 @@ impl Pipe {
 
     async fn connect(&self, address: &str) -> Option<Stream> {
         let connecting = self.env.network().connect(address, StreamKind::Rpc);
-        self.env.timeout(CONNECT_LIMIT, connecting).await.ok()?.ok()
+        self.env
+            .timeout(CONNECT_TIMEOUT, connecting)
+            .await
+            .ok()?
+            .ok()
     }
 
     async fn direction(

@@ -9,7 +9,7 @@ use hedgerow_proxy::OperationTag;
 
 use super::*;
 use crate::scenario::clients::{fresh_process, operate};
-use crate::scenario::operations::Deed;
+use crate::scenario::operations::Op;
 use crate::scenario::residences::Flash;
 use crate::scenario::{OperatorAction, OperatorDeed, Split};
 use crate::world::{Crash, LinkRules, NodeStatus};
@@ -292,7 +292,7 @@ fn a_write_that_ends_while_the_run_is_judged_has_time_for_its_last_copy() {
             world.sleep(LOOK_PAUSE / 2).await;
             hang(true);
             assert!(write(1).await);
-            world.sleep(SILENCE_LIMIT / 2).await;
+            world.sleep(SILENCE_TIMEOUT / 2).await;
             hang(false);
         };
         let judging = judge(&world, &script, &cluster, &agents, None);
@@ -310,7 +310,7 @@ async fn written(world: &World, cluster: &Cluster, agents: &Arc<Agents>, number:
         number,
         block: 0,
         count: 1,
-        deed: Deed::Write,
+        deed: Op::Write,
     };
     let node = cluster.node(FIRST).unwrap();
     let (proxy, env) = (node.proxy().unwrap(), node.env().clone());

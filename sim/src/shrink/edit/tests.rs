@@ -20,7 +20,7 @@ fn operation(at_s: u64, node_number: u16, client: u32, block: u64) -> ClientOper
         number: at_s,
         block,
         count: 1,
-        deed: Deed::Write,
+        deed: Op::Write,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The search against failures whose smallest script is known.
 
-use crate::scenario::{Abandonment, ClientId, Deed, FailureKind, Operations, Plan};
+use crate::scenario::{Abandonment, ClientId, FailureKind, Op, Operations, Plan};
 use crate::world::{Crash, FaultAction, NodeIndex, TimedFault};
 
 use super::super::{Attempts, nodes};
@@ -96,7 +96,7 @@ fn shrink(jobs: usize, fails: impl Fn(&Script) -> bool) -> (Script, usize) {
 fn writes(script: &Script, block: u64) -> usize {
     let operations = script.operations.iter().flatten();
     operations
-        .filter(|one| one.block == block && one.deed == Deed::Write)
+        .filter(|one| one.block == block && one.deed == Op::Write)
         .count()
 }
 

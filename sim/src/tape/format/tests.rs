@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::scenario::{ClientOperation, Deed, FailureKind, Move};
+use crate::scenario::{ClientOperation, FailureKind, Move, Op};
 use crate::world::{Crash, FaultAction, LinkRules, NodeIndex};
 
 use super::*;
@@ -39,7 +39,7 @@ fn tape() -> Tape {
         number: 3,
         block: 1,
         count: 1,
-        deed: Deed::WriteThenCancel { after_us: 9 },
+        deed: Op::WriteThenCancel { after_us: 9 },
     };
     Tape {
         commit: "0123456789ab".into(),

@@ -113,7 +113,7 @@ fn planted_bugs_stay_out_of_the_product() {
     let lines = on(mutants, "cli/Cargo.toml", &package("hedgerow", rest));
     assert_eq!(
         lines,
-        ["cli/Cargo.toml:6: hedgerow-env is taken with its planted bugs"]
+        ["cli/Cargo.toml:6: hedgerow-env is taken with its mutants"]
     );
     let lines = on(mutants, "sim/Cargo.toml", &package("hedgerow-sim", rest));
     assert_eq!(lines, Vec::<String>::new());

@@ -23,7 +23,7 @@ use crate::service::{GroupService, Replicas};
 use crate::{StateError, View};
 
 const SHARD: GroupId = GroupId(1);
-const LIMIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Virtual time for a verdict, a removal, an addition and a snapshot.
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -130,7 +130,7 @@ fn serve(node: &Node, root: &GroupRecord) -> GroupClient {
     env.spawn("refresh", async move {
         loop {
             clock.sleep(Duration::from_secs(1)).await;
-            refreshing.refresh(clock.now() + LIMIT).await;
+            refreshing.refresh(clock.now() + TIMEOUT).await;
         }
     });
     client
@@ -165,7 +165,7 @@ async fn founded(seed: u64) -> (Cluster, GroupRecord, Vec<GroupClient>) {
         nodes: members.iter().map(record).collect(),
         members,
     };
-    let done = clients[0].root_command(command, 4 * LIMIT).await;
+    let done = clients[0].root_command(command, 4 * TIMEOUT).await;
     assert_eq!(done, Ok(RootOutcome::Done));
     until("three voters everywhere", || {
         [ROOT_GROUP, SHARD]

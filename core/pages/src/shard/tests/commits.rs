@@ -1,6 +1,6 @@
 //! COMMIT, VOID and the block map.
 
-use hedgerow_protocol::{AttemptEnd, MAXIMUM_MARKS};
+use hedgerow_protocol::{AttemptEnd, MARKS_MAX};
 
 use super::*;
 
@@ -182,7 +182,7 @@ fn void_answers_applied_or_ends_the_attempt_for_good() {
 #[test]
 fn marks_above_l_are_bounded_and_room_returns_with_l() {
     let mut shard = Shard::ready();
-    let limit = u64::try_from(MAXIMUM_MARKS).unwrap();
+    let limit = u64::try_from(MARKS_MAX).unwrap();
     let many: Vec<u64> = (1..=limit).collect();
     shard.run(void(&many, 0));
     let refused = shard.refused(ShardCommand::Commit(write(limit + 1, 0, 8)));
@@ -221,7 +221,7 @@ fn a_look_up_has_no_gaps_goes_through_layers_and_is_bounded() {
     assert_eq!(view.generation, Some(Generation(1)));
     assert_eq!((view.index, view.last_change), (shard.index, shard.index));
 
-    let too_much = query::MAXIMUM_LOOKUP_BLOCKS + 1;
+    let too_much = query::LOOKUP_BLOCKS_MAX + 1;
     for (first, blocks) in [(0, 0), (0, too_much), (u32::MAX, 2)] {
         let reply = query::look_up(&shard.state, 1, home(), &[LayerId(1)], first, blocks);
         assert!(

@@ -230,7 +230,7 @@ impl Shard {
 
     /// The blobs that `store` is told to get.
     fn lacks(&self, store: u64) -> Vec<u64> {
-        let pulled = self.pull(store, 0, query::MAXIMUM_PULL_CHANGES);
+        let pulled = self.pull(store, 0, query::PULL_CHANGES_MAX);
         let lacked = pulled.changes.iter().filter_map(|change| match change {
             Change::Incomplete { blob, .. } => Some(blob.sequence.0),
             _ => None,

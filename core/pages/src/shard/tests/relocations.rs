@@ -1,6 +1,6 @@
 //! RELOCATE, and the question for mostly dead blobs.
 
-use hedgerow_protocol::{MAXIMUM_MOVES, Move, Relocate};
+use hedgerow_protocol::{MOVES_MAX, Move, Relocate};
 
 use super::*;
 
@@ -155,10 +155,7 @@ fn it_is_refused_as_a_commit_is() {
             "another container",
         ),
         (&|it| it.moves[0].unit_offset_blocks = 121, "largest unit"),
-        (
-            &|it| it.moves = vec![it.moves[0]; MAXIMUM_MOVES + 1],
-            "moves",
-        ),
+        (&|it| it.moves = vec![it.moves[0]; MOVES_MAX + 1], "moves"),
     ] {
         let text = refused(&mut shard, change);
         assert!(text.contains(word), "{word}: {text}");
@@ -222,14 +219,14 @@ fn a_blob_is_mostly_dead_when_a_quarter_of_it_lives() {
 #[test]
 fn a_page_ends_where_one_relocation_does() {
     let mut shard = Shard::ready();
-    let count = u32::try_from(MAXIMUM_MOVES).unwrap() + 2;
+    let count = u32::try_from(MOVES_MAX).unwrap() + 2;
     for at in 0..count {
         let sequence = u64::from(at) * 2 + 1;
         shard.committed(write(sequence, at * 8, 8));
         shard.committed(unmap(sequence + 1, at * 8, 7));
     }
     let (found, next) = sparse(&shard, 0);
-    assert_eq!(found.split(' ').count(), MAXIMUM_MOVES);
+    assert_eq!(found.split(' ').count(), MOVES_MAX);
     let next = next.expect("two are left");
     let (found, next) = sparse(&shard, next);
     assert_eq!((found.split(' ').count(), next), (2, None));

@@ -1,0 +1,1 @@
+//! The typed admin client that the CLI and other front ends share.

@@ -1,0 +1,180 @@
+//! [`BlockDevice`]: a disk as a gateway sees it.
+//!
+//! The gateway decides what its client is told, so [`BlockError`] is named by that and not by what
+//! went wrong inside the cluster.
+//!
+//! Invariants that an implementation keeps:
+//! - A write, zeroing or unmap that was answered with `Ok` is durable, so flush and FUA have nothing
+//!   left to do.
+//! - A change whose outcome is not known stays *unsettled* until it is, or ends as
+//!   [`BlockError::OutcomeUnknown`]; it never turns into an error that says "did not happen".
+//! - [`BlockDevice::cancel`] resolves only when the operation can no longer change the disk.
+
+use std::fmt;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use thiserror::Error;
+
+/// Names one state-changing operation of one device; unique among those under way on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct OperationTag(pub u64);
+
+impl fmt::Display for OperationTag {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "op-{}", self.0)
+    }
+}
+
+/// The shape of a block device as a client sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Geometry {
+    /// Bytes in a logical block: 512, 4096 or 65536.
+    pub block_size_bytes: u32,
+    /// Number of logical blocks; may grow (or shrink) while sessions are open.
+    pub block_count: u64,
+    /// Bytes at which the device works without read-modify-write; a power of two and a multiple of
+    /// the block size (the block size itself when it is not known).
+    pub optimal_io_bytes: u32,
+    /// The disk refuses every write.
+    pub read_only: bool,
+    /// Unmapped ranges give their space back and read as zeros.
+    pub thin: bool,
+}
+
+impl Geometry {
+    /// A thin, writable disk of `block_count` blocks.
+    #[must_use]
+    pub fn new(block_size_bytes: u32, block_count: u64) -> Self {
+        assert!(
+            block_size_bytes.is_power_of_two() && block_size_bytes >= 512,
+            "a logical block is a power of two of at least 512 bytes"
+        );
+        Self {
+            block_size_bytes,
+            block_count,
+            optimal_io_bytes: block_size_bytes.max(4096),
+            read_only: false,
+            thin: true,
+        }
+    }
+}
+
+/// Why an operation was not done, named by what the initiator is told to do. But for
+/// [`BlockError::OutcomeUnknown`], [`BlockError::NoSpace`] and [`BlockError::Medium`] nothing was
+/// begun, or it has no effect.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum BlockError {
+    /// Too much is in progress, or there is no room for now: nothing was done, the initiator retries
+    /// soon (status BUSY).
+    #[error("the device is busy")]
+    Busy,
+    /// The device cannot serve now but is expected back (NOT READY, becoming ready).
+    #[error("the device is unavailable for now")]
+    Unavailable,
+    /// The range lies outside the device: it shrank after the command was checked.
+    #[error("the range is outside the device")]
+    OutOfRange,
+    /// This access path lost the disk: another proxy owns it, or it was detached or deleted.
+    #[error("the device is gone from this access path")]
+    Gone,
+    /// The disk refuses writes.
+    #[error("the device is read-only")]
+    ReadOnly,
+    /// There was room for a part of the write only, which was done; the initiator repeats all of it
+    /// (NOT READY, SPACE ALLOCATION IN PROGRESS: a temporary lack, SBC-3 4.7.3).
+    #[error("no space is left")]
+    NoSpace,
+    /// The bytes cannot be read or stored: every copy is damaged or lost (MEDIUM ERROR).
+    #[error("the medium failed: {0}")]
+    Medium(String),
+    /// The operation was cancelled before it changed anything.
+    #[error("the operation was cancelled")]
+    Cancelled,
+    /// A change was begun, and whether it took effect cannot be known through this access path: the
+    /// command is not answered and its session ends, which is how iSCSI says so.
+    #[error("the outcome is unknown")]
+    OutcomeUnknown,
+}
+
+/// A run of blocks that all hold data, or are all a hole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AllocationExtent {
+    /// Its length: whole logical blocks, at least one.
+    pub length_bytes: u64,
+    /// False for a hole, which takes no space and reads as zeros.
+    pub allocated: bool,
+}
+
+/// A disk, as one access path sees it.
+///
+/// Offsets and lengths are in bytes and always whole logical blocks inside the geometry last
+/// answered; an implementation checks again and answers [`BlockError::OutOfRange`].
+pub trait BlockDevice: Send + Sync {
+    /// So many sessions use the device from now on; called whenever that changes. A device that
+    /// nobody uses may be given up, so that another access path can have it.
+    fn sessions_changed(&self, _count: usize) {}
+
+    /// The present shape. Called for every command, so it is cheap and does not block.
+    fn geometry(&self) -> Geometry;
+
+    /// Reads `length_bytes` bytes; the answer has exactly that length.
+    fn read(
+        &self,
+        first_byte: u64,
+        length_bytes: u32,
+    ) -> BoxFuture<'static, Result<Bytes, BlockError>>;
+
+    /// Writes `data`; durable when it resolves with `Ok`.
+    fn write(
+        &self,
+        first_byte: u64,
+        data: Bytes,
+        tag: OperationTag,
+    ) -> BoxFuture<'static, Result<(), BlockError>>;
+
+    /// Makes a range read as zeros; with `unmap` its space may also be given back.
+    fn write_zeroes(
+        &self,
+        first_byte: u64,
+        length_bytes: u64,
+        unmap: bool,
+        tag: OperationTag,
+    ) -> BoxFuture<'static, Result<(), BlockError>>;
+
+    /// Reports which parts of a range hold data, as consecutive extents from `first_byte` on. For a
+    /// range that is not empty there is at least one; they may end before the range does, never after.
+    /// A range reported as not allocated reads as zeros.
+    fn allocation(
+        &self,
+        first_byte: u64,
+        length_bytes: u64,
+    ) -> BoxFuture<'static, Result<Vec<AllocationExtent>, BlockError>> {
+        let _all_is_allocated = first_byte;
+        let whole = AllocationExtent {
+            length_bytes,
+            allocated: true,
+        };
+        Box::pin(std::future::ready(Ok(vec![whole])))
+    }
+
+    /// Makes everything acknowledged before the call durable.
+    fn flush(&self) -> BoxFuture<'static, Result<(), BlockError>>;
+
+    /// Asks for the end of an operation and resolves when its outcome is settled: from then on it
+    /// changes nothing, and its own future resolves too. Resolves at once for a tag that is not
+    /// known; the operation may then still be about to start, and its end is awaited anyway.
+    fn cancel(&self, tag: OperationTag) -> BoxFuture<'static, ()>;
+
+    /// Resolves when nothing that was ever begun on this disk by anyone who may not use it any more,
+    /// through this portal or another, can still take effect. Asked before a reset or the login of
+    /// an initiator that was here before is answered. With `take` the disk is taken into use for
+    /// this; without, a disk that this portal has not used has nothing to settle.
+    ///
+    /// # Errors
+    /// [`BlockError`]: it is not known; nothing may be answered that says so.
+    fn settle(&self, take: bool) -> BoxFuture<'static, Result<(), BlockError>> {
+        let _nobody_else_uses_it = take;
+        Box::pin(std::future::ready(Ok(())))
+    }
+}

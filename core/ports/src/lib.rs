@@ -1,0 +1,9 @@
+//! The ports between gateways and storage: what every client protocol may ask of a disk.
+//!
+//! Does not: know any client protocol, or anything of containers, generations and replicas.
+
+mod block;
+mod catalog;
+
+pub use block::{AllocationExtent, BlockDevice, BlockError, Geometry, OperationTag};
+pub use catalog::{BlockCatalog, BlockSession, DiskInfo, OpenError};

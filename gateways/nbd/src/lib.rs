@@ -1,0 +1,1 @@
+//! An NBD server over the block port.

@@ -1,0 +1,1 @@
+//! Runs clusters of real processes for Jepsen-style tests.

@@ -1,0 +1,129 @@
+//! Questions to a node as such, and what is new of table and topology.
+//!
+//! Invariant: a request goes out only over a connection of the protocol version that brought it, or of a
+//! newer one. That is looked at on the very connection that takes the request: a peer that was
+//! upgraded or taken back since the last call is asked in the way that it knows.
+//! Does not: repeat a question.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hedgerow_env::{Instant, event};
+use hedgerow_protocol::{
+    NodeReply, NodeRequest, SERVICE_NODE, ShardTable, Topology, decode, encode,
+};
+
+use super::GroupClient;
+use crate::{CallError, CallOptions, Message, Peer, RefusalCode, ServiceId};
+
+/// A node that is asked for its table answers from memory.
+const TABLE_TIMEOUT: Duration = Duration::from_millis(500);
+
+impl GroupClient {
+    /// Asks acquaintances for a newer table and topology until one has news. Who comes while somebody
+    /// else asks waits for what that finds: all who miss a leader come at once.
+    pub async fn refresh(&self, deadline: Instant) {
+        let Ok(_alone) = self.refreshing.try_lock() else {
+            let limit = deadline.since(self.env.now());
+            drop(self.env.timeout(limit, self.refreshing.lock()).await);
+            return;
+        };
+        for peer in self.directory.acquaintances() {
+            let now = self.env.now();
+            if now >= deadline {
+                return;
+            }
+            let limit = deadline.since(now).min(TABLE_TIMEOUT);
+            if self.refresh_from(&peer, limit).await {
+                return;
+            }
+        }
+    }
+
+    /// As [`GroupClient::refresh`], for at most `limit`.
+    pub async fn refresh_within(&self, limit: Duration) {
+        self.refresh(self.env.now() + limit).await;
+    }
+
+    /// Asks one node for a newer table and topology. True when it had a newer table.
+    pub async fn refresh_from(&self, peer: &Peer, limit: Duration) -> bool {
+        let request = NodeRequest::News {
+            table: self.directory.epoch(),
+            topology: self.directory.topology().index,
+        };
+        let (table, topology) = match self.ask_node(peer, &request, limit).await {
+            Ok(NodeReply::News { table, topology }) => (table, topology),
+            Err(CallError::Older { .. }) => self.news_apart(peer, limit).await,
+            _ => return false,
+        };
+        if let Some(topology) = topology {
+            self.directory.learn_topology(topology);
+        }
+        table.is_some_and(|table| self.directory.learn_table(table))
+    }
+
+    /// What is new, of a node that answers one question after the other.
+    async fn news_apart(
+        &self,
+        peer: &Peer,
+        limit: Duration,
+    ) -> (Option<ShardTable>, Option<Topology>) {
+        let known = self.directory.topology().index;
+        let request = NodeRequest::Topology { known };
+        let topology = match self.node_request(peer, &request, limit).await {
+            Some(NodeReply::Topology(topology)) => topology,
+            _ => None,
+        };
+        let known = self.directory.epoch();
+        let request = NodeRequest::Table { known };
+        let table = match self.node_request(peer, &request, limit).await {
+            Some(NodeReply::Table(table)) => table,
+            _ => None,
+        };
+        (table, topology)
+    }
+
+    /// Asks a node as such; `None` when no answer was seen in time.
+    pub async fn node_request(
+        &self,
+        peer: &Peer,
+        request: &NodeRequest,
+        limit: Duration,
+    ) -> Option<NodeReply> {
+        self.ask_node(peer, request, limit).await.ok()
+    }
+
+    pub(super) async fn ask_node(
+        &self,
+        peer: &Peer,
+        request: &NodeRequest,
+        limit: Duration,
+    ) -> Result<NodeReply, CallError> {
+        let message = Message::new(encode(request), Bytes::new());
+        let options = CallOptions {
+            least_version: request.since_version(),
+            ..CallOptions::urgent(limit)
+        };
+        let reply = self
+            .rpc
+            .call_with(peer, ServiceId(SERVICE_NODE), message, options)
+            .await;
+        if let Err(CallError::Refused(refusal)) = &reply
+            && refusal.code == RefusalCode::Malformed
+        {
+            // It agreed to a version, and so to everything that this version has.
+            event!(
+                self.env,
+                Error,
+                "net",
+                "broken invariant: {} cannot read {request:?}: {}",
+                peer.address,
+                refusal.text
+            );
+        }
+        decode::<NodeReply>(&reply?.head).map_err(|error| CallError::Unknown {
+            address: peer.address.clone(),
+            reason: error.to_string(),
+        })
+    }
+}
