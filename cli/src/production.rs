@@ -11,8 +11,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use hedgerow_disk::os::OsDisk;
 use hedgerow_env::{
-    AbortHandle, BlockingFile, BoxFuture, Clock, Disk, DiskError, Env, EnvParts, Events, File,
-    HaltReason, Instant, Level, OpenMode, Random, Seeds, TaskHandle, Tasks, WallTime,
+    AbortHandle, BlockingFile, BoxFuture, Clock, Disk, DiskError, Env, EnvParts, Escaped, Events,
+    File, HaltReason, Instant, Level, OpenMode, Random, Seeds, TaskHandle, Tasks, WallTime,
 };
 use hedgerow_net::tcp::TcpNetwork;
 use rand::TryRng as _;
@@ -290,6 +290,8 @@ impl Events for Stderr {
             Level::Error => "error",
         };
         let time = BootClock.wall();
+        let message = message.to_string();
+        let message = Escaped(&message);
         let line = format!("{time} {level:5} {} {component}: {message}\n", self.name);
         // A log that cannot be written is no reason to stop serving.
         drop(std::io::stderr().lock().write_all(line.as_bytes()));

@@ -1,12 +1,13 @@
 //! [`Env`]: one cheap, cloneable handle on all seams of one node.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
 
 use crate::clock::WithLooks;
+use crate::metrics::{Counter, Metrics, Unit};
 use crate::{
     BoxFuture, Clock, Disk, Events, HaltReason, InPhase, Instant, Network, Phase, Random, Seeds,
     TaskHandle, Tasks, WallTime, with_current_env,
@@ -30,7 +31,14 @@ pub struct EnvParts {
 
 /// All seams of one node.
 #[derive(Clone)]
-pub struct Env(Arc<EnvParts>);
+pub struct Env(Arc<Inner>);
+
+struct Inner {
+    parts: EnvParts,
+    metrics: Arc<Metrics>,
+    /// Indexed by [`Phase`], and registered on first use: phases begin on the data path.
+    phase_counters: [OnceLock<Counter>; Phase::ALL.len()],
+}
 
 /// The deadline passed first. The outcome of what was awaited is unknown, not negative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -41,56 +49,66 @@ impl Env {
     /// Joins the parts.
     #[must_use]
     pub fn new(parts: EnvParts) -> Self {
-        Self(Arc::new(parts))
+        Self::with_metrics(parts, Arc::default())
+    }
+
+    fn with_metrics(parts: EnvParts, metrics: Arc<Metrics>) -> Self {
+        Self(Arc::new(Inner {
+            parts,
+            metrics,
+            phase_counters: [const { OnceLock::new() }; Phase::ALL.len()],
+        }))
     }
 
     /// The same seams but for the disk: a tester beside a simulated cluster keeps its files outside.
     #[must_use]
     pub fn with_disk(&self, disk: Arc<dyn Disk>) -> Self {
-        Self::new(EnvParts {
+        let parts = EnvParts {
             disk,
             ..self.parts()
-        })
+        };
+        Self::with_metrics(parts, Arc::clone(&self.0.metrics))
     }
 
     /// The same seams for tasks some of whose alarms can wait for the next of these moments, so that many
     /// of them wake the process once ([`Env::next_look`]).
     #[must_use]
     pub fn with_looks(&self, looks: Duration) -> Self {
-        let clock = Arc::clone(&self.0.clock);
-        Self::new(EnvParts {
+        let clock = Arc::clone(&self.0.parts.clock);
+        let parts = EnvParts {
             clock: Arc::new(WithLooks { clock, looks }),
             ..self.parts()
-        })
+        };
+        Self::with_metrics(parts, Arc::clone(&self.0.metrics))
     }
 
     fn parts(&self) -> EnvParts {
         EnvParts {
-            clock: Arc::clone(&self.0.clock),
-            tasks: Arc::clone(&self.0.tasks),
-            seeds: Arc::clone(&self.0.seeds),
-            network: Arc::clone(&self.0.network),
-            disk: Arc::clone(&self.0.disk),
-            events: Arc::clone(&self.0.events),
+            clock: Arc::clone(&self.0.parts.clock),
+            tasks: Arc::clone(&self.0.parts.tasks),
+            seeds: Arc::clone(&self.0.parts.seeds),
+            network: Arc::clone(&self.0.parts.network),
+            disk: Arc::clone(&self.0.parts.disk),
+            events: Arc::clone(&self.0.parts.events),
         }
     }
 
     /// The first look at or after `deadline`; `deadline` itself where these tasks have none.
     #[must_use]
     pub fn next_look(&self, deadline: Instant) -> Instant {
-        deadline.next_look(self.0.clock.looks())
+        deadline.next_look(self.0.parts.clock.looks())
     }
 
     /// The present instant of this node's monotonic clock.
     #[must_use]
     pub fn now(&self) -> Instant {
-        self.0.clock.now()
+        self.0.parts.clock.now()
     }
 
     /// The wall time, as a label.
     #[must_use]
     pub fn wall(&self) -> WallTime {
-        self.0.clock.wall()
+        self.0.parts.clock.wall()
     }
 
     /// Completes `duration` from now.
@@ -100,7 +118,7 @@ impl Env {
 
     /// Completes at or after `deadline`.
     pub fn sleep_until(&self, deadline: Instant) -> BoxFuture<'static, ()> {
-        self.0.clock.sleep_until(deadline)
+        self.0.parts.clock.sleep_until(deadline)
     }
 
     /// Awaits `future` for at most `limit`; the future is dropped when the limit passes.
@@ -138,6 +156,7 @@ impl Env {
         F: Future<Output = ()> + Send + 'static,
     {
         self.0
+            .parts
             .tasks
             .spawn(name, with_current_env(self.clone(), Box::pin(future)))
     }
@@ -190,7 +209,15 @@ impl Env {
             let value = job();
             *filled.lock().expect("nobody panics while holding the slot") = Some(value);
         });
-        self.0.tasks.blocking(name, run).await;
+        let began = self.now();
+        self.0.parts.tasks.blocking(name, run).await;
+        let durations = self.metrics().histogram(
+            "hedgerow_blocking_job_seconds",
+            "Time from submitting a blocking job to its completion.",
+            Unit::Microseconds,
+            &[("task", name)],
+        );
+        durations.observe_duration(self.now().since(began));
         let value = slot
             .lock()
             .expect("nobody panics while holding the slot")
@@ -204,49 +231,62 @@ impl Env {
     /// Stops this node for `reason`.
     pub fn halt(&self, reason: HaltReason) {
         crate::event!(self, Error, "node", "halt: {reason}");
-        self.0.tasks.halt(reason);
+        self.0.parts.tasks.halt(reason);
     }
 
     /// A labelled stream of random numbers.
     #[must_use]
     pub fn random(&self, label: &str) -> Random {
-        self.0.seeds.stream(label)
+        self.0.parts.seeds.stream(label)
     }
 
     /// Bytes fit for keys and nonces.
     #[must_use]
     pub fn secret(&self, length: usize) -> Vec<u8> {
-        self.0.seeds.secret(length)
+        self.0.parts.seeds.secret(length)
     }
 
     /// The network seam.
     #[must_use]
     pub fn network(&self) -> &dyn Network {
-        &*self.0.network
+        &*self.0.parts.network
     }
 
     /// The disk seam.
     #[must_use]
     pub fn disk(&self) -> &dyn Disk {
-        &*self.0.disk
+        &*self.0.parts.disk
     }
 
     /// The disk seam, to be kept.
     #[must_use]
     pub fn disk_handle(&self) -> Arc<dyn Disk> {
-        Arc::clone(&self.0.disk)
+        Arc::clone(&self.0.parts.disk)
     }
 
     /// Says that this node is in `phase` until what is returned is dropped.
     #[must_use = "dropping it ends the phase"]
     pub fn phase(&self, phase: Phase) -> InPhase {
-        InPhase::begin(Arc::clone(&self.0.events), phase)
+        let counter = self.0.phase_counters[phase as usize].get_or_init(|| {
+            let help = "Protocol steps that this node has begun.";
+            let labels = [("phase", phase.name())];
+            self.metrics()
+                .counter("hedgerow_phases_total", help, &labels)
+        });
+        counter.increment();
+        InPhase::begin(Arc::clone(&self.0.parts.events), phase)
+    }
+
+    /// This node's counters and histograms, shared by every [`Env`] derived from this one.
+    #[must_use]
+    pub fn metrics(&self) -> &Metrics {
+        &self.0.metrics
     }
 
     /// The events seam.
     #[must_use]
     pub fn events(&self) -> &dyn Events {
-        &*self.0.events
+        &*self.0.parts.events
     }
 }
 

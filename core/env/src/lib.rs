@@ -13,23 +13,26 @@ mod disk;
 mod env;
 mod events;
 mod ids;
+pub mod metrics;
 pub mod mutants;
 mod network;
 mod phases;
 mod random;
+mod stream_io;
 mod tasks;
 mod units;
 
 pub use clock::{Clock, Instant, WallTime};
 pub use disk::{BlockingFile, Disk, DiskError, File, OpenMode};
 pub use env::{Elapsed, Env, EnvParts};
-pub use events::{Events, Level};
+pub use events::{Escaped, Events, Field, Level};
 pub use ids::*;
 pub use network::{
     Listener, Network, NetworkError, Stream, StreamKind, StreamReader, StreamWriter,
 };
 pub use phases::{InPhase, Phase};
 pub use random::{Random, Seeds, Witness};
+pub use stream_io::StreamIo;
 pub use tasks::{
     AbortHandle, AbortOnDrop, HaltReason, TaskHandle, Tasks, current_env, with_current_env,
 };
