@@ -1,7 +1,6 @@
 //! `hedgerow-sim`: runs seeds and tapes.
 
 mod again;
-mod allocator;
 mod determinism;
 mod duration;
 mod html;
@@ -36,10 +35,10 @@ use crate::out::say;
 use crate::result_file::ResultFile;
 use crate::stopwatch::{Stopwatch, Taken, cpu_time};
 
-/// Messages, futures and tables come and go with every event: a run allocates about as often as it
-/// does anything else.
+/// A run allocates with nearly every event; with the C library's allocator that took a sixth of
+/// its time.
 #[global_allocator]
-static ALLOCATOR: allocator::Allocator = allocator::Allocator::new();
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// What `--version` prints: with the commit, and with a hash of the sources where whoever built this told it. By these
 /// `cargo xtask mutants` knows whether a program stands for its checkout.
@@ -169,12 +168,9 @@ fn parse_mutant_or_none(name: &str) -> Result<String, String> {
     }
 }
 
-/// Runs a script for its verdict, with the allocator's lists for its world.
-#[expect(unsafe_code, reason = "the lists change hands")]
+/// Runs a script for its verdict, recording only the trace's hash.
 fn run_fast(script: &Script, verbose: bool) -> Report {
-    let run = || run_script(script, Recording::HashOnly, verbose);
-    // SAFETY: the world's thread, the only one that a run starts, is joined before it returns.
-    panics::located(|| unsafe { ALLOCATOR.lend(run) })
+    panics::located(|| run_script(script, Recording::HashOnly, verbose))
 }
 
 /// A seed takes seconds of a core; one that takes this many hangs. Counted on the processor, so that a

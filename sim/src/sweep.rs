@@ -210,7 +210,7 @@ impl Sweep {
     fn next(&self, progress: &Progress) -> Option<u64> {
         let begun = progress.begun.fetch_add(1, Ordering::Relaxed);
         let first = begun * self.stride();
-        // Seeds that aim at nothing have their turn, too: stories are among them.
+        // Seeds that aim at nothing have their turn, too: scenarios are among them.
         if !self.steer || begun.is_multiple_of(2) {
             return self.seeds.at(first);
         }

@@ -23,19 +23,19 @@ pub fn check(errors: &[(NodeIndex, String)], cluster: &Cluster) -> Result<(), Fa
     }
 }
 
-/// Judges what a life of a pool has found, be it over or not.
+/// Judges what an incarnation of a pool has found, be it over or not.
 ///
 /// # Errors
 /// A blob was found damaged on a disk that is sound.
-pub(super) fn check_life(
+pub(super) fn check_incarnation(
     cluster: &Cluster,
     node: NodeIndex,
-    life: &Incarnation,
+    incarnation: &Incarnation,
 ) -> Result<(), Failure> {
-    if life.damage() == 0 || cluster.may_look_damaged(node) {
+    if incarnation.damage() == 0 || cluster.may_look_damaged(node) {
         return Ok(());
     }
-    let store = life.store();
+    let store = incarnation.store();
     let text = format!("node {node}, whose disk is sound: {store} found damage");
     Err(Failure::correctness(ORACLE, text))
 }

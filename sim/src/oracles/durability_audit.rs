@@ -1,6 +1,6 @@
-//! Replicas and stores keep their word: no life of a Raft member begins without the vote, or the entries, that
-//! an earlier life of it had called durable, no life of a store without the epochs and generations under which
-//! an earlier one had answered, and no life of a pool without the blobs that an earlier one held for good, or with
+//! Replicas and stores keep their word: no incarnation of a Raft member begins without the vote, or the entries, that
+//! an earlier incarnation of it had called durable, no incarnation of a store without the epochs and generations under which
+//! an earlier one had answered, and no incarnation of a pool without the blobs that an earlier one held for good, or with
 //! any that it had deleted for good, or with a superblock from before it.
 //!
 //! Others were answered accordingly, and a majority that forgets may lose what was acknowledged; yet it takes
@@ -26,38 +26,38 @@ use crate::world::{Left, NodeIndex};
 
 const ORACLE: &str = "promises";
 
-/// The newest life seen of each member and of each store.
+/// The newest incarnation seen of each member and of each store.
 #[derive(Debug, Default)]
-pub struct Lives {
+pub struct Incarnations {
     replicas: Mutex<BTreeMap<(GroupId, MemberId), Arc<Promises>>>,
     stores: Mutex<BTreeMap<StoreId, Arc<StorePromises>>>,
     pools: Mutex<BTreeMap<StoreId, (NodeIndex, Arc<Incarnation>)>>,
 }
 
-impl Lives {
+impl Incarnations {
     /// Looks at every replica and every store that runs, and at every pool that was opened, by what nodes have `left`
     /// since the last look.
     ///
     /// # Errors
-    /// One has begun without what an earlier life of it had promised.
+    /// One has begun without what an earlier incarnation of it had promised.
     pub fn look(&self, left: &[Left], cluster: &Cluster) -> Result<(), Failure> {
         self.look_at_replicas(left, cluster)?;
         self.look_at_stores(cluster)?;
         self.look_at_pools(left, cluster)
     }
 
-    /// Every life of a pool is left as it begins, so none is overlooked, however short.
+    /// Every incarnation of a pool is left as it begins, so none is overlooked, however short.
     fn look_at_pools(&self, left: &[Left], cluster: &Cluster) -> Result<(), Failure> {
-        let mut lives = self.pools.lock().expect("no panic under this lock");
+        let mut incarnations = self.pools.lock().expect("no panic under this lock");
         for (index, left) in left {
             let (index, left) = (*index, Arc::clone(left));
             let Ok(present) = left.downcast::<Incarnation>() else {
                 continue;
             };
             let store = present.store();
-            let before = lives.insert(store, (index, Arc::clone(&present)));
+            let before = incarnations.insert(store, (index, Arc::clone(&present)));
             if let Some((node, before)) = &before {
-                damage::check_life(cluster, *node, before)?;
+                damage::check_incarnation(cluster, *node, before)?;
             }
             let Some((_, before)) = before else { continue };
             let forgotten = match cluster.may_be_misnamed(index) {
@@ -73,16 +73,16 @@ impl Lives {
                 return Err(Failure::correctness(ORACLE, text));
             }
         }
-        lives
-            .values()
-            .try_for_each(|(node, life)| damage::check_life(cluster, *node, life))
+        incarnations.values().try_for_each(|(node, incarnation)| {
+            damage::check_incarnation(cluster, *node, incarnation)
+        })
     }
 
     fn look_at_stores(&self, cluster: &Cluster) -> Result<(), Failure> {
-        let mut lives = self.stores.lock().expect("no panic under this lock");
+        let mut incarnations = self.stores.lock().expect("no panic under this lock");
         for (index, node) in cluster.nodes() {
             for (store, present) in node.promises() {
-                let before = lives.insert(store, Arc::clone(&present));
+                let before = incarnations.insert(store, Arc::clone(&present));
                 // A record that is known to be lost comes back from the feed, which is read from its beginning.
                 let before = before.filter(|_| !cluster.is_deeply_damaged(index));
                 let before = before.filter(|before| !Arc::ptr_eq(before, &present));
@@ -97,13 +97,14 @@ impl Lives {
 
     /// As those of pools.
     fn look_at_replicas(&self, left: &[Left], cluster: &Cluster) -> Result<(), Failure> {
-        let mut lives = self.replicas.lock().expect("no panic under this lock");
+        let mut incarnations = self.replicas.lock().expect("no panic under this lock");
         for (index, left) in left {
-            let Ok(life) = Arc::clone(left).downcast::<ReplicaLife>() else {
+            let Ok(incarnation) = Arc::clone(left).downcast::<ReplicaLife>() else {
                 continue;
             };
-            let (group, member, present) = (life.group, life.member, &life.promises);
-            let before = lives.insert((group, member), Arc::clone(present));
+            let (group, member, present) =
+                (incarnation.group, incarnation.member, &incarnation.promises);
+            let before = incarnations.insert((group, member), Arc::clone(present));
             // It rested, and runs again.
             let before = before.filter(|before| !Arc::ptr_eq(before, present));
             let may_lose = cluster.is_forgetful(*index);
@@ -116,3 +117,7 @@ impl Lives {
         Ok(())
     }
 }
+
+/// The former name of [`Incarnations`].
+#[deprecated(note = "renamed to `Incarnations`")]
+pub type Lives = Incarnations;

@@ -60,7 +60,7 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
         let at_ns = random.below(end_ns * 3 / 4);
         plan.additions.push(Addition { at_ns, node });
         for fault in &mut plan.faults {
-            if let FaultAction::Partition(groups) = fault.action.deed_mut() {
+            if let FaultAction::Partition(groups) = fault.action.innermost_mut() {
                 let side = random.index(groups.len());
                 groups[side].push(node);
             }
@@ -68,12 +68,13 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
         if random.chance(1, 2) {
             for _ in 0..=random.below(3) {
                 let phase = JOINING[random.index(JOINING.len())];
-                let blow = match HARMLESS[random.index(HARMLESS.len())] {
+                let fault_kind = match HARMLESS[random.index(HARMLESS.len())] {
                     // A first start needs room for a store: without any it is right to refuse.
                     FaultKind::FullDisk => FaultKind::SlowDisk,
-                    blow => blow,
+                    fault_kind => fault_kind,
                 };
-                let then = fault_kinds::strike(random, ground, &mut numbers, (blow, false), node);
+                let then =
+                    fault_kinds::strike(random, ground, &mut numbers, (fault_kind, false), node);
                 let action = FaultAction::AtPhase(node, phase.name().to_owned(), then);
                 plan.faults.push(TimedFault { at_ns: 0, action });
             }

@@ -2,7 +2,7 @@
 //! anew that runs without one of its stores, once that store's disk answers again.
 //!
 //! Does not: replace disks that died; plans say when ([`several_disks`](super::several_disks)).
-//! Invariant: when an operator comes hangs on the node and on its life alone.
+//! Invariant: when an operator comes hangs on the node and on its incarnation alone.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use super::operations::identity_seed;
 /// An operator comes so long after he could have seen it, at most.
 const WAIT_MS_MAX: u64 = 4_000;
 
-/// When somebody comes to which life of which node.
+/// When somebody comes to which incarnation of which node.
 type Visits = BTreeMap<(NodeIndex, u32), u64>;
 
 /// The operators of a phase of a run.
@@ -73,7 +73,7 @@ impl Attendance {
     }
 }
 
-/// Whether somebody is there by now, at least `after_ns` after this was asked first of this life.
+/// Whether somebody is there by now, at least `after_ns` after this was asked first of this incarnation.
 fn is_due(visits: &mut Visits, world: &World, index: NodeIndex, after_ns: u64) -> bool {
     let incarnation = world.incarnation(index);
     let at_ns = visits.entry((index, incarnation)).or_insert_with(|| {

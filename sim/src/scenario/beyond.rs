@@ -12,7 +12,7 @@ use super::classes::Class;
 use super::nemesis::Ground;
 use super::survival;
 
-/// Of so many seeds without a story one goes so far.
+/// Of so many seeds without a scenario one goes so far.
 const ONE_BEYOND_OF: u64 = 14;
 /// How far apart disks are lost, at most: at once, within a repair, after it.
 const APART_MS: [u64; 3] = [1, 2_000, 10_000];

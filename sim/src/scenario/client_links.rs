@@ -56,8 +56,8 @@ pub(super) fn draw(random: &mut Random, ground: Ground, wanted: &[Class]) -> Vec
                     continue;
                 }
             };
-            let deed = FaultAction::Link(ends.0, ends.1, rules);
-            faults.extend(numbers.standing(at_ns, until_ns, deed));
+            let op = FaultAction::Link(ends.0, ends.1, rules);
+            faults.extend(numbers.standing(at_ns, until_ns, op));
         }
     }
     faults

@@ -9,7 +9,7 @@ use hedgerow_env::{BlobName, Env, GroupId, HaltReason, StoreId, event};
 use hedgerow_node::{Exports, GroupTiming, IscsiConfig, Node, NodeConfig, PoolConfig, StoreScale};
 use hedgerow_protocol::{Location, Residence};
 
-use crate::oracles::durability_audit::Lives;
+use crate::oracles::durability_audit::Incarnations;
 use crate::oracles::electorates::Electorates;
 use crate::oracles::leaders::Leaders;
 use crate::oracles::logs::Logs;
@@ -46,7 +46,7 @@ struct Inner {
     damage: Mutex<Damage>,
     /// What operators have had nodes run as.
     releases: Mutex<BTreeMap<NodeIndex, Release>>,
-    lives: Lives,
+    incarnations: Incarnations,
     electorates: Electorates,
     leaders: Leaders,
     logs: Logs,
@@ -59,7 +59,7 @@ struct Inner {
 #[derive(Debug)]
 struct Damage {
     survival: Survival,
-    /// How many of the world's deeds that has in it.
+    /// How many of the world's actions that has in it.
     known: usize,
     /// One that is lost again is named again: it takes another store along.
     lost: Vec<(NodeIndex, DiskIndex)>,
@@ -171,7 +171,7 @@ impl Cluster {
                 rotten: BTreeMap::new(),
             }),
             releases: Mutex::default(),
-            lives: Lives::default(),
+            incarnations: Incarnations::default(),
             electorates: Electorates::default(),
             leaders: Leaders::default(),
             logs: Logs::default(),
@@ -224,8 +224,8 @@ impl Cluster {
     /// As of now.
     fn damage(&self) -> MutexGuard<'_, Damage> {
         let mut damage = self.0.damage.lock().expect("no panic under this lock");
-        for deed in self.0.world.done_to_disks(damage.known) {
-            damage.survival.strikes(&deed);
+        for op in self.0.world.done_to_disks(damage.known) {
+            damage.survival.strikes(&op);
             damage.known += 1;
         }
         damage
@@ -338,8 +338,8 @@ impl Cluster {
     }
 
     /// The replicas' lives that were seen.
-    pub(crate) fn lives(&self) -> &Lives {
-        &self.0.lives
+    pub(crate) fn incarnations(&self) -> &Incarnations {
+        &self.0.incarnations
     }
 
     /// Who was seen in which group.

@@ -15,9 +15,9 @@ use super::nemesis::{Ground, Numbers};
 const ONE_LOOPS_OF: u64 = 8;
 /// The longest.
 pub(super) const LOOP_NS_MAX: u64 = 8_000_000_000;
-/// Lives end before anything was read, in the midst of recovery, or some time after it.
-const LIVES_NS: [u64; 4] = [3_000_000, 40_000_000, 300_000_000, 1_200_000_000];
-/// Between two lives, in milliseconds.
+/// Incarnations end before anything was read, in the midst of recovery, or some time after it.
+const UPTIMES_NS: [u64; 4] = [3_000_000, 40_000_000, 300_000_000, 1_200_000_000];
+/// Between two incarnations, in milliseconds.
 const DOWN_MS: [u64; 3] = [100, 250, 900];
 
 /// Draws one loop or two.
@@ -33,14 +33,14 @@ pub(super) fn draw(random: &mut Random, ground: Ground, wanted: &[Class]) -> Vec
         let node = NodeIndex(u16::try_from(node).expect("few nodes"));
         let rule = CrashLoop {
             crash: [Crash::KILL, Crash::POWER, Crash::RESET][random.index(3)],
-            life_ns: LIVES_NS[random.index(LIVES_NS.len())],
+            life_ns: UPTIMES_NS[random.index(UPTIMES_NS.len())],
             down_ns: 1_000_000 * DOWN_MS[random.index(DOWN_MS.len())],
         };
         let at_ns = random.below(end_ns);
         let length_ns = LOOP_NS_MAX / 4 + random.below(LOOP_NS_MAX * 3 / 4);
         let until_ns = at_ns + length_ns;
         faults.extend(numbers.standing(at_ns, until_ns, FaultAction::CrashLoop(node, rule)));
-        // It may be between two lives.
+        // It may be between two incarnations.
         faults.push(TimedFault {
             at_ns: until_ns + 1,
             action: FaultAction::Restart(node),

@@ -140,8 +140,8 @@ fn loses_writes(rules: &DiskFaults) -> bool {
 /// Whether writes of a node may get lost at some time: it is then not to be ended by anything but what was
 /// drawn with that in mind.
 pub(super) fn may_lose_writes(faults: &[TimedFault], node: NodeIndex) -> bool {
-    faults.iter().any(|fault| match fault.action.deed() {
-        // Lost blobs are found, and repaired, in any life.
+    faults.iter().any(|fault| match fault.action.innermost() {
+        // Lost blobs are found, and repaired, in any incarnation.
         FaultAction::Disk(of, rules) if rules.area == DiskArea::Extents => {
             *of == node && rules.sync != SyncMode::Honest
         }
@@ -151,9 +151,9 @@ pub(super) fn may_lose_writes(faults: &[TimedFault], node: NodeIndex) -> bool {
     })
 }
 
-/// Takes out what ends a node's life within the quiet time after its writes may have got lost.
+/// Takes out what ends a node's incarnation within the quiet time after its writes may have got lost.
 pub(super) fn keep_quiet(deep: &[TimedFault], faults: &mut Vec<TimedFault>) {
-    let loses = |fault: &&TimedFault| match fault.action.deed() {
+    let loses = |fault: &&TimedFault| match fault.action.innermost() {
         FaultAction::Disk(_, rules) => loses_writes(rules),
         _ => false,
     };
@@ -201,7 +201,7 @@ pub(super) fn keep_quiet(deep: &[TimedFault], faults: &mut Vec<TimedFault>) {
     });
 }
 
-/// Takes out what may end a node's life from `from_ns` on: also what comes at no fixed time.
+/// Takes out what may end a node's incarnation from `from_ns` on: also what comes at no fixed time.
 pub(super) fn leave_alone(node: NodeIndex, from_ns: u64, faults: &mut Vec<TimedFault>) {
     faults.retain(|fault| {
         let is_timed = match fault.action {
@@ -217,10 +217,10 @@ pub(super) fn leave_alone(node: NodeIndex, from_ns: u64, faults: &mut Vec<TimedF
     });
 }
 
-/// Whether an action may end the life of `node`, at once or by a call of its disk that fails. Lost
+/// Whether an action may end the incarnation of `node`, at once or by a call of its disk that fails. Lost
 /// writes of the journal do not by themselves: they are what it is left alone for.
 fn may_end(action: &FaultAction, node: NodeIndex) -> bool {
-    match action.deed() {
+    match action.innermost() {
         FaultAction::Crash(of, _)
         | FaultAction::CrashAfterCalls(of, ..)
         | FaultAction::CrashAtSync(of, ..)
@@ -320,7 +320,7 @@ impl Draw<'_> {
             sync: SyncMode::FailThenLie,
             ..DiskFaults::default()
         };
-        // The first sync that fails stops the node: the next life is the one that is lied to.
+        // The first sync that fails stops the node: the next incarnation is the one that is lied to.
         let back_ns = at_ns + self.milliseconds(50, 600);
         let until_ns = back_ns + self.milliseconds(200, 3_000);
         self.stand(at_ns, until_ns, rules);
@@ -331,9 +331,9 @@ impl Draw<'_> {
     }
 
     fn stand(&mut self, at_ns: u64, until_ns: u64, rules: DiskFaults) {
-        let deed = FaultAction::Disk(self.node, rules);
+        let op = FaultAction::Disk(self.node, rules);
         self.faults
-            .extend(self.numbers.standing(at_ns, until_ns, deed));
+            .extend(self.numbers.standing(at_ns, until_ns, op));
     }
 
     /// Most damage shows when a node reads what it wrote before: at its start.

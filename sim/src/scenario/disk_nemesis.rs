@@ -145,8 +145,8 @@ pub(super) fn draw_full(random: &mut Random, ground: Ground) -> Vec<TimedFault> 
         };
         for node in 0..ground.nodes {
             if all || u64::from(node) == only {
-                let deed = FaultAction::Disk(NodeIndex(node), full);
-                faults.extend(numbers.standing(at_ns, until_ns, deed));
+                let op = FaultAction::Disk(NodeIndex(node), full);
+                faults.extend(numbers.standing(at_ns, until_ns, op));
             }
         }
     }
@@ -194,8 +194,8 @@ impl Draw<'_> {
             Kind::RottenBlobs => return self.rot(at, node),
         }
         let until = at + 1_000_000 * (100 + self.random.below(6_000));
-        let deed = FaultAction::Disk(node, rules);
-        self.faults.extend(self.numbers.standing(at, until, deed));
+        let op = FaultAction::Disk(node, rules);
+        self.faults.extend(self.numbers.standing(at, until, op));
         // A failed write has stopped the node: its operator starts it again.
         self.push(until + 1_000_000, FaultAction::Restart(node));
     }

@@ -1,4 +1,4 @@
-//! Single blows: one kind of fault each, all of those that the table of coverage has, as they fall when a
+//! Single faults: one kind of fault each, all of those that the table of coverage has, as they fall when a
 //! node begins a phase.
 //!
 //! Invariant: only what [`DAMAGING`] lists may damage a disk.
@@ -10,7 +10,7 @@ use crate::world::{Crash, DiskArea, DiskFaults, FaultAction, LinkRules, NodeInde
 use super::disk_nemesis;
 use super::nemesis::{CLOGGED, CUT, Ground, Numbers};
 
-/// A blow falls so long after the phase began, at most: most phases are over soon.
+/// A fault falls so long after the phase began, at most: most phases are over soon.
 const DELAYS_NS: [u64; 5] = [1, 1, 2_000, 50_000, 1_000_000];
 
 /// What comes when the phase does: together they are every kind of fault that the table has.
@@ -69,12 +69,12 @@ pub(super) const DAMAGING: [FaultKind; 4] = [
     FaultKind::LostJournal,
 ];
 
-/// What a blow at `node` is, from the beginning of a phase on; `deep` has rot reach its journal.
+/// What a fault at `node` is, from the beginning of a phase on; `deep` has rot reach its journal.
 pub(super) fn strike(
     random: &mut Random,
     ground: Ground,
     numbers: &mut Numbers,
-    (blow, deep): (FaultKind, bool),
+    (fault_kind, deep): (FaultKind, bool),
     node: NodeIndex,
 ) -> Vec<TimedFault> {
     let delay_ns = DELAYS_NS[random.index(DELAYS_NS.len())];
@@ -85,20 +85,19 @@ pub(super) fn strike(
         .map(NodeIndex)
         .filter(|other| *other != node)
         .collect();
-    let mut faults = match blow {
+    let mut faults = match fault_kind {
         FaultKind::Kill => vec![timed(at_ns, FaultAction::Crash(node, Crash::KILL))],
         FaultKind::PowerLoss => vec![timed(at_ns, FaultAction::Crash(node, Crash::POWER))],
         FaultKind::Pause => numbers
             .standing(at_ns, until_ns, FaultAction::Pause(node))
             .to_vec(),
         FaultKind::Cut | FaultKind::SlowLinks | FaultKind::BadLinks => {
-            let deeds = link_deeds(node, &others, link_rules(random, blow)).into_iter();
-            deeds
-                .flat_map(|deed| numbers.standing(at_ns, until_ns, deed))
+            let ops = link_ops(node, &others, link_rules(random, fault_kind)).into_iter();
+            ops.flat_map(|op| numbers.standing(at_ns, until_ns, op))
                 .collect()
         }
         FaultKind::Reset | FaultKind::HalfOpen => {
-            let broken = |other: &NodeIndex| match blow {
+            let broken = |other: &NodeIndex| match fault_kind {
                 FaultKind::Reset => FaultAction::BreakConnections(node, *other),
                 _ => FaultAction::HalfOpen(node, *other),
             };
@@ -122,12 +121,12 @@ pub(super) fn strike(
             vec![timed(at_ns, disk_nemesis::spoil(node, area, choice))]
         }
         _ => {
-            let deed = FaultAction::Disk(node, disk_rules(blow));
-            numbers.standing(at_ns, until_ns, deed).to_vec()
+            let op = FaultAction::Disk(node, disk_rules(fault_kind));
+            numbers.standing(at_ns, until_ns, op).to_vec()
         }
     };
     let may_be_down = !matches!(
-        blow,
+        fault_kind,
         FaultKind::Pause
             | FaultKind::Cut
             | FaultKind::SlowLinks
@@ -141,7 +140,7 @@ pub(super) fn strike(
 }
 
 /// All links of a node, both ways.
-fn link_deeds(node: NodeIndex, others: &[NodeIndex], rules: LinkRules) -> Vec<FaultAction> {
+fn link_ops(node: NodeIndex, others: &[NodeIndex], rules: LinkRules) -> Vec<FaultAction> {
     let ends = others
         .iter()
         .flat_map(|other| [(node, *other), (*other, node)]);
@@ -149,8 +148,8 @@ fn link_deeds(node: NodeIndex, others: &[NodeIndex], rules: LinkRules) -> Vec<Fa
         .collect()
 }
 
-fn link_rules(random: &mut Random, blow: FaultKind) -> LinkRules {
-    match blow {
+fn link_rules(random: &mut Random, fault_kind: FaultKind) -> LinkRules {
+    match fault_kind {
         FaultKind::Cut => [CUT, CLOGGED][random.index(2)],
         FaultKind::SlowLinks => LinkRules {
             delay_ns: 40_000_000,
@@ -168,9 +167,9 @@ fn link_rules(random: &mut Random, blow: FaultKind) -> LinkRules {
     }
 }
 
-fn disk_rules(blow: FaultKind) -> DiskFaults {
+fn disk_rules(fault_kind: FaultKind) -> DiskFaults {
     let mut rules = DiskFaults::default();
-    match blow {
+    match fault_kind {
         FaultKind::SlowDisk => rules.slow_factor = 50,
         FaultKind::StuckDisk => rules.stuck = true,
         FaultKind::FullDisk => rules.capacity_bytes = Some(1),

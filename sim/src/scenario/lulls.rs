@@ -1,5 +1,5 @@
 //! Lulls: in the midst of the faults everything stays as it is for a while, what is broken broken, and clients go on.
-//! That shows whether the cluster gets along with what has struck it, without the next blow or a healing that helps it
+//! That shows whether the cluster gets along with what has struck it, without the next fault or a healing that helps it
 //! ([`service_watch`](super::service_watch)).
 //!
 //! Invariant: what comes later comes as much later as the lull is long; nothing is left out.
@@ -13,7 +13,7 @@ use super::plan::Plan;
 use super::run::nanoseconds;
 use super::service_watch::TIMEOUT;
 
-/// Of so many seeds without a story one has a lull.
+/// Of so many seeds without a scenario one has a lull.
 const ONE_OUT_OF: u64 = 8;
 /// Runs of larger clusters are costly enough.
 const NODES_MAX: u16 = 8;

@@ -152,7 +152,7 @@ pub(super) struct Numbers(u32);
 impl Numbers {
     /// Of the faults while the cluster forms.
     pub(super) const FORMATION: Self = Self(10_000);
-    /// Of the mix, or the story in its place.
+    /// Of the mix, or the scenario in its place.
     pub(super) const MIX: Self = Self(20_000);
     /// Of disks.
     pub(super) const DISKS: Self = Self(30_000);
@@ -188,11 +188,11 @@ impl Numbers {
         &mut self,
         at_ns: u64,
         until_ns: u64,
-        deed: FaultAction,
+        op: FaultAction,
     ) -> [TimedFault; 2] {
         let number = self.next();
         let timed = |at_ns, action| TimedFault { at_ns, action };
-        let begin = FaultAction::Begin(number, Box::new(deed));
+        let begin = FaultAction::Begin(number, Box::new(op));
         [
             timed(at_ns, begin),
             timed(until_ns, FaultAction::End(number)),
@@ -438,8 +438,8 @@ impl Draw<'_> {
     }
 
     /// Something that lasts, beside whatever else there is meanwhile.
-    pub(super) fn stand(&mut self, at: u64, until: u64, deed: FaultAction) {
-        self.faults.extend(self.numbers.standing(at, until, deed));
+    pub(super) fn stand(&mut self, at: u64, until: u64, op: FaultAction) {
+        self.faults.extend(self.numbers.standing(at, until, op));
     }
 
     pub(super) fn down(&mut self, at: u64, until: u64, node: NodeIndex, crash: Crash) {

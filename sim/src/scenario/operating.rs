@@ -23,7 +23,7 @@ use super::clients::{Agents, DISK, fresh_process};
 use super::cluster::Cluster;
 use super::failure::Failure;
 use super::operations::identity_seed;
-use super::operators::{OperatorAction, OperatorDeed, Subject};
+use super::operators::{OperatorAction, OperatorOp, Subject};
 use super::other_disks::name;
 use super::plan::Plan;
 use super::run::{ASK_TIMEOUT, LOOK_PAUSE, SERVE_TIMEOUT, ask, nanoseconds, on_node};
@@ -124,20 +124,20 @@ impl Operators {
         world.sleep_until_ns(began_ns + action.at_ns).await;
         self.note(subject, format!("{action:?}"));
         match &action.deed {
-            OperatorDeed::Create {
+            OperatorOp::Create {
                 disk,
                 policy,
                 halves,
                 ..
             } => self.create(*disk, policy, *halves).await,
-            OperatorDeed::Resize { disk, halves } => self.resize(*disk, *halves).await,
-            OperatorDeed::Delete { disk } => self.delete(*disk).await,
-            OperatorDeed::Restart {
+            OperatorOp::Resize { disk, halves } => self.resize(*disk, *halves).await,
+            OperatorOp::Delete { disk } => self.delete(*disk).await,
+            OperatorOp::Restart {
                 node,
                 release,
                 in_order,
             } => upgrades::restart(world, &self.0.cluster, (*node, *release), *in_order).await,
-            OperatorDeed::Drain { node, until_ns } => {
+            OperatorOp::Drain { node, until_ns } => {
                 let until_ns = began_ns + until_ns;
                 if let Some((id, name)) = self.name_of(*node, until_ns).await {
                     let mut asked = self.set_draining(&name, true).await;
@@ -207,7 +207,7 @@ impl Operators {
     /// # Errors
     /// Some node does, or the root does not answer.
     pub(super) async fn check_taken_back(&self) -> Result<(), Failure> {
-        let drains = |action: &OperatorAction| matches!(action.deed, OperatorDeed::Drain { .. });
+        let drains = |action: &OperatorAction| matches!(action.deed, OperatorOp::Drain { .. });
         if !self.0.plan.operators.iter().any(drains) {
             return Ok(());
         }

@@ -232,7 +232,7 @@ impl Operations {
         let former = client.client == ClientId::FORMER_HOLDER;
         // A former holder mostly shows what it believes, and overwrites little of what others see.
         let may_write = !former || random.chance(1, 4);
-        let deed = if !may_write || random.chance(1, 2) {
+        let op = if !may_write || random.chance(1, 2) {
             Op::Read
         } else if random.chance(1, self.one_zeroes_of) {
             Op::Zero
@@ -256,7 +256,7 @@ impl Operations {
             number,
             block,
             count,
-            deed,
+            deed: op,
         }
     }
 

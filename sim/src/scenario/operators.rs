@@ -41,13 +41,13 @@ pub struct OperatorAction {
     /// When he begins, from the beginning of the safety phase. He goes on until it is done.
     pub at_ns: u64,
     /// What.
-    pub deed: OperatorDeed,
+    pub deed: OperatorOp,
 }
 
 /// What an operator does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum OperatorDeed {
+pub enum OperatorOp {
     /// Makes a disk.
     Create {
         /// Its number, from 1.
@@ -105,20 +105,20 @@ impl OperatorAction {
     #[must_use]
     pub fn subject(&self) -> Subject {
         match self.deed {
-            OperatorDeed::Create { disk, .. }
-            | OperatorDeed::Resize { disk, .. }
-            | OperatorDeed::Delete { disk } => Subject::Disk(disk),
-            OperatorDeed::Drain { node, .. } => Subject::Node(node),
-            OperatorDeed::Restart { node, .. } => Subject::Process(node),
+            OperatorOp::Create { disk, .. }
+            | OperatorOp::Resize { disk, .. }
+            | OperatorOp::Delete { disk } => Subject::Disk(disk),
+            OperatorOp::Drain { node, .. } => Subject::Node(node),
+            OperatorOp::Restart { node, .. } => Subject::Process(node),
         }
     }
 
     /// The node that it names, to be checked or renumbered.
     pub fn node_mut(&mut self) -> Option<&mut NodeIndex> {
         match &mut self.deed {
-            OperatorDeed::Create { client, .. } => Some(client),
-            OperatorDeed::Drain { node, .. } | OperatorDeed::Restart { node, .. } => Some(node),
-            OperatorDeed::Resize { .. } | OperatorDeed::Delete { .. } => None,
+            OperatorOp::Create { client, .. } => Some(client),
+            OperatorOp::Drain { node, .. } | OperatorOp::Restart { node, .. } => Some(node),
+            OperatorOp::Resize { .. } | OperatorOp::Delete { .. } => None,
         }
     }
 
@@ -126,7 +126,7 @@ impl OperatorAction {
     #[must_use]
     pub fn creates(&self) -> Option<(u32, &Policy)> {
         match &self.deed {
-            OperatorDeed::Create { disk, policy, .. } => Some((*disk, policy)),
+            OperatorOp::Create { disk, policy, .. } => Some((*disk, policy)),
             _ => None,
         }
     }
@@ -155,17 +155,17 @@ pub(super) fn draw(random: &mut Random, estate: Estate, wanted: &[Class]) -> Vec
     let mut halves = 2 * estate.containers;
     for _ in 0..random.below(3) {
         halves += 1 + small(random, 3);
-        let deed = OperatorDeed::Resize { disk: 0, halves };
+        let op = OperatorOp::Resize { disk: 0, halves };
         let at_ns = random.below(end_ns);
-        actions.push(OperatorAction { at_ns, deed });
+        actions.push(OperatorAction { at_ns, deed: op });
     }
     if random.chance(1, 2) {
         let node = node(random, estate.nodes);
         let at_ns = random.below(end_ns);
         let until_ns = at_ns + 1_000_000 * (500 + random.below(DRAIN_MS_MAX));
         let until_ns = until_ns.min(end_ns);
-        let deed = OperatorDeed::Drain { node, until_ns };
-        actions.push(OperatorAction { at_ns, deed });
+        let op = OperatorOp::Drain { node, until_ns };
+        actions.push(OperatorAction { at_ns, deed: op });
     }
     // The first disk only grows, in whatever order its times were drawn.
     let mut growing: Vec<u64> = grown(&actions).map(|action| action.at_ns).collect();
@@ -216,22 +216,22 @@ fn draw_disk(
     let mut at_ns = random.below(end_ns / 2);
     let client = node(random, estate.nodes);
     let halves = 1 + small(random, HALVES);
-    let create = OperatorDeed::Create {
+    let create = OperatorOp::Create {
         disk,
         client,
         policy,
         halves,
     };
-    let mut deeds = vec![create];
+    let mut ops = vec![create];
     for _ in 0..random.below(4) {
         let halves = 1 + small(random, HALVES);
-        deeds.push(OperatorDeed::Resize { disk, halves });
+        ops.push(OperatorOp::Resize { disk, halves });
     }
     if random.chance(1, 2) {
-        deeds.push(OperatorDeed::Delete { disk });
+        ops.push(OperatorOp::Delete { disk });
     }
-    for deed in deeds {
-        actions.push(OperatorAction { at_ns, deed });
+    for op in ops {
+        actions.push(OperatorAction { at_ns, deed: op });
         at_ns = (at_ns + 1_000_000 * (300 + random.below(6_000))).min(end_ns);
     }
 }
@@ -253,7 +253,7 @@ mod tests {
             assert!(actions.is_sorted_by_key(|action| action.at_ns));
             let mut size = 4;
             for action in grown(&actions) {
-                let OperatorDeed::Resize { halves, .. } = action.deed else {
+                let OperatorOp::Resize { halves, .. } = action.deed else {
                     panic!("{action:?}");
                 };
                 assert!(halves > size, "seed {seed}");

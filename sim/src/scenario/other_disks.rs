@@ -24,7 +24,7 @@ use super::clients::{Agents, all_of, content, fresh_process, tag_of};
 use super::cluster::Cluster;
 use super::failure::Failure;
 use super::operations::{ClientId, identity_seed};
-use super::operators::{OperatorAction, OperatorDeed};
+use super::operators::{OperatorAction, OperatorOp};
 use super::plan::Plan;
 use super::run::{LOOK_PAUSE, SERVE_TIMEOUT, nanoseconds, on_node};
 
@@ -61,7 +61,7 @@ pub(super) struct OtherDisk {
 pub(super) fn planned(plan: &Plan) -> BTreeMap<u32, OtherDisk> {
     let mut disks = BTreeMap::new();
     for action in &plan.operators {
-        if let OperatorDeed::Create {
+        if let OperatorOp::Create {
             disk,
             client,
             policy,
@@ -86,9 +86,9 @@ pub(super) fn planned(plan: &Plan) -> BTreeMap<u32, OtherDisk> {
 }
 
 fn deletion(plan: &Plan, disk: u32) -> Option<u64> {
-    let mut deeds = plan.operators.iter();
-    let deletes = |action: &&OperatorAction| action.deed == OperatorDeed::Delete { disk };
-    deeds.find(deletes).map(|action| action.at_ns)
+    let mut ops = plan.operators.iter();
+    let deletes = |action: &&OperatorAction| action.deed == OperatorOp::Delete { disk };
+    ops.find(deletes).map(|action| action.at_ns)
 }
 
 /// The name of a disk.

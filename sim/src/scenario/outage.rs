@@ -111,14 +111,14 @@ impl Outage {
     /// Whoever was started again meanwhile, by an operator or by the end of an earlier fault, is away again.
     pub(super) fn last(&self, world: &World) {
         for node in &self.nodes {
-            let deed = match self.absence {
+            let op = match self.absence {
                 Absence::Killed => FaultAction::Crash(*node, Crash::KILL),
                 Absence::Unpowered => FaultAction::Crash(*node, Crash::POWER),
                 Absence::Paused => FaultAction::Pause(*node),
                 Absence::CutOff | Absence::DisksHang => continue,
             };
             if world.status(*node) == NodeStatus::Up {
-                world.apply(&deed);
+                world.apply(&op);
             }
         }
     }

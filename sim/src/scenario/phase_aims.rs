@@ -3,7 +3,7 @@
 //!
 //! [`phase_nemesis`](super::phase_nemesis) has several faults wait for a phase and strike somewhere in
 //! its milliseconds; here every kind is drawn as often as the table has cells of it, phases that are
-//! rare more often than others, and the blow falls at once, since most phases are over soon. Drawn
+//! rare more often than others, and the fault falls at once, since most phases are over soon. Drawn
 //! from a stream of its own.
 //!
 //! Invariants: what may damage a disk strikes the plan's victims alone; a victim whose journal may lose
@@ -18,7 +18,7 @@ use super::classes::Class;
 use super::deep_damage::leave_alone;
 use super::fault_kinds::{self, DAMAGING, FaultKind, HARMLESS};
 use super::nemesis::Numbers;
-use super::operators::{OperatorAction, OperatorDeed};
+use super::operators::{OperatorAction, OperatorOp};
 use super::phase_nemesis::Waiting;
 use super::splits::Split;
 
@@ -157,7 +157,7 @@ pub(super) fn draw(random: &mut Random, waiting: &Waiting<'_>) -> Aims {
 }
 
 impl Aims {
-    /// Takes out of a plan's other faults what might end the life of a node whose journal loses
+    /// Takes out of a plan's other faults what might end the incarnation of a node whose journal loses
     /// writes.
     pub(super) fn keep_quiet(&self, faults: &mut Vec<TimedFault>) {
         if let Some((node, from_ns)) = self.left_alone {
@@ -176,7 +176,7 @@ impl Draw<'_> {
         let phase = list[self.random.index(list.len())];
         let at_ns = self.random.below(self.end_ns * 9 / 10);
         let damages = !victims.is_empty() && self.random.chance(2, 5);
-        let blow = match damages {
+        let fault_kind = match damages {
             true => DAMAGING[self.random.index(DAMAGING.len())],
             false => HARMLESS[self.random.index(HARMLESS.len())],
         };
@@ -188,12 +188,17 @@ impl Draw<'_> {
             _ if ANYWHERE.contains(&phase) => self.nodes().collect(),
             _ => vec![any],
         };
-        let blow = self.as_fated(blow, struck[0], at_ns);
+        let fault_kind = self.as_fated(fault_kind, struck[0], at_ns);
         for node in &struck {
             let deep = self.fate == Fate::Rots;
             let ground = self.waiting.ground;
-            let then =
-                fault_kinds::strike(self.random, ground, &mut self.numbers, (blow, deep), *node);
+            let then = fault_kinds::strike(
+                self.random,
+                ground,
+                &mut self.numbers,
+                (fault_kind, deep),
+                *node,
+            );
             self.push(
                 at_ns,
                 FaultAction::AtPhase(*node, phase.name().to_owned(), then),
@@ -203,10 +208,10 @@ impl Draw<'_> {
         self.bring_about(phase, at_ns + 1, struck[0], victim);
     }
 
-    /// The blow, or a lighter one where the victim's fate is another.
-    fn as_fated(&mut self, blow: FaultKind, victim: NodeIndex, at_ns: u64) -> FaultKind {
-        if blow != FaultKind::LostJournal {
-            return blow;
+    /// The fault, or a lighter one where the victim's fate is another.
+    fn as_fated(&mut self, fault_kind: FaultKind, victim: NodeIndex, at_ns: u64) -> FaultKind {
+        if fault_kind != FaultKind::LostJournal {
+            return fault_kind;
         }
         if self.fate != Fate::LosesWrites {
             return FaultKind::LostBlobs;
@@ -214,7 +219,7 @@ impl Draw<'_> {
         let before = self.aims.left_alone;
         let since_ns = before.map_or(at_ns, |(_, since_ns)| since_ns.min(at_ns));
         self.aims.left_alone = Some((victim, since_ns));
-        blow
+        fault_kind
     }
 
     fn nodes(&self) -> impl Iterator<Item = NodeIndex> + use<> {
@@ -284,8 +289,8 @@ impl Draw<'_> {
 
     fn drain(&mut self, at_ns: u64, node: NodeIndex) {
         let until_ns = (at_ns + self.milliseconds(2_000, 5_000)).min(self.end_ns);
-        let deed = OperatorDeed::Drain { node, until_ns };
-        self.aims.operators.push(OperatorAction { at_ns, deed });
+        let op = OperatorOp::Drain { node, until_ns };
+        self.aims.operators.push(OperatorAction { at_ns, deed: op });
     }
 
     /// Bits that are read at the next start, or by the next reader.
@@ -362,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_ends_the_life_of_a_node_whose_journal_loses_writes() {
+    fn nothing_ends_the_incarnation_of_a_node_whose_journal_loses_writes() {
         let mut some = 0;
         for seed in 0..200 {
             let aims = aims(seed, &[VICTIM]);

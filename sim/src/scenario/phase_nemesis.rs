@@ -174,8 +174,8 @@ fn strike(
             let rules = link_rules(random);
             for other in others {
                 for (from, to) in [(node, other), (other, node)] {
-                    let deed = FaultAction::Link(from, to, rules);
-                    faults.extend(numbers.standing(at_ns, until_ns, deed));
+                    let op = FaultAction::Link(from, to, rules);
+                    faults.extend(numbers.standing(at_ns, until_ns, op));
                 }
             }
         }
@@ -191,8 +191,8 @@ fn strike(
         }
         Kind::Disk => {
             let rules = disk_rules(random);
-            let deed = FaultAction::Disk(node, rules);
-            faults.extend(numbers.standing(at_ns, until_ns, deed));
+            let op = FaultAction::Disk(node, rules);
+            faults.extend(numbers.standing(at_ns, until_ns, op));
             // A failed write has stopped the node.
             faults.push(timed(until_ns + 1_000_000, FaultAction::Restart(node)));
         }
@@ -209,8 +209,8 @@ fn strike(
                 area: DiskArea::Extents,
                 ..DiskFaults::default()
             };
-            let deed = FaultAction::Disk(node, rules);
-            faults.extend(numbers.standing(at_ns, until_ns, deed));
+            let op = FaultAction::Disk(node, rules);
+            faults.extend(numbers.standing(at_ns, until_ns, op));
         }
         Kind::Clock => {
             let drift = i32::try_from(random.below(198_000)).expect("small") - 99_000;

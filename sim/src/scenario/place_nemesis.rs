@@ -80,8 +80,8 @@ pub(super) fn draw(random: &mut Random, ground: Ground, wanted: &[Class]) -> Vec
                 continue;
             }
             Kind::Cut => {
-                let deed = FaultAction::Partition(vec![inside, outside]);
-                faults.extend(numbers.standing(at_ns, until_ns, deed));
+                let op = FaultAction::Partition(vec![inside, outside]);
+                faults.extend(numbers.standing(at_ns, until_ns, op));
                 continue;
             }
             Kind::Clogged => LinkRules {
@@ -104,8 +104,8 @@ pub(super) fn draw(random: &mut Random, ground: Ground, wanted: &[Class]) -> Vec
             for other in &outside {
                 for (way, (from, to)) in [(1, (one, other)), (2, (other, one))] {
                     if ways & way != 0 {
-                        let deed = FaultAction::Link(*from, *to, rules);
-                        faults.extend(numbers.standing(at_ns, until_ns, deed));
+                        let op = FaultAction::Link(*from, *to, rules);
+                        faults.extend(numbers.standing(at_ns, until_ns, op));
                     }
                 }
             }

@@ -23,13 +23,13 @@ use super::specialists::{self, Specialist};
 use super::splits::{self, Split};
 use super::upgrades::{self, Release};
 use super::{
-    ballot_stories, beyond, catch_up_stories, client_links, crash_loops, damage_stories,
-    deep_damage, disk_nemesis, group_stories, late_stories, lease_stories, lulls, nemesis,
-    phase_aims, phase_nemesis, place_nemesis, power_stories, scattered_rot, several_disks, stories,
-    survival,
+    ballot_scenarios, beyond, catch_up_scenarios, client_links, crash_loops, damage_scenarios,
+    deep_damage, disk_nemesis, group_scenarios, late_scenarios, lease_scenarios, lulls, nemesis,
+    phase_aims, phase_nemesis, place_nemesis, power_scenarios, scattered_rot, scenarios,
+    several_disks, survival,
 };
 
-/// Of so many seeds that might tell a story one has the mix all the same.
+/// Of so many seeds that might tell a scenario one has the mix all the same.
 const ONE_IS_MIXED_OF: u64 = 3;
 /// The longest pauses of clients. Few seeds are in a hurry: such a one costs as much as three others and finds
 /// what two of them find.
@@ -393,10 +393,10 @@ impl Plan {
             splits: splits::draw(&mut stream(seed, 20), ground.safety),
             ..Self::plain()
         };
-        let story = struck.story.map(|story| story.tell(&mut plan));
+        let scenario = struck.scenario.map(|scenario| scenario.tell(&mut plan));
         plan.hot_blocks = plan.hot_blocks.min(plan.room());
         scattered_rot::draw(&mut stream(seed, 123), &mut plan, wanted);
-        if story.is_none() {
+        if scenario.is_none() {
             plan.change_too(struck.operators, struck.splits, wanted);
         }
         several_disks::draw(&mut stream(seed, 83), &mut plan, wanted);
@@ -405,7 +405,7 @@ impl Plan {
         plan
     }
 
-    /// In a seed that tells no story operators, splits and additions change the cluster, too.
+    /// In a seed that tells no scenario operators, splits and additions change the cluster, too.
     fn change_too(&mut self, operators: Vec<OperatorAction>, splits: Vec<Split>, wanted: &[Class]) {
         self.latency = place_nemesis::draw_latency(&mut stream(self.seed, 102));
         self.outage = outage::draw(&mut stream(self.seed, 103), self.ground(), wanted);
@@ -488,7 +488,7 @@ fn draw_moves(random: &mut Random, nodes: u16, safety: Duration) -> Vec<Move> {
 struct Struck {
     faults: Vec<TimedFault>,
     /// Takes the place of all others.
-    story: Option<stories::Scenario>,
+    scenario: Option<scenarios::Scenario>,
     moves_or_loses_disks: bool,
     /// What brings about the phases that faults are aimed at.
     operators: Vec<OperatorAction>,
@@ -504,12 +504,12 @@ impl Struck {
         wanted: &[Class],
     ) -> Self {
         let mut faults = nemesis::draw(&mut stream(seed, 5), *ground, moves);
-        // Whoever asks for damage is not told a story instead. (It would set the length of the run, too.)
+        // Whoever asks for damage is not told a scenario instead. (It would set the length of the run, too.)
         let is_told_all_the_same =
             |class: &Class| matches!(class, Class::SeveralDisks | Class::BackgroundKnobs);
         let is_mixed = stream(seed, 106).chance(1, ONE_IS_MIXED_OF);
-        let story = match wanted.iter().all(is_told_all_the_same) && !is_mixed {
-            true => draw_story(seed, ground),
+        let scenario = match wanted.iter().all(is_told_all_the_same) && !is_mixed {
+            true => draw_scenario(seed, ground),
             false => None,
         };
         let of_disks = disk_nemesis::draw(&mut stream(seed, 9), *ground, replication_factor);
@@ -539,14 +539,14 @@ impl Struck {
                     | FaultAction::RestoreImage(_)
             )
         };
-        let moves_or_loses_disks = story.is_none()
+        let moves_or_loses_disks = scenario.is_none()
             && (aims.wipes_disk || !beyond.is_empty() || deep.iter().any(moves_or_loses));
         faults.extend(deep);
         faults.extend(beyond);
         faults.sort_by_key(|fault| fault.at_ns);
         Self {
             faults,
-            story,
+            scenario,
             moves_or_loses_disks,
             operators: aims.operators,
             splits: aims.splits,
@@ -554,19 +554,19 @@ impl Struck {
     }
 }
 
-/// One story at most, each kind from a stream of its own.
-fn draw_story(seed: u64, ground: &mut nemesis::Ground) -> Option<stories::Scenario> {
-    damage_stories::draw(&mut stream(seed, 61), ground)
-        .or_else(|| power_stories::draw(&mut stream(seed, 51), ground))
-        .or_else(|| power_stories::draw_torn(&mut stream(seed, 57), ground))
-        .or_else(|| catch_up_stories::draw(&mut stream(seed, 53), ground))
-        .or_else(|| lease_stories::draw(&mut stream(seed, 59), ground))
-        .or_else(|| late_stories::draw(&mut stream(seed, 36), ground))
-        .or_else(|| stories::draw(&mut stream(seed, 8), ground))
-        .or_else(|| group_stories::draw(&mut stream(seed, 41), ground))
-        .or_else(|| stories::draw_moved(&mut stream(seed, 121), ground))
-        .or_else(|| group_stories::draw_interrupted(&mut stream(seed, 122), ground))
-        .or_else(|| ballot_stories::draw(&mut stream(seed, 126), ground))
+/// One scenario at most, each kind from a stream of its own.
+fn draw_scenario(seed: u64, ground: &mut nemesis::Ground) -> Option<scenarios::Scenario> {
+    damage_scenarios::draw(&mut stream(seed, 61), ground)
+        .or_else(|| power_scenarios::draw(&mut stream(seed, 51), ground))
+        .or_else(|| power_scenarios::draw_torn(&mut stream(seed, 57), ground))
+        .or_else(|| catch_up_scenarios::draw(&mut stream(seed, 53), ground))
+        .or_else(|| lease_scenarios::draw(&mut stream(seed, 59), ground))
+        .or_else(|| late_scenarios::draw(&mut stream(seed, 36), ground))
+        .or_else(|| scenarios::draw(&mut stream(seed, 8), ground))
+        .or_else(|| group_scenarios::draw(&mut stream(seed, 41), ground))
+        .or_else(|| scenarios::draw_moved(&mut stream(seed, 121), ground))
+        .or_else(|| group_scenarios::draw_interrupted(&mut stream(seed, 122), ground))
+        .or_else(|| ballot_scenarios::draw(&mut stream(seed, 126), ground))
 }
 
 /// Damage below the blobs to a node that is damaged already, or to one if that is survivable.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::world::{DiskIndex, NodeIndex};
 
-use super::operators::OperatorDeed;
+use super::operators::OperatorOp;
 use super::plan::Plan;
 
 /// Of so many seeds one has flash.
@@ -58,9 +58,9 @@ impl Plan {
 
     /// The policies of the disks that clients use.
     pub(crate) fn policies_mut(&mut self) -> impl Iterator<Item = &mut Policy> {
-        let deeds = self.operators.iter_mut().map(|action| &mut action.deed);
-        let others = deeds.filter_map(|deed| match deed {
-            OperatorDeed::Create { policy, .. } => Some(policy),
+        let ops = self.operators.iter_mut().map(|action| &mut action.deed);
+        let others = ops.filter_map(|op| match op {
+            OperatorOp::Create { policy, .. } => Some(policy),
             _ => None,
         });
         others.chain([&mut self.policy])

@@ -214,7 +214,7 @@ pub fn run_script(script: &Script, recording: Recording, print: bool) -> Report 
         abandoned: journal.abandoned.load(Ordering::Relaxed),
         safety_began_ns: began.map(|(at_ns, _)| *at_ns),
         stages,
-        applied: journal.chronicle.deeds(),
+        applied: journal.chronicle.actions(),
         strikes: told.strikes,
         coverage: told.coverage,
         checkpoints: trace.checkpoints,
@@ -533,7 +533,7 @@ async fn strike(
 fn shifted(faults: &[TimedFault], began_ns: u64, cluster: &Cluster) -> Vec<TimedFault> {
     let shift = |fault: &TimedFault| {
         let mut action = fault.action.clone();
-        if let FaultAction::Partition(groups) = action.deed_mut() {
+        if let FaultAction::Partition(groups) = action.innermost_mut() {
             for group in groups {
                 group.push(cluster.machine());
             }
@@ -756,7 +756,7 @@ async fn no_invariant_broke(world: &World, cluster: &Cluster) -> Result<(), Fail
     }
     let left = world.take_left();
     cluster.electorates().look(&left, cluster);
-    cluster.lives().look(&left, cluster)?;
+    cluster.incarnations().look(&left, cluster)?;
     cluster.logs().look(&left, cluster)?;
     cluster.leaders().look(cluster)?;
     let errors = world.take_errors();
@@ -766,7 +766,7 @@ async fn no_invariant_broke(world: &World, cluster: &Cluster) -> Result<(), Fail
     oracles::leases::check(&errors)
 }
 
-/// Whether a node may halt for `reason`, given whether a call of its first disk failed in that life, and
+/// Whether a node may halt for `reason`, given whether a call of its first disk failed in that incarnation, and
 /// whether its disks may be damaged.
 fn is_excused(reason: &HaltReason, disk_failed: bool, damaged: bool) -> bool {
     match reason {

@@ -31,9 +31,9 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(25);
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Moment {
     /// What was done to the world until now.
-    deeds: usize,
+    ops: usize,
     /// The lives of the nodes that run.
-    lives: Vec<Option<u32>>,
+    incarnations: Vec<Option<u32>>,
     holder: Option<NodeIndex>,
 }
 
@@ -52,10 +52,12 @@ impl ServiceWatch {
         cluster: &Cluster,
         agents: &Agents,
     ) -> Result<(), Failure> {
-        let lives = cluster.indexes().into_iter();
+        let incarnations = cluster.indexes().into_iter();
         let moment = Moment {
-            deeds: world.deeds(),
-            lives: lives.map(|index| life(world, cluster, index)).collect(),
+            ops: world.action_count(),
+            incarnations: incarnations
+                .map(|index| incarnation(world, cluster, index))
+                .collect(),
             holder: agents.designated(),
         };
         let succeeded = agents.changed_and_read();
@@ -138,7 +140,7 @@ impl Waiting {
     }
 }
 
-fn life(world: &World, cluster: &Cluster, index: NodeIndex) -> Option<u32> {
+fn incarnation(world: &World, cluster: &Cluster, index: NodeIndex) -> Option<u32> {
     let runs = world.status(index) == NodeStatus::Up && cluster.node(index).is_some();
     runs.then(|| world.incarnation(index))
 }
@@ -168,7 +170,8 @@ fn is_bad(world: &World, one: NodeIndex, other: NodeIndex) -> bool {
 /// Nodes without which the others are whole, and reach one another: not the `holder`, where others will do.
 fn away(world: &World, cluster: &Cluster, holder: Option<NodeIndex>) -> BTreeSet<NodeIndex> {
     let is_sound = |index: &NodeIndex| {
-        life(world, cluster, *index).is_some() && world.disk_faults(*index) == DiskFaults::default()
+        incarnation(world, cluster, *index).is_some()
+            && world.disk_faults(*index) == DiskFaults::default()
     };
     let (sound, away): (Vec<_>, Vec<_>) = cluster.indexes().into_iter().partition(is_sound);
     let mut bad = Vec::new();

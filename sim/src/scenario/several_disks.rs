@@ -58,7 +58,7 @@ fn draw_mix_up(random: &mut Random, plan: &Plan) -> MixUp {
     }
 }
 
-/// Has three of four deeds that strike all disks of a node strike one.
+/// Has three of four actions that strike all disks of a node strike one.
 fn narrow(random: &mut Random, pools: u16, action: &mut FaultAction) {
     match action {
         FaultAction::Begin(_, begun) => return narrow(random, pools, begun),
@@ -85,8 +85,8 @@ fn narrow(random: &mut Random, pools: u16, action: &mut FaultAction) {
     }
     let disk = DiskIndex(u16::try_from(random.below(pools.into())).expect("few disks"));
     if random.chance(3, 4) {
-        let deed = std::mem::replace(action, FaultAction::HealLinks);
-        *action = FaultAction::OnDisk(disk, Box::new(deed));
+        let op = std::mem::replace(action, FaultAction::HealLinks);
+        *action = FaultAction::OnDisk(disk, Box::new(op));
     }
 }
 
@@ -111,7 +111,7 @@ fn draw_death(random: &mut Random, plan: &Plan) -> Vec<TimedFault> {
         lost: true,
         ..DiskFaults::default()
     };
-    let on_disk = |deed| FaultAction::OnDisk(disk, Box::new(deed));
+    let on_disk = |op| FaultAction::OnDisk(disk, Box::new(op));
     let timed = |at_ns, action| TimedFault { at_ns, action };
     let mut numbers = Numbers::DEATHS;
     let stands = numbers.standing(at_ns, starts_ns, on_disk(FaultAction::Disk(node, dead)));
@@ -138,7 +138,7 @@ impl Plan {
     fn add_death(&mut self, death: Vec<TimedFault>) {
         let replaces = |fault: &TimedFault| {
             matches!(
-                fault.action.deed(),
+                fault.action.innermost(),
                 FaultAction::WipeDisk(_)
                     | FaultAction::RestoreImage(_)
                     | FaultAction::RestoreFiles(..)

@@ -14,7 +14,7 @@ use crate::world::NodeIndex;
 use super::classes::Class;
 use super::plan::Plan;
 
-/// Of so many seeds that tell no story one has such nodes, where there are enough.
+/// Of so many seeds that tell no scenario one has such nodes, where there are enough.
 const ONE_OF: u64 = 4;
 /// They found the cluster.
 const FOUNDERS: u16 = 3;

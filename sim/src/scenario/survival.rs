@@ -105,7 +105,7 @@ impl Survival {
             }
             return;
         }
-        match action.deed() {
+        match action.innermost() {
             FaultAction::Rot(node, _)
             | FaultAction::WipeDisk(node)
             | FaultAction::RestoreImage(node) => self.damage(*node, DiskArea::Everything),
@@ -267,7 +267,7 @@ impl Survival {
 pub fn lost_disks(plan: &Plan) -> Vec<(NodeIndex, DiskIndex)> {
     let wiped = plan.faults.iter().filter_map(|fault| {
         let only = fault.action.disk();
-        match fault.action.deed() {
+        match fault.action.innermost() {
             FaultAction::WipeDisk(node) => Some((*node, only)),
             _ => None,
         }
@@ -292,7 +292,7 @@ pub fn touches_copies(script: &Script) -> bool {
 }
 
 fn looks_damaged(fault: &TimedFault) -> bool {
-    match fault.action.deed() {
+    match fault.action.innermost() {
         FaultAction::Disk(_, faults) => misreads(faults),
         FaultAction::RotAt(..) | FaultAction::RotCopies(_) => true,
         FaultAction::AtPhase(_, _, faults) => faults.iter().any(looks_damaged),

@@ -1,12 +1,12 @@
 //! Rolling upgrades: nodes begin as the earlier release, and operators restart them as this one while
 //! the cluster is used and faults strike.
 //!
-//! Each restart is an operator's action of its own ([`OperatorDeed::Restart`]). A node that dies
+//! Each restart is an operator's action of its own ([`OperatorOp::Restart`]). A node that dies
 //! otherwise starts again as whatever release it was given last. In some seeds, drawn from a
 //! stream of their own.
 //!
 //! Invariants: in the end nodes may be of any mix of releases, and all that holds of a cluster holds
-//! of such a one; no operator ends a life in which writes below the blobs may have got lost, since
+//! of such a one; no operator ends an incarnation in which writes below the blobs may have got lost, since
 //! such a store has to say more before it dies ([`deep_damage`]).
 //! Does not: let an earlier release differ in more than the protocol versions that it speaks.
 
@@ -19,11 +19,11 @@ use crate::world::{Crash, FaultAction, NodeIndex, World};
 use super::classes::Class;
 use super::cluster::Cluster;
 use super::deep_damage;
-use super::operators::{OperatorAction, OperatorDeed};
+use super::operators::{OperatorAction, OperatorOp};
 use super::plan::Plan;
 use super::run::on_node;
 
-/// Of so many seeds that tell no story one has a rolling upgrade.
+/// Of so many seeds that tell no scenario one has a rolling upgrade.
 const ONE_UPGRADES_OF: u64 = 3;
 
 /// A release of the program.
@@ -82,13 +82,13 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
         let may_restart = may_restart(plan, node) && !random.chance(1, 10);
         for (at_ns, release) in restarts {
             let in_order = random.chance(2, 3);
-            let deed = OperatorDeed::Restart {
+            let op = OperatorOp::Restart {
                 node,
                 release,
                 in_order,
             };
             if may_restart && at_ns < end_ns {
-                plan.operators.push(OperatorAction { at_ns, deed });
+                plan.operators.push(OperatorAction { at_ns, deed: op });
             }
         }
         // Some are restarted together with the one before them.
@@ -99,7 +99,7 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     plan.operators.sort_by_key(|action| action.at_ns);
 }
 
-/// Whether an operator may end the life of `node` at any time.
+/// Whether an operator may end the incarnation of `node` at any time.
 fn may_restart(plan: &Plan, node: NodeIndex) -> bool {
     !deep_damage::may_lose_writes(&plan.faults, node)
 }
@@ -113,12 +113,12 @@ pub(super) async fn restart(
     in_order: bool,
 ) {
     cluster.give_release(node, release);
-    let life = world.incarnation(node);
+    let incarnation = world.incarnation(node);
     if in_order && let Some(running) = cluster.node(node) {
         let stopping = running.clone();
         on_node(world, &running, async move { stopping.shutdown().await }).await;
     }
-    if world.env(node).is_some() && world.incarnation(node) == life {
+    if world.env(node).is_some() && world.incarnation(node) == incarnation {
         world.apply(&FaultAction::Crash(node, Crash::KILL));
         world.apply(&FaultAction::Restart(node));
     }
@@ -136,7 +136,7 @@ mod tests {
             assert_eq!(plan.release, Release::Earlier);
             let mut last = vec![Release::Earlier; usize::from(plan.nodes)];
             for action in &plan.operators {
-                if let OperatorDeed::Restart { node, release, .. } = action.deed {
+                if let OperatorOp::Restart { node, release, .. } = action.deed {
                     last[node.position()] = release;
                 }
             }

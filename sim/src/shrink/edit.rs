@@ -48,7 +48,7 @@ pub enum Edit {
     /// All but the operations of one block.
     OnlyBlock(u64),
     /// All operations of one kind.
-    DeleteDeeds(DeedKind),
+    DeleteDeeds(OpKind),
     /// Writes no longer cancel.
     CancelNothing,
     /// Every operation concerns one block.
@@ -116,7 +116,7 @@ pub enum Edit {
 
 /// Kinds of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DeedKind {
+pub enum OpKind {
     /// Reads.
     Read,
     /// Zeroing.
@@ -260,7 +260,7 @@ impl Edit {
     }
 }
 
-impl DeedKind {
+impl OpKind {
     fn holds(self, operation: &ClientOperation) -> bool {
         match self {
             Self::Read => operation.deed == Op::Read,
@@ -318,7 +318,7 @@ pub(super) fn covers(operation: &ClientOperation) -> Range<u64> {
 
 /// For how many disk calls or syncs a crash waits.
 pub(super) fn countdown(fault: &mut TimedFault) -> Option<&mut u64> {
-    match fault.action.deed_mut() {
+    match fault.action.innermost_mut() {
         FaultAction::CrashAfterCalls(_, count, _) | FaultAction::CrashAtSync(_, _, count, _) => {
             Some(count)
         }

@@ -82,7 +82,7 @@ fn ends(end: &FaultAction, begun: &FaultAction) -> bool {
     if let (FaultAction::End(number), FaultAction::Begin(begun, _)) = (end, begun) {
         return number == begun;
     }
-    match (end, begun.deed()) {
+    match (end, begun.innermost()) {
         (
             FaultAction::Restart(node),
             FaultAction::Crash(begun, _)
@@ -114,12 +114,12 @@ fn same_moment(faults: &[TimedFault], found: &[Episode], fault: &TimedFault) -> 
         let first = &faults[episode[0]];
         first.at_ns == fault.at_ns
             && !is_end(&first.action)
-            && is_one_event(first.action.deed(), fault.action.deed())
+            && is_one_event(first.action.innermost(), fault.action.innermost())
     };
     found.iter().rposition(alike)
 }
 
-/// Whether two deeds of one moment are parts of one event.
+/// Whether two actions of one moment are parts of one event.
 pub(super) fn is_one_event(one: &FaultAction, other: &FaultAction) -> bool {
     match (one, other) {
         (FaultAction::Link(..), FaultAction::Link(..))

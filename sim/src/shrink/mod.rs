@@ -21,8 +21,12 @@ mod times;
 
 pub use attempts::Attempts;
 pub use deletion::Deletion;
-pub use edit::{DeedKind, Edit, Feature};
+pub use edit::{Edit, Feature, OpKind};
 pub use episodes::{Episode, episodes};
 pub use outcome::Outcome;
 pub use search::{Judgement, Search};
 pub use size::Size;
+
+/// The former name of [`OpKind`].
+#[deprecated(note = "renamed to `OpKind`")]
+pub type DeedKind = OpKind;

@@ -133,7 +133,7 @@ fn renumber_action(
     action: &mut FaultAction,
     home: impl Fn(NodeIndex) -> Option<NodeIndex> + Copy,
 ) -> bool {
-    match action.deed_mut() {
+    match action.innermost_mut() {
         FaultAction::Partition(groups) => {
             for group in groups.iter_mut() {
                 let mut members = BTreeSet::new();
@@ -199,13 +199,13 @@ fn named(script: &Script) -> Vec<NodeIndex> {
     let mut named = vec![NodeIndex(0)];
     for fault in plan.formation.iter().chain(&plan.faults) {
         let mut action = fault.action.clone();
-        if !matches!(action.deed(), FaultAction::Partition(_)) {
+        if !matches!(action.innermost(), FaultAction::Partition(_)) {
             named.extend(action.nodes_mut().into_iter().map(|node| *node));
         }
     }
     let mut operators = plan.operators.clone();
-    let deeds = operators.iter_mut();
-    named.extend(deeds.filter_map(|action| action.node_mut().copied()));
+    let ops = operators.iter_mut();
+    named.extend(ops.filter_map(|action| action.node_mut().copied()));
     named.extend(plan.moves.iter().map(|one| one.to));
     named.extend(plan.additions.iter().map(|one| one.node));
     named.extend(plan.abandonment.map(|abandonment| abandonment.node));

@@ -12,7 +12,7 @@ use crate::scenario::{ClientOperation, OperatorAction, Script};
 use crate::world::NodeIndex;
 
 use super::deletion::Deletion;
-use super::edit::{DeedKind, Edit, Feature, countdown, covers};
+use super::edit::{Edit, Feature, OpKind, countdown, covers};
 use super::episodes::{episodes, is_one_event};
 use super::outcome::Outcome;
 use super::{load, nodes, rules, times};
@@ -328,9 +328,9 @@ fn kinds(script: &Script, outcome: &Outcome) -> Vec<Edit> {
         edits.extend(blocks.into_iter().map(Edit::OnlyBlock));
     }
     edits.extend([
-        Edit::DeleteDeeds(DeedKind::Read),
-        Edit::DeleteDeeds(DeedKind::Zero),
-        Edit::DeleteDeeds(DeedKind::FormerHolder),
+        Edit::DeleteDeeds(OpKind::Read),
+        Edit::DeleteDeeds(OpKind::Zero),
+        Edit::DeleteDeeds(OpKind::FormerHolder),
         Edit::SingleBlocks,
         Edit::NoInitiators,
         Edit::CancelNothing,
@@ -419,7 +419,10 @@ fn gatherings(script: &Script) -> Vec<Edit> {
     for (late, episode) in episodes.iter().enumerate() {
         let like = |early: &usize| {
             let (one, other) = (episodes[*early][0], episode[0]);
-            is_one_event(faults[one].action.deed(), faults[other].action.deed())
+            is_one_event(
+                faults[one].action.innermost(),
+                faults[other].action.innermost(),
+            )
         };
         let early = (0..late).rev().filter(like);
         edits.extend(early.map(|early| Edit::Gather { early, late }));

@@ -7,7 +7,7 @@ use crate::world::{DiskArea, DiskFaults, FaultAction, LinkRules};
 
 /// Takes every chance from an action; what it does for certain stays. True if it had any.
 pub(super) fn without_rates(action: &mut FaultAction) -> bool {
-    let action = action.deed_mut();
+    let action = action.innermost_mut();
     let rates = match action {
         FaultAction::Link(_, _, rules) => vec![
             &mut rules.loss_ppm,
@@ -59,8 +59,8 @@ fn rules(action: &FaultAction) -> Option<(String, Value)> {
             let (place, plain) = rules(begun)?;
             return Some((format!("/Begin/1{place}"), plain));
         }
-        FaultAction::OnDisk(_, deed) => {
-            let (place, plain) = rules(deed)?;
+        FaultAction::OnDisk(_, op) => {
+            let (place, plain) = rules(op)?;
             return Some((format!("/OnDisk/1{place}"), plain));
         }
         FaultAction::Link(..) => ("/Link/2", serde_json::to_value(LinkRules::default())),

@@ -107,7 +107,7 @@ impl fmt::Display for Size {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::{Addition, Move, OperatorDeed, Plan, Split};
+    use crate::scenario::{Addition, Move, OperatorOp, Plan, Split};
     use crate::world::NodeIndex;
 
     #[test]
@@ -116,7 +116,7 @@ mod tests {
         (script.operations, script.service) = (Some(Vec::new()), 1);
         let create = |disk| OperatorAction {
             at_ns: 5,
-            deed: OperatorDeed::Create {
+            deed: OperatorOp::Create {
                 disk,
                 client: NodeIndex(0),
                 policy: Plan::plain().policy,
@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(Size::of(&Script::from(plan.clone())).faults, 0);
         let delete = |disk| OperatorAction {
             at_ns: 5,
-            deed: OperatorDeed::Delete { disk },
+            deed: OperatorOp::Delete { disk },
         };
         plan.operators = vec![delete(1), delete(2)];
         plan.splits = vec![Split { at_ns: 5, which: 0 }];

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::scenario::{OperatorDeed, Script};
+use crate::scenario::{OperatorOp, Script};
 
 /// One millisecond.
 const MILLISECOND_NS: u64 = 1_000_000;
@@ -16,7 +16,7 @@ fn moments(script: &mut Script) -> Vec<&mut u64> {
     let operations = operations.map(|operation| &mut operation.at_ns);
     let operators = plan.operators.iter_mut().flat_map(|action| {
         let until_ns = match &mut action.deed {
-            OperatorDeed::Drain { until_ns, .. } => Some(until_ns),
+            OperatorOp::Drain { until_ns, .. } => Some(until_ns),
             _ => None,
         };
         std::iter::once(&mut action.at_ns).chain(until_ns)

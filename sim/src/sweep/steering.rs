@@ -61,21 +61,23 @@ impl Steering {
 fn aims(plan: &Plan) -> BTreeSet<Cell> {
     let mut aims = BTreeSet::new();
     for fault in &plan.faults {
-        let FaultAction::AtPhase(_, name, then) = fault.action.deed() else {
+        let FaultAction::AtPhase(_, name, then) = fault.action.innermost() else {
             continue;
         };
         let Some(phase) = Phase::ALL.iter().find(|phase| phase.name() == name) else {
             continue;
         };
-        let kinds = then.iter().flat_map(|fault| kinds(fault.action.deed()));
+        let kinds = then
+            .iter()
+            .flat_map(|fault| kinds(fault.action.innermost()));
         aims.extend(kinds.map(|kind| (kind, *phase)));
     }
     aims
 }
 
-/// What the table of coverage calls a deed.
-fn kinds(deed: &FaultAction) -> Vec<FaultKind> {
-    match deed {
+/// What the table of coverage calls an action.
+fn kinds(op: &FaultAction) -> Vec<FaultKind> {
+    match op {
         FaultAction::Crash(_, crash)
         | FaultAction::CrashAfterCalls(_, _, crash)
         | FaultAction::CrashAtSync(_, _, _, crash) => vec![crash_kind(*crash)],

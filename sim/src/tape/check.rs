@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use hedgerow_env::Phase;
 
 use crate::scenario::{
-    ClientId, ClientOperation, HALVES_MAX, OTHER_DISKS_MAX, OperatorDeed, Plan, Script,
+    ClientId, ClientOperation, HALVES_MAX, OTHER_DISKS_MAX, OperatorOp, Plan, Script,
 };
 use crate::world::{FaultAction, NodeIndex, Strike};
 
@@ -189,7 +189,7 @@ fn check_operators(script: &Script) -> Result<(), TapeError> {
             known(plan.nodes, *node, || place("deed"))?;
         }
         let (disk, halves) = match &action.deed {
-            OperatorDeed::Create {
+            OperatorOp::Create {
                 disk,
                 halves,
                 policy,
@@ -205,7 +205,7 @@ fn check_operators(script: &Script) -> Result<(), TapeError> {
                 }
                 (*disk, *halves)
             }
-            OperatorDeed::Resize { disk: 0, halves } => {
+            OperatorOp::Resize { disk: 0, halves } => {
                 // Clients use all of it.
                 within(
                     &place("deed.resize.halves"),
@@ -216,10 +216,10 @@ fn check_operators(script: &Script) -> Result<(), TapeError> {
                 size = *halves;
                 continue;
             }
-            OperatorDeed::Resize { disk, halves } => (*disk, *halves),
-            OperatorDeed::Delete { disk } => (*disk, 1),
-            OperatorDeed::Restart { .. } => continue,
-            OperatorDeed::Drain { until_ns, .. } => {
+            OperatorOp::Resize { disk, halves } => (*disk, *halves),
+            OperatorOp::Delete { disk } => (*disk, 1),
+            OperatorOp::Restart { .. } => continue,
+            OperatorOp::Drain { until_ns, .. } => {
                 within(&place("deed.drain.until_ns"), *until_ns, 0, TIME_NS_MAX)?;
                 continue;
             }

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use serde_json::Value;
 
 use crate::scenario::{
-    ClientId, ClientOperation, Move, Op, OperatorAction, OperatorDeed, Plan, Release, Specialist,
+    ClientId, ClientOperation, Move, Op, OperatorAction, OperatorOp, Plan, Release, Specialist,
     Tunables,
 };
 use crate::world::{
@@ -215,7 +215,7 @@ fn move_words(one: &Move) -> (u64, String, String) {
 
 fn operator_words(action: &OperatorAction) -> (u64, String, String) {
     let (place, what) = match &action.deed {
-        OperatorDeed::Create {
+        OperatorOp::Create {
             disk,
             client,
             policy,
@@ -228,18 +228,16 @@ fn operator_words(action: &OperatorAction) -> (u64, String, String) {
                 policy.replication_factor, policy.placement, policy.block_size
             ),
         ),
-        OperatorDeed::Resize { disk, halves } => (
+        OperatorOp::Resize { disk, halves } => (
             String::new(),
             format!("an operator gives disk {disk} {halves} half containers"),
         ),
-        OperatorDeed::Delete { disk } => {
-            (String::new(), format!("an operator deletes disk {disk}"))
-        }
-        OperatorDeed::Drain { node, until_ns } => (
+        OperatorOp::Delete { disk } => (String::new(), format!("an operator deletes disk {disk}")),
+        OperatorOp::Drain { node, until_ns } => (
             node.to_string(),
             format!("drains until {}", milliseconds(*until_ns)),
         ),
-        OperatorDeed::Restart {
+        OperatorOp::Restart {
             node,
             release,
             in_order,
@@ -356,7 +354,7 @@ fn action_words(action: &FaultAction) -> (String, String) {
         | FaultAction::WipeDisk(node)
         | FaultAction::KeepImage(node)
         | FaultAction::RestoreImage(node)
-        | FaultAction::RestoreFiles(node, _) => (node.to_string(), disk_deed_words(action)),
+        | FaultAction::RestoreFiles(node, _) => (node.to_string(), disk_op_words(action)),
         FaultAction::SwapDisks(one, other) => {
             (one.to_string(), format!("exchanges its disk with {other}"))
         }
@@ -365,8 +363,8 @@ fn action_words(action: &FaultAction) -> (String, String) {
             let (place, what) = action_words(begun);
             (place, format!("{what} (fault {})", number.0))
         }
-        FaultAction::OnDisk(disk, deed) => {
-            let (place, what) = action_words(deed);
+        FaultAction::OnDisk(disk, op) => {
+            let (place, what) = action_words(op);
             (place, format!("{what} ({disk} alone)"))
         }
         FaultAction::End(number) => (String::new(), format!("fault {} ends", number.0)),
@@ -391,7 +389,7 @@ fn phase_words(phase: &str, faults: &[TimedFault]) -> String {
 }
 
 /// What is done to the disks of one node.
-fn disk_deed_words(action: &FaultAction) -> String {
+fn disk_op_words(action: &FaultAction) -> String {
     match action {
         FaultAction::Disk(_, faults) => disk_words(faults),
         FaultAction::Rot(..) => "a bit rots on its disk".into(),
@@ -413,9 +411,11 @@ fn disk_deed_words(action: &FaultAction) -> String {
 }
 
 fn loop_words(rule: &CrashLoop) -> String {
-    let (crash, life) = (crash_words(rule.crash), milliseconds(rule.life_ns));
+    let (crash, incarnation) = (crash_words(rule.crash), milliseconds(rule.life_ns));
     let down = milliseconds(rule.down_ns);
-    format!("{crash}, and again at most {life} after each start; it starts {down} after each end")
+    format!(
+        "{crash}, and again at most {incarnation} after each start; it starts {down} after each end"
+    )
 }
 
 fn crash_words(crash: Crash) -> &'static str {

@@ -50,7 +50,7 @@ pub(super) struct SimCluster {
     /// Nodes that were told to stop, and whether they have.
     pub(super) stops: Mutex<BTreeMap<u16, Arc<AtomicBool>>>,
     incidents: Mutex<Vec<Incident>>,
-    /// Lives whose ends were noted.
+    /// Incarnations whose ends were noted.
     noted: Mutex<BTreeSet<(NodeIndex, u32)>>,
 }
 
@@ -165,12 +165,12 @@ impl SimCluster {
                 NodeStatus::Exited => None,
                 _ => continue,
             };
-            let life = (index, self.world.incarnation(index));
+            let incarnation = (index, self.world.incarnation(index));
             let fresh = self
                 .noted
                 .lock()
                 .expect("no panic under this lock")
-                .insert(life);
+                .insert(incarnation);
             if fresh {
                 let defect = reason.as_ref().is_none_or(|reason| self.is_defect(reason));
                 let why = reason.map_or_else(|| "it returned".to_owned(), |why| why.to_string());

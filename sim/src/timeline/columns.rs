@@ -55,7 +55,7 @@ pub(super) struct Recorded<'a> {
     messages: Events<'a>,
     lines: Events<'a>,
     disk: Events<'a>,
-    lives: Events<'a>,
+    incarnations: Events<'a>,
     timers: usize,
     focus_ns: u64,
     end_ns: u64,
@@ -67,7 +67,7 @@ impl<'a> Recorded<'a> {
             messages: Vec::new(),
             lines: Vec::new(),
             disk: Vec::new(),
-            lives: Vec::new(),
+            incarnations: Vec::new(),
             timers: 0,
             focus_ns,
             end_ns,
@@ -81,7 +81,7 @@ impl<'a> Recorded<'a> {
                 EventKind::DiskFault => recorded.lines.push(event),
                 EventKind::Start | EventKind::Stop => {
                     recorded.lines.push(event);
-                    recorded.lives.push(event);
+                    recorded.incarnations.push(event);
                 }
                 EventKind::DiskRead
                 | EventKind::DiskWrite
@@ -129,25 +129,31 @@ impl<'a> Recorded<'a> {
             "disk_left_out": self.disk.len() - disk.len(),
             "timers": self.timers,
             "density_pieces": DENSITY_PIECES,
-            "lives": self.lives(),
+            "lives": self.incarnations(),
         })
     }
 
     /// When each node ran: (node, from, until or null).
-    fn lives(&self) -> Vec<Value> {
-        let mut lives: Vec<(u16, u64, Option<u64>)> = Vec::new();
-        for event in &self.lives {
+    fn incarnations(&self) -> Vec<Value> {
+        let mut incarnations: Vec<(u16, u64, Option<u64>)> = Vec::new();
+        for event in &self.incarnations {
             let Some(node) = event.node else { continue };
             if event.kind == EventKind::Start {
-                lives.push((node.0, event.at_ns, None));
+                incarnations.push((node.0, event.at_ns, None));
             } else {
-                let open = lives.iter_mut().rev().find(|life| life.0 == node.0);
-                if let Some(life) = open.filter(|life| life.2.is_none()) {
-                    life.2 = Some(event.at_ns);
+                let open = incarnations
+                    .iter_mut()
+                    .rev()
+                    .find(|incarnation| incarnation.0 == node.0);
+                if let Some(incarnation) = open.filter(|incarnation| incarnation.2.is_none()) {
+                    incarnation.2 = Some(event.at_ns);
                 }
             }
         }
-        lives.into_iter().map(|life| json!(life)).collect()
+        incarnations
+            .into_iter()
+            .map(|incarnation| json!(incarnation))
+            .collect()
     }
 
     fn pack_density(&self, pack: &mut Pack) {

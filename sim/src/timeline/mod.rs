@@ -8,8 +8,8 @@
 //! the violating operations are those that the checker names.
 
 mod columns;
+mod faults;
 mod messages;
-mod ops;
 mod spans;
 #[cfg(test)]
 mod tests;

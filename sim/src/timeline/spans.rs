@@ -1,13 +1,13 @@
-//! A run's faults as spans: from the deed that broke something to the one that ended it.
+//! A run's faults as spans: from the action that broke something to the one that ended it.
 //!
 //! Invariants: what is shown was done to the world, and not only planned; nothing outlasts the healing that comes
-//! next, since that ends more than it has deeds for.
+//! next, since that ends more than it has actions for.
 
 use serde_json::{Value, json};
 
 use crate::world::{FaultAction, NodeIndex, TimedFault};
 
-use super::ops::{TEXT_MAX, breaks, ends, lasts};
+use super::faults::{TEXT_MAX, breaks, ends, lasts};
 
 /// The stages that begin with the end of every fault until then.
 const HEALED: [&str; 2] = ["nodes away", "healed"];
@@ -155,8 +155,8 @@ mod tests {
         assert_eq!(told, expected);
     }
 
-    fn begin(number: u32, deed: FaultAction) -> FaultAction {
-        FaultAction::Begin(FaultNumber(number), Box::new(deed))
+    fn begin(number: u32, op: FaultAction) -> FaultAction {
+        FaultAction::Begin(FaultNumber(number), Box::new(op))
     }
 
     fn cut(from: NodeIndex, to: NodeIndex) -> FaultAction {
@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_single_disk_is_named_and_ends_by_itself() {
-        let on_disk = |disk, deed| FaultAction::OnDisk(DiskIndex(disk), Box::new(deed));
+        let on_disk = |disk, op| FaultAction::OnDisk(DiskIndex(disk), Box::new(op));
         let sound = FaultAction::Disk(ONE, DiskFaults::default());
         let faults = vec![
             (10, on_disk(1, stuck(ONE))),

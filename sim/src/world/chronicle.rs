@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use super::World;
 use super::faults::{FaultAction, TimedFault};
 
-/// Deeds that are kept at most; the first ones.
+/// Actions that are kept at most; the first ones.
 const OPS_MAX: usize = 100_000;
 
-/// The deeds of one run. Whoever makes the world keeps a handle.
+/// The actions of one run. Whoever makes the world keeps a handle.
 #[derive(Debug, Clone, Default)]
 pub struct Chronicle(Arc<Mutex<Vec<TimedFault>>>);
 
@@ -25,29 +25,43 @@ impl Chronicle {
 
     /// All so far, with their true virtual times.
     #[must_use]
-    pub fn deeds(&self) -> Vec<TimedFault> {
+    pub fn actions(&self) -> Vec<TimedFault> {
         self.lock().clone()
+    }
+
+    /// The former name of [`Self::actions`].
+    #[deprecated(note = "renamed to `actions`")]
+    #[must_use]
+    pub fn deeds(&self) -> Vec<TimedFault> {
+        self.actions()
     }
 }
 
 impl World {
-    /// Notes a deed that had an effect.
+    /// Notes an action that had an effect.
     pub(super) fn chronicle(&self, action: &FaultAction) {
         if self.trace().is_frozen() {
             return;
         }
-        let mut deeds = self.0.config.chronicle.lock();
-        if deeds.len() < OPS_MAX {
-            deeds.push(TimedFault {
+        let mut ops = self.0.config.chronicle.lock();
+        if ops.len() < OPS_MAX {
+            ops.push(TimedFault {
                 at_ns: self.now_ns(),
                 action: action.clone(),
             });
         }
     }
 
-    /// How many deeds there were until now: while it stays the same nothing more was done to the world.
+    /// How many actions there were until now: while it stays the same nothing more was done to the world.
+    #[must_use]
+    pub fn action_count(&self) -> usize {
+        self.0.config.chronicle.lock().len()
+    }
+
+    /// The former name of [`Self::action_count`].
+    #[deprecated(note = "renamed to `action_count`")]
     #[must_use]
     pub fn deeds(&self) -> usize {
-        self.0.config.chronicle.lock().len()
+        self.action_count()
     }
 }

@@ -180,8 +180,8 @@ impl Future for LocalSleep {
         self.disarm();
         let at_ns = line.truth(self.deadline.as_nanoseconds());
         let waker = context.waker().clone();
-        let life = Some(Arc::clone(&self.env.life));
-        let action = Action::Wake(waker.clone(), life);
+        let incarnation = Some(Arc::clone(&self.env.incarnation));
+        let action = Action::Wake(waker.clone(), incarnation);
         let key = self.env.world.insert_timer(at_ns, action);
         self.armed = Some(Armed {
             key,

@@ -43,7 +43,7 @@ pub(super) enum Packet {
 /// One connection.
 pub(super) struct Connection {
     pub(super) kind: StreamKind,
-    pub(super) lives: [Arc<Incarnation>; 2],
+    pub(super) incarnations: [Arc<Incarnation>; 2],
     rng: Rng,
     spec: NetworkSpec,
     ends: Mutex<[End; 2]>,
@@ -127,13 +127,13 @@ fn flipped(parts: &[Bytes], bit: u64) -> Vec<Bytes> {
 impl Connection {
     pub(super) fn new(
         kind: StreamKind,
-        lives: [Arc<Incarnation>; 2],
+        incarnations: [Arc<Incarnation>; 2],
         rng: Rng,
         spec: NetworkSpec,
     ) -> Arc<Self> {
         Arc::new(Self {
             kind,
-            lives,
+            incarnations,
             rng,
             spec,
             ends: Mutex::default(),
@@ -147,13 +147,13 @@ impl Connection {
     }
 
     fn node(&self, end: EndIndex) -> NodeIndex {
-        self.lives[end].node
+        self.incarnations[end].node
     }
 
     /// Whether neither end can act any more.
     pub(super) fn is_over(&self) -> bool {
         let ends = self.lock();
-        (0..2).all(|end| ends[end].closed() || self.lives[end].is_over())
+        (0..2).all(|end| ends[end].closed() || self.incarnations[end].is_over())
     }
 
     /// Ready when `size` more bytes may be sent from `end`; one write always may when none is out.
@@ -163,7 +163,7 @@ impl Connection {
         size: usize,
         context: &Context<'_>,
     ) -> Poll<Result<(), NetworkError>> {
-        if self.lives[end].is_over() {
+        if self.incarnations[end].is_over() {
             return Poll::Pending;
         }
         let own = &mut self.lock()[end];
@@ -281,7 +281,7 @@ impl Connection {
         world.call_at(world.now_ns() + self.spec.give_up_ns, move |world| {
             connection.lock()[to].giving_up = false;
             let (from_node, to_node) = (connection.node(1 - to), connection.node(to));
-            let unheard = connection.lives[to].is_over();
+            let unheard = connection.incarnations[to].is_over();
             if unheard || world.link(from_node, to_node).state != LinkState::Open {
                 connection.lock()[to].stalled.clear();
                 connection.break_end(world, 1 - to, "connection timed out");
@@ -311,7 +311,7 @@ impl Connection {
     /// A packet has arrived at end `to`.
     fn take_in(self: &Arc<Self>, world: &World, to: EndIndex, packet: Packet) {
         let (from_node, to_node) = (self.node(1 - to), self.node(to));
-        if self.lives[to].is_over() {
+        if self.incarnations[to].is_over() {
             // The process is gone. Its machine, if it runs, says so.
             if matches!(packet, Packet::Reset) {
             } else if world.node(to_node).is_powered() {
@@ -353,7 +353,7 @@ impl Connection {
 
     /// Breaks one end: it finds an error once it has read what had arrived.
     pub(super) fn break_end(&self, world: &World, end: EndIndex, reason: &'static str) {
-        if self.lives[end].is_over() {
+        if self.incarnations[end].is_over() {
             return;
         }
         let mut ends = self.lock();
@@ -387,7 +387,7 @@ impl Connection {
         maximum: usize,
         context: &Context<'_>,
     ) -> Poll<Result<Bytes, NetworkError>> {
-        if self.lives[end].is_over() {
+        if self.incarnations[end].is_over() {
             return Poll::Pending;
         }
         let mut ends = self.lock();
@@ -428,7 +428,7 @@ impl Connection {
             let own = &mut self.lock()[end];
             own.broken.is_none() && !std::mem::replace(&mut own.shut, true)
         };
-        if first && !self.lives[end].is_over() {
+        if first && !self.incarnations[end].is_over() {
             self.send_control(world, end, Packet::Finish);
         }
     }
@@ -454,7 +454,7 @@ impl Connection {
             }
             closing.then_some(unread)
         };
-        if self.lives[end].is_over() {
+        if self.incarnations[end].is_over() {
             return;
         }
         match closing {

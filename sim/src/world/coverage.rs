@@ -107,7 +107,7 @@ impl CoverageState {
     }
 }
 
-/// The phases that one life is in, each with its number of steps under way.
+/// The phases that one incarnation is in, each with its number of steps under way.
 #[derive(Debug)]
 pub(super) struct Phases([AtomicU32; Phase::ALL.len()]);
 
@@ -137,9 +137,9 @@ impl World {
         table.clone()
     }
 
-    /// A phase begins or ends in a life.
-    pub(super) fn phase(&self, node: &Node, life: &Incarnation, phase: Phase, begins: bool) {
-        let count = &life.phases.0[phase as usize];
+    /// A phase begins or ends in an incarnation.
+    pub(super) fn phase(&self, node: &Node, incarnation: &Incarnation, phase: Phase, begins: bool) {
+        let count = &incarnation.phases.0[phase as usize];
         if !begins {
             count.fetch_sub(1, Ordering::Relaxed);
             return;
@@ -156,13 +156,13 @@ impl World {
 
     /// A fault strikes a node now.
     pub(super) fn struck(&self, kind: FaultKind, node: NodeIndex) {
-        if let Some(life) = self.node(node).life() {
-            self.struck_life(kind, &life);
+        if let Some(incarnation) = self.node(node).incarnation() {
+            self.struck_incarnation(kind, &incarnation);
         }
     }
 
-    pub(super) fn struck_life(&self, kind: FaultKind, life: &Incarnation) {
-        for phase in life.phases.present() {
+    pub(super) fn struck_incarnation(&self, kind: FaultKind, incarnation: &Incarnation) {
+        for phase in incarnation.phases.present() {
             self.0.coverage.add(kind, phase);
         }
     }

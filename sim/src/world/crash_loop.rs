@@ -1,7 +1,7 @@
 //! A process that dies again shortly after each of its starts, as one does whose start meets a limit of
 //! its machine or a bug, while its supervisor goes on starting it.
 //!
-//! Invariants: how long a life lasts hangs on the node and the number of that life alone; the loop
+//! Invariants: how long an incarnation lasts hangs on the node and the number of that incarnation alone; the loop
 //! ends where its number ends, with the process up or down as it was.
 
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use super::topology::NodeIndex;
 pub struct CrashLoop {
     /// What each end of it is like.
     pub crash: Crash,
-    /// Each life lasts so long at most.
+    /// Each incarnation lasts so long at most.
     pub life_ns: u64,
     /// It is started again after this time.
     pub down_ns: u64,
@@ -32,7 +32,7 @@ impl World {
     }
 
     fn crash_again(&self, node: NodeIndex, number: FaultNumber, rule: CrashLoop) {
-        let is_up = self.node(node).life().is_some();
+        let is_up = self.node(node).incarnation().is_some();
         let wait_ns = if is_up {
             let rng = self.rng("crash-loop").of(u64::from(node.0));
             let rng = rng.of(u64::from(self.incarnation(node)));

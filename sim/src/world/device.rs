@@ -89,11 +89,11 @@ pub(super) struct DeviceState {
     numbers: BTreeMap<(u64, DiskCall), u64>,
     power_losses: u64,
     stuck: Vec<Waker>,
-    /// A call failed in the present or last life of the process.
+    /// A call failed in the present or last incarnation of the process.
     failed: bool,
     /// Since when it answers nothing.
     stuck_since_ns: Option<u64>,
-    /// For how long it answered nothing, at most, in that life.
+    /// For how long it answered nothing, at most, in that incarnation.
     hung_ns: u64,
     /// Calls that found no space, since the disk was last given other faults.
     refused: u64,
@@ -485,14 +485,14 @@ impl Device {
         (state.failed, state.hung_ns) = (false, 0);
     }
 
-    /// For how long it answered nothing, at most, in the present or last life of the process.
+    /// For how long it answered nothing, at most, in the present or last incarnation of the process.
     pub(super) fn hung_ns(&self, now_ns: u64) -> u64 {
         let state = self.lock();
         let hangs_ns = state.stuck_since_ns.map(|since_ns| now_ns - since_ns);
         state.hung_ns.max(hangs_ns.unwrap_or_default())
     }
 
-    /// Whether a call failed in the present or last life of the process.
+    /// Whether a call failed in the present or last incarnation of the process.
     pub(super) fn failed(&self) -> bool {
         self.lock().failed
     }

@@ -1,6 +1,6 @@
 //! The disk seam: async files and blocking files, each on that disk of its node that holds its path.
 //!
-//! Invariants: once a life is over none of its calls has an effect, and its async calls never come
+//! Invariants: once an incarnation is over none of its calls has an effect, and its async calls never come
 //! back; its blocking calls fail. A write is in the device's hands from the moment of the call: a
 //! power loss before it completes may keep any part of it.
 
@@ -40,7 +40,7 @@ impl NodeEnv {
 
     fn crash_now(&self, crash: Crash) {
         self.world
-            .end_life(&self.node, &self.life, crash, NodeStatus::Down);
+            .end_incarnation(&self.node, &self.incarnation, crash, NodeStatus::Down);
     }
 
     fn record_fault<T>(&self, taken: &Taken<T>) {
@@ -61,7 +61,7 @@ impl NodeEnv {
         take: impl FnOnce(&Device, &World) -> Taken<T>,
         end: impl FnOnce(&Device, &Taken<T>),
     ) -> Result<T, DiskError> {
-        if self.life.is_over() {
+        if self.incarnation.is_over() {
             return std::future::pending().await;
         }
         let crash = self.node.disks.count_call();
@@ -70,7 +70,7 @@ impl NodeEnv {
             self.crash_now(crash);
             return std::future::pending().await;
         }
-        TrueSleep::until(&self.world, Some(&self.life), taken.done_ns).await;
+        TrueSleep::until(&self.world, Some(&self.incarnation), taken.done_ns).await;
         device.unstuck().await;
         end(device, &taken);
         self.record_fault(&taken);
@@ -90,7 +90,7 @@ impl NodeEnv {
             operation,
             reason: CRASHED.to_owned(),
         };
-        if self.life.is_over() {
+        if self.incarnation.is_over() {
             return Err(crashed());
         }
         if let Some(crash) = self.node.disks.count_call() {
@@ -101,7 +101,7 @@ impl NodeEnv {
             return Err(crashed());
         }
         let taken = take(device, &self.world);
-        self.life.charge(taken.work_ns);
+        self.incarnation.charge(taken.work_ns);
         self.record_fault(&taken);
         Ok(taken)
     }
@@ -254,7 +254,7 @@ impl Disk for NodeEnv {
     }
 }
 
-/// An open file of one life.
+/// An open file of one incarnation.
 struct Opened {
     env: NodeEnv,
     device: Arc<Device>,
@@ -282,8 +282,8 @@ impl Opened {
 
 impl Drop for Opened {
     fn drop(&mut self) {
-        // The end of a life closed all of its files.
-        if !self.env.life.is_over() {
+        // The end of an incarnation closed all of its files.
+        if !self.env.incarnation.is_over() {
             self.device.close(self.handle.file);
         }
     }
@@ -385,7 +385,7 @@ impl File for SimFile {
     fn length(&self) -> BoxFuture<'static, Result<u64, DiskError>> {
         let file = Arc::clone(&self.0);
         Box::pin(async move {
-            if file.env.life.is_over() {
+            if file.env.incarnation.is_over() {
                 return std::future::pending().await;
             }
             file.device.length(&file.handle)
@@ -484,7 +484,7 @@ impl BlockingFile for SimBlockingFile {
             device,
             handle,
         } = &self.0;
-        if env.life.is_over() {
+        if env.incarnation.is_over() {
             return Err(DiskError::Device {
                 path: handle.path.clone(),
                 operation: "length",

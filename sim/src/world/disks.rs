@@ -216,7 +216,7 @@ impl World {
         self.node(node).disks.disarm();
     }
 
-    /// Disk calls of a node so far, in all its lives.
+    /// Disk calls of a node so far, in all its incarnations.
     #[must_use]
     pub fn disk_calls(&self, node: NodeIndex) -> u64 {
         self.node(node).disks.calls.load(Ordering::Relaxed)
@@ -269,7 +269,7 @@ impl World {
         disks.iter().map(|device| device.refused()).sum()
     }
 
-    /// For how long these disks answered nothing, at most, in the node's present or last life.
+    /// For how long these disks answered nothing, at most, in the node's present or last incarnation.
     #[must_use]
     pub fn disk_hung(&self, disks: impl Into<Disks>) -> Duration {
         let Disks { node, only } = disks.into();
@@ -279,7 +279,7 @@ impl World {
         Duration::from_nanos(hung_ns.unwrap_or_default())
     }
 
-    /// Whether a call of these disks failed in the node's present or last life: only then may it say
+    /// Whether a call of these disks failed in the node's present or last incarnation: only then may it say
     /// that a disk failed. A full disk refuses calls and does not fail.
     #[must_use]
     pub fn disk_failed(&self, disks: impl Into<Disks>) -> bool {
@@ -357,7 +357,7 @@ impl World {
         let Disks { node, only } = disks.into();
         let machine = self.node(node);
         let rot = |device: &Device| device.rot_settled(choice, self.now_ns());
-        let rotten = machine.life().is_some() && machine.disks.rot(only, choice, rot);
+        let rotten = machine.incarnation().is_some() && machine.disks.rot(only, choice, rot);
         if rotten {
             self.struck(FaultKind::Rot, node);
         }
@@ -368,7 +368,7 @@ impl World {
     pub fn wipe_disk(&self, disks: impl Into<Disks>) -> bool {
         let Disks { node, only } = disks.into();
         let node = self.node(node);
-        let down = node.life().is_none();
+        let down = node.incarnation().is_none();
         if down {
             let wiped = node.disks.chosen(only).iter();
             wiped.for_each(|device| device.wipe());
@@ -380,7 +380,7 @@ impl World {
     /// up, or has others mounted.
     pub fn swap_disks(&self, one: NodeIndex, other: NodeIndex, only: Option<DiskIndex>) -> bool {
         let nodes = [self.node(one), self.node(other)];
-        let down = one != other && nodes.iter().all(|node| node.life().is_none());
+        let down = one != other && nodes.iter().all(|node| node.incarnation().is_none());
         let [one, other] = nodes.each_ref().map(|node| &node.disks);
         let alike = down && one.mounts == other.mounts;
         if alike {
@@ -401,7 +401,7 @@ impl World {
     /// the node is up.
     pub fn restore_disk(&self, node: NodeIndex, image: &DiskImage) -> bool {
         let node = self.node(node);
-        let down = node.life().is_none();
+        let down = node.incarnation().is_none();
         if down {
             let disks = node.disks.devices.iter().zip(&image.0);
             disks.for_each(|(device, files)| device.restore(files));
@@ -413,7 +413,7 @@ impl World {
     /// up.
     pub fn restore_files(&self, node: NodeIndex, image: &DiskImage, area: DiskArea) -> bool {
         let node = self.node(node);
-        let down = node.life().is_none();
+        let down = node.incarnation().is_none();
         if down {
             let disks = node.disks.devices.iter().zip(&image.0);
             disks.for_each(|(device, files)| device.restore_files(files, area));

@@ -355,26 +355,39 @@ impl FaultAction {
 
     /// What is done, whether or not it stands under a number, and to one disk or to all of a node.
     #[must_use]
-    pub fn deed(&self) -> &Self {
+    pub fn innermost(&self) -> &Self {
         match self {
-            Self::Begin(_, begun) | Self::OnDisk(_, begun) => begun.deed(),
+            Self::Begin(_, begun) | Self::OnDisk(_, begun) => begun.innermost(),
             other => other,
         }
     }
 
+    /// The former name of [`Self::innermost`].
+    #[deprecated(note = "renamed to `innermost`")]
+    #[must_use]
+    pub fn deed(&self) -> &Self {
+        self.innermost()
+    }
+
     /// See [`FaultAction::deed`].
-    pub fn deed_mut(&mut self) -> &mut Self {
+    pub fn innermost_mut(&mut self) -> &mut Self {
         match self {
-            Self::Begin(_, begun) | Self::OnDisk(_, begun) => begun.deed_mut(),
+            Self::Begin(_, begun) | Self::OnDisk(_, begun) => begun.innermost_mut(),
             other => other,
         }
+    }
+
+    /// The former name of [`Self::innermost_mut`].
+    #[deprecated(note = "renamed to `innermost_mut`")]
+    pub fn deed_mut(&mut self) -> &mut Self {
+        self.innermost_mut()
     }
 
     /// Whether it concerns what is between two machines, and so may name that of the initiators.
     #[must_use]
     pub fn is_between_machines(&self) -> bool {
         matches!(
-            self.deed(),
+            self.innermost(),
             Self::Link(..) | Self::BreakConnections(..) | Self::HalfOpen(..)
         )
     }
@@ -382,7 +395,7 @@ impl FaultAction {
     /// Whether it is done to a disk, and so may leave something behind.
     fn is_done_to_disk(&self) -> bool {
         matches!(
-            self.deed(),
+            self.innermost(),
             Self::Disk(..)
                 | Self::Rot(..)
                 | Self::RotIn(..)
@@ -441,7 +454,7 @@ impl World {
         std::mem::take(&mut *noted)
     }
 
-    /// What was done to disks so far, in its order, but for the first `known` deeds.
+    /// What was done to disks so far, in its order, but for the first `known` actions.
     #[must_use]
     pub fn done_to_disks(&self, known: usize) -> Vec<FaultAction> {
         let done = self.0.faults.done_to_disks();
@@ -570,7 +583,7 @@ impl World {
         self.end(number);
         match begun {
             FaultAction::Disk(node, faults) => self.begin_disk_faults(*node, number, *faults),
-            FaultAction::OnDisk(disk, deed) => match &**deed {
+            FaultAction::OnDisk(disk, op) => match &**op {
                 FaultAction::Disk(node, faults) => {
                     self.begin_disk_faults(node.disk(*disk), number, *faults);
                 }
@@ -611,7 +624,7 @@ impl World {
         if ended.is_some() {
             self.chronicle(&FaultAction::End(number));
         }
-        match ended.as_ref().map(FaultAction::deed) {
+        match ended.as_ref().map(FaultAction::innermost) {
             Some(FaultAction::Disk(node, _)) => self.end_disk_faults(*node, number),
             Some(FaultAction::Link(from, to, _)) => self.end_link(*from, *to, number),
             Some(FaultAction::Partition(_)) => self.end_partition(number),

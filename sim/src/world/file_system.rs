@@ -335,15 +335,15 @@ impl FileSystem {
     pub(super) fn power_loss(&mut self, survival: Survival, rng: Rng) {
         let pending = std::mem::take(&mut self.pending_names);
         let count = u64::try_from(pending.len()).expect("a length fits 64 bits");
-        let names_dice = rng.of(0);
-        let point = names_dice.below(u64::MAX, count + 1);
+        let names_rng = rng.of(0);
+        let point = names_rng.below(u64::MAX, count + 1);
         for (number, PendingName { change, .. }) in (0..).zip(&pending) {
             let kept = match survival {
                 Survival::Everything => true,
                 Survival::Nothing => false,
                 Survival::Prefix => number < point,
                 Survival::Suffix => number >= point,
-                Survival::Changes | Survival::Sectors => names_dice.chance(number, 500_000),
+                Survival::Changes | Survival::Sectors => names_rng.chance(number, 500_000),
             };
             if kept {
                 change.apply(&mut self.durable_names);

@@ -83,38 +83,42 @@ impl World {
             .madsim()
             .get_node(node.madsim)
             .expect("madsim knows its nodes");
-        let (env, main, incarnation) = {
+        let (env, main, number) = {
             let mut state = node.lock();
-            assert!(state.life.is_none(), "{} is up already", node.spec.name);
+            assert!(
+                state.incarnation.is_none(),
+                "{} is up already",
+                node.spec.name
+            );
             let main: Main = state
                 .main
                 .clone()
                 .expect("a node is started before it is restarted");
-            state.incarnation += 1;
+            state.starts += 1;
             node.disks.process_began();
-            let life = Arc::new(Incarnation::new(node.index, state.incarnation, spawner));
-            state.life = Some(Arc::clone(&life));
+            let incarnation = Arc::new(Incarnation::new(node.index, state.starts, spawner));
+            state.incarnation = Some(Arc::clone(&incarnation));
             state.ended = None;
             let env = NodeEnv {
                 world: self.clone(),
                 node: Arc::clone(&node),
-                life,
+                incarnation,
             }
             .into_env();
             state.env = Some(env.clone());
-            (env, main, state.incarnation)
+            (env, main, state.starts)
         };
         node.powered.store(true, Ordering::Relaxed);
         let rng = self
             .rng("clock")
             .of(u64::from(node.index.0))
-            .of(u64::from(incarnation));
+            .of(u64::from(number));
         let zero_ns = CLOCK_MINIMUM_NS + rng.below(0, CLOCK_SPREAD_NS);
         node.clock.restart(self.now_ns(), zero_ns);
         self.record(
             EventKind::Start,
             Some(node.index),
-            u64::from(incarnation),
+            u64::from(number),
             0,
             zero_ns,
         );
@@ -122,11 +126,11 @@ impl World {
         let program = main(env.clone());
         env.spawn("main", async move {
             program.await;
-            if let Some(life) = watched
-                .life()
-                .filter(|life| life.incarnation == incarnation)
+            if let Some(incarnation) = watched
+                .incarnation()
+                .filter(|incarnation| incarnation.number == number)
             {
-                world.end_life(&watched, &life, Crash::KILL, NodeStatus::Exited);
+                world.end_incarnation(&watched, &incarnation, Crash::KILL, NodeStatus::Exited);
             }
         });
         env
@@ -137,7 +141,7 @@ impl World {
         let ready = {
             let node = self.node(node);
             let state = node.lock();
-            state.life.is_none() && state.main.is_some()
+            state.incarnation.is_none() && state.main.is_some()
         };
         if ready {
             drop(self.restart(node));
@@ -149,8 +153,8 @@ impl World {
     /// Crashes a node; false when it was down already.
     pub fn crash(&self, node: NodeIndex, crash: Crash) -> bool {
         let node = self.node(node);
-        match node.life() {
-            Some(life) => self.end_life(&node, &life, crash, NodeStatus::Down),
+        match node.incarnation() {
+            Some(incarnation) => self.end_incarnation(&node, &incarnation, crash, NodeStatus::Down),
             None => {
                 // The machine of a dead process may still lose power.
                 if crash.power_loss {
@@ -162,16 +166,16 @@ impl World {
         }
     }
 
-    /// Ends a life; false when it was over. The order matters: first nothing more may come in or go
+    /// Ends an incarnation; false when it was over. The order matters: first nothing more may come in or go
     /// out, then the tasks go, then the disk suffers.
-    pub(super) fn end_life(
+    pub(super) fn end_incarnation(
         &self,
         node: &Arc<Node>,
-        life: &Arc<Incarnation>,
+        incarnation: &Arc<Incarnation>,
         crash: Crash,
         status: NodeStatus,
     ) -> bool {
-        if !life.end() {
+        if !incarnation.end() {
             return false;
         }
         if status == NodeStatus::Down {
@@ -180,11 +184,11 @@ impl World {
             } else {
                 FaultKind::Kill
             };
-            self.struck_life(kind, life);
+            self.struck_incarnation(kind, incarnation);
             self.chronicle(&FaultAction::Crash(node.index, crash));
         }
         node.powered.store(!crash.dark, Ordering::Relaxed);
-        self.drop_connections_of(life, !crash.dark);
+        self.drop_connections_of(incarnation, !crash.dark);
         self.madsim().kill(node.madsim);
         if crash.power_loss {
             node.disks.power_loss(self);
@@ -192,14 +196,14 @@ impl World {
         node.disks.process_ended();
         let (env, watchers) = {
             let mut state = node.lock();
-            state.life = None;
+            state.incarnation = None;
             state.ended = Some(status);
             (state.env.take(), std::mem::take(&mut state.watchers))
         };
-        drop((env, life.take_held()));
+        drop((env, incarnation.take_held()));
         let kind = u64::from(crash.power_loss) * 2 + u64::from(crash.dark);
-        let incarnation = u64::from(life.incarnation);
-        self.record(EventKind::Stop, Some(node.index), incarnation, kind, 0);
+        let number = u64::from(incarnation.number);
+        self.record(EventKind::Stop, Some(node.index), number, kind, 0);
         for watcher in watchers {
             watcher.wake();
         }
@@ -209,25 +213,25 @@ impl World {
     /// Pauses a node (SIGSTOP): its tasks and timers stand still, its clock does not, and what
     /// reaches its machine waits there. False when it is down.
     pub fn pause(&self, node: NodeIndex) -> bool {
-        self.node(node).life().is_some_and(|life| {
-            life.pause();
-            self.struck_life(FaultKind::Pause, &life);
+        self.node(node).incarnation().is_some_and(|incarnation| {
+            incarnation.pause();
+            self.struck_incarnation(FaultKind::Pause, &incarnation);
             true
         })
     }
 
     /// Lets a paused node run on. False when it is down.
     pub fn resume(&self, node: NodeIndex) -> bool {
-        self.node(node).life().is_some_and(|life| {
-            if life.is_paused() {
+        self.node(node).incarnation().is_some_and(|incarnation| {
+            if incarnation.is_paused() {
                 self.chronicle(&FaultAction::Resume(node));
             }
-            life.resume();
+            incarnation.resume();
             true
         })
     }
 
-    /// The [`Env`] of the node's present life.
+    /// The [`Env`] of the node's present incarnation.
     #[must_use]
     pub fn env(&self, node: NodeIndex) -> Option<Env> {
         self.node(node).lock().env.clone()
@@ -238,15 +242,15 @@ impl World {
     pub fn status(&self, node: NodeIndex) -> NodeStatus {
         let node = self.node(node);
         let state = node.lock();
-        match (&state.life, &state.ended) {
-            (Some(life), _) if life.is_paused() => NodeStatus::Paused,
+        match (&state.incarnation, &state.ended) {
+            (Some(incarnation), _) if incarnation.is_paused() => NodeStatus::Paused,
             (Some(_), _) => NodeStatus::Up,
             (None, Some(status)) => status.clone(),
             (None, None) => NodeStatus::Down,
         }
     }
 
-    /// Why the node halted itself, if that is how its last life ended.
+    /// Why the node halted itself, if that is how its last incarnation ended.
     #[must_use]
     pub fn halted(&self, node: NodeIndex) -> Option<HaltReason> {
         match self.status(node) {
@@ -270,7 +274,7 @@ impl World {
     /// The number of the node's present or last incarnation; zero before its first start.
     #[must_use]
     pub fn incarnation(&self, node: NodeIndex) -> u32 {
-        self.node(node).lock().incarnation
+        self.node(node).lock().starts
     }
 
     /// Waits until the node is down, for whatever reason.
@@ -278,7 +282,7 @@ impl World {
         let watched = self.node(node);
         std::future::poll_fn(|context| {
             let mut state = watched.lock();
-            if state.life.is_none() {
+            if state.incarnation.is_none() {
                 return Poll::Ready(());
             }
             state.watchers.push(context.waker().clone());
@@ -293,8 +297,8 @@ impl World {
         self.stands(FaultKind::Drift, node, drift_ppm != 0);
         let node = self.node(node);
         node.clock.set_drift(self.now_ns(), drift_ppm);
-        if let Some(life) = node.life() {
-            self.timers().wake_all_of(&life);
+        if let Some(incarnation) = node.incarnation() {
+            self.timers().wake_all_of(&incarnation);
         }
     }
 

@@ -79,7 +79,7 @@ struct Connections {
 /// One listening address.
 struct Listening {
     kind: StreamKind,
-    life: Arc<Incarnation>,
+    incarnation: Arc<Incarnation>,
     port: u16,
     waiting: Mutex<Waiting>,
 }
@@ -164,7 +164,10 @@ impl World {
     fn between(&self, one: NodeIndex, other: NodeIndex) -> Vec<(Arc<Connection>, EndIndex)> {
         let mut found = Vec::new();
         for connection in self.0.network.connections() {
-            let nodes = [connection.lives[0].node, connection.lives[1].node];
+            let nodes = [
+                connection.incarnations[0].node,
+                connection.incarnations[1].node,
+            ];
             for end in 0..2 {
                 if nodes[end] == one && nodes[1 - end] == other {
                     found.push((Arc::clone(&connection), end));
@@ -202,23 +205,23 @@ impl World {
     }
 
     /// A process is gone: its listeners close, its connections are abandoned, in fixed order.
-    pub(super) fn drop_connections_of(&self, life: &Arc<Incarnation>, reset: bool) {
+    pub(super) fn drop_connections_of(&self, incarnation: &Arc<Incarnation>, reset: bool) {
         let closed: Vec<Arc<Listening>> = {
             let mut listeners = self.0.network.listeners();
             let ports: Vec<u16> = listeners
-                .range((life.node, 0)..=(life.node, u16::MAX))
-                .filter(|(_, listening)| Arc::ptr_eq(&listening.life, life))
+                .range((incarnation.node, 0)..=(incarnation.node, u16::MAX))
+                .filter(|(_, listening)| Arc::ptr_eq(&listening.incarnation, incarnation))
                 .map(|((_, port), _)| *port)
                 .collect();
             ports
                 .iter()
-                .filter_map(|port| listeners.remove(&(life.node, *port)))
+                .filter_map(|port| listeners.remove(&(incarnation.node, *port)))
                 .collect()
         };
         drop(closed);
         for connection in self.0.network.connections() {
             for end in 0..2 {
-                if Arc::ptr_eq(&connection.lives[end], life) {
+                if Arc::ptr_eq(&connection.incarnations[end], incarnation) {
                     connection.abandon(self, end, reset);
                 }
             }
@@ -282,10 +285,10 @@ impl NodeEnv {
         let port = port.ok_or_else(|| NetworkError::AddressInUse {
             address: address.to_owned(),
         })?;
-        let life = Arc::clone(&self.life);
+        let incarnation = Arc::clone(&self.incarnation);
         let listening = Arc::new(Listening {
             kind,
-            life,
+            incarnation,
             port,
             waiting: Mutex::default(),
         });
@@ -300,7 +303,7 @@ impl NodeEnv {
         let (host, port) = parse(&address)?;
         let target = self.resolve(host, &address)?;
         let own = self.node.index;
-        let number = self.life.connects.fetch_add(1, Ordering::Relaxed);
+        let number = self.incarnation.connects.fetch_add(1, Ordering::Relaxed);
         let deadline_ns = self.world.now_ns() + OPEN_LIMIT_NS;
         let mut retry_ns = OPEN_RETRY_NS;
         let mut opened: Option<Stream> = None;
@@ -326,7 +329,7 @@ impl NodeEnv {
                 return Err(NetworkError::Closed { reason });
             }
             let until_ns = self.world.now_ns() + retry_ns;
-            TrueSleep::until(&self.world, Some(&self.life), until_ns).await;
+            TrueSleep::until(&self.world, Some(&self.incarnation), until_ns).await;
             retry_ns *= 2;
         }
     }
@@ -335,7 +338,7 @@ impl NodeEnv {
     async fn travel(&self, from: NodeIndex, to: NodeIndex) -> bool {
         let now_ns = self.world.now_ns();
         let at_ns = self.world.with_link(from, to, |link| link.control(now_ns));
-        TrueSleep::until(&self.world, Some(&self.life), at_ns).await;
+        TrueSleep::until(&self.world, Some(&self.incarnation), at_ns).await;
         let open = self.world.link(from, to).state == LinkState::Open;
         if !open {
             self.world.blocked(from, to);
@@ -350,7 +353,7 @@ impl NodeEnv {
         let Some(listening) = listening.filter(|listening| listening.kind == kind) else {
             return Knock::Refused;
         };
-        if listening.life.is_over() || self.life.is_over() {
+        if listening.incarnation.is_over() || self.incarnation.is_over() {
             return Knock::Refused;
         }
         if listening.lock().streams.len() >= BACKLOG {
@@ -359,10 +362,13 @@ impl NodeEnv {
         let rng = world
             .rng("connection")
             .of(u64::from(self.node.index.0))
-            .of(u64::from(self.life.incarnation))
+            .of(u64::from(self.incarnation.number))
             .of(number);
-        let lives = [Arc::clone(&self.life), Arc::clone(&listening.life)];
-        let connection = Connection::new(kind, lives, rng, world.0.network.spec);
+        let incarnations = [
+            Arc::clone(&self.incarnation),
+            Arc::clone(&listening.incarnation),
+        ];
+        let connection = Connection::new(kind, incarnations, rng, world.0.network.spec);
         world.0.network.enter(&connection);
         let ports = u64::from(u16::MAX - FIRST_CHOSEN_PORT);
         let client_port = u64::from(FIRST_CHOSEN_PORT) + number % ports;
@@ -461,7 +467,7 @@ impl Drop for SimListener {
         let key = (self.env.node.index, self.listening.port);
         {
             let mut listeners = self.env.world.0.network.listeners();
-            // A later life may listen at the same port by now.
+            // A later incarnation may listen at the same port by now.
             if listeners
                 .get(&key)
                 .is_some_and(|present| Arc::ptr_eq(present, &self.listening))

@@ -1,7 +1,7 @@
-//! A node of the world and its lives: one [`Incarnation`] from each start to the next crash.
+//! A node of the world and its incarnations: one [`Incarnation`] from each start to the next crash.
 //!
-//! Invariants: once a life is over nothing of it acts: its disk calls write nothing, its messages are
-//! not sent, its tasks are only dropped. A node has at most one life that is not over.
+//! Invariants: once an incarnation is over nothing of it acts: its disk calls write nothing, its messages are
+//! not sent, its tasks are only dropped. A node has at most one incarnation that is not over.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -49,11 +49,11 @@ pub(super) struct Node {
 
 #[derive(Default)]
 pub(super) struct NodeState {
-    pub(super) incarnation: u32,
+    pub(super) starts: u32,
     pub(super) main: Option<Main>,
-    pub(super) life: Option<Arc<Incarnation>>,
+    pub(super) incarnation: Option<Arc<Incarnation>>,
     pub(super) env: Option<Env>,
-    /// Why the last life ended, if by itself.
+    /// Why the last incarnation ended, if by itself.
     pub(super) ended: Option<NodeStatus>,
     /// Those who wait for the node to go down.
     pub(super) watchers: Vec<Waker>,
@@ -66,9 +66,9 @@ impl Node {
             .expect("no panic while a node's state is held")
     }
 
-    /// The present life, if the node is up.
-    pub(super) fn life(&self) -> Option<Arc<Incarnation>> {
-        self.lock().life.clone()
+    /// The present incarnation, if the node is up.
+    pub(super) fn incarnation(&self) -> Option<Arc<Incarnation>> {
+        self.lock().incarnation.clone()
     }
 
     pub(super) fn is_powered(&self) -> bool {
@@ -79,7 +79,7 @@ impl Node {
 /// One run of a node's program.
 pub(super) struct Incarnation {
     pub(super) node: NodeIndex,
-    pub(super) incarnation: u32,
+    pub(super) number: u32,
     over: AtomicBool,
     paused: AtomicBool,
     /// Wakers that rang while the node was paused.
@@ -88,20 +88,16 @@ pub(super) struct Incarnation {
     pub(super) phases: Phases,
     /// Time that blocking disk calls took and that is not slept off yet.
     charged_ns: AtomicU64,
-    /// The number of connections that this life opened, which names the next one.
+    /// The number of connections that this incarnation opened, which names the next one.
     pub(super) connects: AtomicU64,
     pub(super) spawner: madsim::runtime::NodeHandle,
 }
 
 impl Incarnation {
-    pub(super) fn new(
-        node: NodeIndex,
-        incarnation: u32,
-        spawner: madsim::runtime::NodeHandle,
-    ) -> Self {
+    pub(super) fn new(node: NodeIndex, number: u32, spawner: madsim::runtime::NodeHandle) -> Self {
         Self {
             node,
-            incarnation,
+            number,
             over: AtomicBool::new(false),
             paused: AtomicBool::new(false),
             held: Mutex::new(Vec::new()),
@@ -117,7 +113,7 @@ impl Incarnation {
         self.over.load(Ordering::Relaxed)
     }
 
-    /// Ends this life; false when it was over before.
+    /// Ends this incarnation; false when it was over before.
     pub(super) fn end(&self) -> bool {
         !self.over.swap(true, Ordering::Relaxed)
     }
@@ -165,12 +161,12 @@ impl Incarnation {
     }
 }
 
-/// All seams of one life of one node; each is implemented in the file of its subject.
+/// All seams of one incarnation of one node; each is implemented in the file of its subject.
 #[derive(Clone)]
 pub(super) struct NodeEnv {
     pub(super) world: World,
     pub(super) node: Arc<Node>,
-    pub(super) life: Arc<Incarnation>,
+    pub(super) incarnation: Arc<Incarnation>,
 }
 
 impl NodeEnv {

@@ -1,6 +1,6 @@
 //! Rot: bits of the medium that change by themselves.
 //!
-//! Invariant: what rots *settled* is of a journal, was written whole, in this life of the machine, and has been
+//! Invariant: what rots *settled* is of a journal, was written whole, in this incarnation of the machine, and has been
 //! followed by more writes than a journal has on the way at a time, or by the mark that a journal writes when it
 //! has nothing to do. So whatever it held was called durable by something that is still to be read, and nobody can
 //! take it for a write that was never finished. What stands beside something that has rotted so does not rot so:

@@ -98,9 +98,15 @@ impl Seeds for NodeEnv {
 
 impl NodeEnv {
     fn draw_seed(&self, label: &str) -> u64 {
-        let count = self.life.call_counts.next(label);
+        let count = self.incarnation.call_counts.next(label);
         let name = &self.node.spec.name;
-        let seed = stream_seed(self.world.seed(), name, self.life.incarnation, label, count);
+        let seed = stream_seed(
+            self.world.seed(),
+            name,
+            self.incarnation.number,
+            label,
+            count,
+        );
         self.world
             .record(EventKind::Stream, Some(self.node.index), count, 0, seed);
         seed
@@ -127,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn dice_keep_to_their_rates() {
+    fn rolls_keep_to_their_rates() {
         let rng = Rng::new(7, "loss");
         let hits = (0..100_000)
             .filter(|id| rng.of(*id).chance(3, 50_000))

@@ -1,5 +1,5 @@
 //! Tasks of a node: they run on the node's madsim node, stand still while it is paused and are
-//! dropped, never polled again, once its life is over.
+//! dropped, never polled again, once its incarnation is over.
 
 use std::cell::Cell;
 use std::fmt;
@@ -68,11 +68,11 @@ pub(super) fn in_name_of<T>(task: Option<TaskKey>, act: impl FnOnce() -> T) -> T
     value
 }
 
-/// One task of one life.
+/// One task of one incarnation.
 struct NodeTask {
     key: TaskKey,
     world: World,
-    life: Arc<Incarnation>,
+    incarnation: Arc<Incarnation>,
     future: BoxFuture<'static, ()>,
 }
 
@@ -80,7 +80,7 @@ impl Future for NodeTask {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        if self.life.is_over() || self.life.hold_if_paused(context.waker()) {
+        if self.incarnation.is_over() || self.incarnation.hold_if_paused(context.waker()) {
             return Poll::Pending;
         }
         self.world.count_poll();
@@ -102,10 +102,10 @@ impl Tasks for NodeEnv {
         let task = NodeTask {
             key: TaskKey { name, number },
             world: self.world.clone(),
-            life: Arc::clone(&self.life),
+            incarnation: Arc::clone(&self.incarnation),
             future,
         };
-        let handle = self.life.spawner.spawn(task);
+        let handle = self.incarnation.spawner.spawn(task);
         TaskHandle::new(Arc::new(Abort(handle.abort_handle())))
     }
 
@@ -116,23 +116,23 @@ impl Tasks for NodeEnv {
     ) -> BoxFuture<'static, ()> {
         let env = self.clone();
         Box::pin(async move {
-            if !env.life.is_over() {
+            if !env.incarnation.is_over() {
                 job();
             }
-            if env.life.is_over() {
+            if env.incarnation.is_over() {
                 // The node crashed at one of the job's disk calls, or before it began.
                 return std::future::pending().await;
             }
-            let done_ns = env.world.now_ns() + env.life.take_charge();
-            TrueSleep::until(&env.world, Some(&env.life), done_ns).await;
+            let done_ns = env.world.now_ns() + env.incarnation.take_charge();
+            TrueSleep::until(&env.world, Some(&env.incarnation), done_ns).await;
             env.disk_unstuck().await;
         })
     }
 
     fn halt(&self, reason: HaltReason) {
-        self.world.end_life(
+        self.world.end_incarnation(
             &self.node,
-            &self.life,
+            &self.incarnation,
             Crash::KILL,
             NodeStatus::Halted(reason),
         );

@@ -91,10 +91,10 @@ mod tests {
     fn the_first_is_the_earliest_whatever_came_and_went() {
         let (mut order, mut model) = (TimerOrder::default(), BTreeSet::<TimerKey>::new());
         for step in 0..20_000_u64 {
-            let [slot, at, deed, ..] = xxh3_64(&step.to_le_bytes()).to_le_bytes();
+            let [slot, at, op, ..] = xxh3_64(&step.to_le_bytes()).to_le_bytes();
             let slot = usize::from(slot);
             let armed = model.iter().find(|key| key.slot == slot);
-            let fires = model.first().filter(|_| deed < 50);
+            let fires = model.first().filter(|_| op < 50);
             if let Some(key) = fires.or(armed).copied() {
                 order.remove(key);
                 model.remove(&key);

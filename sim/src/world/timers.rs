@@ -44,9 +44,9 @@ struct Timer {
 impl Action {
     fn fire(self, world: &World, at_ns: u64) {
         match self {
-            Self::Wake(waker, life) => {
-                let node = life.as_ref().map(|life| life.node);
-                if life.is_none_or(|life| !life.hold_if_paused(&waker)) {
+            Self::Wake(waker, incarnation) => {
+                let node = incarnation.as_ref().map(|incarnation| incarnation.node);
+                if incarnation.is_none_or(|incarnation| !incarnation.hold_if_paused(&waker)) {
                     world.record(EventKind::Timer, node, 0, at_ns, 0);
                     waker.wake();
                 }
@@ -125,12 +125,16 @@ impl Timers {
         drop(removed);
     }
 
-    /// Fires all sleeping timers of `life` early: its clock changed, each must look again.
-    pub(super) fn wake_all_of(&self, life: &Arc<Incarnation>) {
+    /// Fires all sleeping timers of `incarnation` early: its clock changed, each must look again.
+    pub(super) fn wake_all_of(&self, incarnation: &Arc<Incarnation>) {
         let woken: Vec<Timer> = {
             let mut queue = self.lock();
             let mut keys = queue.order.keys().to_vec();
-            keys.retain(|key| queue.find(*key).is_some_and(|timer| timer.wakes(life)));
+            keys.retain(|key| {
+                queue
+                    .find(*key)
+                    .is_some_and(|timer| timer.wakes(incarnation))
+            });
             keys.sort_unstable();
             keys.into_iter().map(|key| queue.remove(key)).collect()
         };
@@ -186,9 +190,9 @@ impl Timers {
 }
 
 impl Timer {
-    /// Whether it wakes a task of `life`.
-    fn wakes(&self, life: &Arc<Incarnation>) -> bool {
-        matches!(&self.action, Action::Wake(_, Some(owner)) if Arc::ptr_eq(owner, life))
+    /// Whether it wakes a task of `incarnation`.
+    fn wakes(&self, incarnation: &Arc<Incarnation>) -> bool {
+        matches!(&self.action, Action::Wake(_, Some(owner)) if Arc::ptr_eq(owner, incarnation))
     }
 }
 
@@ -252,16 +256,16 @@ pub(super) async fn drive(world: World) {
 /// Waits until a true time, as a device or the world itself does: no node's clock matters.
 pub(super) struct TrueSleep {
     world: World,
-    life: Option<Arc<Incarnation>>,
+    incarnation: Option<Arc<Incarnation>>,
     at_ns: u64,
     key: Option<TimerKey>,
 }
 
 impl TrueSleep {
-    pub(super) fn until(world: &World, life: Option<&Arc<Incarnation>>, at_ns: u64) -> Self {
+    pub(super) fn until(world: &World, incarnation: Option<&Arc<Incarnation>>, at_ns: u64) -> Self {
         Self {
             world: world.clone(),
-            life: life.cloned(),
+            incarnation: incarnation.cloned(),
             at_ns,
             key: None,
         }
@@ -280,7 +284,7 @@ impl Future for TrueSleep {
         {
             return Poll::Pending;
         }
-        let action = Action::Wake(context.waker().clone(), self.life.clone());
+        let action = Action::Wake(context.waker().clone(), self.incarnation.clone());
         self.key = Some(self.world.insert_timer(self.at_ns, action));
         Poll::Pending
     }

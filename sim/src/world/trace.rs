@@ -364,7 +364,8 @@ impl Events for NodeEnv {
     }
 
     fn phase(&self, phase: Phase, begins: bool) {
-        self.world.phase(&self.node, &self.life, phase, begins);
+        self.world
+            .phase(&self.node, &self.incarnation, phase, begins);
     }
 
     fn is_judged(&self) -> bool {

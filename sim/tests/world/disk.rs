@@ -632,8 +632,8 @@ fn faults_that_stand_are_ended_one_by_one() {
     check(31, |world| async move {
         let (a, _env, file) = durable_ones(&world).await;
         let begin = |number, faults| {
-            let deed = Box::new(FaultAction::Disk(a, faults));
-            assert!(world.apply(&FaultAction::Begin(FaultNumber(number), deed)));
+            let op = Box::new(FaultAction::Disk(a, faults));
+            assert!(world.apply(&FaultAction::Begin(FaultNumber(number), op)));
         };
         let failing = DiskFaults {
             read_error_ppm: 1_000_000,

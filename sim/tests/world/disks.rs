@@ -39,8 +39,8 @@ async fn start(world: &World) -> (NodeIndex, Env) {
     (a, env)
 }
 
-fn on_data(deed: FaultAction) -> FaultAction {
-    FaultAction::OnDisk(DATA, Box::new(deed))
+fn on_data(op: FaultAction) -> FaultAction {
+    FaultAction::OnDisk(DATA, Box::new(op))
 }
 
 #[test]

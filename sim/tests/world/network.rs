@@ -350,7 +350,7 @@ fn a_killed_peer_resets_and_a_dark_one_says_nothing() {
 }
 
 #[test]
-fn messages_bound_for_a_dead_life_never_reach_the_next_one() {
+fn messages_bound_for_a_dead_incarnation_never_reach_the_next_one() {
     check(19, |world| async move {
         let ([a, b], envs, mut client, _server) = pair(&world, StreamKind::Rpc).await;
         world.set_link(
@@ -506,8 +506,8 @@ fn overlapping_groups_make_a_bridge() {
 fn a_link_opens_when_the_last_that_cut_it_has_ended() {
     check(24, |world| async move {
         let [a, b, c] = nodes(&world);
-        let begin = |number, deed| {
-            world.apply(&FaultAction::Begin(FaultNumber(number), Box::new(deed)));
+        let begin = |number, op| {
+            world.apply(&FaultAction::Begin(FaultNumber(number), Box::new(op)));
         };
         let end = |number| world.apply(&FaultAction::End(FaultNumber(number)));
         let state = |from, to| world.link(from, to).state;

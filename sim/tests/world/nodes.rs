@@ -1,4 +1,4 @@
-//! Lives: start, crash, restart, pause, halt, exit; labelled randomness.
+//! Incarnations: start, crash, restart, pause, halt, exit; labelled randomness.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -228,7 +228,7 @@ fn a_panic_and_a_deadlock_fail_the_run_with_its_seed() {
 }
 
 #[test]
-fn a_crash_loop_ends_each_life_soon_until_it_ends() {
+fn a_crash_loop_ends_each_incarnation_soon_until_it_ends() {
     check(13, |world| async move {
         let [a] = nodes(&world);
         let ticks = Arc::new(AtomicU64::new(0));
@@ -244,8 +244,11 @@ fn a_crash_loop_ends_each_life_soon_until_it_ends() {
         assert!(world.apply(&FaultAction::Begin(number, begun)));
         assert_eq!(world.status(a), NodeStatus::Down);
         world.sleep(Duration::from_secs(10)).await;
-        let lives = world.incarnation(a);
-        assert!((25..100).contains(&lives), "{lives} lives in ten seconds");
+        let incarnations = world.incarnation(a);
+        assert!(
+            (25..100).contains(&incarnations),
+            "{incarnations} lives in ten seconds"
+        );
         assert_eq!(
             ticks.load(Ordering::Relaxed),
             1,
@@ -253,9 +256,9 @@ fn a_crash_loop_ends_each_life_soon_until_it_ends() {
         );
         assert!(world.apply(&FaultAction::End(number)));
         world.restart_if_down(a);
-        let lives = world.incarnation(a);
+        let incarnations = world.incarnation(a);
         world.sleep(Duration::from_millis(2_500)).await;
-        assert_eq!(world.incarnation(a), lives);
+        assert_eq!(world.incarnation(a), incarnations);
         assert!(ticks.load(Ordering::Relaxed) >= 3);
     });
 }

@@ -11,7 +11,7 @@ use super::*;
 use crate::scenario::clients::{fresh_process, operate};
 use crate::scenario::operations::Op;
 use crate::scenario::residences::Flash;
-use crate::scenario::{OperatorAction, OperatorDeed, Split};
+use crate::scenario::{OperatorAction, OperatorOp, Split};
 use crate::world::{Crash, LinkRules, NodeStatus};
 
 const FIRST: NodeIndex = NodeIndex(0);
@@ -30,8 +30,8 @@ fn small() -> Plan {
     }
 }
 
-/// Tells a story of nodes that have just been started; their clients rest.
-fn check<F>(plan: Plan, story: impl FnOnce(World, Cluster) -> F + Send + 'static)
+/// Tells a scenario of nodes that have just been started; their clients rest.
+fn check<F>(plan: Plan, scenario: impl FnOnce(World, Cluster) -> F + Send + 'static)
 where
     F: Future<Output = ()> + 'static,
 {
@@ -39,7 +39,7 @@ where
     let run = run_in_world(config(&script), move |world| async move {
         let agents = Agents::new(&world, &script.plan, &Journal::new(&script));
         let cluster = Cluster::start(&world, &script.plan, agents);
-        story(world, cluster).await;
+        scenario(world, cluster).await;
     });
     assert_eq!(run.err().map(|failure| failure.message), None);
 }
@@ -147,10 +147,10 @@ fn an_image_may_come_back_only_once_somebody_knows_better() {
 fn a_store_that_wrote_nothing_since_its_image_is_left_alone() {
     check(small(), |world, cluster| async move {
         settle(&world, &cluster).await;
-        let life = world.incarnation(FIRST);
+        let incarnation = world.incarnation(FIRST);
         let image = Image::of(&world, &cluster, FIRST);
         assert_eq!(restoration::restore(&world, &cluster, &image).await, Ok(()));
-        assert_eq!(world.incarnation(FIRST), life);
+        assert_eq!(world.incarnation(FIRST), incarnation);
     });
 }
 
@@ -165,10 +165,13 @@ fn a_founder_that_crashes_after_its_planned_restart_is_started_again() {
         ..small()
     };
     check(plan, |world, cluster| async move {
-        let (plan, life) = (cluster.plan(), world.incarnation(FIRST));
+        let (plan, incarnation) = (cluster.plan(), world.incarnation(FIRST));
         world.schedule(shifted(&plan.formation, world.now_ns(), &cluster));
         assert_eq!(form(&world, plan, &cluster).await, Ok(()));
-        assert!(world.incarnation(FIRST) > life, "the crash has struck");
+        assert!(
+            world.incarnation(FIRST) > incarnation,
+            "the crash has struck"
+        );
     });
 }
 
@@ -183,7 +186,7 @@ fn a_drain_is_taken_back_from_a_node_whose_name_another_has_too() {
         safety: Duration::from_secs(16),
         operators: vec![OperatorAction {
             at_ns: SECOND_NS,
-            deed: OperatorDeed::Drain { node, until_ns },
+            deed: OperatorOp::Drain { node, until_ns },
         }],
         faults: vec![
             fault(5 * SECOND_NS, FaultAction::Crash(node, Crash::KILL)),

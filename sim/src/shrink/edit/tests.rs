@@ -337,8 +337,8 @@ fn what_strikes_a_disk_goes_with_it() {
         ..DiskFaults::default()
     };
     let on_disk = |disk| {
-        let deed = Box::new(FaultAction::Disk(node(1), lost));
-        let begun = Box::new(FaultAction::OnDisk(DiskIndex(disk), deed));
+        let op = Box::new(FaultAction::Disk(node(1), lost));
+        let begun = Box::new(FaultAction::OnDisk(DiskIndex(disk), op));
         FaultAction::Begin(FaultNumber(disk.into()), begun)
     };
     let end = |disk| FaultAction::End(FaultNumber(disk));

@@ -1,4 +1,4 @@
-//! Stories of stores that were away and catch up.
+//! Scenarios of stores that were away and catch up.
 //!
 //! In a mix a store that comes back has what it lacks within a fraction of a second. Here it cannot: it
 //! reaches the shards and not the members that have the blobs, or all that it asks for takes long, or its disk
@@ -8,7 +8,7 @@
 //! over, while what they said of their copies when they were there before arrives once more.
 //!
 //! Invariants: one node is struck at a time, or the two that come in together, never the one that holds the
-//! disk; no disk loses what it has synced; a seed that tells no such story has the plan that it would have
+//! disk; no disk loses what it has synced; a seed that tells no such scenario has the plan that it would have
 //! without.
 
 use std::time::Duration;
@@ -18,11 +18,11 @@ use hedgerow_env::Random;
 use crate::world::{Crash, DiskFaults, FaultAction, LinkRules, NodeIndex, Survival};
 
 use super::nemesis::{CUT, Draw, Ground};
-use super::operators::{OperatorAction, OperatorDeed};
+use super::operators::{OperatorAction, OperatorOp};
+use super::scenarios::{SETTLED_NS, Scenario, Setting, Work};
 use super::shape::Tunables;
-use super::stories::{SETTLED_NS, Scenario, Setting, Work};
 
-/// Of so many seeds one tells such a story.
+/// Of so many seeds one tells such a scenario.
 const ONE_TELLS_OF: u64 = 11;
 /// The shortest safety phase.
 const SHORTEST_MS: u64 = 20_000;
@@ -36,10 +36,10 @@ const SLOW_FACTOR: u32 = 40;
 const STALLED_FACTOR: u32 = 1_500;
 /// Nodes among which three copies can change places: the holder keeps its own, two take turns with two.
 const TURN_TAKERS: u16 = 5;
-/// How much longer a story of turns is: one must come back twice.
+/// How much longer a scenario of turns is: one must come back twice.
 const TURNS_MS: u64 = 8_000;
 
-/// Draws such a story for some seeds, and gives it the time that it takes.
+/// Draws such a scenario for some seeds, and gives it the time that it takes.
 pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) {
         return None;
@@ -116,8 +116,11 @@ impl Draw<'_> {
         while at + turn_ns < self.end {
             for node in pairs[1 - turn % 2].into_iter().chain(spare.clone()) {
                 let until_ns = at + turn_ns - self.milliseconds(1, 200);
-                let deed = OperatorDeed::Drain { node, until_ns };
-                operators.push(OperatorAction { at_ns: at, deed });
+                let op = OperatorOp::Drain { node, until_ns };
+                operators.push(OperatorAction {
+                    at_ns: at,
+                    deed: op,
+                });
             }
             if turn % 2 == 0 {
                 for node in pairs[0] {
@@ -204,18 +207,18 @@ impl Draw<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::told;
+    use super::super::scenarios::told;
     use super::*;
 
     #[test]
     fn rounds_end_in_time_and_strike_nobody_who_holds_the_disk() {
         let all = told(0..600, draw);
         let count = all.len();
-        for (story, ground) in all {
+        for (scenario, ground) in all {
             let end = u64::try_from(ground.safety.as_nanos()).expect("short");
-            assert!(story.faults.iter().all(|fault| fault.at_ns <= end));
-            let holder = story.moves[0].to;
-            for fault in &story.faults {
+            assert!(scenario.faults.iter().all(|fault| fault.at_ns <= end));
+            let holder = scenario.moves[0].to;
+            for fault in &scenario.faults {
                 assert!(!matches!(fault.action, FaultAction::Crash(node, _) if node == holder));
             }
         }

@@ -1,12 +1,12 @@
-//! Stories: seeds that tell one thing over and over, with nothing else to disturb it.
+//! Scenarios: seeds that tell one thing over and over, with nothing else to disturb it.
 //!
 //! A mix of faults seldom leaves a schedule of several steps the time that it takes: some other
-//! fault heals what was cut, or stops whom it is about. Each story is such a schedule, known to break
+//! fault heals what was cut, or stops whom it is about. Each scenario is such a schedule, known to break
 //! a promise of its own if the code that keeps it were wrong; its times, places and repetitions are
 //! drawn.
 //!
-//! Invariants: a story is within the fault model, as any other plan; a seed that tells none has the
-//! plan that it would have without stories.
+//! Invariants: a scenario is within the fault model, as any other plan; a seed that tells none has the
+//! plan that it would have without scenarios.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use super::plan::{Move, Plan};
 use super::shape::Tunables;
 use super::splits::Split;
 
-/// The shortest safety phase of a story: two ambushes and the moves before them.
+/// The shortest safety phase of a scenario: two ambushes and the moves before them.
 const SHORTEST_MS: u64 = 24_000;
 /// ... and of one in which clients wait until somebody asks why.
 const UNREACHED_MS: u64 = 40_000;
@@ -78,7 +78,7 @@ const ALL: [Theme; 7] = [
     Theme::MovedSlowly,
 ];
 
-/// What a story makes of a plan.
+/// What a scenario makes of a plan.
 #[derive(Debug)]
 pub(super) struct Scenario {
     pub(super) moves: Vec<Move>,
@@ -117,7 +117,7 @@ impl Setting {
     }
 }
 
-/// What clients do in a story; the plan says what is not said here.
+/// What clients do in a scenario; the plan says what is not said here.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Work {
     pub(super) clients: Option<u32>,
@@ -134,7 +134,7 @@ pub(super) struct Work {
 }
 
 impl Scenario {
-    /// The story of what was drawn, in the order of time.
+    /// The scenario of what was drawn, in the order of time.
     pub(super) fn of(draw: Draw<'_>, work: Work, setting: Setting) -> Self {
         let mut faults = draw.faults;
         let mut moves = std::mem::take(draw.moves);
@@ -148,7 +148,7 @@ impl Scenario {
         }
     }
 
-    /// Puts the story in the place of the plan's own faults and moves. The cluster has formed and the
+    /// Puts the scenario in the place of the plan's own faults and moves. The cluster has formed and the
     /// disk is where it should be before it begins.
     pub(super) fn tell(self, plan: &mut Plan) {
         plan.formation = Vec::new();
@@ -181,24 +181,24 @@ impl Scenario {
     }
 }
 
-/// Draws a story for three seeds of ten, and gives it the time that it takes.
+/// Draws a scenario for three seeds of ten, and gives it the time that it takes.
 pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(3, 10) {
         return None;
     }
-    let story = ALL[random.index(ALL.len())];
-    Some(tell(random, ground, story))
+    let scenario = ALL[random.index(ALL.len())];
+    Some(tell(random, ground, scenario))
 }
 
-/// Draws the story of slow moves once more, from a stream of its own, for one seed of fifteen that tells no other: few blobs
+/// Draws the scenario of slow moves once more, from a stream of its own, for one seed of fifteen that tells no other: few blobs
 /// are moved in a run, and fewer while a client writes what they hold.
 pub(super) fn draw_moved(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     let is_told = random.chance(1, 15);
     is_told.then(|| tell(random, ground, Theme::MovedSlowly))
 }
 
-fn tell(random: &mut Random, ground: &mut Ground, story: Theme) -> Scenario {
-    let shortest_ms = match story {
+fn tell(random: &mut Random, ground: &mut Ground, scenario: Theme) -> Scenario {
+    let shortest_ms = match scenario {
         Theme::Unreached => UNREACHED_MS,
         _ => SHORTEST_MS,
     };
@@ -206,7 +206,7 @@ fn tell(random: &mut Random, ground: &mut Ground, story: Theme) -> Scenario {
     let mut moves = Vec::new();
     let mut draw = Draw::new(random, *ground, &mut moves);
     let (mut work, mut setting) = (Work::default(), Setting::default());
-    match story {
+    match scenario {
         Theme::HandOver => {
             draw.ambushes(Kind::AmbushHolder);
             // A portal whose last session was cut releases the disk, and nobody goes on.
@@ -395,7 +395,7 @@ impl Draw<'_> {
     }
 }
 
-/// The stories that these seeds tell on five nodes.
+/// The scenarios that these seeds tell on five nodes.
 #[cfg(test)]
 pub(super) fn told(
     seeds: std::ops::Range<u64>,
@@ -408,8 +408,8 @@ pub(super) fn told(
             data_centres: 1,
             safety: std::time::Duration::from_secs(15),
         };
-        let story = draw(&mut Random::from_seed(seed), &mut ground)?;
-        Some((story, ground))
+        let scenario = draw(&mut Random::from_seed(seed), &mut ground)?;
+        Some((scenario, ground))
     };
     seeds.filter_map(one).collect()
 }
@@ -419,24 +419,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stories_end_in_time_and_move_the_disk_in_order() {
+    fn scenarios_end_in_time_and_move_the_disk_in_order() {
         let all = told(0..200, draw);
         assert!((40..80).contains(&all.len()), "{} of 200", all.len());
-        for (story, ground) in all {
+        for (scenario, ground) in all {
             let end = u64::try_from(ground.safety.as_nanos()).expect("short");
-            assert!(!story.faults.is_empty());
+            assert!(!scenario.faults.is_empty());
             // What lasts beyond the phase is ended with it.
             let latest = end + SAID_TWICE_NS;
-            assert!(story.faults.iter().all(|fault| fault.at_ns <= latest));
-            assert!(story.moves.is_sorted_by_key(|one| one.at_ns));
+            assert!(scenario.faults.iter().all(|fault| fault.at_ns <= latest));
+            assert!(scenario.moves.is_sorted_by_key(|one| one.at_ns));
         }
     }
 
     #[test]
     fn whoever_loses_power_in_a_blackout_comes_back() {
-        for (story, _) in told(0..200, draw) {
+        for (scenario, _) in told(0..200, draw) {
             let count = |wanted: fn(&FaultAction) -> bool| {
-                let faults = story.faults.iter();
+                let faults = scenario.faults.iter();
                 faults.filter(|fault| wanted(&fault.action)).count()
             };
             let crashes = count(|action| matches!(action, FaultAction::Crash(..)));

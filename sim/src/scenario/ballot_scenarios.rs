@@ -1,4 +1,4 @@
-//! Stories of one election after the other, and of what replicas may not forget of them.
+//! Scenarios of one election after the other, and of what replicas may not forget of them.
 //!
 //! A vote is followed by another of the same term within milliseconds, and entries take the places of those that were cut
 //! off as soon: unless a fault waits for that very moment, nothing shows that either was forgotten.
@@ -13,10 +13,10 @@ use hedgerow_env::{Phase, Random};
 use crate::world::{Crash, DiskFaults, FaultAction, NodeIndex, Survival, TimedFault};
 
 use super::nemesis::{Draw, Ground};
+use super::scenarios::{SETTLED_NS, Scenario, Setting, Work};
 use super::shape::Tunables;
-use super::stories::{SETTLED_NS, Scenario, Setting, Work};
 
-/// Of so many seeds that tell no other story one tells such a one.
+/// Of so many seeds that tell no other scenario one tells such a one.
 const ONE_TELLS_OF: u64 = 6;
 /// The shortest safety phase.
 const SHORTEST_MS: u64 = 28_000;
@@ -29,7 +29,7 @@ const ROUND_NS: u64 = 5_000_000_000;
 /// Bits that rot among the last writes of a journal.
 const ROTTEN_BITS: usize = 4;
 
-/// Draws such a story, and gives it the time that it takes.
+/// Draws such a scenario, and gives it the time that it takes.
 pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) || ground.nodes < u16::from(REPLICAS) {
         return None;
@@ -140,7 +140,7 @@ impl Draw<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::told;
+    use super::super::scenarios::told;
     use super::super::survival::Survival;
     use super::super::{Plan, Script};
     use super::*;
@@ -148,9 +148,9 @@ mod tests {
     #[test]
     fn nobody_is_excused_for_what_it_forgets() {
         let mut damaged = [0, 0];
-        for (story, _) in told(0..600, draw) {
+        for (scenario, _) in told(0..600, draw) {
             let mut plan = Plan::plain();
-            plan.faults = story.faults;
+            plan.faults = scenario.faults;
             let survival = Survival::of(&Script::from(plan));
             assert!(survival.forgetful().is_empty());
             damaged[survival.damaged().len()] += 1;

@@ -1,14 +1,14 @@
-//! Stories of power that fails, one node at a time, under disks that keep little of what they were given.
+//! Scenarios of power that fails, one node at a time, under disks that keep little of what they were given.
 //!
 //! A mix takes the power from a node now and then, with quick disks: what was answered before its sync is
 //! nearly always synced by then. Here disks are slow, as a rule keep nothing but what was synced, and the
 //! power fails at what the journal, the extents and the superblock are afraid of: behind a sync that has
-//! failed, in the life after a crash, in the midst of a start. Each store is compared with its shards in
+//! failed, in the incarnation after a crash, in the midst of a start. Each store is compared with its shards in
 //! the moment in which it opens ([`openings`](crate::oracles::openings)). In some the power fails, over and over,
 //! while one and the same thing is finished: a segment of an extent, or the pages of a metadata replica.
 //!
 //! Invariants: one node is struck at a time, never the one that holds the disk, so that clients go on; no
-//! disk loses what it has synced; a seed that tells no such story has the plan that it would have without.
+//! disk loses what it has synced; a seed that tells no such scenario has the plan that it would have without.
 
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ use hedgerow_env::{Phase, Random};
 use crate::world::{Crash, DiskArea, DiskFaults, FaultAction, NodeIndex, Survival};
 
 use super::nemesis::{Draw, Ground};
-use super::stories::{SETTLED_NS, Scenario, Setting, Work};
+use super::scenarios::{SETTLED_NS, Scenario, Setting, Work};
 
-/// Of so many seeds one tells such a story.
+/// Of so many seeds one tells such a scenario.
 const ONE_TELLS_OF: u64 = 8;
 /// Of so many others one tells of what is torn in the midst.
 const ONE_TEARS_OF: u64 = 14;
@@ -57,7 +57,7 @@ const FLUSH_NS: u64 = 150_000_000;
 const WRITE_BACK_SYNCS: u64 = 2;
 /// Containers of the disk.
 const CONTAINERS: u32 = 6;
-/// Between two blows that wait for a phase.
+/// Between two faults that wait for a phase.
 const ROUND_AT_PHASE_NS: u64 = 900_000_000;
 /// A disk that stalls is so many times slower than usual: a sync takes 0.3 to 1.2 s.
 const STALLED_FACTORS: [u32; 3] = [800, 1_500, 3_000];
@@ -76,22 +76,22 @@ enum FaultKind {
     FailedSync,
     /// The process dies and begins anew; what it then found in the cache is gone with the power.
     TwoCrashes,
-    /// The power fails in the midst of a start, several times; in stories of their own.
+    /// The power fails in the midst of a start, several times; in scenarios of their own.
     AtStart,
     /// The power fails when compaction has moved something.
     Compaction,
     /// The process dies while it moves blobs into extents, and the power fails when the next start finishes what
-    /// it finds; in stories of their own.
+    /// it finds; in scenarios of their own.
     AtSeal,
-    /// The power fails while a replica of Pages writes its state back; in stories of their own.
+    /// The power fails while a replica of Pages writes its state back; in scenarios of their own.
     AtWriteBack,
-    /// The power fails while the journal takes a segment anew; in stories of their own.
+    /// The power fails while the journal takes a segment anew; in scenarios of their own.
     AtRecycling,
     /// All disks take a second for a sync, so that requests come again while they are carried out.
     Stall,
 }
 
-const BLOWS: [FaultKind; 7] = [
+const FAULT_KINDS: [FaultKind; 7] = [
     FaultKind::Stall,
     FaultKind::Dark,
     FaultKind::Compaction,
@@ -101,10 +101,10 @@ const BLOWS: [FaultKind; 7] = [
     FaultKind::TwoCrashes,
 ];
 
-/// What a story is about.
+/// What a scenario is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Theme {
-    /// One blow after the other, each another one.
+    /// One fault after the other, each another one.
     Mixed,
     /// The same one each time, on the same node.
     Each(FaultKind),
@@ -120,22 +120,22 @@ const TORN: [FaultKind; 6] = [
     FaultKind::AtRecycling,
 ];
 
-/// Draws such a story for one seed of eight, and gives it the time that it takes.
+/// Draws such a scenario for one seed of eight, and gives it the time that it takes.
 pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     random
         .chance(1, ONE_TELLS_OF)
         .then(|| tell(random, ground, None))
 }
 
-/// Draws a story of segments and pages that are torn while they are finished, for one seed of [`ONE_TEARS_OF`].
+/// Draws a scenario of segments and pages that are torn while they are finished, for one seed of [`ONE_TEARS_OF`].
 pub(super) fn draw_torn(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     random.chance(1, ONE_TEARS_OF).then(|| {
-        let blow = TORN[random.index(TORN.len())];
-        tell(random, ground, Some(blow))
+        let fault_kind = TORN[random.index(TORN.len())];
+        tell(random, ground, Some(fault_kind))
     })
 }
 
-/// A story of one blow, or of one kind of story or another.
+/// A scenario of one fault, or of one kind of scenario or another.
 fn tell(random: &mut Random, ground: &mut Ground, each: Option<FaultKind>) -> Scenario {
     ground.safety = Duration::from_millis(SHORTEST_MS + random.below(LONGER_MS));
     let mut moves = Vec::new();
@@ -179,7 +179,7 @@ impl Draw<'_> {
     fn fail_power(&mut self, each: Option<FaultKind>) -> bool {
         let holder = self.settle();
         let theme = match each {
-            Some(blow) => Theme::Each(blow),
+            Some(fault_kind) => Theme::Each(fault_kind),
             None if self.random.chance(1, 4) => Theme::Each(FaultKind::AtStart),
             None => Theme::Mixed,
         };
@@ -203,19 +203,22 @@ impl Draw<'_> {
             at = self.wear(at, worn);
         }
         while at + ROUND_NS < self.end {
-            let (victim, blow) = match theme {
-                Theme::Each(blow) => (worn, blow),
-                Theme::Mixed => (self.beside(holder), BLOWS[self.random.index(BLOWS.len())]),
+            let (victim, fault_kind) = match theme {
+                Theme::Each(fault_kind) => (worn, fault_kind),
+                Theme::Mixed => (
+                    self.beside(holder),
+                    FAULT_KINDS[self.random.index(FAULT_KINDS.len())],
+                ),
             };
-            let over = self.strike_power(blow, victim, at);
+            let over = self.strike_power(fault_kind, victim, at);
             at = over + self.milliseconds(400, 1_200);
         }
         slow_factor > 1 || hesitation_ppm > 0
     }
 
     /// Strikes; answers when the node has been started for good.
-    fn strike_power(&mut self, blow: FaultKind, victim: NodeIndex, at: u64) -> u64 {
-        let kept = match blow {
+    fn strike_power(&mut self, fault_kind: FaultKind, victim: NodeIndex, at: u64) -> u64 {
+        let kept = match fault_kind {
             // Both copies of a superblock are torn only sector by sector.
             FaultKind::AtStart | FaultKind::AtWriteBack => Some(Survival::Sectors),
             // A footer as a whole, and not what it speaks of.
@@ -229,7 +232,7 @@ impl Draw<'_> {
             // Any, drawn for each loss.
             _ => None,
         };
-        let slow_factor = match blow {
+        let slow_factor = match fault_kind {
             FaultKind::AtStart => START_SLOW_FACTOR,
             _ => 0,
         };
@@ -238,7 +241,7 @@ impl Draw<'_> {
             slow_factor,
             ..DiskFaults::default()
         };
-        let over = match blow {
+        let over = match fault_kind {
             FaultKind::Dark => self.darken(at, victim),
             FaultKind::FailedSync => self.fail_sync(at, victim),
             FaultKind::TwoCrashes => {
@@ -255,7 +258,7 @@ impl Draw<'_> {
             FaultKind::Stall => self.stall(at, victim),
         };
         // What waits for a phase may come late.
-        let until = match TORN.contains(&blow) {
+        let until = match TORN.contains(&fault_kind) {
             true => over + ROUND_AT_PHASE_NS,
             false => over,
         };
@@ -265,7 +268,7 @@ impl Draw<'_> {
 
     fn darken(&mut self, at: u64, victim: NodeIndex) -> u64 {
         let dark = at + self.milliseconds(200, 900);
-        // What it tells in new handshakes then, of all that it has written, has to hold in its next life.
+        // What it tells in new handshakes then, of all that it has written, has to hold in its next incarnation.
         for other in self.all() {
             if other != victim {
                 self.push(
@@ -404,7 +407,7 @@ impl Draw<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::told;
+    use super::super::scenarios::told;
     use super::*;
 
     #[test]
@@ -413,15 +416,18 @@ mod tests {
         assert!((8..40).contains(&torn.len()), "{} of 400", torn.len());
         let all = told(0..400, draw);
         let count = all.len();
-        for (story, ground) in all.into_iter().chain(torn) {
+        for (scenario, ground) in all.into_iter().chain(torn) {
             let end = u64::try_from(ground.safety.as_nanos()).expect("short");
-            assert!(story.faults.iter().all(|fault| fault.at_ns < end));
-            let all = story.faults.iter().flat_map(|fault| match &fault.action {
-                FaultAction::AtPhase(_, _, then) => {
-                    then.iter().map(|fault| &fault.action).collect()
-                }
-                action => vec![action],
-            });
+            assert!(scenario.faults.iter().all(|fault| fault.at_ns < end));
+            let all = scenario
+                .faults
+                .iter()
+                .flat_map(|fault| match &fault.action {
+                    FaultAction::AtPhase(_, _, then) => {
+                        then.iter().map(|fault| &fault.action).collect()
+                    }
+                    action => vec![action],
+                });
             let all: Vec<&FaultAction> = all.collect();
             let count = |wanted: fn(&FaultAction) -> bool| {
                 all.iter().filter(|action| wanted(action)).count()
@@ -430,7 +436,7 @@ mod tests {
             let restarts = count(|action| matches!(action, FaultAction::Restart(_)));
             assert!(restarts >= 3 && restarts >= crashes);
             let mut plan = super::super::Plan::plain();
-            plan.faults = story.faults;
+            plan.faults = scenario.faults;
             let script = super::super::Script::from(plan);
             let survival = super::super::survival::Survival::of(&script);
             assert!(survival.damaged().is_empty());

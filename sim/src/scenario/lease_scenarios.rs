@@ -1,4 +1,4 @@
-//! Stories of leases: a holder that comes back when its lease has ended, and words of attachment that come late.
+//! Scenarios of leases: a holder that comes back when its lease has ended, and words of attachment that come late.
 //!
 //! What the root refuses to a session whose lease it ended matters only to a holder that was cut off for longer
 //! than a lease and its wait, and is used again while another one holds the disk. What it refuses of an attach
@@ -14,11 +14,11 @@ use hedgerow_protocol::Policy;
 use crate::world::{LinkRules, NodeIndex};
 
 use super::nemesis::{Draw, Ground};
-use super::operators::{OTHER_DISKS_MAX, OperatorAction, OperatorDeed};
+use super::operators::{OTHER_DISKS_MAX, OperatorAction, OperatorOp};
 use super::plan::Move;
-use super::stories::{SETTLED_NS, Scenario, Setting, Work};
+use super::scenarios::{SETTLED_NS, Scenario, Setting, Work};
 
-/// Of so many seeds one tells such a story.
+/// Of so many seeds one tells such a scenario.
 const ONE_TELLS_OF: u64 = 10;
 /// The shortest safety phase: two rounds.
 const SHORTEST_MS: u64 = 30_000;
@@ -38,7 +38,7 @@ enum Theme {
     LateWords,
 }
 
-/// Draws such a story for one seed of ten, and gives it the time that it takes.
+/// Draws such a scenario for one seed of ten, and gives it the time that it takes.
 pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) {
         return None;
@@ -82,13 +82,13 @@ pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario>
 
 /// A small disk that is used on `client` from the beginning: its lease is renewed whatever becomes of others.
 fn disk_beside(number: u32, client: NodeIndex) -> OperatorAction {
-    let deed = OperatorDeed::Create {
+    let op = OperatorOp::Create {
         disk: number,
         client,
         policy: Policy::default(),
         halves: 1,
     };
-    OperatorAction { at_ns: 0, deed }
+    OperatorAction { at_ns: 0, deed: op }
 }
 
 impl Draw<'_> {
@@ -166,19 +166,19 @@ impl Draw<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::told;
+    use super::super::scenarios::told;
     use super::*;
 
     #[test]
-    fn stories_end_in_time_and_move_the_disk_in_order() {
+    fn scenarios_end_in_time_and_move_the_disk_in_order() {
         let all = told(0..400, draw);
         assert!((20..70).contains(&all.len()), "{} of 400", all.len());
-        for (story, ground) in all {
+        for (scenario, ground) in all {
             let end = u64::try_from(ground.safety.as_nanos()).expect("short");
-            assert!(story.moves.len() >= 2);
-            assert!(story.faults.is_sorted_by_key(|fault| fault.at_ns));
-            assert!(story.moves.is_sorted_by_key(|one| one.at_ns));
-            assert!(story.moves.iter().all(|one| one.at_ns < end));
+            assert!(scenario.moves.len() >= 2);
+            assert!(scenario.faults.is_sorted_by_key(|fault| fault.at_ns));
+            assert!(scenario.moves.is_sorted_by_key(|one| one.at_ns));
+            assert!(scenario.moves.iter().all(|one| one.at_ns < end));
         }
     }
 }

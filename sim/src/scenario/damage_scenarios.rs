@@ -1,4 +1,4 @@
-//! Stories of one disk that is damaged or lost, and of what its node must know by itself.
+//! Scenarios of one disk that is damaged or lost, and of what its node must know by itself.
 //!
 //! Where a mix rots bits, many rot, also the last ones that were written, of which nothing tells. Here single bits
 //! rot, each of something that a journal has written much behind and with what tells of it left whole: so the next
@@ -18,10 +18,10 @@ use hedgerow_env::Random;
 use crate::world::{Crash, DiskArea, DiskFaults, FaultAction, NodeIndex};
 
 use super::nemesis::{Draw, Ground};
+use super::scenarios::{SETTLED_NS, Scenario, Setting, Work};
 use super::shape::{RARE_SWEEPS_S, Tunables};
-use super::stories::{SETTLED_NS, Scenario, Setting, Work};
 
-/// Of so many seeds one tells such a story.
+/// Of so many seeds one tells such a scenario.
 const ONE_TELLS_OF: u64 = 16;
 /// The shortest safety phase.
 const SHORTEST_MS: u64 = 22_000;
@@ -61,7 +61,7 @@ const ALL: [Theme; 5] = [
     Theme::Unmoved,
 ];
 
-/// Draws such a story for one seed of sixteen, and gives it the time that it takes.
+/// Draws such a scenario for one seed of sixteen, and gives it the time that it takes.
 pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) || ground.nodes < FEWEST_NODES {
         return None;
@@ -228,27 +228,27 @@ impl Draw<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::told;
+    use super::super::scenarios::told;
     use super::*;
 
     #[test]
     fn one_node_is_struck_and_knows_what_settled_in_its_journal() {
         let all = told(0..600, draw);
         let count = all.len();
-        for (story, ground) in all {
+        for (scenario, ground) in all {
             let end = u64::try_from(ground.safety.as_nanos()).expect("short");
-            assert!(story.faults.iter().all(|fault| fault.at_ns <= end));
+            assert!(scenario.faults.iter().all(|fault| fault.at_ns <= end));
             let rots = |fault: &&crate::world::TimedFault| {
                 matches!(
-                    fault.action.deed(),
+                    fault.action.innermost(),
                     FaultAction::RotSettled(..)
                         | FaultAction::RotIn(_, DiskArea::Superblock | DiskArea::PageState, _)
                         | FaultAction::Disk(..)
                 )
             };
-            let rotten = story.faults.iter().filter(rots).count();
+            let rotten = scenario.faults.iter().filter(rots).count();
             let mut plan = super::super::Plan::plain();
-            plan.faults = story.faults;
+            plan.faults = scenario.faults;
             let script = super::super::Script::from(plan);
             let survival = super::super::survival::Survival::of(&script);
             assert_eq!(survival.damaged().len(), 1);

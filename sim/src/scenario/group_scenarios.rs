@@ -1,7 +1,7 @@
-//! Stories of groups: of what replicas and stores may not forget, of leaders that are deposed without knowing
+//! Scenarios of groups: of what replicas and stores may not forget, of leaders that are deposed without knowing
 //! it, of members that come and go, and of answers that operators do not hear.
 //!
-//! Drawn from a stream of their own for seeds that tell no other story.
+//! Drawn from a stream of their own for seeds that tell no other scenario.
 //!
 //! Invariant: no more than one disk is damaged, of three copies; a seed that tells none of these has the plan that it would
 //! have without them.
@@ -16,13 +16,13 @@ use crate::world::{
 };
 
 use super::nemesis::{CUT, Draw, Ground};
-use super::operators::{OTHER_DISKS_MAX, OperatorAction, OperatorDeed};
+use super::operators::{OTHER_DISKS_MAX, OperatorAction, OperatorOp};
 use super::plan::Move;
+use super::scenarios::{SETTLED_NS, Scenario, Setting, Work};
 use super::shape::Tunables;
 use super::splits::Split;
-use super::stories::{SETTLED_NS, Scenario, Setting, Work};
 
-/// Of so many seeds that tell no other story one tells such a one.
+/// Of so many seeds that tell no other scenario one tells such a one.
 const ONE_TELLS_OF: u64 = 4;
 /// The shortest safety phase.
 const SHORTEST_MS: u64 = 28_000;
@@ -30,7 +30,7 @@ const SHORTEST_MS: u64 = 28_000;
 const LONGER_MS: u64 = 8_000;
 /// Two nodes are left out of what the others agree on.
 const FEWEST_NODES: u16 = 5;
-/// A story's last round begins this long before the phase ends, at least.
+/// A scenario's last round begins this long before the phase ends, at least.
 const LAST_ROUND_NS: u64 = 4_000_000_000;
 /// The longest pause of clients in a hurry.
 const HURRY: Duration = Duration::from_millis(2);
@@ -100,7 +100,7 @@ const ALL: [Theme; 10] = [
     Theme::Divided,
 ];
 
-/// Draws such a story for one seed of four, and gives it the time that it takes.
+/// Draws such a scenario for one seed of four, and gives it the time that it takes.
 pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) || ground.nodes < FEWEST_NODES {
         return None;
@@ -109,7 +109,7 @@ pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario>
     Some(tell(random, ground, theme))
 }
 
-/// Draws the story of interrupted changes, which comes last, from a stream of its own, for one seed of fifteen.
+/// Draws the scenario of interrupted changes, which comes last, from a stream of its own, for one seed of fifteen.
 pub(super) fn draw_interrupted(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     let is_told = random.chance(1, 15) && ground.nodes >= FEWEST_NODES;
     is_told.then(|| tell(random, ground, Theme::Interrupted))
@@ -455,7 +455,7 @@ impl Draw<'_> {
                 let until_ns = until - self.milliseconds(1, 400);
                 operators.push(OperatorAction {
                     at_ns: at,
-                    deed: OperatorDeed::Drain { node, until_ns },
+                    deed: OperatorOp::Drain { node, until_ns },
                 });
                 if self.random.chance(1, 3) {
                     let dies = at + self.milliseconds(500, 800);
@@ -507,7 +507,7 @@ impl Draw<'_> {
             let until_ns = at + self.milliseconds(500, 1_000);
             operators.push(OperatorAction {
                 at_ns: at,
-                deed: OperatorDeed::Drain { node, until_ns },
+                deed: OperatorOp::Drain { node, until_ns },
             });
             node = NodeIndex((node.0 + 1) % self.nodes);
             at = until_ns + self.milliseconds(200, 1_500);
@@ -534,16 +534,16 @@ impl Draw<'_> {
         let mut at_ns = SETTLED_NS / 2;
         let step = (self.end - at_ns - LAST_ROUND_NS) / u64::from(DISKS);
         for disk in 1..=DISKS {
-            let create = OperatorDeed::Create {
+            let create = OperatorOp::Create {
                 disk,
                 client: self.pair()[0],
                 policy: Policy::default(),
                 halves: 2 + small(self.random.below(3)),
             };
             let used_ns = self.milliseconds(1_000, 2_500);
-            let delete = OperatorDeed::Delete { disk };
-            for (at_ns, deed) in [(at_ns, create), (at_ns + used_ns, delete)] {
-                operators.push(OperatorAction { at_ns, deed });
+            let delete = OperatorOp::Delete { disk };
+            for (at_ns, op) in [(at_ns, create), (at_ns + used_ns, delete)] {
+                operators.push(OperatorAction { at_ns, deed: op });
             }
             at_ns += step;
         }
@@ -567,7 +567,7 @@ impl Draw<'_> {
         let mut splits = Vec::new();
         let mut at_ns = USED_NS;
         for disk in 1..=OTHER_DISKS_MAX {
-            let create = OperatorDeed::Create {
+            let create = OperatorOp::Create {
                 disk,
                 client: self.pair()[0],
                 policy: Policy::default(),
@@ -579,9 +579,9 @@ impl Draw<'_> {
                 splits.push(Split { at_ns, which });
             }
             let deleted = at_ns + NEW_SHARD_NS + self.milliseconds(0, 1_400);
-            let delete = OperatorDeed::Delete { disk };
-            for (at_ns, deed) in [(SETTLED_NS / 2, create), (deleted, delete)] {
-                operators.push(OperatorAction { at_ns, deed });
+            let delete = OperatorOp::Delete { disk };
+            for (at_ns, op) in [(SETTLED_NS / 2, create), (deleted, delete)] {
+                operators.push(OperatorAction { at_ns, deed: op });
             }
         }
         operators.sort_by_key(|action| action.at_ns);
@@ -613,24 +613,24 @@ impl Draw<'_> {
             let halves = 3 + small(self.random.below(3));
             let client = self.pair()[0];
             let fewer = 1 + small(self.random.below(2));
-            let deeds = [
-                OperatorDeed::Create {
+            let ops = [
+                OperatorOp::Create {
                     disk,
                     client,
                     policy,
                     halves,
                 },
-                OperatorDeed::Resize {
+                OperatorOp::Resize {
                     disk,
                     halves: fewer,
                 },
-                OperatorDeed::Resize { disk, halves },
+                OperatorOp::Resize { disk, halves },
             ];
             let mut at_ns = at;
-            for deed in deeds {
+            for op in ops {
                 // The last ones are asked for before the phase ends.
                 at_ns = at_ns.min(self.end - 1);
-                operators.push(OperatorAction { at_ns, deed });
+                operators.push(OperatorAction { at_ns, deed: op });
                 at_ns += self.milliseconds(2_500, 2_000);
             }
             at += step;
@@ -646,26 +646,26 @@ impl Draw<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::told;
+    use super::super::scenarios::told;
     use super::*;
 
     #[test]
-    fn stories_end_in_time_and_are_survivable() {
+    fn scenarios_end_in_time_and_are_survivable() {
         let mut all = told(0..300, draw);
         assert!((50..100).contains(&all.len()), "{} of 300", all.len());
         all.extend(told(0..300, draw_interrupted));
-        for (story, ground) in all {
+        for (scenario, ground) in all {
             let end = u64::try_from(ground.safety.as_nanos()).expect("short");
-            let faults = &story.faults;
+            let faults = &scenario.faults;
             assert!(!faults.is_empty());
             assert!(faults.is_sorted_by_key(|fault| fault.at_ns));
             assert!(faults.iter().all(|fault| fault.at_ns <= end));
-            assert!(story.moves.iter().all(|one| one.at_ns < end));
-            let operators = &story.setting.operators;
+            assert!(scenario.moves.iter().all(|one| one.at_ns < end));
+            let operators = &scenario.setting.operators;
             assert!(operators.is_sorted_by_key(|action| action.at_ns));
             assert!(operators.iter().all(|action| action.at_ns < end));
             let mut plan = super::super::Plan::plain();
-            plan.faults = story.faults;
+            plan.faults = scenario.faults;
             let script = super::super::Script::from(plan);
             let survival = super::super::survival::Survival::of(&script);
             assert!(survival.damaged().len() <= 1);

@@ -17,8 +17,8 @@ pub(super) type Breakage = (&'static str, Vec<NodeIndex>, String);
 pub(super) fn breaks(action: &FaultAction) -> Option<Breakage> {
     Some(match action {
         FaultAction::Begin(_, begun) => return breaks(begun),
-        FaultAction::OnDisk(disk, deed) => {
-            let (kind, nodes, text) = breaks(deed)?;
+        FaultAction::OnDisk(disk, op) => {
+            let (kind, nodes, text) = breaks(op)?;
             (kind, nodes, format!("{text} ({disk} alone)"))
         }
         FaultAction::Restart(_)
@@ -54,9 +54,9 @@ fn stops_node(action: &FaultAction) -> Option<Breakage> {
             ("crash armed", vec![*node], text)
         }
         FaultAction::CrashLoop(node, rule) => {
-            let life_ms = rule.life_ns / 1_000_000;
+            let uptime_ms = rule.life_ns / 1_000_000;
             let text = format!(
-                "{} within {life_ms} ms of each start",
+                "{} within {uptime_ms} ms of each start",
                 crash_kind(rule.crash)
             );
             ("crash loop", vec![*node], text)
@@ -137,7 +137,7 @@ fn changes_contents(action: &FaultAction) -> Option<Breakage> {
 /// Whether it lasts until something ends it.
 pub(super) fn lasts(action: &FaultAction) -> bool {
     matches!(
-        action.deed(),
+        action.innermost(),
         FaultAction::Crash(..)
             | FaultAction::CrashAfterCalls(..)
             | FaultAction::CrashAtSync(..)
@@ -149,13 +149,13 @@ pub(super) fn lasts(action: &FaultAction) -> bool {
     )
 }
 
-/// The number under which it stands beside all others. To other deeds a number means nothing.
+/// The number under which it stands beside all others. To other actions a number means nothing.
 fn stands_under(action: &FaultAction) -> Option<FaultNumber> {
     let FaultAction::Begin(number, begun) = action else {
         return None;
     };
     let stands = matches!(
-        begun.deed(),
+        begun.innermost(),
         FaultAction::CrashLoop(..)
             | FaultAction::Pause(_)
             | FaultAction::Link(..)
@@ -170,8 +170,8 @@ pub(super) fn ends(action: &FaultAction, later: &FaultAction) -> bool {
     if let FaultAction::End(number) = later {
         return stands_under(action) == Some(*number);
     }
-    match (action.deed(), later.deed()) {
-        // With the life goes what was to befall it.
+    match (action.innermost(), later.innermost()) {
+        // With the incarnation goes what was to befall it.
         (
             FaultAction::Pause(node)
             | FaultAction::CrashAfterCalls(node, ..)

@@ -1,4 +1,4 @@
-//! Stories of answers that do not come, and of commands that come when all is over.
+//! Scenarios of answers that do not come, and of commands that come when all is over.
 //!
 //! A proxy tries a command for five seconds before it asks what became of it. What a shard must
 //! remember of a name for that question, and for a copy of the command that arrives behind it, shows
@@ -16,9 +16,9 @@ use crate::world::{FaultAction, LinkRules, NodeIndex};
 
 use super::nemesis::{CUT, Draw, Ground};
 use super::plan::Move;
-use super::stories::{SETTLED_NS, Scenario, Setting, Work};
+use super::scenarios::{SETTLED_NS, Scenario, Setting, Work};
 
-/// Of so many seeds one tells such a story.
+/// Of so many seeds one tells such a scenario.
 const ONE_TELLS_OF: u64 = 6;
 /// The shortest safety phase: three rounds.
 const SHORTEST_MS: u64 = 30_000;
@@ -51,7 +51,7 @@ const ALL: [Theme; 4] = [
     Theme::HeldBack,
 ];
 
-/// Draws such a story for one seed of six, and gives it the time that it takes.
+/// Draws such a scenario for one seed of six, and gives it the time that it takes.
 pub(super) fn draw(random: &mut Random, ground: &mut Ground) -> Option<Scenario> {
     if !random.chance(1, ONE_TELLS_OF) {
         return None;
@@ -189,19 +189,19 @@ impl Draw<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::told;
+    use super::super::scenarios::told;
     use super::*;
 
     #[test]
-    fn stories_end_in_time_and_move_the_disk_in_order() {
+    fn scenarios_end_in_time_and_move_the_disk_in_order() {
         let all = told(0..300, draw);
         assert!((30..80).contains(&all.len()), "{} of 300", all.len());
-        for (story, ground) in all {
+        for (scenario, ground) in all {
             let end = u64::try_from(ground.safety.as_nanos()).expect("short");
-            assert!(!story.faults.is_empty());
-            assert!(story.faults.is_sorted_by_key(|fault| fault.at_ns));
-            assert!(story.moves.is_sorted_by_key(|one| one.at_ns));
-            assert!(story.moves.iter().all(|one| one.at_ns < end));
+            assert!(!scenario.faults.is_empty());
+            assert!(scenario.faults.is_sorted_by_key(|fault| fault.at_ns));
+            assert!(scenario.moves.is_sorted_by_key(|one| one.at_ns));
+            assert!(scenario.moves.iter().all(|one| one.at_ns < end));
         }
     }
 }
