@@ -59,6 +59,12 @@ pub(crate) struct Regressions {
     /// Write no timelines; else each tape that fails without its mutant has one, in this directory
     #[arg(long)]
     no_html: bool,
+    /// Only check that each tape passes without its mutant
+    #[arg(long)]
+    no_mutants: bool,
+    /// Other seeds to try when a tape's own seed no longer shows its mutant
+    #[arg(long, value_name = "N", default_value_t = OTHER_SEEDS, conflicts_with = "no_mutants")]
+    other_seeds: u64,
 }
 
 /// What replaying one tape came to.
@@ -97,7 +103,7 @@ impl Regressions {
             for _ in 0..jobs::count(self.jobs) {
                 scope.spawn(|| {
                     while let Some(tape) = tapes.get(next.fetch_add(1, Ordering::Relaxed)) {
-                        let mut result = check(tape);
+                        let mut result = check(tape, self);
                         say!("{}", result.line());
                         if !self.no_html && result.can_be_shown() {
                             result.page = html::write_apart(&sound(&result.sound), None);
@@ -271,7 +277,7 @@ fn planted<'a>(path: &'a Path, mutant: &'a str) -> Again<'a> {
     }
 }
 
-fn check(path: &Path) -> Result {
+fn check(path: &Path, options: &Regressions) -> Result {
     let mut result = Result {
         tape: path.to_owned(),
         sound: path.to_owned(),
@@ -281,7 +287,7 @@ fn check(path: &Path) -> Result {
         page: None,
     };
     result.wrong = match Tape::read(path) {
-        Ok(tape) => judge(&tape, &mut result).err(),
+        Ok(tape) => judge(&tape, options, &mut result).err(),
         Err(error) => Some(unreadable(path, error.to_string())),
     };
     result
@@ -292,15 +298,24 @@ fn unreadable(path: &Path, text: String) -> Wrong {
     Wrong::new(UNREADABLE, "tape", text, &Again::Tape { path, mutant })
 }
 
-fn judge(tape: &Tape, result: &mut Result) -> std::result::Result<(), Wrong> {
+fn judge(
+    tape: &Tape,
+    options: &Regressions,
+    result: &mut Result,
+) -> std::result::Result<(), Wrong> {
     must_pass(result)?;
     let Some(mutant) = &tape.mutant else {
         return Ok(());
     };
     parse_mutant(mutant)
         .map_err(|error| unreadable(&result.tape, format!("mutant: {mutant:?}: {error}")))?;
+    if options.no_mutants {
+        return Ok(());
+    }
+    let others = options.other_seeds;
     let shown = replay(&result.tape, mutant, &mut result.seconds)?;
-    if is_expected(tape, shown.as_ref()) || shows_under_another_seed(tape, mutant, result)? {
+    if is_expected(tape, shown.as_ref()) || shows_under_another_seed(tape, mutant, others, result)?
+    {
         return Ok(());
     }
     let now = shown.map_or_else(
@@ -309,7 +324,7 @@ fn judge(tape: &Tape, result: &mut Result) -> std::result::Result<(), Wrong> {
     );
     let expected = tape.failure.as_ref();
     let text = format!(
-        "with {mutant} planted {now}, and the tape says {}, which {OTHER_SEEDS} other \
+        "with {mutant} planted {now}, and the tape says {}, which {others} other \
          seeds do not show either; shrink a failing seed of it again",
         expected.map_or("nothing", |expected| &expected.oracle)
     );
@@ -336,11 +351,12 @@ fn must_pass(result: &mut Result) -> std::result::Result<(), Wrong> {
 fn shows_under_another_seed(
     tape: &Tape,
     mutant: &str,
+    others: u64,
     result: &mut Result,
 ) -> std::result::Result<bool, Wrong> {
     let name = result.tape.file_stem().unwrap_or_default().to_owned();
     let (name, process) = (name.to_string_lossy(), std::process::id());
-    for number in 1..=OTHER_SEEDS {
+    for number in 1..=others {
         let seed = other_seed(tape.script.plan.seed, number);
         let file = format!("hedgerow-sim-{process}-{name}-{seed}.json");
         let file = std::env::temp_dir().join(file);

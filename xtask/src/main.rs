@@ -15,73 +15,127 @@ mod tidy;
 mod trained;
 mod usage;
 
+use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
-const USAGE: &str = "\
-usage: cargo xtask COMMAND
+use clap::Parser;
 
-  ci [--skip STEP]...          everything that has to pass before a change lands (the README's test)
-  tidy                         the rules of the house that no compiler checks
-  e2e [--no-build] [NAME]...   end-to-end tests with real processes: dev, nodes, unsynced, suites
-  jepsen [--quick | --mutants] [--no-build]
-                               tests of real processes under faults: 15 minutes, or 5; or how
-                               many of 20 mutants they show in ten minutes each
-  bench [--quick] [--json FILE]
-                               speed through iSCSI beside the raw disk of the same run
-  mutants [OPTION]...          the power of the simulator, measured with mutants
-    --resume FILE              where results are kept and added to [sim/campaign.json]
-    --anew                     begin again there if what it has is of other sources
-    --carry                    keep what still stands with the present sources: the same traces and kills
-    --mutant NAME              only this one, explained or not; may be repeated
-    --seeds-from A             the first seed [0]
-    --explained                instead of the others those whose rows say why no seed can kill them
-    --max-seeds N              seeds of one sample, after which a mutant counts as surviving [1000; 40 with
-                               --explained]
-    --median-of K              samples for each mutant, which take the seeds in turn [5]
-    --clean N                  run N seeds without any mutant at least, and count false alarms [0]
-    --twice N                  run N of them twice, and compare the traces [0]
-    --jobs J                   processes at once [the machine's cores]
-    --markdown FILE            write the table there
-    --report                   run nothing: only show what FILE holds
-    --no-build                 take the simulator as it was built last
-    --simulator FILE           take this one, such as target/trained/hedgerow-sim; of the same sources
-  shrinking [OPTION]...        how small tapes of mutants become: the table of docs/simulation.md
-    --mutants A,B,...          these mutants [20 of them, always the same]
-    --budget TIME              processor time for each, such as 90s or 5m [5m]
-    --jobs N                   so many at once, each on a core of its own [the machine's cores]
-    --markdown FILE            write the table there
-    --no-build                 take the simulator as it was built last
-    --simulator FILE           take this one, such as target/trained/hedgerow-sim
-  trained                      build target/trained/hedgerow-sim, for long sweeps: optimised by counts of
-                               its own runs; a third faster, and two builds of minutes
-";
+/// The tools of this repository.
+#[derive(Debug, Parser)]
+#[command(name = "xtask", bin_name = "cargo xtask", args_override_self = true)]
+enum Task {
+    /// Run everything that has to pass before a change lands
+    Ci(ci::Options),
+    /// Check the project's rules that no compiler checks
+    Tidy,
+    /// Run end-to-end tests with real processes
+    E2e(e2e::Options),
+    /// Test real processes under faults, for about 15 minutes
+    Jepsen(jepsen::Options),
+    /// Measure speed through iSCSI, beside the raw disk in the same run
+    Bench(bench::Options),
+    /// Measure how many seeds the simulator needs to kill each mutant
+    Mutants(mutants::Options),
+    /// Measure how small the tapes of mutants shrink
+    Shrinking(shrinking::Options),
+    /// Build target/trained/hedgerow-sim with profile-guided optimisation, for long sweeps
+    Trained,
+}
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let result = match words.as_slice() {
-        ["ci", rest @ ..] => ci::command(rest),
-        ["tidy"] => tidy::command(),
-        ["e2e", rest @ ..] => e2e::command(rest),
-        ["jepsen", rest @ ..] => jepsen::command(rest),
-        ["mutants", rest @ ..] => mutants::command(rest),
-        ["shrinking", rest @ ..] => shrinking::command(rest),
-        ["bench", rest @ ..] => bench::command(rest),
-        ["trained", rest @ ..] => trained::command(rest),
-        ["help" | "--help" | "-h"] => {
-            print!("{USAGE}");
-            return ExitCode::SUCCESS;
+    let task = match Task::try_parse() {
+        Ok(task) => task,
+        Err(error) => {
+            // Nothing more can be reported if the terminal is gone.
+            drop(error.print());
+            let command = std::env::args_os().nth(1).unwrap_or_default();
+            return ExitCode::from(usage_exit_code(&error, &command.to_string_lossy()));
         }
-        _ => {
-            eprint!("{USAGE}");
-            return ExitCode::from(2);
-        }
+    };
+    let result = match task {
+        Task::Ci(options) => ci::command(&options),
+        Task::Tidy => tidy::command(),
+        Task::E2e(options) => e2e::command(&options),
+        Task::Jepsen(options) => jepsen::command(&options),
+        Task::Bench(options) => bench::command(&options),
+        Task::Mutants(options) => mutants::command(&options),
+        Task::Shrinking(options) => shrinking::command(&options),
+        Task::Trained => trained::command(),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("xtask: {error:#}");
             ExitCode::FAILURE
+        }
+    }
+}
+
+/// 0 for help, 1 for a bad option of a command, 2 for an unknown command or any argument of `tidy`.
+fn usage_exit_code(error: &clap::Error, command: &str) -> u8 {
+    let is_known = <Task as clap::Subcommand>::has_subcommand(command);
+    match error.use_stderr() {
+        false => 0,
+        true if is_known && command != "tidy" => 1,
+        true => 2,
+    }
+}
+
+/// The default of every `--jobs`.
+fn cores() -> NonZeroUsize {
+    std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)
+}
+
+/// Parses the options of one command.
+#[cfg(test)]
+fn parse<T: clap::Args>(arguments: &[&str]) -> Result<T, clap::Error> {
+    let command = T::augment_args(clap::Command::new("test").no_binary_name(true));
+    T::from_arg_matches(&command.try_get_matches_from(arguments)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// None if the line is accepted.
+    fn exit_code(line: &str) -> Option<u8> {
+        let words = || line.split_whitespace();
+        let error = Task::try_parse_from(["xtask"].into_iter().chain(words())).err()?;
+        Some(usage_exit_code(&error, words().next().unwrap_or_default()))
+    }
+
+    #[test]
+    fn documented_command_lines_are_accepted() {
+        for line in [
+            "ci --skip e2e --skip jepsen --quick",
+            "tidy",
+            "e2e dev --no-build nodes",
+            "jepsen --quick --quick --no-build",
+            "jepsen --mutants",
+            "jepsen --mutants=a,b",
+            "bench --quick --json out.json --profile ci --no-build",
+            "mutants --anew --carry --mutant a --mutant b --jobs 1 --jobs 2 --resume a.json",
+            "mutants --clean 9 --twice 1 --median-of 3 --report --markdown a --simulator b",
+            "shrinking --mutants a,b --budget 90s --no-build --markdown a --simulator b",
+            "trained",
+        ] {
+            assert_eq!(exit_code(line), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn usage_errors_keep_their_exit_codes() {
+        for (code, lines) in [
+            (0, &["help", "--help", "-h"][..]),
+            (
+                1,
+                &["ci --skip all", "e2e none", "bench --json", "trained x"],
+            ),
+            (2, &["", "nothing", "--quick", "tidy x"]),
+        ] {
+            for line in lines {
+                assert_eq!(exit_code(line), Some(code), "{line}");
+            }
         }
     }
 }

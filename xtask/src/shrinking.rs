@@ -1,4 +1,4 @@
-//! `cargo xtask shrinking`: how small the tapes of mutants become, in the table that `docs/simulation.md` has.
+//! `cargo xtask shrinking`: how small the tapes of mutants become.
 //!
 //! Of each bug the first seed that shows it is looked for, its run is written down and shrunk, on one core: which edits
 //! are tried, and so the table, hangs on how many run at once, and on nothing else but the budget.
@@ -7,6 +7,7 @@
 //! Does not: judge the tapes. They stay in `target/shrinking`, to be read and kept as regressions.
 
 use std::fmt;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
@@ -49,58 +50,36 @@ const FEW_FAULTS: u64 = 4;
 /// See [`FEW_FAULTS`].
 const FEW_OPERATIONS: u64 = 10;
 
-/// What was asked for.
-#[derive(Debug, PartialEq, Eq)]
-struct Options {
+/// `cargo xtask shrinking`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// These mutants [default: a fixed sample of 20]
+    #[arg(long, value_name = "A,B,...", value_delimiter = ',')]
+    #[arg(default_values = SAMPLE, hide_default_value = true)]
     mutants: Vec<String>,
+    /// Processor time for each, such as 90s or 5m
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = budget)]
     budget: String,
-    jobs: usize,
+    /// Mutants at once, each on a core of its own
+    #[arg(long, value_name = "N", default_value_t = crate::cores())]
+    jobs: NonZeroUsize,
+    /// Write the table to this file
+    #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
+    /// Use the simulator as it was last built
+    #[arg(long)]
     no_build: bool,
+    /// Use this simulator, such as target/trained/hedgerow-sim
+    #[arg(long, value_name = "FILE")]
     simulator: Option<PathBuf>,
 }
 
-impl Options {
-    fn parse(arguments: &[&str]) -> anyhow::Result<Self> {
-        let mut options = Self {
-            mutants: SAMPLE.map(str::to_owned).into(),
-            budget: "5m".to_owned(),
-            jobs: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
-            markdown: None,
-            no_build: false,
-            simulator: None,
-        };
-        let mut rest = arguments.iter();
-        while let Some(name) = rest.next() {
-            let mut value = || {
-                let value = rest.next().copied();
-                value.with_context(|| format!("shrinking: {name} needs a value"))
-            };
-            match *name {
-                "--mutants" => options.mutants = value()?.split(',').map(str::to_owned).collect(),
-                "--budget" => options.budget = budget(value()?)?,
-                "--jobs" => options.jobs = jobs(value()?)?,
-                "--markdown" => options.markdown = Some(value()?.into()),
-                "--no-build" => options.no_build = true,
-                "--simulator" => options.simulator = Some(value()?.into()),
-                _ => bail!("shrinking: {name}: no such option; `cargo xtask help` lists them"),
-            }
-        }
-        Ok(options)
-    }
-}
-
-/// As the simulator reads it: what is wrong is to be known before the first seed runs.
+/// Checks a budget as the simulator will, so that a mistake shows before the first seed runs.
 fn budget(text: &str) -> anyhow::Result<String> {
     let number = text.strip_suffix(['s', 'm', 'h']);
     let number = number.and_then(|number| number.parse::<u32>().ok());
-    number.with_context(|| format!("shrinking: --budget {text}: write 90s, 5m or 1h"))?;
+    number.context("write 90s, 5m or 1h")?;
     Ok(text.to_owned())
-}
-
-fn jobs(text: &str) -> anyhow::Result<usize> {
-    let number = text.parse().ok().filter(|number| *number > 0);
-    number.with_context(|| format!("shrinking: --jobs {text}: a number from 1 is expected"))
 }
 
 /// How large a tape is, as the simulator counts.
@@ -138,13 +117,12 @@ struct Row {
 }
 
 /// `cargo xtask shrinking`.
-pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
-    let options = Options::parse(arguments)?;
-    mutants::check_names(&mutants::names()?, &options.mutants)?;
+pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
+    mutants::Table::read()?.check_names(&options.mutants)?;
     let simulator = mutants::simulator(options.no_build, options.simulator.as_deref())?;
     let folder = repository::target().join("shrinking");
     std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
-    let table = Table(all(&options, &simulator, &folder));
+    let table = Table(all(options, &simulator, &folder));
     println!("{table}");
     println!("tapes: {}", folder.display());
     if let Some(path) = &options.markdown {
@@ -160,7 +138,7 @@ fn all(options: &Options, simulator: &Path, folder: &Path) -> Vec<Row> {
     let next = AtomicUsize::new(0);
     let rows: Mutex<Vec<(usize, Row)>> = Mutex::default();
     std::thread::scope(|scope| {
-        for _ in 0..options.jobs.min(options.mutants.len()) {
+        for _ in 0..options.jobs.get().min(options.mutants.len()) {
             scope.spawn(|| {
                 loop {
                     let at = next.fetch_add(1, Ordering::Relaxed);
@@ -267,7 +245,7 @@ fn answer(command: &mut Command, json: &Path) -> anyhow::Result<Value> {
     serde_json::from_str(&text).with_context(|| json.display().to_string())
 }
 
-/// The rows, as `docs/simulation.md` has them.
+/// The rows as a Markdown table.
 struct Table(Vec<Row>);
 
 impl fmt::Display for Table {
@@ -344,13 +322,15 @@ mod tests {
 
     #[test]
     fn the_sample_is_of_bugs_that_can_be_planted() {
-        let options = Options::parse(&[]).unwrap();
-        mutants::check_names(&mutants::names().unwrap(), &options.mutants).unwrap();
-        let chosen = Options::parse(&["--mutants", "a,b", "--budget", "90s", "--jobs", "3"]);
+        let options = crate::parse::<Options>(&[]).unwrap();
+        let table = mutants::Table::read().unwrap();
+        table.check_names(&options.mutants).unwrap();
+        let chosen =
+            crate::parse::<Options>(&["--mutants", "a,b", "--budget", "90s", "--jobs", "3"]);
         let chosen = chosen.unwrap();
-        assert_eq!((chosen.mutants.len(), chosen.jobs), (2, 3));
+        assert_eq!((chosen.mutants.len(), chosen.jobs.get()), (2, 3));
         for wrong in [&["--budget", "5"][..], &["--jobs", "0"], &["--seed", "1"]] {
-            let error = Options::parse(wrong).unwrap_err().to_string();
+            let error = crate::parse::<Options>(wrong).unwrap_err().to_string();
             assert!(error.contains(wrong[0]), "{error}");
         }
     }
@@ -381,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_reads_as_the_documentation_has_it() {
+    fn the_table_marks_tapes_that_stay_large() {
         let size = |faults, operations, nodes| Size {
             faults,
             operations,

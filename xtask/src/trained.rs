@@ -41,10 +41,7 @@ const BOLT_NEWEST: u32 = 40;
 const FLAGS: &str = "--cfg madsim -Ctarget-cpu=native";
 
 /// `cargo xtask trained`.
-pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
-    if let Some(odd) = arguments.first() {
-        bail!("trained: {odd}: it takes no options");
-    }
+pub(crate) fn command() -> anyhow::Result<()> {
     let tool = merging_tool()?;
     let home = repository::target().join("trained");
     let counts = home.join("counts");

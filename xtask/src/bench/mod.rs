@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 
 use crate::e2e::cluster::{DevStart, free_ports};
 use crate::e2e::empty_folder;
@@ -31,59 +31,41 @@ const SETTLE: Duration = Duration::from_secs(15);
 /// Long enough for what happens every few seconds only.
 const IDLE_WINDOW: Duration = Duration::from_secs(30);
 
-struct Options {
-    profile: String,
-    rounds: usize,
-    /// About how long each measured run takes.
-    run_time: Duration,
+/// `cargo xtask bench`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// One short round instead of three
+    #[arg(long)]
     quick: bool,
-    build: bool,
+    /// Write the results to this file
+    #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
+    /// The cargo profile to build and measure
+    #[arg(long, value_name = "NAME", default_value = "release")]
+    profile: String,
+    /// Use the binary as it was last built
+    #[arg(long)]
+    no_build: bool,
 }
 
 impl Options {
-    fn parse(arguments: &[&str]) -> anyhow::Result<Options> {
-        let mut options = Options {
-            profile: "release".into(),
-            rounds: 3,
-            run_time: Duration::from_secs(6),
-            quick: false,
-            build: true,
-            json: None,
-        };
-        let mut rest = arguments.iter();
-        while let Some(argument) = rest.next() {
-            let mut value = || {
-                rest.next()
-                    .with_context(|| format!("{argument}: needs a value"))
-            };
-            match *argument {
-                "--quick" => {
-                    options.quick = true;
-                    options.rounds = 1;
-                    options.run_time = Duration::from_secs(2);
-                }
-                "--no-build" => options.build = false,
-                "--json" => options.json = Some(std::path::absolute(value()?)?),
-                "--profile" => options.profile = (*value()?).to_owned(),
-                _ => bail!(
-                    "bench: {argument}: there are --quick, --json FILE, --profile NAME, --no-build"
-                ),
-            }
-        }
-        Ok(options)
+    fn rounds(&self) -> usize {
+        if self.quick { 1 } else { 3 }
+    }
+
+    /// About how long each measured run takes.
+    fn run_time(&self) -> Duration {
+        Duration::from_secs(if self.quick { 2 } else { 6 })
     }
 }
 
-/// `cargo xtask bench [--quick] [--json FILE] [--profile NAME] [--no-build]`.
-pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
-    let options = Options::parse(arguments)?;
+pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     let build = ["build", "-p", "hedgerow", "--profile", &options.profile];
-    if options.build {
+    if !options.no_build {
         shown(repository::cargo().args(build))?;
     }
     let folder = empty_folder("bench")?;
-    let report = run(&options, &folder)?;
+    let report = run(options, &folder)?;
     std::fs::remove_dir_all(&folder)?;
     print!("{report}");
     if let Some(path) = &options.json {
@@ -111,11 +93,16 @@ fn run(options: &Options, folder: &Path) -> anyhow::Result<Report> {
         Target::raw_file(&file),
     ];
     let mut measured: Vec<[Vec<Measured>; 3]> = vec![Default::default(); WORKLOADS];
-    for round in 0..options.rounds {
+    for round in 0..options.rounds() {
         for (workload, measured) in Workload::ALL.iter().zip(&mut measured) {
-            eprintln!("round {}/{}: {}", round + 1, options.rounds, workload.name);
+            eprintln!(
+                "round {}/{}: {}",
+                round + 1,
+                options.rounds(),
+                workload.name
+            );
             for (target, measured) in targets.iter().zip(measured) {
-                measured.push(target.measure(&mut dev.process, workload, options.run_time)?);
+                measured.push(target.measure(&mut dev.process, workload, options.run_time())?);
             }
         }
         dev.process.must_run()?;
@@ -174,11 +161,11 @@ mod tests {
 
     #[test]
     fn quick_is_one_short_round() {
-        let options = Options::parse(&["--quick", "--json", "out.json"]).unwrap();
-        assert!(options.quick && options.rounds == 1);
-        assert!(options.json.unwrap().is_absolute());
-        assert!(Options::parse(&["--json"]).is_err());
-        assert!(Options::parse(&["--fast"]).is_err());
+        let options = crate::parse::<Options>(&["--quick", "--json", "out.json"]).unwrap();
+        assert!(options.quick && options.rounds() == 1);
+        assert_eq!(options.json, Some("out.json".into()));
+        assert!(crate::parse::<Options>(&["--json"]).is_err());
+        assert!(crate::parse::<Options>(&["--fast"]).is_err());
     }
 
     #[test]

@@ -1,14 +1,16 @@
 //! `cargo xtask ci`: everything that has to pass before a change lands.
 //!
-//! Steps run in order, quick ones first; the first that fails ends the run. Nothing is skipped unless
-//! `--skip` asks for it, and then the closing lines say so.
+//! Steps run in order, fast ones first, and the first failure ends the run. The closing lines name
+//! whatever `--quick` or `--skip` left out, and every stale tape.
 
 mod packages;
 pub(crate) mod seeds;
+mod tapes;
 
 use std::time::Instant;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
+use clap::builder::PossibleValuesParser;
 
 use crate::run::{Finished, collected, is_root, shown, teed};
 use crate::{e2e, jepsen, mutants, repository, tidy};
@@ -34,111 +36,114 @@ impl Tally {
     }
 }
 
+/// Returns what was counted; an error ends the run and counts as one failure.
+type Check = fn() -> anyhow::Result<Tally>;
+
 struct Step {
     name: &'static str,
-    /// Returns what was counted; an error ends the run and counts as a failure if nothing else did.
-    run: fn() -> anyhow::Result<Tally>,
+    full: Check,
+    /// What `--quick` runs instead, if anything.
+    quick: Option<Check>,
+}
+
+impl Step {
+    const fn new(name: &'static str, full: Check, quick: Option<Check>) -> Step {
+        Step { name, full, quick }
+    }
+
+    const fn always(name: &'static str, check: Check) -> Step {
+        Step::new(name, check, Some(check))
+    }
 }
 
 const STEPS: &[Step] = &[
-    Step {
-        name: "packages",
-        run: packages::install,
-    },
-    Step {
-        name: "format",
-        run: format,
-    },
-    Step {
-        name: "tidy",
-        run: || tidy::check().map(Tally::passed),
-    },
-    Step {
-        name: "clippy",
-        run: clippy,
-    },
-    Step {
-        name: "ships",
-        run: ships,
-    },
-    Step {
-        name: "tests",
-        run: tests,
-    },
-    Step {
-        name: "build",
-        run: || build().map(|()| Tally::default()),
-    },
-    Step {
-        name: "seeds",
-        run: seeds::sweep,
-    },
-    Step {
-        name: "repeat",
-        run: seeds::repeat,
-    },
-    Step {
-        name: "regressions",
-        run: seeds::regressions,
-    },
-    Step {
-        name: "mutants",
-        run: mutants::kill_listed,
-    },
-    Step {
-        name: "e2e",
-        run: e2e::all,
-    },
-    Step {
-        name: "jepsen",
-        run: jepsen::quick_part,
-    },
+    Step::new("packages", packages::install, None),
+    Step::always("format", format),
+    Step::always("tidy", || tidy::check().map(Tally::passed)),
+    Step::always("clippy", clippy),
+    Step::always("ships", ships),
+    Step::always("tests", tests),
+    Step::always("build", || build().map(|()| Tally::default())),
+    Step::new("seeds", seeds::sweep, Some(seeds::sweep_few)),
+    Step::new("repeat", seeds::repeat, None),
+    Step::new("regressions", tapes::replay, Some(tapes::replay_clean)),
+    Step::new("mutants", mutants::kill_sample, None),
+    Step::new("e2e", e2e::all, None),
+    Step::new("jepsen", jepsen::quick_part, None),
 ];
 
-/// `cargo xtask ci [--skip STEP]...`.
-pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
-    let skipped = skipped(arguments)?;
+/// `cargo xtask ci`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// About 5 minutes on a warm build: lints, tests, 20 seeds, and the tapes without mutants
+    #[arg(long)]
+    quick: bool,
+    /// Leave this step out; may be repeated
+    #[arg(long, value_name = "STEP")]
+    #[arg(value_parser = PossibleValuesParser::new(STEPS.iter().map(|step| step.name)))]
+    skip: Vec<String>,
+}
+
+impl Options {
+    /// What to run for `step`; none if it is left out.
+    fn check(&self, step: &Step) -> Option<Check> {
+        match self.quick {
+            _ if self.skip.iter().any(|name| name == step.name) => None,
+            true => step.quick,
+            false => Some(step.full),
+        }
+    }
+
+    fn skipped(&self) -> Vec<&'static str> {
+        let skipped = STEPS.iter().filter(|step| self.check(step).is_none());
+        skipped.map(|step| step.name).collect()
+    }
+}
+
+pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
+    let skipped = options.skipped();
     packages::check_user(is_root()?, &skipped)?;
+    tapes::remove_results()?;
     let began = Instant::now();
     let mut total = Tally::default();
     let mut failure = None;
     for (number, step) in STEPS.iter().enumerate() {
-        if skipped.contains(&step.name) {
+        let Some(check) = options.check(step) else {
             continue;
-        }
-        let (place, all) = (number + 1, STEPS.len());
-        eprintln!(
-            "\n== {place}/{all} {} (at {} s)",
-            step.name,
-            began.elapsed().as_secs()
-        );
+        };
+        let (name, place, all) = (step.name, number + 1, STEPS.len());
+        let at_s = began.elapsed().as_secs();
+        eprintln!("\n== {place}/{all} {name} (at {at_s} s)");
         let step_began = Instant::now();
-        let result = (step.run)();
+        let result = check();
         let seconds = step_began.elapsed().as_secs_f64();
         match result {
             Ok(tally) if tally.failed == 0 => {
                 total.passed += tally.passed;
-                eprintln!(
-                    "== {}: {} passed in {seconds:.1} s",
-                    step.name, tally.passed
-                );
+                eprintln!("== {name}: {} passed in {seconds:.1} s", tally.passed);
             }
             Ok(tally) => {
                 total.passed += tally.passed;
                 total.failed += tally.failed;
-                failure = Some(format!("{}: {} failed", step.name, tally.failed));
+                failure = Some(format!("{name}: {} failed", tally.failed));
             }
             Err(error) => {
                 total.failed += 1;
-                failure = Some(format!("{}: {error:#}", step.name));
+                failure = Some(format!("{name}: {error:#}"));
             }
         }
         if failure.is_some() {
             break;
         }
     }
+    if options.quick {
+        println!("quick run: fewer seeds, and tapes without their mutants");
+    }
     for name in &skipped {
         println!("skipped as asked for: {name}");
+    }
+    for tape in tapes::stale()? {
+        println!("stale: {tape} no longer kills its mutant; see docs/mutants.md");
     }
     if let Some(failure) = &failure {
         println!("failed: {failure}");
@@ -148,24 +153,6 @@ pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
         bail!("ci failed after {} s", began.elapsed().as_secs());
     }
     Ok(())
-}
-
-/// The steps that the command line leaves out.
-fn skipped(arguments: &[&str]) -> anyhow::Result<Vec<&'static str>> {
-    let mut skipped = Vec::new();
-    let mut rest = arguments.iter();
-    while let Some(argument) = rest.next() {
-        if *argument != "--skip" {
-            bail!("ci: {argument}: write --skip STEP");
-        }
-        let name = rest.next().context("ci: --skip needs the name of a step")?;
-        let Some(step) = STEPS.iter().find(|step| step.name == *name) else {
-            let names: Vec<&str> = STEPS.iter().map(|step| step.name).collect();
-            bail!("ci: no step {name:?}; there are {}", names.join(", "));
-        };
-        skipped.push(step.name);
-    }
-    Ok(skipped)
 }
 
 fn format() -> anyhow::Result<Tally> {
@@ -335,14 +322,21 @@ mod tests {
 
     #[test]
     fn only_known_steps_are_skipped() {
+        let skipped =
+            |arguments: &[&str]| crate::parse(arguments).map(|one: Options| one.skipped());
+        assert!(skipped(&[]).unwrap().is_empty());
         assert_eq!(skipped(&["--skip", "e2e"]).unwrap(), ["e2e"]);
+        assert_eq!(
+            skipped(&["--quick", "--skip", "tidy"]).unwrap(),
+            ["packages", "tidy", "repeat", "mutants", "e2e", "jepsen"]
+        );
         assert!(packages::check_user(false, &["e2e"]).is_ok());
         assert!(packages::check_user(true, &[]).is_ok());
         let refused = packages::check_user(false, &["seeds"]).unwrap_err();
         assert!(refused.to_string().contains("--skip e2e"), "{refused}");
         let error = skipped(&["--skip", "everything"]).unwrap_err().to_string();
         assert!(
-            error.contains("no step \"everything\"") && error.contains("clippy"),
+            error.contains("everything") && error.contains("clippy"),
             "{error}"
         );
     }

@@ -8,12 +8,13 @@ use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 
 use super::{PROFILE, Tally};
-use crate::mutants;
 use crate::repository;
-use crate::run::teed;
 
-/// The seeds that every change has to pass, beside those of mutants.
+/// The seeds that every change has to pass, and within which each sampled mutant has to die. One
+/// that a fifth of all seeds kill survives them with a probability of 0.8^100, about 2e-10.
 pub(crate) const SEEDS: Range<u64> = 0..100;
+/// The seeds of `--quick`.
+const FEW_SEEDS: Range<u64> = 0..20;
 /// The seeds that run twice: enough to see a leak of chance, which shows in most seeds.
 const REPEATED: Range<u64> = 0..5;
 
@@ -28,7 +29,7 @@ pub(crate) struct Sweep {
 }
 
 /// A sweep of `seeds` on the cores of the machine, with results in `target/NAME.json`.
-pub(crate) fn run(name: &str, seeds: &[Range<u64>], options: &[&str]) -> anyhow::Result<Sweep> {
+pub(crate) fn run(name: &str, seeds: Range<u64>, options: &[&str]) -> anyhow::Result<Sweep> {
     let json = repository::target().join(format!("{name}.json"));
     // The results of an older run must not be taken for this one's.
     if json.exists() {
@@ -36,7 +37,11 @@ pub(crate) fn run(name: &str, seeds: &[Range<u64>], options: &[&str]) -> anyhow:
     }
     let mut command = Command::new(simulator());
     command.current_dir(repository::root());
-    command.args(["sweep", "--seeds", &listed(seeds)]);
+    command.args([
+        "sweep",
+        "--seeds",
+        &format!("{}..{}", seeds.start, seeds.end),
+    ]);
     command.arg("--json").arg(&json).args(options);
     let status = command.status().context("hedgerow-sim: is it built?")?;
     let text = std::fs::read_to_string(&json)
@@ -49,14 +54,6 @@ pub(crate) fn run(name: &str, seeds: &[Range<u64>], options: &[&str]) -> anyhow:
         );
     }
     Ok(sweep)
-}
-
-/// As the simulator reads them: `0..100,151..152`.
-fn listed(seeds: &[Range<u64>]) -> String {
-    let each = seeds
-        .iter()
-        .map(|range| format!("{}..{}", range.start, range.end));
-    each.collect::<Vec<_>>().join(",")
 }
 
 pub(crate) fn simulator() -> PathBuf {
@@ -94,19 +91,15 @@ fn parse(text: &str) -> anyhow::Result<Sweep> {
 }
 
 /// A sweep without any mutant: tapes and pages of what fails all the same lie in `target/NAME`.
-fn all_pass(name: &str, seeds: &[Range<u64>], options: &[&str]) -> anyhow::Result<Tally> {
+fn all_pass(name: &str, seeds: Range<u64>, options: &[&str]) -> anyhow::Result<Tally> {
     let failures = repository::target().join(name);
     if failures.exists() {
         std::fs::remove_dir_all(&failures)?;
     }
     let failures = failures.to_str().context("target: its path is no text")?;
     let shown = ["--tapes", failures, "--pages", PAGES];
+    let expected = usize::try_from(seeds.end - seeds.start)?;
     let sweep = run(name, seeds, &[&shown, options].concat())?;
-    let expected = seeds
-        .iter()
-        .map(|range| range.end - range.start)
-        .sum::<u64>();
-    let expected = usize::try_from(expected)?;
     let seen = sweep.passed + sweep.failures.len();
     if seen != expected {
         bail!("{seen} seeds have results, {expected} were asked for");
@@ -117,56 +110,24 @@ fn all_pass(name: &str, seeds: &[Range<u64>], options: &[&str]) -> anyhow::Resul
     })
 }
 
-/// Every seed once, and every other one that has to find a mutant: what it finds is that bug, if it
-/// passes without.
+/// Every seed of CI once.
 pub(super) fn sweep() -> anyhow::Result<Tally> {
-    let mut seeds = vec![SEEDS];
-    seeds.extend(mutants::seeds_beyond(&SEEDS)?);
-    all_pass("ci-seeds", &seeds, &[])
+    all_pass("ci-seeds", SEEDS, &[])
+}
+
+/// The seeds of `--quick`.
+pub(super) fn sweep_few() -> anyhow::Result<Tally> {
+    all_pass("ci-seeds", FEW_SEEDS, &[])
 }
 
 /// A few seeds twice, each time in a process of its own: the traces are the same.
 pub(super) fn repeat() -> anyhow::Result<Tally> {
-    all_pass("ci-repeat", &[REPEATED], &["--twice"])
-}
-
-/// The tapes of bugs found before: those of mutants still show them, the others pass.
-pub(super) fn regressions() -> anyhow::Result<Tally> {
-    let mut command = Command::new(simulator());
-    command.current_dir(repository::root()).arg("regressions");
-    let finished = teed(&mut command)?;
-    let checked = regressions_checked(&finished.text);
-    match (finished.status.success(), checked) {
-        (true, Some(passed @ 1..)) => Ok(Tally::passed(passed)),
-        (_, checked) => bail!("hedgerow-sim regressions: {}, {checked:?}", finished.status),
-    }
-}
-
-/// `2 tapes, 0 not as they should be`: how many, if all are.
-fn regressions_checked(text: &str) -> Option<usize> {
-    let (count, rest) = text.lines().find_map(|line| line.split_once(" tapes, "))?;
-    rest.starts_with("0 ").then(|| count.parse().ok())?
+    all_pass("ci-repeat", REPEATED, &["--twice"])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn tapes_count_only_when_all_are_as_they_should_be() {
-        let text = "a: ok\n2 tapes, 0 not as they should be\n";
-        assert_eq!(regressions_checked(text), Some(2));
-        assert_eq!(
-            regressions_checked("2 tapes, 1 not as they should be"),
-            None
-        );
-        assert_eq!(regressions_checked("hedgerow-sim: no such folder"), None);
-    }
-
-    #[test]
-    fn ranges_are_listed_as_the_simulator_reads_them() {
-        assert_eq!(listed(&[0..100, 151..152]), "0..100,151..152");
-    }
 
     #[test]
     fn results_are_read_from_the_sweep() {

@@ -1,7 +1,7 @@
-//! `cargo xtask e2e`: stories told to real processes by real clients.
+//! `cargo xtask e2e`: scenarios with real processes and real clients.
 //!
-//! Each story is one file with one `tell`. It works in a folder of its own below `target/e2e`,
-//! which is removed when the story ends well and kept for a look when it does not.
+//! Each scenario is one file with one `tell`. It works in a folder of its own below `target/e2e`,
+//! which is removed when the scenario passes and kept for a look when it does not.
 
 mod chap;
 pub(crate) mod cluster;
@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context as _, bail};
+use clap::builder::PossibleValuesParser;
 
 use crate::ci::{self, Tally};
 use crate::repository;
@@ -26,7 +27,7 @@ struct Scenario {
     name: &'static str,
     /// What is shown when it holds.
     claim: &'static str,
-    /// Tells the story in an empty folder; returns the figures worth printing.
+    /// Runs the scenario in an empty folder; returns the figures worth printing.
     tell: fn(&Path) -> anyhow::Result<String>,
 }
 
@@ -58,52 +59,52 @@ const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// `cargo xtask e2e [--no-build] [NAME]...`.
-pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
-    let names: Vec<&str> = arguments
-        .iter()
-        .copied()
-        .filter(|a| *a != "--no-build")
-        .collect();
-    if let Some(unknown) = names
-        .iter()
-        .find(|name| !SCENARIOS.iter().any(|s| s.name == **name))
-    {
-        let known: Vec<&str> = SCENARIOS.iter().map(|story| story.name).collect();
-        bail!("e2e: no story {unknown:?}; there are {}", known.join(", "));
-    }
-    if names.len() == arguments.len() {
+/// `cargo xtask e2e`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Use the binaries as they were last built
+    #[arg(long)]
+    no_build: bool,
+    /// The scenarios to run [default: all]
+    #[arg(value_name = "NAME")]
+    #[arg(value_parser = PossibleValuesParser::new(SCENARIOS.iter().map(|one| one.name)))]
+    names: Vec<String>,
+}
+
+pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
+    if !options.no_build {
         ci::build()?;
     }
-    let tally = tell(|story| names.is_empty() || names.contains(&story.name))?;
+    let names = &options.names;
+    let tally = run(|scenario| names.is_empty() || names.iter().any(|name| name == scenario.name))?;
     println!("{} passed, {} failed", tally.passed, tally.failed);
     if tally.failed > 0 {
-        bail!("e2e: {} stories failed", tally.failed);
+        bail!("e2e: {} scenarios failed", tally.failed);
     }
     Ok(())
 }
 
-/// Every story; the programs are built already.
+/// Every scenario; the programs are built already.
 pub(crate) fn all() -> anyhow::Result<Tally> {
-    tell(|_| true)
+    run(|_| true)
 }
 
-fn tell(wanted: impl Fn(&Scenario) -> bool) -> anyhow::Result<Tally> {
+fn run(wanted: impl Fn(&Scenario) -> bool) -> anyhow::Result<Tally> {
     let mut tally = Tally::default();
-    for story in SCENARIOS.iter().filter(|story| wanted(story)) {
-        eprintln!("-- {}: {}", story.name, story.claim);
-        let folder = empty_folder(&format!("e2e/{}", story.name))?;
+    for scenario in SCENARIOS.iter().filter(|scenario| wanted(scenario)) {
+        eprintln!("-- {}: {}", scenario.name, scenario.claim);
+        let folder = empty_folder(&format!("e2e/{}", scenario.name))?;
         let began = Instant::now();
-        let result = (story.tell)(&folder);
+        let result = (scenario.tell)(&folder);
         let seconds = began.elapsed().as_secs_f64();
         match result {
             Ok(figures) => {
-                eprintln!("-- {}: pass in {seconds:.1} s: {figures}", story.name);
+                eprintln!("-- {}: pass in {seconds:.1} s: {figures}", scenario.name);
                 tally.passed += 1;
-                std::fs::remove_dir_all(&folder).context("the story's folder")?;
+                std::fs::remove_dir_all(&folder).context("the scenario's folder")?;
             }
             Err(error) => {
-                eprintln!("-- {}: FAIL after {seconds:.1} s: {error:#}", story.name);
+                eprintln!("-- {}: FAIL after {seconds:.1} s: {error:#}", scenario.name);
                 eprintln!("   its folder is kept: {}", folder.display());
                 tally.failed += 1;
             }
@@ -123,7 +124,7 @@ pub(crate) fn empty_folder(name: &str) -> anyhow::Result<PathBuf> {
     Ok(folder)
 }
 
-/// Prints a step of a story, and returns what the step returned.
+/// Prints a step of a scenario, and returns what the step returned.
 pub(crate) fn step<T>(text: &str, run: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let began = Instant::now();
     let result = run().with_context(|| text.to_owned())?;

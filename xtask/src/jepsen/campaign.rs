@@ -1,9 +1,9 @@
 //! `cargo xtask jepsen --mutants`: how many mutants do real processes show within ten minutes?
 //!
-//! The sample was drawn once, before anything was run, at even distances from the rows of
-//! `sim/mutants.toml` that the simulator was expected to kill (neither `explained` nor `needs`) and
-//! that were not `simulator_only`. Its rows say `processes`: rows that come and go do not change it. Every bug goes through the same rounds, the one
-//! that its kind suggests first, and so does the program without any, which must never be *invalid*.
+//! The sample is `processes` in `sim/mutants.toml`. It was drawn once, before anything was run, at
+//! even distances from the mutants that the simulator kills and a client could see. Every mutant
+//! goes through the same rounds, starting with the one that its kind suggests, and so does the
+//! program without a mutant, which must never be *invalid*.
 //!
 //! A bug is *shown* when a test ends *invalid*; a test that ends *unknown* shows nothing, though it
 //! may hint. The record is replaced before and after every test, so a campaign that was ended from
@@ -131,7 +131,6 @@ const FIRST: &[(&str, &[&str])] = &[
 ];
 /// Where the record is kept.
 const RECORD: &str = "jepsen/mutants.json";
-const TABLE: &str = "sim/mutants.toml";
 
 /// One test of one bug.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -290,23 +289,10 @@ fn reason(text: &str) -> String {
 
 /// The sample, in the table's order.
 fn sample() -> anyhow::Result<Vec<String>> {
-    let text = std::fs::read_to_string(repository::root().join(TABLE)).context(TABLE)?;
-    marked(&text).context(TABLE)
-}
-
-fn marked(text: &str) -> anyhow::Result<Vec<String>> {
-    let document: toml::Table = text.parse()?;
-    let rows = document.get("mutant").and_then(toml::Value::as_array);
-    let rows = rows.context("mutant: write [[mutant]]")?.iter();
-    let is_marked = |row: &&toml::Value| {
-        let mark = row.get("processes").and_then(toml::Value::as_bool);
-        mark == Some(true)
-    };
-    let name = |row: &toml::Value| Some(row.get("name")?.as_str()?.to_owned());
-    let names: Vec<String> = rows.filter(is_marked).filter_map(name).collect();
+    let names = crate::mutants::Table::read()?.processes;
     if names.len() != SAMPLE {
         let count = names.len();
-        bail!("{count} rows say `processes`, {SAMPLE} are the sample");
+        bail!("sim/mutants.toml: `processes` names {count} mutants, not {SAMPLE}");
     }
     Ok(names)
 }
@@ -380,8 +366,6 @@ mod tests {
         let ends = [sample.first(), sample.last()].map(|name| name.map(String::as_str));
         let expected = ["acknowledge-before-sync", "unmap-count-in-bytes"].map(Some);
         assert_eq!(ends, expected);
-        let few = marked("[[mutant]]\nname = \"a\"\nprocesses = true\n").unwrap_err();
-        assert!(few.to_string().contains("1 rows say"), "{few}");
     }
 
     #[test]

@@ -136,34 +136,31 @@ const TESTS: &[Test] = &[
     ),
 ];
 
-/// The options of the command.
-const OPTIONS: [&str; 3] = ["--quick", "--no-build", "--mutants"];
+/// `cargo xtask jepsen`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Only the tests that CI runs: about 5 minutes
+    #[arg(long)]
+    quick: bool,
+    /// Instead, count how many of 20 mutants (or of those named) show in ten minutes each
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    #[arg(num_args = 0..=1, require_equals = true)]
+    mutants: Option<Vec<String>>,
+    /// Use the binary as it was last built
+    #[arg(long)]
+    no_build: bool,
+}
 
-/// Before the mutants that the campaign is to go on with.
-const SOME_MUTANTS: &str = "--mutants=";
-
-/// `cargo xtask jepsen [--quick | --mutants[=NAME,..]] [--no-build]`.
-pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
-    let some_mutants = arguments
-        .iter()
-        .find_map(|word| word.strip_prefix(SOME_MUTANTS));
-    let is_known = |word: &str| OPTIONS.contains(&word) || word.starts_with(SOME_MUTANTS);
-    if let Some(unknown) = arguments.iter().find(|word| !is_known(word)) {
-        bail!("jepsen: {unknown:?} is none of {}", OPTIONS.join(", "));
-    }
-    if !arguments.contains(&"--no-build") {
+pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
+    if !options.no_build {
         ci::build()?;
     }
     keep_program()?;
-    if some_mutants.is_some() || arguments.contains(&"--mutants") {
-        let only: Vec<&str> = some_mutants
-            .into_iter()
-            .flat_map(|list| list.split(','))
-            .collect();
+    if let Some(only) = &options.mutants {
+        let only: Vec<&str> = only.iter().map(String::as_str).collect();
         return campaign::run(&program(), &only);
     }
-    let only_quick = arguments.contains(&"--quick");
-    let tally = run(|test| test.quick || !only_quick)?;
+    let tally = run(|test| test.quick || !options.quick)?;
     println!("{} passed, {} failed", tally.passed, tally.failed);
     if tally.failed > 0 {
         bail!("jepsen: {} tests failed", tally.failed);

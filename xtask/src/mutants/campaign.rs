@@ -80,8 +80,8 @@ pub(super) fn run(
     record: &mut Record,
     simulator: &Path,
 ) -> anyhow::Result<()> {
-    let run = |stretch: &Stretch<'_>| sweep(simulator, stretch, options.jobs);
-    for end in depths(&options.samples) {
+    let run = |stretch: &Stretch<'_>| sweep(simulator, stretch, options.jobs.get());
+    for end in depths(&options.samples()) {
         let is_open = |name: &&String| !is_decided(record, name);
         let open: Vec<&String> = mutants.iter().filter(is_open).collect();
         if open.is_empty() {

@@ -2,8 +2,8 @@
 //!
 //! Each mutant of the catalogue is run on several samples of seeds until one fails; how many seeds
 //! that took is a sample's figure, and the median of the samples is told. A campaign goes breadth first
-//! and is kept in a file of the repository after every stretch, so it may be broken off and gone on with
-//! at any time, by anybody.
+//! and saves its results below `target/` after every batch of seeds, so it can be interrupted and
+//! resumed. Nothing else depends on these results.
 //!
 //! Invariants: a seed kills only if it passes without the mutant (one that fails either way is a
 //! false alarm, and is counted as one); results of other sources count only as far as they were seen to stand.
@@ -14,44 +14,35 @@ mod carry;
 mod options;
 mod record;
 mod report;
+mod sample;
 mod sources;
 mod table;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::bail;
-
-use self::options::Options;
 use self::record::Record;
-use self::table::Row;
 use crate::repository;
 use crate::run::shown;
 
+pub(crate) use self::options::Options;
+pub(crate) use self::sample::kill as kill_sample;
 pub(crate) use self::sources::source;
-/// The step of CI.
-pub(crate) use self::table::{kill as kill_listed, seeds_beyond};
+pub(crate) use self::table::{CATALOGUE, Table, catalogue};
 
 /// What a campaign runs is built to run long.
 const PROFILE: &str = "sweep";
 
 /// `cargo xtask mutants`.
-pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
-    let options = Options::parse(arguments)?;
-    let rows = table::read()?;
-    let names: Vec<String> = rows.iter().map(|row| row.name.clone()).collect();
-    check_names(&names, &options.mutants)?;
+pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
+    let table = Table::read()?;
+    table.check_names(&options.mutants)?;
     let record = match options.report {
-        true => Record::read(&options.resume)?,
-        false => campaign(&options, &wanted(&options, &rows))?,
+        true => Record::read(&options.results())?,
+        false => campaign(options, &wanted(options, &table))?,
     };
-    let explained: BTreeMap<String, String> = rows
-        .into_iter()
-        .filter_map(|row| Some((row.name.clone(), row.explanation()?)))
-        .collect();
-    let report = report::Report::new(&record, &names, &explained);
+    let report = report::Report::new(&record, &table.names, &table.explanations());
     println!("{report}");
-    println!("results: {}", options.resume.display());
+    println!("results: {}", options.results().display());
     if let Some(path) = &options.markdown {
         std::fs::write(path, report.markdown())?;
         println!("table: {}", path.display());
@@ -60,13 +51,12 @@ pub(crate) fn command(arguments: &[&str]) -> anyhow::Result<()> {
 }
 
 /// The mutants to be tried.
-fn wanted(options: &Options, rows: &[Row]) -> Vec<String> {
-    let is_wanted = |row: &&Row| match options.mutants.as_slice() {
-        [] => row.explained.is_some() == options.explained,
-        chosen => chosen.contains(&row.name),
+fn wanted(options: &Options, table: &Table) -> Vec<String> {
+    let is_wanted = |name: &&String| match options.mutants.as_slice() {
+        [] => table.explained.contains_key(*name) == options.explained,
+        chosen => chosen.contains(name),
     };
-    let wanted = rows.iter().filter(is_wanted);
-    wanted.map(|row| row.name.clone()).collect()
+    table.names.iter().filter(is_wanted).cloned().collect()
 }
 
 fn campaign(options: &Options, wanted: &[String]) -> anyhow::Result<Record> {
@@ -75,30 +65,17 @@ fn campaign(options: &Options, wanted: &[String]) -> anyhow::Result<Record> {
     if options.no_build || options.simulator.is_some() {
         sources::check(&simulator, &source)?;
     }
-    let (samples, others) = (&options.samples, options.others);
-    let mut record = Record::open(&options.resume, &source, samples, others)?;
+    let (samples, others) = (&options.samples(), options.others());
+    let mut record = Record::open(&options.results(), &source, samples, others)?;
     if record.is_of_others(&source) {
-        let run =
-            |stretch: &campaign::Stretch<'_>| campaign::sweep(&simulator, stretch, options.jobs);
+        let run = |stretch: &campaign::Stretch<'_>| {
+            campaign::sweep(&simulator, stretch, options.jobs.get())
+        };
         let changes = carry::check(&record, &run)?;
         record.carry(&source, changes)?;
     }
     campaign::run(options, wanted, &mut record, &simulator)?;
     Ok(record)
-}
-
-/// Refuses names that are no mutant's.
-pub(crate) fn check_names(names: &[String], chosen: &[String]) -> anyhow::Result<()> {
-    if let Some(unknown) = chosen.iter().find(|name| !names.contains(name)) {
-        bail!("no mutant {unknown:?}: sim/mutants.toml lists them");
-    }
-    Ok(())
-}
-
-/// The names of all mutants.
-pub(crate) fn names() -> anyhow::Result<Vec<String>> {
-    let rows = table::read()?.into_iter();
-    Ok(rows.map(|row| row.name).collect())
 }
 
 /// The simulator that runs long: the chosen one, or that of the checkout, built unless it is to be taken as it is.
@@ -119,11 +96,11 @@ mod tests {
 
     #[test]
     fn explanations_are_tried_by_themselves() {
-        let rows = table::read().unwrap();
-        let explained = rows.iter().filter(|row| row.explained.is_some()).count();
-        let count = |arguments: &[&str]| wanted(&Options::parse(arguments).unwrap(), &rows).len();
+        let table = Table::read().unwrap();
+        let explained = table.explained.len();
+        let count = |arguments: &[&str]| wanted(&crate::parse(arguments).unwrap(), &table).len();
         assert_eq!(count(&["--explained"]), explained);
-        assert_eq!(count(&[]), rows.len() - explained);
-        assert_eq!(count(&["--mutant", &rows[0].name, "--explained"]), 1);
+        assert_eq!(count(&[]), table.names.len() - explained);
+        assert_eq!(count(&["--mutant", &table.names[0], "--explained"]), 1);
     }
 }

@@ -1,9 +1,8 @@
 //! The command line of `cargo xtask mutants`.
 
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
-use std::str::FromStr;
 
-use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
 
 use super::record::Others;
@@ -48,86 +47,83 @@ const SEEDS: u64 = 1000;
 /// The same for those whose explanations are tested: nearly all of them survive.
 const SEEDS_OF_EXPLAINED: u64 = 40;
 
-/// What was asked for.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Options {
-    pub(super) resume: PathBuf,
+/// `cargo xtask mutants`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Where results are kept and added to [default: target/mutants/campaign.json]
+    #[arg(long, value_name = "FILE")]
+    resume: Option<PathBuf>,
+    /// Discard results that come from other sources
+    #[arg(long, overrides_with = "carry")]
+    anew: bool,
+    /// Keep results from other sources where traces and kills still repeat
+    #[arg(long, overrides_with = "anew")]
+    carry: bool,
+    /// Only this mutant, explained or not; may be repeated
+    #[arg(long = "mutant", value_name = "NAME")]
     pub(super) mutants: Vec<String>,
-    /// Whether those are tried that `sim/mutants.toml` explains, instead of the others.
+    /// Try the mutants that sim/mutants.toml says no seed can kill, instead of the others
+    #[arg(long)]
     pub(super) explained: bool,
-    /// How far it goes; the record may have more seeds.
-    pub(super) samples: Samples,
-    /// Seeds to be run without any mutant.
+    /// The first seed
+    #[arg(long, value_name = "A", default_value_t = 0)]
+    seeds_from: u64,
+    /// Seeds of one sample, after which a mutant survives [default: 1000; 40 with --explained]
+    #[arg(long, value_name = "N")]
+    max_seeds: Option<NonZeroU64>,
+    /// Samples for each mutant, which take the seeds in turn
+    #[arg(long, value_name = "K", default_value = "5")]
+    median_of: NonZeroU64,
+    /// Run at least N seeds without any mutant, and count those that fail
+    #[arg(long, value_name = "N", default_value_t = 0)]
     pub(super) clean: u64,
-    /// So many of them twice, to compare the traces.
+    /// Run N of those twice, and compare the traces
+    #[arg(long, value_name = "N", default_value_t = 0)]
     pub(super) twice: u64,
-    /// What becomes of results of other sources.
-    pub(super) others: Others,
-    pub(super) jobs: usize,
+    /// Processes at once
+    #[arg(long, value_name = "J", default_value_t = crate::cores())]
+    pub(super) jobs: NonZeroUsize,
+    /// Write the table to this file
+    #[arg(long, value_name = "FILE")]
     pub(super) markdown: Option<PathBuf>,
+    /// Run nothing; print the saved results
+    #[arg(long)]
     pub(super) report: bool,
+    /// Use the simulator as it was last built
+    #[arg(long)]
     pub(super) no_build: bool,
+    /// Use this simulator, built from the same sources, such as target/trained/hedgerow-sim
+    #[arg(long, value_name = "FILE")]
     pub(super) simulator: Option<PathBuf>,
 }
 
 impl Options {
-    pub(super) fn parse(arguments: &[&str]) -> anyhow::Result<Self> {
-        let mut options = Self {
-            resume: repository::root().join("sim/campaign.json"),
-            mutants: Vec::new(),
-            explained: false,
-            samples: Samples {
-                from: 0,
-                seeds: 0,
-                count: 5,
-            },
-            clean: 0,
-            twice: 0,
-            others: Others::Refused,
-            jobs: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
-            markdown: None,
-            report: false,
-            no_build: false,
-            simulator: None,
-        };
-        let mut seeds = None;
-        let mut rest = arguments.iter();
-        while let Some(name) = rest.next() {
-            let mut value = || {
-                let value = rest.next().copied();
-                value.with_context(|| format!("mutants: {name} needs a value"))
-            };
-            match *name {
-                "--explained" => options.explained = true,
-                "--report" => options.report = true,
-                "--anew" => options.others = Others::GivenUp,
-                "--carry" => options.others = Others::Taken,
-                "--no-build" => options.no_build = true,
-                "--simulator" => options.simulator = Some(value()?.into()),
-                "--resume" => options.resume = value()?.into(),
-                "--markdown" => options.markdown = Some(value()?.into()),
-                "--mutant" => options.mutants.push(value()?.to_owned()),
-                "--seeds-from" => options.samples.from = number(name, value()?, 0)?,
-                "--max-seeds" => seeds = Some(number(name, value()?, 1)?),
-                "--median-of" => options.samples.count = number(name, value()?, 1)?,
-                "--clean" => options.clean = number(name, value()?, 0)?,
-                "--twice" => options.twice = number(name, value()?, 0)?,
-                "--jobs" => options.jobs = number(name, value()?, 1)?,
-                _ => bail!("mutants: {name}: no such option; `cargo xtask help` lists them"),
-            }
-        }
-        options.samples.seeds = seeds.unwrap_or(match options.explained {
+    /// The file that holds the results.
+    pub(super) fn results(&self) -> PathBuf {
+        let default = || repository::target().join("mutants/campaign.json");
+        self.resume.clone().unwrap_or_else(default)
+    }
+
+    /// How far this run goes; the saved results may cover more seeds.
+    pub(super) fn samples(&self) -> Samples {
+        let default = match self.explained {
             true => SEEDS_OF_EXPLAINED,
             false => SEEDS,
-        });
-        Ok(options)
+        };
+        Samples {
+            from: self.seeds_from,
+            seeds: self.max_seeds.map_or(default, NonZeroU64::get),
+            count: self.median_of.get(),
+        }
     }
-}
 
-fn number<T: FromStr + PartialOrd>(name: &str, text: &str, least: T) -> anyhow::Result<T> {
-    match text.parse::<T>() {
-        Ok(number) if number >= least => Ok(number),
-        _ => bail!("mutants: {name} {text}: a number is expected"),
+    /// What happens to results from other sources.
+    pub(super) fn others(&self) -> Others {
+        match (self.anew, self.carry) {
+            (true, _) => Others::GivenUp,
+            (_, true) => Others::Taken,
+            _ => Others::Refused,
+        }
     }
 }
 
@@ -137,16 +133,18 @@ mod tests {
 
     #[test]
     fn samples_take_turns_and_odd_options_are_named() {
-        let options = Options::parse(&["--seeds-from", "100", "--max-seeds", "40"]).unwrap();
-        let samples = options.samples;
+        let options =
+            crate::parse::<Options>(&["--seeds-from", "100", "--max-seeds", "40"]).unwrap();
+        let samples = options.samples();
         assert_eq!((samples.sample(100), samples.number(100)), (0, 1));
         assert_eq!((samples.sample(107), samples.number(107)), (2, 2));
         assert_eq!((samples.end(), samples.enough()), (300, 3));
-        let seeds = |arguments: &[&str]| Options::parse(arguments).unwrap().samples.seeds;
+        let seeds =
+            |arguments: &[&str]| crate::parse::<Options>(arguments).unwrap().samples().seeds;
         assert_eq!((seeds(&[]), seeds(&["--explained"])), (1000, 40));
         assert_eq!(seeds(&["--max-seeds", "7", "--explained"]), 7);
         for wrong in [&["--max-seeds", "0"][..], &["--jobs"], &["--seed", "1"]] {
-            let error = Options::parse(wrong).unwrap_err().to_string();
+            let error = crate::parse::<Options>(wrong).unwrap_err().to_string();
             assert!(error.contains(wrong[0]), "{error}");
         }
     }

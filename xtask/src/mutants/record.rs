@@ -240,6 +240,9 @@ impl Record {
 
     /// Replaces the file.
     pub(super) fn save(&self) -> anyhow::Result<()> {
+        if let Some(folder) = self.path.parent() {
+            std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
+        }
         let new = self.path.with_extension("new");
         std::fs::write(&new, format!("{}\n", serde_json::to_string_pretty(self)?))?;
         std::fs::rename(&new, &self.path)?;

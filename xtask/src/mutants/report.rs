@@ -1,4 +1,4 @@
-//! The figures of a campaign, for people and for `docs/simulation.md`.
+//! The figures of a campaign, as text and as Markdown.
 //!
 //! Invariant: a sample that survived counts as more seeds than it has; what was not run is shown as
 //! such and never as killed.

@@ -1,6 +1,7 @@
 //! Rules on documents, and on every file.
 
 use super::{Finding, Tree};
+use crate::mutants::{CATALOGUE, catalogue};
 
 /// Larger files belong into no history that everyone copies.
 const LARGEST_FILE_BYTES: usize = 256 << 10;
@@ -86,30 +87,15 @@ pub(super) fn machine_paths(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// Which seeds of CI find which mutant.
-const CATALOGUE: &str = "sim/mutants.toml";
-
-/// A command of a document that plants a bug under a seed: CI sees to it that this one fails.
+/// A `--mutant NAME` in a document names a mutant of the catalogue.
 pub(super) fn examples(tree: &Tree) -> Vec<Finding> {
-    let catalogue = tree.text(CATALOGUE).unwrap_or_default();
-    let catalogue: toml::Table = catalogue.parse().unwrap_or_default();
-    let rows = catalogue.get("mutant").and_then(toml::Value::as_array);
-    let shows = |seed: u64, mutant: &str| {
-        let only = format!("{seed}..{}", seed + 1);
-        rows.into_iter().flatten().any(|row| {
-            let field = |name| row.get(name).and_then(toml::Value::as_str);
-            field("name") == Some(mutant) && field("seeds") == Some(&only)
-        })
-    };
+    let mut known = catalogue(tree.text(CATALOGUE).unwrap_or_default());
+    known.push("none".to_owned());
     let mut findings = Vec::new();
     for (path, text) in tree.texts(".md") {
         for (number, line) in text.lines().enumerate() {
-            let Some((seed, mutant)) = planted(line) else {
-                continue;
-            };
-            if !shows(seed, mutant) {
-                let text =
-                    format!("{CATALOGUE} does not say that seed {seed} alone shows {mutant}");
+            for name in mutants_named(line).filter(|name| !known.iter().any(|one| one == name)) {
+                let text = format!("{CATALOGUE} has no mutant {name}");
                 findings.push(Finding::new(path, number + 1, text));
             }
         }
@@ -117,15 +103,12 @@ pub(super) fn examples(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// The seed and the mutant of a `run` of the simulator.
-fn planted(line: &str) -> Option<(u64, &str)> {
-    let (_, options) = line.split_once(" run --seed ")?;
-    let (_, mutant) = options.split_once("--mutant ")?;
-    let mut words = options.split_whitespace();
-    Some((
-        words.next()?.parse().ok()?,
-        mutant.split_whitespace().next()?,
-    ))
+/// The values of `--mutant` in a line, without placeholders such as `NAME`.
+fn mutants_named(line: &str) -> impl Iterator<Item = &str> {
+    let ends_name = |c: char| !matches!(c, 'a'..='z' | '0'..='9' | '-');
+    let values = line.split("--mutant ").skip(1);
+    let names = values.filter_map(move |rest| rest.split(ends_name).next());
+    names.filter(|name| !name.is_empty())
 }
 
 #[cfg(test)]
@@ -151,18 +134,13 @@ mod tests {
     }
 
     #[test]
-    fn documented_examples_fail_as_they_should() {
-        let rows = "[[mutant]]\nname = \"one\"\nseeds = \"9..10\"\n\
-                    [[mutant]]\nname = \"two\"\nseeds = \"9..12\"\n";
-        let text = "$ sim run --seed 9 --mutant one --tape a\n$ sim run --seed 7\n\
-                    $ sim run --seed 1 --mutant one\n$ sim run --seed 9 --mutant two\n";
-        let files = [("sim/mutants.toml", rows), ("a.md", text)];
+    fn documents_name_mutants_that_exist() {
+        let text =
+            "`--mutant one`, --mutant NAME, --mutant none\n$ sim run --mutant t-2 --tape a\n";
+        let files = [(CATALOGUE, "    One = \"one\",\n"), ("a.md", text)];
         assert_eq!(
             found(examples, &files),
-            [
-                "a.md:3: sim/mutants.toml does not say that seed 1 alone shows one",
-                "a.md:4: sim/mutants.toml does not say that seed 9 alone shows two",
-            ]
+            ["a.md:2: core/env/src/mutants.rs has no mutant t-2"]
         );
     }
 

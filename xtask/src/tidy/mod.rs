@@ -135,7 +135,7 @@ const RULES: &[Rule] = &[
         check: documents::links,
     },
     Rule {
-        holds: "a mutant that a document shows is found by the seed that it names",
+        holds: "a mutant that a document names exists",
         check: documents::examples,
     },
     Rule {
