@@ -150,6 +150,10 @@ pub struct Usage {
     pub blobs: u64,
     /// Whether a put would be refused now.
     pub is_full: bool,
+    /// What blobs can still take before the pool is full.
+    pub available: u64,
+    /// What the files of the pool's other users take: see [`Others`].
+    pub others: u64,
 }
 
 /// What one scrub step found.
@@ -629,9 +633,11 @@ impl Store {
         let journal = inner.journal.usage();
         let extents = inner.extents.usage();
         let is_full = inner.is_full(0);
+        let room = inner.room_after(0);
+        let capacity = *inner.capacity();
         let index = inner.index();
         Usage {
-            capacity: inner.capacity().capacity_bytes,
+            capacity: capacity.capacity_bytes,
             used: extents.file_bytes + journal.capacity_bytes,
             live: index.live_bytes(),
             dead: extents.dead_bytes,
@@ -640,6 +646,12 @@ impl Store {
             journal_used: journal.used_bytes,
             blobs: crate::codec::wide(index.count()),
             is_full,
+            available: if room.is_full() {
+                0
+            } else {
+                room.left_bytes - room.reserve_bytes
+            },
+            others: capacity.others.used_bytes,
         }
     }
 

@@ -4,6 +4,10 @@
 //! succeeded; creation, rename and removal are durable once [`Disk::sync_directory`] of the parent
 //! succeeded. After a failed sync nothing is known of any write since the last good one; a failed
 //! sync is never retried (it stops the pool).
+//!
+//! Linux reports a write-back error once per open file, to whichever sync asks first. So syncs and
+//! durable writes must not overlap on one [`File`], and a write is synced through the [`File`] that
+//! made it. Open the path again for each concurrent writer.
 
 use std::sync::Arc;
 
@@ -48,6 +52,19 @@ pub enum DiskError {
         /// What the device or the operating system said.
         reason: String,
     },
+    /// The process or the system is out of file descriptors (EMFILE, ENFILE). The device is fine
+    /// and the call may be retried. Only calls that open something return it: [`Disk::open`],
+    /// [`Disk::open_blocking`], [`Disk::list`], [`Disk::sync_directory`], [`Disk::mount_point`].
+    #[error(
+        "{path}: out of file descriptors: {reason}; raise the limit on open files \
+         (`ulimit -n`, systemd's LimitNOFILE)"
+    )]
+    NoDescriptors {
+        /// The file or directory.
+        path: String,
+        /// What the operating system said.
+        reason: String,
+    },
 }
 
 /// How to open a file.
@@ -79,12 +96,29 @@ pub trait Disk: Send + Sync {
     fn sync_directory(&self, directory: &str) -> BoxFuture<'static, Result<(), DiskError>>;
     /// Bytes that the file system below `directory` could still store for us.
     fn free_bytes(&self, directory: &str) -> BoxFuture<'static, Result<u64, DiskError>>;
+    /// Size in bytes of the file system that holds `directory`, or would hold it once created;
+    /// `None` when unknown.
+    fn total_bytes(&self, _directory: &str) -> BoxFuture<'static, Result<Option<u64>, DiskError>> {
+        Box::pin(async { Ok(None) })
+    }
+    /// Absolute path at which the file system is mounted that holds `directory`, or would hold it
+    /// once created; `None` when unknown. [`DiskError::NotFound`] means a dangling symbolic link.
+    fn mount_point(
+        &self,
+        _directory: &str,
+    ) -> BoxFuture<'static, Result<Option<String>, DiskError>> {
+        Box::pin(async { Ok(None) })
+    }
+    /// How many descriptors the whole process may have open; `None` when there is no known limit.
+    fn descriptor_limit(&self) -> Option<u64> {
+        None
+    }
     /// Opens a file whose calls block: for the Pages store alone, inside [`crate::Env::blocking`].
     fn open_blocking(&self, path: &str, mode: OpenMode)
     -> Result<Arc<dyn BlockingFile>, DiskError>;
 }
 
-/// One open file. Calls may overlap; overlapping writes to the same bytes are the caller's mistake.
+/// One open file. Calls other than syncs may overlap; overlapping writes to the same bytes are the caller's mistake.
 pub trait File: Send + Sync {
     /// Reads `length` bytes at `offset`; fewer only where the file ends.
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'static, Result<Bytes, DiskError>>;

@@ -55,6 +55,8 @@ catalogue! {
     LateMetacacheFill = "late-metacache-fill",
     /// Freeing a journal segment forgets a live vote instead of copying it forward.
     VoteNotCopiedForward = "vote-not-copied-forward",
+    /// Concurrent journal writes share one open file, so one consumes another's write-back error.
+    JournalWritesShareFile = "journal-writes-share-file",
     /// A container is read without fencing it first.
     FenceSkippedOnRead = "fence-skipped-on-read",
     /// The proxy counts its lease from the receipt of the grant, without the drift bound.

@@ -57,6 +57,11 @@ pub trait Network: Send + Sync {
         address: &str,
         kind: StreamKind,
     ) -> BoxFuture<'static, Result<Box<dyn Listener>, NetworkError>>;
+    /// Looks up the host name in `address`, so that a [`Network::connect`] that follows need not
+    /// wait for the resolver. Optional. May take for ever: use a deadline.
+    fn look_up(&self, _address: &str) -> BoxFuture<'static, Result<(), NetworkError>> {
+        Box::pin(async { Ok(()) })
+    }
     /// Opens a stream to `address`. May take for ever: use a deadline.
     fn connect(
         &self,
