@@ -11,7 +11,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use hedgerow_env::parse_byte_count;
 use hedgerow_net::VersionRange;
-use hedgerow_node::{Exports, GroupTiming, IscsiConfig, NodeConfig, PoolConfig, StoreScale};
+use hedgerow_node::{
+    Exports, GroupTiming, IscsiConfig, NbdConfig, NodeConfig, PoolConfig, StoreScale, check_address,
+};
 use hedgerow_protocol::{Location, Residence, Roles};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -43,6 +45,7 @@ struct File {
     #[serde(default)]
     pool: Vec<Pool>,
     iscsi: Option<Iscsi>,
+    nbd: Option<Nbd>,
     shards: Option<Spanned<u32>>,
     timing: Option<Timing>,
     #[cfg(feature = "testing")]
@@ -81,6 +84,15 @@ struct Iscsi {
     exports: Option<Spanned<ExportList>>,
     chap_user: Option<Spanned<String>>,
     chap_secret: Option<Spanned<String>>,
+    advertise: Option<Spanned<String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Nbd {
+    listen: Spanned<String>,
+    exports: Option<Spanned<ExportList>>,
+    advertise: Option<Spanned<String>>,
 }
 
 enum ExportList {
@@ -192,6 +204,7 @@ fn parse(text: &str) -> anyhow::Result<NodeFile> {
             Some(table) => Some(iscsi(&mut places, table)?),
             None => None,
         },
+        nbd: file.nbd.map(|table| nbd(&mut places, table)).transpose()?,
         shards: file
             .shards
             .map_or(SHARDS, |shards| places.take("shards", 0, shards)),
@@ -292,21 +305,10 @@ fn iscsi(places: &mut Places<'_>, table: Iscsi) -> anyhow::Result<IscsiConfig> {
     const USER: &str = "iscsi.chap_user";
     const SECRET: &str = "iscsi.chap_secret";
     let listen = places.take("iscsi.listen", 0, table.listen);
-    let exports = match table.exports {
-        None => Exports::All,
-        Some(list) => match places.take("iscsi.exports", 0, list) {
-            ExportList::Word(word) if word == "all" => Exports::All,
-            ExportList::Word(word) => {
-                let problem = format!("{word:?}: write \"all\" or a list of disk names");
-                return Err(places.wrong("iscsi.exports", 0, &problem));
-            }
-            ExportList::Names(names) => {
-                let names = names.into_iter().enumerate();
-                let names = names.map(|(entry, name)| places.take("iscsi.exports", entry, name));
-                Exports::Names(names.collect())
-            }
-        },
-    };
+    let exports = exports(places, "iscsi.exports", table.exports)?;
+    let advertise = table
+        .advertise
+        .map(|address| places.take("iscsi.advertise", 0, address));
     let user = table.chap_user.map(|user| places.take(USER, 0, user));
     let secret = table
         .chap_secret
@@ -328,7 +330,50 @@ fn iscsi(places: &mut Places<'_>, table: Iscsi) -> anyhow::Result<IscsiConfig> {
         listen,
         exports,
         chap,
+        advertise,
     })
+}
+
+fn nbd(places: &mut Places<'_>, table: Nbd) -> anyhow::Result<NbdConfig> {
+    let mut address = |key, value| with_nbd_port(places.take(key, 0, value));
+    Ok(NbdConfig {
+        listen: address("nbd.listen", table.listen),
+        advertise: table.advertise.map(|value| address("nbd.advertise", value)),
+        exports: exports(places, "nbd.exports", table.exports)?,
+    })
+}
+
+/// Adds NBD's port to a bare host. Anything else is returned as it is, to be checked later.
+pub(crate) fn with_nbd_port(address: String) -> String {
+    let completed = format!("{address}:{}", NbdConfig::DEFAULT_PORT);
+    // A bare number is a mistyped port, although resolvers take it for an IPv4 address.
+    let is_number = address.bytes().all(|byte| byte.is_ascii_digit());
+    match check_address(&completed, false) {
+        Ok(()) if !is_number => completed,
+        _ => address,
+    }
+}
+
+fn exports(
+    places: &mut Places<'_>,
+    key: &'static str,
+    list: Option<Spanned<ExportList>>,
+) -> anyhow::Result<Exports> {
+    let Some(list) = list else {
+        return Ok(Exports::All);
+    };
+    match places.take(key, 0, list) {
+        ExportList::Word(word) if word == "all" => Ok(Exports::All),
+        ExportList::Word(word) => {
+            let problem = format!("{word:?}: write \"all\" or a list of disk names");
+            Err(places.wrong(key, 0, &problem))
+        }
+        ExportList::Names(names) => {
+            let names = names.into_iter().enumerate();
+            let names = names.map(|(entry, name)| places.take(key, entry, name));
+            Ok(Exports::Names(names.collect()))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -484,6 +529,34 @@ mod tests {
         let file = parse(&EXAMPLE.replacen(exports, list, 1)).unwrap();
         let names = Exports::Names(vec!["a".into(), "b".into()]);
         assert_eq!(file.node.iscsi.unwrap().exports, names);
+    }
+
+    #[test]
+    fn nbd_has_a_default_port_and_its_errors_name_their_line() {
+        let nbd =
+            |table: &str| parse(&format!("{EXAMPLE}[nbd]\n{table}")).map(|file| file.node.nbd);
+        assert_eq!(parse(EXAMPLE).unwrap().node.nbd, None);
+        let expected = NbdConfig {
+            listen: "[::]:10809".into(),
+            exports: Exports::Names(vec!["a".into()]),
+            advertise: Some("nat.example.org:20809".into()),
+        };
+        let table = "listen = '[::]'\nexports = ['a']\nadvertise = 'nat.example.org:20809'";
+        assert_eq!(nbd(table).unwrap(), Some(expected));
+        for (table, problem) in [
+            ("listen = '10809'", "nbd.listen: \"10809\" is not HOST:PORT"),
+            (
+                "advertise = '0.0.0.0'\nlisten = 'a'",
+                "nbd.advertise: clients cannot",
+            ),
+            ("exports = ['A']\nlisten = 'a'", "nbd.exports: "),
+        ] {
+            let error = format!("{:#}", nbd(table).unwrap_err());
+            let expected = format!("line {}: {problem}", EXAMPLE.lines().count() + 2);
+            assert!(error.contains(&expected), "{expected} in {error}");
+        }
+        let exports = "exports = \"all\"";
+        refused(exports, "advertise = 'a'", "iscsi.advertise", "HOST:PORT");
     }
 
     #[test]

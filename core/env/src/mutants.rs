@@ -375,6 +375,18 @@ catalogue! {
     UnregisteredStateIgnored = "unregistered-state-ignored",
     /// A page at the end of a journal that cannot be read passes for a write that was never finished.
     LostPageTakenForTail = "lost-page-taken-for-tail",
+    /// NBD replies to a write before it is done.
+    NbdWriteAcknowledgedEarly = "nbd-write-acknowledged-early",
+    /// NBD block status reports data as a hole.
+    NbdDataReportedAsHole = "nbd-data-reported-as-hole",
+    /// An unaligned NBD read returns bytes from the start of the block.
+    NbdReadNotTrimmed = "nbd-read-not-trimmed",
+    /// An unaligned NBD write is a read-modify-write without a lock.
+    NbdPartialWriteNotAtomic = "nbd-partial-write-not-atomic",
+    /// An NBD request does not wait for earlier overlapping writes.
+    NbdRequestOvertakesWrite = "nbd-request-overtakes-write",
+    /// An NBD write of unknown outcome gets an error reply.
+    NbdUnknownAnsweredAsFailed = "nbd-unknown-answered-as-failed",
 }
 
 #[cfg(feature = "mutants")]

@@ -27,7 +27,8 @@ pub use config::check::{ConfigError, check_address};
 pub use config::limits::Limits;
 pub use config::rpc_knobs::RpcKnobs;
 pub use config::{
-    Exports, Extremes, GroupTiming, IscsiConfig, NodeConfig, POOLS_MAX, PoolConfig, StoreScale,
+    Exports, Extremes, GroupTiming, IscsiConfig, NbdConfig, NodeConfig, POOLS_MAX, PoolConfig,
+    StoreScale,
 };
 pub use error::NodeError;
 pub use hedgerow_pages::placement::location_of_name;

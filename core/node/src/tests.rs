@@ -37,6 +37,7 @@ pub(crate) fn config() -> NodeConfig {
         },
         pools: vec![pool(0), pool(1)],
         iscsi: None,
+        nbd: None,
         shards: 1,
         timing: GroupTiming::default(),
         scale: StoreScale::Simulation,

@@ -133,6 +133,21 @@ pub trait BlockDevice: Send + Sync {
         tag: OperationTag,
     ) -> BoxFuture<'static, Result<(), BlockError>>;
 
+    /// Writes `data` to a part of one block, the only request that is not block-aligned. The
+    /// read-modify-write is atomic: it never undoes a concurrent write, from any session.
+    ///
+    /// # Errors
+    /// As [`BlockDevice::write`]. A device that cannot do it atomically keeps this default, which
+    /// returns [`BlockError::OutOfRange`].
+    fn write_partial(
+        &self,
+        _first_byte: u64,
+        _data: Bytes,
+        _tag: OperationTag,
+    ) -> BoxFuture<'static, Result<(), BlockError>> {
+        Box::pin(std::future::ready(Err(BlockError::OutOfRange)))
+    }
+
     /// Makes a range read as zeros; with `unmap` its space may also be given back.
     fn write_zeroes(
         &self,

@@ -79,7 +79,6 @@ impl NodeConfig {
         self.check_addresses()?;
         self.check_location()?;
         self.check_pools()?;
-        self.check_exports()?;
         if self.roles == Roles::default() {
             return Err(wrong("roles", 0, "at least one of pages, hblock, proxy"));
         }
@@ -87,10 +86,60 @@ impl NodeConfig {
             let problem = format!("{} is not a power of two up to 1024", self.shards);
             return Err(wrong("shards", 0, problem));
         }
-        if self.iscsi.is_some() && !self.roles.contains(Roles::PROXY) {
-            return Err(wrong("iscsi.listen", 0, "a portal needs the role proxy"));
-        }
+        self.check_gateways()?;
         self.check_timing()
+    }
+
+    /// What is allowed but probably not intended, for the log at start.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let (Some(iscsi), Some(nbd)) = (&self.iscsi, &self.nbd) else {
+            return Vec::new();
+        };
+        let share_a_disk = match (&iscsi.exports, &nbd.exports) {
+            (Exports::All, Exports::All) => true,
+            (Exports::All, Exports::Names(names)) | (Exports::Names(names), Exports::All) => {
+                !names.is_empty()
+            }
+            (Exports::Names(these), Exports::Names(those)) => {
+                these.iter().any(|name| those.contains(name))
+            }
+        };
+        if iscsi.chap.is_none() || !share_a_disk {
+            return Vec::new();
+        }
+        vec![format!(
+            "NBD has no authentication: anyone who can reach {} can read and write disks that \
+             iSCSI protects with CHAP; restrict nbd.listen or nbd.exports",
+            nbd.listen
+        )]
+    }
+
+    fn check_gateways(&self) -> Result<(), ConfigError> {
+        let is_proxy = self.roles.contains(Roles::PROXY);
+        if let Some(iscsi) = &self.iscsi {
+            check_listen("iscsi.listen", &iscsi.listen)?;
+            check_advertise("iscsi.advertise", iscsi.advertise.as_deref())?;
+            check_exports("iscsi.exports", &iscsi.exports)?;
+            if !is_proxy {
+                return Err(wrong("iscsi.listen", 0, "a portal needs the role proxy"));
+            }
+        }
+        let Some(nbd) = &self.nbd else { return Ok(()) };
+        check_listen("nbd.listen", &nbd.listen)?;
+        check_advertise("nbd.advertise", nbd.advertise.as_deref())?;
+        check_exports("nbd.exports", &nbd.exports)?;
+        if !is_proxy {
+            return Err(wrong("nbd.listen", 0, "an NBD server needs the role proxy"));
+        }
+        let portal = self.iscsi.as_ref().map(|iscsi| &iscsi.listen);
+        for (key, taken) in [("listen", Some(&self.listen)), ("iscsi.listen", portal)] {
+            if taken == Some(&nbd.listen) && !nbd.listen.ends_with(":0") {
+                let problem = format!("{:?} is also `{key}`: choose another port", nbd.listen);
+                return Err(wrong("nbd.listen", 0, problem));
+            }
+        }
+        Ok(())
     }
 
     fn check_timing(&self) -> Result<(), ConfigError> {
@@ -135,10 +184,7 @@ impl NodeConfig {
                 return Err(wrong("seeds", position, problem));
             }
         }
-        match &self.iscsi {
-            Some(iscsi) => address("iscsi.listen", 0, &iscsi.listen, true),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     fn check_pools(&self) -> Result<(), ConfigError> {
@@ -179,21 +225,43 @@ impl NodeConfig {
         check_label("location.data_centre", data_centre)?;
         check_label("location.rack", rack)
     }
+}
 
-    /// What no disk can be called would be waited for in vain.
-    fn check_exports(&self) -> Result<(), ConfigError> {
-        let Some(Exports::Names(names)) = self.iscsi.as_ref().map(|iscsi| &iscsi.exports) else {
-            return Ok(());
-        };
-        for (position, name) in names.iter().enumerate() {
-            let wrong = |problem| wrong("iscsi.exports", position, problem);
-            check_disk_name(name).map_err(wrong)?;
-            if names[..position].contains(name) {
-                return Err(wrong(format!("{name:?} is listed twice")));
-            }
-        }
-        Ok(())
+fn check_listen(key: &'static str, address: &str) -> Result<(), ConfigError> {
+    check_address(address, true).map_err(|problem| wrong(key, 0, problem))
+}
+
+/// Clients are told to connect to this address, so it names one host and one port.
+fn check_advertise(key: &'static str, address: Option<&str>) -> Result<(), ConfigError> {
+    let Some(address) = address else {
+        return Ok(());
+    };
+    check_address(address, false).map_err(|problem| wrong(key, 0, problem))?;
+    // It goes into URLs and iSCSI text keys as it is.
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || ".-_:[]".contains(c);
+    if is_unspecified(address) || !address.chars().all(is_plain) {
+        let problem = format!(
+            "clients cannot connect to {address:?}: give the host name or IP address and the port \
+             at which they reach this node"
+        );
+        return Err(wrong(key, 0, problem));
     }
+    Ok(())
+}
+
+/// A name that no disk can have would never be exported.
+fn check_exports(key: &'static str, exports: &Exports) -> Result<(), ConfigError> {
+    let Exports::Names(names) = exports else {
+        return Ok(());
+    };
+    for (position, name) in names.iter().enumerate() {
+        let wrong = |problem| wrong(key, position, problem);
+        check_disk_name(name).map_err(wrong)?;
+        if names[..position].contains(name) {
+            return Err(wrong(format!("{name:?} is listed twice")));
+        }
+    }
+    Ok(())
 }
 
 /// What people read, on a terminal too.
@@ -250,7 +318,7 @@ mod tests {
     use hedgerow_protocol::Residence;
 
     use super::*;
-    use crate::config::{GroupTiming, IscsiConfig, PoolConfig, StoreScale};
+    use crate::config::{GroupTiming, IscsiConfig, NbdConfig, PoolConfig, StoreScale};
 
     fn sound() -> NodeConfig {
         NodeConfig {
@@ -272,6 +340,12 @@ mod tests {
                 listen: "127.0.0.1:2".into(),
                 exports: Exports::Names(vec!["a".into(), "b".into()]),
                 chap: None,
+                advertise: None,
+            }),
+            nbd: Some(NbdConfig {
+                listen: "127.0.0.1:3".into(),
+                exports: Exports::All,
+                advertise: None,
             }),
             shards: 4,
             timing: GroupTiming::default(),
@@ -392,6 +466,49 @@ mod tests {
         exports(&[&longest])(&mut config);
         assert_eq!(config.check(), Ok(()));
         assert!(hedgerow_iscsi::target_name(&longest).is_ok());
+    }
+
+    #[test]
+    fn a_gateway_advertises_an_address_that_clients_can_connect_to() {
+        for bad in [
+            "host",
+            "host:0",
+            "0.0.0.0:1",
+            "[::]:1",
+            "a,b:1",
+            "a\u{1b}:1",
+        ] {
+            refused("iscsi.advertise", 0, |config| {
+                config.iscsi.as_mut().unwrap().advertise = Some(bad.into());
+            });
+            refused("nbd.advertise", 0, |config| {
+                config.nbd.as_mut().unwrap().advertise = Some(bad.into());
+            });
+        }
+    }
+
+    #[test]
+    fn an_nbd_server_needs_a_proxy_and_an_address_of_its_own() {
+        for listen in ["nonsense", "127.0.0.1:1", "127.0.0.1:2"] {
+            refused("nbd.listen", 0, |config| {
+                config.nbd.as_mut().unwrap().listen = listen.into();
+            });
+        }
+        refused("nbd.listen", 0, |config| {
+            (config.iscsi, config.roles) = (None, Roles::HBLOCK);
+        });
+    }
+
+    #[test]
+    fn nbd_beside_chap_gets_a_warning_if_they_share_a_disk() {
+        let mut config = sound();
+        assert!(config.warnings().is_empty());
+        config.iscsi.as_mut().unwrap().chap = Some(("user".into(), "a long secret".into()));
+        assert!(config.warnings()[0].starts_with("NBD has no authentication"));
+        for (name, warnings) in [("b", 1), ("c", 0)] {
+            config.nbd.as_mut().unwrap().exports = Exports::Names(vec![name.into()]);
+            assert_eq!(config.warnings().len(), warnings, "{name}");
+        }
     }
 
     #[test]

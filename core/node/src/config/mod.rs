@@ -1,5 +1,5 @@
 //! What a node is told before it starts. Reading it from a file is the binary's matter, and what is
-//! allowed is said by `config_check.rs`.
+//! allowed is said by `check.rs`.
 
 pub(crate) mod background_knobs;
 pub(crate) mod check;
@@ -38,7 +38,7 @@ pub struct PoolConfig {
     pub capacity_bytes: u64,
 }
 
-/// Which disks a node exports over iSCSI.
+/// Which disks a gateway exports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Exports {
     /// Every disk of the cluster.
@@ -56,6 +56,24 @@ pub struct IscsiConfig {
     pub exports: Exports,
     /// CHAP user and secret that initiators must prove, if any.
     pub chap: Option<(String, String)>,
+    /// The `host:port` that SendTargets and URLs name, if not the one it listens at (NAT).
+    pub advertise: Option<String>,
+}
+
+/// The NBD server of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NbdConfig {
+    /// Where it listens.
+    pub listen: String,
+    /// What it exports.
+    pub exports: Exports,
+    /// The `host:port` that URLs name, if not the one it listens at (NAT).
+    pub advertise: Option<String>,
+}
+
+impl NbdConfig {
+    /// The port that IANA assigns to NBD.
+    pub const DEFAULT_PORT: u16 = 10809;
 }
 
 /// Periods of the Raft groups.
@@ -309,6 +327,8 @@ pub struct NodeConfig {
     pub pools: Vec<PoolConfig>,
     /// Its iSCSI portal, if it has one.
     pub iscsi: Option<IscsiConfig>,
+    /// Its NBD server, if it has one.
+    pub nbd: Option<NbdConfig>,
     /// How many shard groups a new cluster gets: a power of two.
     pub shards: u32,
     /// Periods of the Raft groups.

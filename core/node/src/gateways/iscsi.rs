@@ -513,6 +513,7 @@ mod tests {
             listen: String::new(),
             exports: Exports::All,
             chap: None,
+            advertise: None,
         };
         Catalog::new(env, proxy, iscsi)
     }

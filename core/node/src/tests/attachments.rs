@@ -14,6 +14,7 @@ async fn exported(stage: &Stage) -> (Arc<Catalog>, Arc<dyn BlockDevice>) {
         listen: String::new(),
         exports: Exports::All,
         chap: None,
+        advertise: None,
     };
     let catalog = Catalog::new(stage.env.clone(), stage.proxy.clone(), config);
     catalog.follow(&[demo()]);
