@@ -114,6 +114,9 @@ const EDGES: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
+/// Edges that only a crate's tests may have: here, for the in-memory network.
+const TEST_EDGES: &[(&str, &str)] = &[("hedgerow-nbd", "hedgerow-net")];
+
 /// Stands in [`EDGES`] for everything that `hedgerow-node` wires together.
 const CORES: &str = "the cores";
 const CORE_CRATES: &[&str] = &[
@@ -215,7 +218,8 @@ pub(super) fn edges(tree: &Tree) -> Vec<Finding> {
             continue;
         };
         for (kind, dependency, _) in manifest.dependencies() {
-            if own.contains(dependency) && !allowed.contains(dependency) {
+            let for_tests = kind == "dev-dependencies" && TEST_EDGES.contains(&(name, dependency));
+            if own.contains(dependency) && !allowed.contains(dependency) && !for_tests {
                 let text = format!("{name} may not depend on {dependency} ({kind})");
                 findings.push(manifest.finding(dependency, text));
             }

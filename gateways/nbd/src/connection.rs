@@ -1,0 +1,221 @@
+//! [`Connection`]: drives the transmission phase: one loop receives, one sends, and each request runs
+//! in a task of its own.
+//!
+//! Invariants: a request holds a share of the connection's budget from its header until its reply has
+//! been written, so a client that sends too much or reads nothing is only slowed down; the connection
+//! holds its disk until its last write has ended.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{Either, join, select};
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BoxFuture, Env, StreamWriter, event};
+use hedgerow_ports::BlockError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+use crate::ending::Ending;
+use crate::execute::{Executor, RETRY_TIMEOUT};
+use crate::input::Input;
+use crate::latch::Latch;
+use crate::order::{DiskOrder, Stall};
+use crate::transmission::{Export, Output};
+use crate::wire::{self, REQUEST_BYTES, Request, command};
+
+/// Bytes in flight on one connection: two of the largest requests.
+pub(crate) const BUDGET_BYTES: u32 = 2 * wire::PAYLOAD_BYTES_MAX;
+/// Requests in flight on one connection: twice the queue depth of Linux.
+pub(crate) const REQUESTS_MAX: u32 = 256;
+/// After `NBD_CMD_DISC`, how long outstanding requests have to finish and be answered.
+const DRAIN_TIMEOUT: Duration = RETRY_TIMEOUT.saturating_mul(2);
+/// The same when the server stops; requests end within milliseconds unless the cluster is down.
+pub(crate) const STOP_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// Failed requests are logged once in this period for each connection.
+const WARNING_PERIOD: Duration = Duration::from_secs(10);
+
+/// A reply, and the share of the budget that its request holds.
+type Reply = (Vec<Bytes>, OwnedSemaphorePermit);
+
+/// A client with an open disk.
+pub(crate) struct Connection {
+    pub(crate) env: Env,
+    /// The peer and the disk, for the log.
+    pub(crate) label: String,
+    pub(crate) client: String,
+    pub(crate) export: Export,
+    pub(crate) executor: Executor,
+    pub(crate) order: Arc<DiskOrder>,
+    pub(crate) closed: Latch<Ending>,
+    pub(crate) budget: Arc<Semaphore>,
+    pub(crate) last_warning: std::sync::Mutex<Option<hedgerow_env::Instant>>,
+}
+
+impl Connection {
+    /// Serves requests until the connection ends, and returns once none of them is running.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        (input, writer): (Input, Box<dyn StreamWriter>),
+        withdrawn: BoxFuture<'static, ()>,
+        stopping: &Latch<()>,
+    ) -> Ending {
+        self.order.supersede(&self.client, self.env.now());
+        let serving = async {
+            let exchange = std::pin::pin!(self.exchange(input, writer, stopping));
+            match select(withdrawn, exchange).await {
+                Either::Left(_) => Ending::Withdrawn,
+                Either::Right((ending, _)) => ending,
+            }
+        };
+        let (Ok(ending) | Err(ending)) = self.closed.unless_set(serving).await;
+        self.closed.set(ending.clone());
+        self.idle().await;
+        ending
+    }
+
+    async fn idle(&self) {
+        drop(self.budget.acquire_many(BUDGET_BYTES).await);
+    }
+
+    /// Owns the stream, which closes when this ends or is dropped.
+    async fn exchange(
+        self: &Arc<Self>,
+        mut input: Input,
+        writer: Box<dyn StreamWriter>,
+        stopping: &Latch<()>,
+    ) -> Ending {
+        // Bounded by the budget.
+        let (replies, queue) = mpsc::unbounded_channel();
+        let mut sending = std::pin::pin!(send(writer, queue));
+        let ending = {
+            let receiving = stopping.unless_set(self.receive(&mut input, replies));
+            match select(sending.as_mut(), std::pin::pin!(receiving)).await {
+                Either::Left((Err(ending), _)) => return ending,
+                Either::Left((Ok(()), _)) => unreachable!("the receiver keeps the queue open"),
+                Either::Right((Ok(ending), _)) => ending,
+                Either::Right((Err(()), _)) => Ending::Stopping,
+            }
+        };
+        let limit = match ending {
+            Ending::Disconnected => DRAIN_TIMEOUT,
+            Ending::Stopping => STOP_DRAIN_TIMEOUT,
+            _ => return ending,
+        };
+        // Outstanding requests are completed even if the client does not wait for the replies.
+        let _drained = self.env.timeout(limit, join(sending, self.idle())).await;
+        ending
+    }
+
+    async fn receive(
+        self: &Arc<Self>,
+        input: &mut Input,
+        replies: mpsc::UnboundedSender<Reply>,
+    ) -> Ending {
+        loop {
+            if let Err(ending) = self.receive_one(input, &replies).await {
+                return ending;
+            }
+        }
+    }
+
+    async fn receive_one(
+        self: &Arc<Self>,
+        input: &mut Input,
+        replies: &mpsc::UnboundedSender<Reply>,
+    ) -> Result<(), Ending> {
+        let request = Request::frame(&input.take(REQUEST_BYTES).await?)?;
+        if request.command == command::DISC {
+            return Err(Ending::Disconnected);
+        }
+        let share = self.reserve(&request).await;
+        let payload = input.take(wire::index(request.payload_bytes())).await?;
+        let steps = match self.export.plan(&request, &payload) {
+            Ok(steps) => steps,
+            Err(refusal) => {
+                drop(replies.send((refusal, share)));
+                return Ok(());
+            }
+        };
+        let ticket = self
+            .order
+            .enter(request.is_write().then(|| request.range()));
+        let (this, replies, arrived) = (Arc::clone(self), replies.clone(), self.env.now());
+        self.env.spawn("nbd-request", async move {
+            let perform = async {
+                this.executor
+                    .while_open(ticket.turn(&request.range()))
+                    .await?;
+                this.executor.run(&steps, arrived).await
+            };
+            if request.is_write() && active(Mutant::NbdWriteAcknowledgedEarly) {
+                this.answer(&request, Ok(Output::default()), share, &replies);
+                drop(perform.await);
+            } else {
+                this.answer(&request, perform.await, share, &replies);
+            }
+        });
+        Ok(())
+    }
+
+    /// Waits for the request's share of the budget; the minimum share limits the number of requests.
+    async fn reserve(&self, request: &Request) -> OwnedSemaphorePermit {
+        let bytes = request.buffer_bytes().max(BUDGET_BYTES / REQUESTS_MAX);
+        if let Ok(share) = Arc::clone(&self.budget).try_acquire_many_owned(bytes) {
+            return share;
+        }
+        let _stalled = self.order.stall(Stall {
+            client: self.client.clone(),
+            since: self.env.now(),
+            closed: self.closed.clone(),
+        });
+        let share = Arc::clone(&self.budget).acquire_many_owned(bytes).await;
+        share.expect("the budget is never closed")
+    }
+
+    fn answer(
+        &self,
+        request: &Request,
+        result: Result<Output, BlockError>,
+        share: OwnedSemaphorePermit,
+        replies: &mpsc::UnboundedSender<Reply>,
+    ) {
+        if let Err(error) = &result {
+            self.warn(request, error);
+        }
+        match self.export.reply(request, result) {
+            Ok(reply) => drop(replies.send((reply, share))),
+            Err(ending) => self.closed.set(ending),
+        }
+    }
+
+    fn warn(&self, request: &Request, error: &BlockError) {
+        let now = self.env.now();
+        let mut last = self.last_warning.lock().expect("no panic under this lock");
+        if *error == BlockError::Cancelled || last.is_some_and(|at| now < at + WARNING_PERIOD) {
+            return;
+        }
+        *last = Some(now);
+        let (label, length, offset) = (&self.label, request.length, request.offset);
+        let kind = if request.is_write() { "write" } else { "read" };
+        event!(
+            self.env,
+            Warn,
+            "nbd",
+            "{label}: {kind} of {length} bytes at {offset}: {error}"
+        );
+    }
+}
+
+/// Writes replies until no more can come. Those that are ready together leave in one write.
+async fn send(
+    mut writer: Box<dyn StreamWriter>,
+    mut queue: mpsc::UnboundedReceiver<Reply>,
+) -> Result<(), Ending> {
+    let mut batch = Vec::new();
+    while queue.recv_many(&mut batch, wire::index(REQUESTS_MAX)).await > 0 {
+        let parts = batch.iter_mut().flat_map(|(parts, _)| parts.drain(..));
+        writer.write(parts.collect()).await?;
+        batch.clear();
+    }
+    Ok(())
+}

@@ -1,0 +1,34 @@
+//! [`Ending`]: why a connection ends.
+
+use hedgerow_env::NetworkError;
+use thiserror::Error;
+
+/// Why a connection ends. Text from the peer appears only escaped.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub(crate) enum Ending {
+    #[error("the client disconnected")]
+    Disconnected,
+    #[error("{0}")]
+    Network(#[from] NetworkError),
+    #[error("the server is stopping")]
+    Stopping,
+    #[error("protocol violation: {0}")]
+    Malformed(String),
+    #[error("the handshake timed out")]
+    HandshakeTimeout,
+    #[error("{0}")]
+    Refused(String),
+    #[error("the disk is no longer exported")]
+    Withdrawn,
+    #[error("the outcome of a write is unknown")]
+    OutcomeUnknown,
+    #[error("the client reconnected while this connection was stalled")]
+    Superseded,
+}
+
+impl Ending {
+    /// Whether a healthy client and server come to this.
+    pub(crate) fn is_routine(&self) -> bool {
+        matches!(self, Self::Disconnected | Self::Network(_) | Self::Stopping)
+    }
+}

@@ -1,0 +1,290 @@
+//! [`NbdServer`]: accepts connections and drives each through its handshake, all through `Env`.
+//!
+//! Does not: decide anything about the protocol.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use hedgerow_env::{
+    BoxFuture, Env, Listener, NetworkError, Stream, StreamKind, StreamWriter, TaskHandle, event,
+};
+use hedgerow_ports::{BlockCatalog, BlockSession, DiskInfo, OpenError};
+use thiserror::Error;
+use tokio::sync::Semaphore;
+
+use crate::connection::{BUDGET_BYTES, Connection, STOP_DRAIN_TIMEOUT};
+use crate::ending::Ending;
+use crate::execute::Executor;
+use crate::handshake::{Action, Choice, Handshake};
+use crate::input::Input;
+use crate::latch::Latch;
+use crate::order::DiskOrder;
+use crate::transmission::Export;
+use crate::wire::{self, OPTION_HEADER_BYTES};
+
+/// The most connections at a time, to all disks together; further ones are closed at once.
+pub const CONNECTIONS_MAX: u32 = 512;
+
+/// A client that has not chosen an export by then gives up its place.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long an option waits for a starting node to learn the list of disks.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(20);
+/// The pause before the catalog is asked again, and after a failed accept (no descriptors).
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How long [`NbdServer::stop`] waits for connections to drain and cancel what is left.
+const STOP_TIMEOUT: Duration = STOP_DRAIN_TIMEOUT.saturating_mul(2);
+
+/// The server could not start.
+#[derive(Debug, Error)]
+pub enum ServerError {
+    /// Choose another address, or stop what uses it.
+    #[error("the NBD server cannot listen: {0}")]
+    Listen(#[from] NetworkError),
+}
+
+/// A running NBD server. Dropping it leaves it running; use [`NbdServer::stop`].
+pub struct NbdServer {
+    service: Arc<Service>,
+    address: String,
+    accept: TaskHandle,
+}
+
+/// What the connections of a server share.
+struct Service {
+    env: Env,
+    catalog: Arc<dyn BlockCatalog>,
+    places: Arc<Semaphore>,
+    orders: Mutex<BTreeMap<String, Weak<DiskOrder>>>,
+    stopping: Latch<()>,
+}
+
+/// The result of a handshake.
+struct Opened {
+    name: String,
+    session: BlockSession,
+    export: Export,
+}
+
+impl NbdServer {
+    /// Listens at `address` (`host:port`) and serves the disks of `catalog` under their names.
+    ///
+    /// # Errors
+    /// The address cannot be listened at.
+    pub async fn start(
+        env: &Env,
+        address: &str,
+        catalog: Arc<dyn BlockCatalog>,
+    ) -> Result<Self, ServerError> {
+        let listener = env.network().listen(address, StreamKind::Client).await?;
+        let address = listener.local_address();
+        event!(env, Info, "nbd", "listening at {address}");
+        let service = Arc::new(Service {
+            env: env.clone(),
+            catalog,
+            places: Arc::new(Semaphore::new(wire::index(CONNECTIONS_MAX))),
+            orders: Mutex::default(),
+            stopping: Latch::new(),
+        });
+        let accept = env.spawn("nbd-accept", Arc::clone(&service).accept(listener));
+        Ok(Self {
+            service,
+            address,
+            accept,
+        })
+    }
+
+    /// The address that the server really listens at.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Stops accepting and ends all connections; returns when they have ended, or after a second.
+    pub async fn stop(&self) {
+        let Service {
+            env,
+            places,
+            stopping,
+            ..
+        } = &*self.service;
+        self.accept.abort();
+        stopping.set(());
+        let ended = env.timeout(STOP_TIMEOUT, places.acquire_many(CONNECTIONS_MAX));
+        if ended.await.is_err() {
+            event!(env, Warn, "nbd", "some connections did not end in time");
+        }
+    }
+}
+
+impl Service {
+    async fn accept(self: Arc<Self>, mut listener: Box<dyn Listener>) {
+        let env = &self.env;
+        loop {
+            let stream = match listener.accept().await {
+                Ok(stream) => stream,
+                Err(error) => {
+                    event!(env, Warn, "nbd", "accept failed: {error}");
+                    env.sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+            };
+            let peer = stream.peer_address.clone();
+            let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+                event!(
+                    env,
+                    Warn,
+                    "nbd",
+                    "{peer}: refused: {CONNECTIONS_MAX} connections are open"
+                );
+                continue;
+            };
+            let service = Arc::clone(&self);
+            env.spawn("nbd-connection", async move {
+                let (Ok(ending) | Err(ending)) = service.serve(stream).await;
+                if ending.is_routine() {
+                    event!(service.env, Info, "nbd", "{peer} ends: {ending}");
+                } else {
+                    event!(service.env, Warn, "nbd", "{peer} ends: {ending}");
+                }
+                drop(place);
+            });
+        }
+    }
+
+    /// `Err` if the connection ended in its handshake.
+    async fn serve(&self, stream: Stream) -> Result<Ending, Ending> {
+        let (mut input, mut writer) = (Input::new(stream.reader), stream.writer);
+        let peer = &stream.peer_address;
+        let handshake = self.negotiate(&mut input, &mut *writer, peer);
+        let handshake = self.env.timeout(HANDSHAKE_TIMEOUT, handshake);
+        let opened = self.stopping.unless_set(handshake).await;
+        let opened = opened.map_err(|()| Ending::Stopping)?;
+        let Opened {
+            name,
+            session,
+            export,
+        } = opened.map_err(|_| Ending::HandshakeTimeout)??;
+        event!(self.env, Info, "nbd", "{peer} opened {name:?}");
+        let closed = Latch::new();
+        let connection = Arc::new(Connection {
+            env: self.env.clone(),
+            label: format!("{peer} on {name:?}"),
+            client: host_of(peer).to_owned(),
+            export,
+            executor: Executor::new(self.env.clone(), session.device, closed.clone()),
+            order: self.order_of(name),
+            closed,
+            budget: Arc::new(Semaphore::new(wire::index(BUDGET_BYTES))),
+            last_warning: Mutex::default(),
+        });
+        Ok(connection
+            .run((input, writer), session.withdrawn, &self.stopping)
+            .await)
+    }
+
+    async fn negotiate(
+        &self,
+        input: &mut Input,
+        writer: &mut dyn StreamWriter,
+        peer: &str,
+    ) -> Result<Opened, Ending> {
+        writer.write(vec![wire::greeting()]).await?;
+        let mut handshake = Handshake::new(&input.take(size_of::<u32>()).await?)?;
+        let mut warned = false;
+        loop {
+            let (option, length) = Handshake::header(&input.take(OPTION_HEADER_BYTES).await?)?;
+            let replies = match handshake.option(option, input.take(length).await?) {
+                Action::Reply(replies) => replies,
+                Action::Abort(reply) => {
+                    writer.write(vec![reply]).await?;
+                    return Err(Ending::Disconnected);
+                }
+                Action::List => Handshake::listed(self.ask(|| self.catalog.list()).await),
+                Action::Describe(choice) => match self.find(&choice.name).await {
+                    Ok(disk) => handshake.describe(&choice, &disk),
+                    Err(error) => choice.refuse(&error)?,
+                },
+                Action::Open(choice) => match self.open(&choice, host_of(peer)).await {
+                    Ok((session, disk)) => {
+                        let (replies, export) = handshake.accept(&choice, &disk);
+                        writer.write(replies).await?;
+                        let name = choice.name;
+                        return Ok(Opened {
+                            name,
+                            session,
+                            export,
+                        });
+                    }
+                    Err(error) => {
+                        let replies = choice.refuse(&error)?;
+                        if !std::mem::replace(&mut warned, true) {
+                            event!(self.env, Warn, "nbd", "{peer}: {}", choice.refusal(&error));
+                        }
+                        replies
+                    }
+                },
+            };
+            writer.write(replies).await?;
+        }
+    }
+
+    async fn open(
+        &self,
+        choice: &Choice,
+        client: &str,
+    ) -> Result<(BlockSession, DiskInfo), OpenError> {
+        let session = self.ask(|| self.catalog.open(&choice.name, client)).await?;
+        let description = match choice.wants_description {
+            true => self.find(&choice.name).await?.description,
+            false => String::new(),
+        };
+        let disk = DiskInfo {
+            name: choice.name.clone(),
+            description,
+            geometry: session.device.geometry(),
+        };
+        Ok((session, disk))
+    }
+
+    async fn find(&self, name: &str) -> Result<DiskInfo, OpenError> {
+        let disks = self.ask(|| self.catalog.list()).await?;
+        let disk = disks.into_iter().find(|disk| disk.name == name);
+        disk.ok_or(OpenError::NotFound)
+    }
+
+    /// Retries while the catalog is unavailable, because most clients do not.
+    async fn ask<T>(
+        &self,
+        question: impl Fn() -> BoxFuture<'static, Result<T, OpenError>>,
+    ) -> Result<T, OpenError> {
+        let give_up = self.env.now() + CATALOG_TIMEOUT;
+        loop {
+            match question().await {
+                Err(OpenError::Unavailable) if self.env.now() < give_up => {}
+                answer => return answer,
+            }
+            self.env.sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// The order of a disk lasts as long as any connection or write uses it.
+    fn order_of(&self, name: String) -> Arc<DiskOrder> {
+        let mut orders = self.orders.lock().expect("no panic under this lock");
+        orders.retain(|_, order| order.strong_count() > 0);
+        let entry = orders.entry(name).or_default();
+        let order = entry.upgrade().unwrap_or_default();
+        *entry = Arc::downgrade(&order);
+        order
+    }
+}
+
+/// The client's name: its IP address, the same whether an IPv4 or a dual-stack socket accepted it.
+pub(crate) fn host_of(peer: &str) -> &str {
+    let host = peer.rsplit_once(':').map_or(peer, |(host, _)| host);
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let mapped = host
+        .strip_prefix("::ffff:")
+        .filter(|rest| rest.contains('.'));
+    mapped.unwrap_or(host)
+}
