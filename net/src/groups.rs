@@ -6,24 +6,27 @@
 //!
 //! Invariant: [`GroupError::Unknown`] is answered when any attempt may have had an effect whose
 //! result was not seen; [`GroupError::Unavailable`] only when no attempt was ever accepted.
-//! Does not: decide what an outcome means, or cache answers. Questions to single nodes stand in `news`.
+//! Does not: decide what an outcome means, or cache answers.
 
 mod directory_update;
+mod disks;
+mod levels;
 mod relay;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, GroupId, Instant, NodeId};
 use hedgerow_protocol::{
     GroupBody, GroupMember, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer,
-    RootCommand, RootOutcome, RootQuery, RootReply, RootRequest, SERVICE_GROUP, ShardCommand,
-    ShardOutcome, ShardReply, ShardRequest, decode, encode,
+    RootCommand, RootOutcome, RootQuery, RootRefusal, RootReply, RootRequest, ShardCommand,
+    ShardOutcome, ShardReply, ShardRequest, decode,
 };
 
-use crate::{CallError, CallOptions, Directory, Lane, Message, Peer, RefusalCode, Rpc, ServiceId};
+use crate::{CallError, CallOptions, Directory, Lane, Peer, RefusalCode, Rpc};
+use levels::Encoded;
+pub use levels::FinaliseError;
 
 /// One attempt waits at most this long, so that a silent leader costs one attempt and not the call.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -140,10 +143,19 @@ impl GroupClient {
         command: RootCommand,
         timeout: Duration,
     ) -> Result<RootOutcome, GroupError> {
+        let needed = command.level();
         match self
             .root(RootRequest::Propose(vec![command]), timeout)
             .await?
         {
+            // The answer to the fallback: the leader is too old for the command.
+            RootReply::Answer(RootAnswer::Cluster(_)) if needed > 1 => {
+                let committed = 1;
+                Ok(RootOutcome::Refused(RootRefusal::FeatureLevel {
+                    needed,
+                    committed,
+                }))
+            }
             RootReply::Outcomes(mut outcomes) if outcomes.len() == 1 => Ok(outcomes.remove(0)),
             _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
         }
@@ -224,7 +236,7 @@ impl GroupClient {
         timeout: Duration,
     ) -> Result<GroupReply, GroupError> {
         let lane = lane_of(&body);
-        let head = encode(&GroupRequest { group, body });
+        let request = Encoded::new(&GroupRequest { group, body });
         let deadline = self.env.now() + timeout;
         let mut may_have_happened = false;
         let mut reason = String::from("no member of the group is known");
@@ -240,12 +252,13 @@ impl GroupClient {
                 }
                 hops -= 1;
                 let to = (group, &peer);
-                let attempt = match self.attempt(to, lane, head.clone(), deadline).await {
+                let attempt = match self.attempt(to, lane, &request, deadline).await {
                     Attempt::Redirected(leader)
                         if self.directory.is_silent(leader.node, self.env.now())
                             && !active(Mutant::UnreachedLeaderAwaited) =>
                     {
-                        self.attempt_through(&peer, &leader, &head, deadline).await
+                        self.attempt_through(&peer, &leader, &request.head, deadline)
+                            .await
                     }
                     attempt => attempt,
                 };
@@ -284,19 +297,15 @@ impl GroupClient {
         &self,
         (group, peer): (GroupId, &Peer),
         lane: Lane,
-        head: Bytes,
+        request: &Encoded,
         deadline: Instant,
     ) -> Attempt {
         let limit = deadline.since(self.env.now()).min(ATTEMPT_TIMEOUT);
-        let message = Message::new(head, Bytes::new());
         let options = CallOptions {
             lane,
             ..CallOptions::within(limit)
         };
-        let result = self
-            .rpc
-            .call_with(peer, ServiceId(SERVICE_GROUP), message, options)
-            .await;
+        let result = self.call_member(peer, request, options).await;
         let is_silent = matches!(
             result,
             Err(CallError::Unknown { .. } | CallError::Unreachable { .. })

@@ -23,10 +23,11 @@ impl VersionRange {
     /// What this build speaks. Each version is what the one before it is, and:
     ///
     /// - 2: a node answers `NodeRequest::News`;
-    /// - 3: it answers `NodeRequest::Relay`.
+    /// - 3: it answers `NodeRequest::Relay`;
+    /// - 4: it knows feature level 2, and answers questions on levels, options and usage.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 3,
+        newest: 4,
     };
 }
 

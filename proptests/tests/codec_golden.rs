@@ -1,21 +1,21 @@
 //! The codec of messages and stored values: round trips, refusals, and golden vectors.
 //!
-//! `golden/envelopes.txt` holds, for every enveloped kind and every variant below it, a value as
-//! Rust prints it and the bytes that it must have for ever under its kind and version. A change of
-//! an encoding fails here before it can meet bytes that were written by an older build.
+//! Each feature level has a file in `golden/`. It holds, for every enveloped kind and every variant
+//! below it, a value as Rust prints it and the bytes that it must have for ever. A change of an
+//! encoding fails here before it can meet bytes that were written by an older build.
 //!
-//! After adding a variant at the end of an enum, or a new kind, run the test once with
-//! `HEDGEROW_GOLDEN=write` and read the difference: only lines may have been added. Any other
-//! change needs a new version of its envelope that still reads the old one.
+//! The files of released levels never change. After appending a variant or a kind, run the test once
+//! with `HEDGEROW_GOLDEN=write`, which writes the file of the newest level again.
 
 use std::fmt::{Debug, Write as _};
 
 use hedgerow_proptests::{config, values};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BlobHeader, CodecError, DiskRecord, ENCODED_BYTES_MAX, Envelope,
-    GroupRecord, GroupReply, GroupRequest, HBlockReply, HBlockRequest, LogFetch, LogFetched,
-    NodeRecord, NodeReply, NodeRequest, Placement, QuietAnswers, QuietOffers, RootBatch,
-    RootOutcome, ShardBatch, ShardOutcome, ShardTable, SplitRecord, Topology, decode, encode,
+    AdminReply, AdminRequest, BlobHeader, ClientsRow, CodecError, DiskRecord, ENCODED_BYTES_MAX,
+    Envelope, GroupRecord, GroupReply, GroupRequest, HBlockReply, HBlockRequest, LogFetch,
+    LogFetched, NodeRecord, NodeReply, NodeRequest, OptionsRow, Placement, QuietAnswers,
+    QuietOffers, RootBatch, RootOutcome, ShardBatch, ShardOutcome, ShardTable, SplitRecord,
+    Topology, decode, encode,
 };
 use proptest::prelude::*;
 
@@ -28,7 +28,7 @@ macro_rules! for_each_kind {
             BlobHeader, Placement, GroupRecord, NodeRecord, DiskRecord, ShardTable, SplitRecord, Topology,
             ShardBatch, Vec<ShardOutcome>, RootBatch, Vec<RootOutcome>, HBlockRequest, HBlockReply,
             NodeRequest, NodeReply, AdminRequest, AdminReply, GroupRequest, GroupReply, LogFetch,
-            LogFetched, QuietOffers, QuietAnswers)
+            LogFetched, QuietOffers, QuietAnswers, OptionsRow, ClientsRow)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+
@@ -178,12 +178,14 @@ fn claimed_lengths_beyond_the_limit_are_refused() {
     }
 }
 
-const GOLDEN: &str = include_str!("../golden/envelopes.txt");
+/// The vectors of released feature levels.
+const RELEASED: &[&str] = &[include_str!("../golden/envelopes.txt")];
+/// Those of the newest level.
+const GOLDEN: &str = include_str!("../golden/envelopes-2.txt");
 
 const HEAD: &str = "\
 # Golden vectors of the codec (docs/format/envelope.md). A value as Rust prints it, then its bytes.
-# Made by tests/codec_golden.rs with HEDGEROW_GOLDEN=write. Lines are added, never changed: a line
-# that changes is an encoding that no longer reads what older builds wrote.
+# Made by tests/codec_golden.rs with HEDGEROW_GOLDEN=write. Frozen once its feature level is released.
 ";
 
 fn write_vectors<T: Envelope + Debug>(exemplars: &mut values::Exemplars, text: &mut String) {
@@ -196,15 +198,16 @@ fn write_vectors<T: Envelope + Debug>(exemplars: &mut values::Exemplars, text: &
 }
 
 /// The vectors of one kind as the file has them, in order.
-fn vectors_of<T: Envelope>() -> Vec<(&'static str, &'static str)> {
+fn vectors_of<T: Envelope>(file: &'static str) -> Vec<(&'static str, &'static str)> {
     let head = format!("## kind {} version {} ", T::KIND, T::VERSION);
-    let lines = GOLDEN.lines().skip_while(|line| !line.starts_with(&head));
+    let lines = file.lines().skip_while(|line| !line.starts_with(&head));
     let own: Vec<&str> = lines.skip(1).take_while(|line| !line.is_empty()).collect();
     own.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect()
 }
 
 fn check_vectors<T: Envelope + Debug>() {
-    let vectors = vectors_of::<T>();
+    let files = RELEASED.iter().chain([&GOLDEN]);
+    let vectors: Vec<_> = files.flat_map(|file| vectors_of::<T>(file)).collect();
     let name = short_name::<T>();
     assert!(!vectors.is_empty(), "{name} has no golden vector");
     for (printed, written) in vectors {
@@ -235,7 +238,7 @@ fn every_kind_and_variant_has_a_golden_vector() {
     let mut text = String::from(HEAD);
     for_each_kind!(write_vectors, &mut exemplars, &mut text);
     if std::env::var("HEDGEROW_GOLDEN").as_deref() == Ok("write") {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes.txt");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-2.txt");
         write_file(path, &text);
         return;
     }

@@ -387,6 +387,14 @@ catalogue! {
     NbdRequestOvertakesWrite = "nbd-request-overtakes-write",
     /// An NBD write of unknown outcome gets an error reply.
     NbdUnknownAnsweredAsFailed = "nbd-unknown-answered-as-failed",
+    /// A command is proposed before its feature level is committed.
+    FeatureLevelUnchecked = "feature-level-unchecked",
+    /// A new disk's identity does not depend on the cluster.
+    IdentityOmitsCluster = "identity-omits-cluster",
+    /// A protected disk is deleted or shrunk.
+    ProtectionIgnored = "protection-ignored",
+    /// A delayed change of a disk's options undoes a later one.
+    StaleOptionsApplied = "stale-options-applied",
 }
 
 #[cfg(feature = "mutants")]

@@ -100,6 +100,7 @@ impl NodeService {
             NodeRequest::Health => NodeReply::Healthy {
                 damaged: self.running.damaged(),
             },
+            NodeRequest::FeatureLevel => NodeReply::FeatureLevel(hedgerow_protocol::FEATURE_LEVEL),
             NodeRequest::Exports => NodeReply::Exports(self.running.exports()),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
         }

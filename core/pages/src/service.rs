@@ -8,7 +8,7 @@
 //! as unknown, never as failed; every queue is bounded, and a full one is refused as busy.
 //! Does not: look for leaders elsewhere (clients do), or keep state of its own beyond the queues.
 
-mod finalising;
+mod levels;
 mod placing;
 mod proposals;
 mod reads;
@@ -18,15 +18,14 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, GroupId, Instant};
-use hedgerow_net::{Caller, Directory, Message, Refusal, RefusalCode, Service};
+use hedgerow_net::{Caller, Directory, Message, Refusal, RefusalCode, Service, VersionRange};
 use hedgerow_protocol::{
-    GroupBody, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer, RootOutcome,
-    RootRefusal, RootReply, RootRequest, ShardOutcome, ShardRefusal, ShardReply, ShardRequest,
-    decode, encode,
+    GroupBody, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer, RootReply, RootRequest,
+    ShardRefusal, ShardReply, ShardRequest, decode, encode,
 };
 
 use crate::root::RootMachine;
-use crate::shard::{moving, query, split};
+use crate::shard::{ShardMachine, moving, query, split, usage};
 use crate::{GroupReplica, Leadership, ProposeError, StateError, View, root};
 
 use proposals::{Proposals, RootKind, ShardKind};
@@ -184,6 +183,12 @@ impl GroupService {
 
     /// Answers a request to a group; also for callers within the process.
     pub async fn answer(&self, request: GroupRequest) -> GroupReply {
+        self.answer_caller(request, VersionRange::SPOKEN.newest)
+            .await
+    }
+
+    /// Answers a caller that speaks the protocol `version`.
+    async fn answer_caller(&self, request: GroupRequest, version: u16) -> GroupReply {
         let GroupRequest { group, body } = request;
         let Some(replica) = self.0.replicas.replica(group) else {
             return GroupReply::NoSuchGroup {
@@ -201,6 +206,20 @@ impl GroupService {
             return GroupReply::Retired { is_gone };
         }
         let front = self.front(group);
+        if levels::needs_check(&body, version) {
+            let read = move |view: &dyn View, _index| match group {
+                ROOT_GROUP => RootMachine::feature_level(view),
+                _ => ShardMachine::feature_level(view),
+            };
+            match front.reads.linearizable(Arc::clone(&replica), read).await {
+                Ok(committed) => {
+                    if let Some(refusal) = levels::refusal(&body, version, committed) {
+                        return refusal;
+                    }
+                }
+                Err(failure) => return failure.into(),
+            }
+        }
         let answered = match body {
             GroupBody::Root(request) if group == ROOT_GROUP => {
                 answer_root(&front, replica, request)
@@ -224,7 +243,7 @@ impl GroupService {
 impl Service for GroupService {
     fn call(
         &self,
-        _caller: Caller,
+        caller: Caller,
         request: Message,
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
@@ -232,7 +251,7 @@ impl Service for GroupService {
         Box::pin(async move {
             let request: GroupRequest = decode(&request.head)
                 .map_err(|error| Refusal::new(RefusalCode::Malformed, error.to_string()))?;
-            let reply = service.answer(request).await;
+            let reply = service.answer_caller(request, caller.version).await;
             Ok(Message::new(encode(&reply), Bytes::new()))
         })
     }
@@ -245,13 +264,6 @@ async fn answer_root(
 ) -> Result<RootReply, Failure> {
     match request {
         RootRequest::Propose(commands) => {
-            if let Some(needed) = finalising::beyond_root(&commands) {
-                let read = |view: &dyn View, _index| RootMachine::feature_level(view);
-                let committed = front.reads.linearizable(replica, read).await?;
-                let refusal = RootRefusal::FeatureLevel { needed, committed };
-                let refused = vec![RootOutcome::Refused(refusal); commands.len()];
-                return Ok(RootReply::Outcomes(refused));
-            }
             let applied = front.root.propose(replica, commands).await?;
             Ok(RootReply::Outcomes(applied))
         }
@@ -284,10 +296,6 @@ impl Asked<'_> {
     async fn answer_shard(&self, request: ShardRequest) -> Result<ShardReply, Failure> {
         match request {
             ShardRequest::Propose(commands) => {
-                if let Some(needed) = finalising::beyond_shard(&commands) {
-                    let refused = ShardOutcome::Refused(ShardRefusal::FeatureLevel { needed });
-                    return Ok(ShardReply::Outcomes(vec![refused; commands.len()]));
-                }
                 let replica = Arc::clone(&self.replica);
                 let applied = self.front.shard.propose(replica, commands).await?;
                 Ok(ShardReply::Outcomes(applied))
@@ -373,6 +381,11 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         } => query::sparse(view, index, container, layer, first_block),
         ShardRequest::Holdings { store, after } => query::holdings(view, store, after),
         ShardRequest::Statistics => Ok(ShardReply::Statistics(query::statistics(view)?)),
+        ShardRequest::Usage {
+            family,
+            disk,
+            after,
+        } => usage::page(view, family, disk, after),
         ShardRequest::Moving { to, from } => moving::page(view, to, &from),
         ShardRequest::Propose(_)
         | ShardRequest::EnsurePlaced { .. }

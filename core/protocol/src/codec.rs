@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 /// The feature level that this build speaks. None above the level committed in a group's own log is
 /// ever proposed there.
-pub const FEATURE_LEVEL: u16 = 1;
+pub const FEATURE_LEVEL: u16 = 2;
 
 /// No encoded value may be larger: what exceeds it is refused before memory is set aside.
 /// Bulk bytes travel beside the encoded head, so that heads stay small.
@@ -21,7 +21,7 @@ pub const MAXIMUM_ENCODED_BYTES: usize = ENCODED_BYTES_MAX;
 pub trait Envelope: Serialize + DeserializeOwned {
     /// Distinguishes it from every other enveloped value; never reused.
     const KIND: u16;
-    /// Its present version; older ones must stay readable while a feature level allows them.
+    /// Its version. A released encoding never changes, so no kind has a second one.
     const VERSION: u16;
 }
 

@@ -66,6 +66,8 @@ pub enum NodeRequest {
         /// The request, encoded.
         request: Vec<u8>,
     },
+    /// The highest feature level that this node's build knows. Since protocol version 4.
+    FeatureLevel,
 }
 
 impl NodeRequest {
@@ -75,6 +77,7 @@ impl NodeRequest {
         match self {
             Self::News { .. } => 2,
             Self::Relay { .. } => 3,
+            Self::FeatureLevel => 4,
             _ => 1,
         }
     }
@@ -143,6 +146,8 @@ pub enum NodeReply {
         /// Whether the request may have had an effect.
         may_have_happened: bool,
     },
+    /// The highest feature level that this node's build knows.
+    FeatureLevel(u16),
 }
 
 envelope! {

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
 use crate::{
-    GroupMember, GroupRecord, MemberId, NodeRecord, NodeState, Policy, ShardTable, SplitRecord,
-    Topology,
+    ClientReport, DiskEntries, DiskOptions, GroupMember, GroupRecord, MemberId, NewDisk,
+    NodeRecord, NodeState, Policy, ShardTable, SplitRecord, Topology,
 };
 
 /// Default size of a container, in bytes.
@@ -282,6 +282,26 @@ pub enum RootCommand {
     /// An operator's decision that a node is to drain, or to drain no more, as long as no node has
     /// changed since the operator's node looked: a copy of it that comes late undoes nothing.
     Drain(Drain),
+    /// As [`RootCommand::CreateDisk`], with options.
+    CreateDiskWithOptions(NewDisk),
+    /// Replaces a disk's options by compare-and-set; a retry is answered as the first attempt was.
+    SetDiskOptions {
+        /// The disk.
+        disk: VirtualDiskId,
+        /// The revision of the options that the requester saw.
+        revision: u64,
+        /// The new options.
+        options: DiskOptions,
+    },
+    /// Records who has a session on a disk at one node.
+    ReportClients(ClientReport),
+    /// Lets clients of deleted disks use the disk that has their name now. Idempotent.
+    AdmitClients {
+        /// The present disk.
+        disk: VirtualDiskId,
+        /// The clients; `None` for all that are barred.
+        clients: Option<Vec<String>>,
+    },
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -386,6 +406,21 @@ pub enum RootRefusal {
         /// Its present index.
         index: u64,
     },
+    /// Lift the protection first.
+    #[error(
+        "disk {name} is protected against deleting and shrinking; \
+         `hedgerow disk set {name} --protect false` lifts that"
+    )]
+    Protected {
+        /// The disk's name.
+        name: String,
+    },
+    /// Read the options again.
+    #[error("the disk's options were changed meanwhile: they are at revision {revision}")]
+    OptionsChanged {
+        /// Their present revision.
+        revision: u64,
+    },
 }
 
 /// The result of a root command.
@@ -438,6 +473,13 @@ pub enum RootQuery {
     Cluster,
     /// The split that is under way.
     Split,
+    /// The committed feature level.
+    FeatureLevel,
+    /// Disks that are not being deleted, with their options and clients.
+    Entries {
+        /// Only the disk of this name.
+        name: Option<String>,
+    },
 }
 
 /// A floor or drop that some shards have not applied.
@@ -468,6 +510,10 @@ pub enum RootAnswer {
     Cluster(Option<ClusterId>),
     /// The split that is under way.
     Split(Option<SplitRecord>),
+    /// The committed feature level.
+    FeatureLevel(u16),
+    /// Disks with their options and clients.
+    Entries(DiskEntries),
 }
 
 /// A request to the root's leader.

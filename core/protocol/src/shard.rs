@@ -618,6 +618,15 @@ pub enum ShardRequest {
         /// Where the page begins; empty: at the first row.
         from: Vec<u8>,
     },
+    /// One page of the space that a disk takes in this shard.
+    Usage {
+        /// The disk's family.
+        family: FamilyId,
+        /// The disk.
+        disk: VirtualDiskId,
+        /// Where the page before ended.
+        after: Option<BlobName>,
+    },
 }
 
 /// Counters of a shard.
@@ -694,6 +703,13 @@ pub enum ShardReply {
         rows: Vec<(Vec<u8>, Vec<u8>)>,
         /// Where the next page begins; none after the last.
         next: Option<Vec<u8>>,
+    },
+    /// To `Usage`.
+    Usage {
+        /// The sums of this page.
+        usage: crate::DiskUsage,
+        /// Where to go on; `None` after the last page.
+        next: Option<BlobName>,
     },
 }
 

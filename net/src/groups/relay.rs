@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{Instant, NodeId};
-use hedgerow_protocol::{GroupMember, NodeReply, NodeRequest, SERVICE_GROUP};
+use hedgerow_protocol::{GroupMember, GroupRequest, NodeReply, NodeRequest, decode};
 
-use super::{Attempt, GroupClient};
-use crate::{CallError, CallOptions, Message, Peer, RefusalCode, ServiceId};
+use super::{Attempt, Encoded, GroupClient};
+use crate::{CallError, CallOptions, Peer, RefusalCode};
 
 /// A node that gave no answer is asked through others for so long, and then once more by itself.
 const SILENCE: Duration = Duration::from_secs(10);
@@ -57,11 +57,11 @@ impl GroupClient {
     pub async fn pass_on(&self, to: &GroupMember, request: Vec<u8>) -> NodeReply {
         let address = self.directory.address_of(to.node);
         let peer = Peer::new(address.unwrap_or_else(|| to.address.clone()), to.node);
-        let message = Message::new(request, Bytes::new());
-        let options = CallOptions::within(PASSING_TIMEOUT);
-        let asked = self
-            .rpc
-            .call_with(&peer, ServiceId(SERVICE_GROUP), message, options);
+        let request = match decode::<GroupRequest>(&request) {
+            Ok(request) => Encoded::new(&request),
+            Err(_) => Encoded::opaque(request.into()),
+        };
+        let asked = self.call_member(&peer, &request, CallOptions::within(PASSING_TIMEOUT));
         let error = match asked.await {
             Ok(reply) => return NodeReply::Relayed(reply.head.to_vec()),
             Err(error) => error,

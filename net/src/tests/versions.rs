@@ -1,8 +1,10 @@
 //! Nodes of several releases: each is asked in the way that it knows, whatever it ran as before.
 
-use hedgerow_env::MapEpoch;
+use hedgerow_env::{MapEpoch, VirtualDiskId};
 use hedgerow_protocol::{
-    NodeReply, NodeRequest, SERVICE_NODE, ShardTable, Topology, decode, encode,
+    GroupBody, GroupMember, GroupRecord, GroupReply, GroupRequest, MemberId, NodeReply,
+    NodeRequest, ROOT_GROUP, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal,
+    RootReply, RootRequest, SERVICE_GROUP, SERVICE_NODE, ShardTable, Topology, decode, encode,
 };
 
 use super::*;
@@ -109,4 +111,66 @@ async fn a_request_of_a_newer_version_is_not_sent_to_an_earlier_release() {
         "{outcome:?}"
     );
     assert_eq!(echo.begun(), 0);
+}
+
+/// The root's leader of an earlier release: it cannot decode the requests of later ones.
+struct EarlierRoot;
+
+impl Service for EarlierRoot {
+    fn call(
+        &self,
+        _caller: Caller,
+        request: Message,
+        _deadline: Instant,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        let answer = match decode::<GroupRequest>(&request.head).unwrap().body {
+            GroupBody::Root(RootRequest::Query(RootQuery::Cluster)) => RootAnswer::Cluster(None),
+            GroupBody::Root(RootRequest::Query(RootQuery::Disks)) => RootAnswer::Disks(Vec::new()),
+            other => panic!("sent to an earlier release: {other:?}"),
+        };
+        let reply = GroupReply::Root(RootReply::Answer(answer));
+        Box::pin(async move { Ok(Message::new(encode(&reply), Bytes::new())) })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_of_an_earlier_release_stands_for_feature_level_1() {
+    let mut cluster = Cluster::new();
+    let client = cluster.node(1).await;
+    cluster.config.versions = EARLIER;
+    let leader = cluster.node(2).await;
+    leader.serve(ServiceId(SERVICE_GROUP), Arc::new(EarlierRoot));
+    let directory = Arc::new(Directory::new(Vec::new()));
+    directory.bootstrap_root(GroupRecord {
+        group: ROOT_GROUP,
+        members: vec![GroupMember {
+            member: MemberId::default(),
+            node: NodeId(2),
+            address: peer(2).address,
+        }],
+    });
+    let groups = GroupClient::new(cluster.env.clone(), client, directory);
+
+    assert_eq!(groups.node_level(&peer(2), SECOND).await, Some(1));
+    assert_eq!(groups.feature_level(SECOND).await, Ok(1));
+    assert_eq!(
+        groups
+            .disk_entries(None, SECOND)
+            .await
+            .unwrap()
+            .feature_level,
+        1
+    );
+    let command = RootCommand::AdmitClients {
+        disk: VirtualDiskId(1),
+        clients: None,
+    };
+    let refusal = RootRefusal::FeatureLevel {
+        needed: 2,
+        committed: 1,
+    };
+    assert_eq!(
+        groups.root_command(command, SECOND).await,
+        Ok(RootOutcome::Refused(refusal))
+    );
 }

@@ -174,7 +174,8 @@ impl Drivers {
 
     /// Floors, drops and the first shards.
     pub(super) async fn root_work(self) {
-        let mut alive = (0, BTreeSet::new());
+        // The shards that were seen alive and at the root's level, under this term and level.
+        let mut alive = ((0, 0), BTreeSet::new());
         // The term and the applied index at which there was last nothing to do.
         let mut at_rest = None;
         loop {
@@ -186,10 +187,14 @@ impl Drivers {
             if at_rest == Some(now) {
                 continue;
             }
-            if alive.0 != term {
-                alive = (term, BTreeSet::new());
+            let level = self.root_answer(&replica, RootQuery::FeatureLevel).await;
+            let Some(RootAnswer::FeatureLevel(level)) = level else {
+                continue;
+            };
+            if alive.0 != (term, level) {
+                alive = ((term, level), BTreeSet::new());
             }
-            let mut rests = self.shards(&replica, &mut alive.1).await;
+            let mut rests = self.shards(&replica, level, &mut alive.1).await;
             let floors = self.root_answer(&replica, RootQuery::PendingFloors).await;
             rests &= floors == Some(RootAnswer::Pending(Vec::new()));
             if let Some(RootAnswer::Pending(work)) = floors {
@@ -283,9 +288,14 @@ impl Drivers {
         }
     }
 
-    /// Makes the shards once, and starts those that nobody has seen alive in this term. Whether all
-    /// have been.
-    async fn shards(&self, replica: &Arc<dyn GroupReplica>, alive: &mut BTreeSet<GroupId>) -> bool {
+    /// Creates the shards once, starts those that are not in `alive`, and raises them to the root's
+    /// feature `level`. Returns whether all are done.
+    async fn shards(
+        &self,
+        replica: &Arc<dyn GroupReplica>,
+        level: u16,
+        alive: &mut BTreeSet<GroupId>,
+    ) -> bool {
         let Some(RootAnswer::Table(table)) = self.root_answer(replica, RootQuery::Table).await
         else {
             return false;
@@ -306,12 +316,22 @@ impl Drivers {
         }
         let shards = table.distinct().into_iter();
         let unseen = shards.filter(|shard| !alive.contains(&shard.group));
-        let started = join_all(unseen.map(|shard| self.start_shard(shard, &topology, &table)));
+        let started = join_all(unseen.map(|shard| async {
+            let group = self.start_shard(shard, &topology, &table).await?;
+            self.raise_level(group, level).await.then_some(group)
+        }));
         alive.extend(started.await.into_iter().flatten());
         table
             .shards
             .iter()
             .all(|shard| alive.contains(&shard.group))
+    }
+
+    /// Commits the root's level in a shard: a new cluster's shards begin at level 1, and a split may
+    /// have made one while the cluster was upgraded.
+    async fn raise_level(&self, group: GroupId, feature_level: u16) -> bool {
+        let command = ShardCommand::Finalise { feature_level };
+        feature_level == 1 || self.shard_command(group, command).await == Some(ShardOutcome::Done)
     }
 
     /// Answers the shard when it answers; else has its members started, and one of them begin the

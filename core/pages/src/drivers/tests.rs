@@ -23,8 +23,9 @@ use hedgerow_protocol::{
 };
 
 use super::{DriverConfig, Drivers};
-use crate::service::GroupService;
 use crate::service::fake::{FakeReplica, FakeReplicas, only_member};
+use crate::service::{GroupService, Replicas, read_local};
+use crate::shard::ShardMachine;
 
 const ADDRESS: &str = "node1:700";
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -282,6 +283,27 @@ async fn shards_come_up_by_themselves_after_bootstrap() {
             .await;
         assert_eq!(outcome, ShardOutcome::Done);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shards_are_raised_to_the_level_of_the_root() {
+    let cluster = Cluster::start().await;
+    cluster.seconds(4).await;
+    let levels = || async {
+        let mut levels = Vec::new();
+        for group in [GroupId(1), GroupId(2)] {
+            let replica = Replicas::replica(&*cluster.replicas, group).unwrap();
+            let read = read_local(&replica, |view, _| ShardMachine::feature_level(view));
+            levels.push(read.await.unwrap());
+        }
+        levels
+    };
+    assert_eq!(levels().await, [1, 1]);
+    cluster
+        .root(RootCommand::Finalise { feature_level: 2 })
+        .await;
+    cluster.seconds(2).await;
+    assert_eq!(levels().await, [2, 2]);
 }
 
 #[tokio::test(start_paused = true)]

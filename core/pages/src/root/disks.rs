@@ -6,12 +6,15 @@
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{FamilyId, Generation, GroupId, LayerId, TenantId, VirtualDiskId};
-use hedgerow_protocol::{DiskRecord, DiskState, Policy, RootOutcome, RootRefusal, check_disk_name};
+use hedgerow_protocol::{
+    DiskRecord, DiskState, NewDisk, Policy, RootOutcome, RootRefusal, check_disk_name,
+};
 
 use super::cluster::invalid;
 use super::keys::{self, Counter};
 use super::leases::floor_pending;
 use super::tables::{self, Stop};
+use super::{clients, options};
 use crate::Update;
 
 /// Longest description, in bytes.
@@ -21,16 +24,6 @@ pub const DESCRIPTION_BYTES_MAX: usize = 1024;
 pub const MAXIMUM_DESCRIPTION_BYTES: usize = DESCRIPTION_BYTES_MAX;
 /// Containers lie between these sizes; blocks within one are numbered by 32 bits of 512 bytes.
 pub const CONTAINER_BYTES: std::ops::RangeInclusive<u64> = (1 << 20)..=(1 << 36);
-
-/// A disk that someone asks for.
-pub(super) struct Wish<'a> {
-    pub(super) nonce: u64,
-    pub(super) name: &'a str,
-    pub(super) size_bytes: u64,
-    pub(super) container_bytes: u64,
-    pub(super) policy: &'a Policy,
-    pub(super) description: &'a str,
-}
 
 fn check_size(size_bytes: u64, container_bytes: u64, policy: &Policy) -> Result<(), RootRefusal> {
     let block = u64::from(policy.block_size);
@@ -47,19 +40,20 @@ fn check_size(size_bytes: u64, container_bytes: u64, policy: &Policy) -> Result<
     Ok(())
 }
 
-fn check_wish(wish: &Wish<'_>) -> Result<(), RootRefusal> {
-    check_disk_name(wish.name).map_err(invalid)?;
-    wish.policy.check().map_err(invalid)?;
-    if !CONTAINER_BYTES.contains(&wish.container_bytes) || !wish.container_bytes.is_power_of_two() {
+fn check_new(new: &NewDisk) -> Result<(), RootRefusal> {
+    check_disk_name(&new.name).map_err(invalid)?;
+    new.policy.check().map_err(invalid)?;
+    options::check(&new.options)?;
+    if !CONTAINER_BYTES.contains(&new.container_bytes) || !new.container_bytes.is_power_of_two() {
         return Err(invalid(format!(
             "container size {}: use a power of two from {} to {} bytes",
-            wish.container_bytes,
+            new.container_bytes,
             CONTAINER_BYTES.start(),
             CONTAINER_BYTES.end()
         )));
     }
-    check_size(wish.size_bytes, wish.container_bytes, wish.policy)?;
-    if wish.description.len() > DESCRIPTION_BYTES_MAX {
+    check_size(new.size_bytes, new.container_bytes, &new.policy)?;
+    if new.description.len() > DESCRIPTION_BYTES_MAX {
         return Err(invalid(format!(
             "the description is longer than {DESCRIPTION_BYTES_MAX} bytes"
         )));
@@ -67,20 +61,20 @@ fn check_wish(wish: &Wish<'_>) -> Result<(), RootRefusal> {
     Ok(())
 }
 
-/// `CreateDisk`.
-pub(super) fn create(state: &mut dyn Update, wish: &Wish<'_>) -> Result<RootOutcome, Stop> {
-    let creation = keys::creation(wish.nonce);
+/// `CreateDisk`, `CreateDiskWithOptions`.
+pub(super) fn create(state: &mut dyn Update, new: &NewDisk) -> Result<RootOutcome, Stop> {
+    let creation = keys::creation(new.nonce);
     if let Some(made) = tables::read_number(state, &creation)?
         && let Some(record) = tables::disk(state, VirtualDiskId(made))?
         && !active(Mutant::CreationNotRemembered)
     {
         return Ok(RootOutcome::Disk(record));
     }
-    check_wish(wish)?;
-    let name_key = keys::name(wish.name);
+    check_new(new)?;
+    let name_key = keys::name(&new.name);
     if state.get(&name_key)?.is_some() {
         return Err(RootRefusal::NameTaken {
-            name: wish.name.to_owned(),
+            name: new.name.clone(),
         }
         .into());
     }
@@ -88,22 +82,23 @@ pub(super) fn create(state: &mut dyn Update, wish: &Wish<'_>) -> Result<RootOutc
     let record = DiskRecord {
         disk: VirtualDiskId(disk),
         family: FamilyId(tables::next_number(state, Counter::Family)?),
-        name: wish.name.to_owned(),
-        size_bytes: wish.size_bytes,
-        container_bytes: wish.container_bytes,
-        policy: wish.policy.clone(),
+        name: new.name.clone(),
+        size_bytes: new.size_bytes,
+        container_bytes: new.container_bytes,
+        policy: new.policy.clone(),
         layers: vec![LayerId(tables::next_number(state, Counter::Layer)?)],
         generation: Generation(1),
         attachments: Vec::new(),
         state: DiskState::Ready,
         tenant: TenantId(0),
         qos_class: 0,
-        description: wish.description.to_owned(),
+        description: new.description.clone(),
     };
     tables::write_disk(state, &record)?;
+    options::create(state, record.disk, &new.options)?;
     tables::write_number(state, &name_key, disk)?;
     tables::write_number(state, &creation, disk)?;
-    tables::write_number(state, &keys::nonce_of(record.disk), wish.nonce)?;
+    tables::write_number(state, &keys::nonce_of(record.disk), new.nonce)?;
     Ok(RootOutcome::Disk(record))
 }
 
@@ -130,6 +125,7 @@ pub(super) fn resize_unseen(
         grow(&record, tables::read_number(state, &keys::cut(disk))?)?;
     }
     if size_bytes < record.size_bytes {
+        options::check_unprotected(state, &record)?;
         record.generation.0 += 1;
     }
     if size_bytes != record.size_bytes {
@@ -157,6 +153,7 @@ pub(super) fn resize(
             grow(&record, cut)?;
             record.size_bytes = size_bytes;
         } else {
+            options::check_unprotected(state, &record)?;
             // Of two cuts the farther end counts: nothing between them was zeroed.
             cut = cut.max(Some(record.size_bytes));
             cut_to(state, &mut record, size_bytes, cut)?;
@@ -237,6 +234,7 @@ pub(super) fn delete(state: &mut dyn Update, disk: VirtualDiskId) -> Result<Root
     if record.state == DiskState::Deleting {
         return Ok(RootOutcome::Disk(record));
     }
+    options::check_unprotected(state, &record)?;
     state.delete(&keys::name(&record.name))?;
     for attachment in std::mem::take(&mut record.attachments) {
         state.delete(&keys::attached(attachment.session, disk))?;
@@ -285,6 +283,10 @@ fn forget(state: &mut dyn Update, disk: VirtualDiskId) -> Result<(), Stop> {
         state.delete(&key)?;
     }
     state.delete(&keys::cut(disk))?;
+    if let Some(record) = tables::disk(state, disk)? {
+        clients::forget(state, &record)?;
+    }
+    state.delete(&keys::options(disk))?;
     state.delete(&keys::disk(disk))?;
     Ok(())
 }

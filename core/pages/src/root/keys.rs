@@ -23,6 +23,8 @@
 //! | 19 start | node, system store | its newest start count |
 //! | 20 split | | the split that is under way |
 //! | 21 newest attach | disk, node, incarnation | the highest nonce that was granted |
+//! | 22 options | disk | options row |
+//! | 23 clients | name, a zero byte, disk, node | clients row |
 
 use hedgerow_env::{GroupId, NodeId, StoreId, VirtualDiskId};
 use hedgerow_protocol::ProxySession;
@@ -207,4 +209,18 @@ pub(super) fn feature() -> Vec<u8> {
 
 pub(super) fn offered(group: GroupId, store: StoreId) -> Vec<u8> {
     Put::new(17).u32(group.0).u64(store.0).done()
+}
+
+pub(super) fn options(disk: VirtualDiskId) -> Vec<u8> {
+    Put::new(22).u64(disk.0).done()
+}
+
+/// The zero byte, which no name contains, keeps a name from being a prefix of a longer one.
+pub(super) fn clients_of(name: &str) -> Vec<u8> {
+    Put::new(23).bytes(name.as_bytes()).u8(0).done()
+}
+
+pub(super) fn clients(name: &str, disk: VirtualDiskId, node: NodeId) -> Vec<u8> {
+    let key = Put::value().bytes(&clients_of(name));
+    key.u64(disk.0).u64(node.0).done()
 }

@@ -1,10 +1,12 @@
 //! [`RootMachine`]: the commands of one log entry, in order.
 
 use bytes::Bytes;
-use hedgerow_protocol::{RootBatch, RootCommand, RootOutcome, decode, encode};
+use hedgerow_protocol::{
+    DiskOptions, NewDisk, RootBatch, RootCommand, RootOutcome, decode, encode,
+};
 
 use super::tables::{self, Stop};
-use super::{cluster, disks, keys, leases, split};
+use super::{clients, cluster, disks, keys, leases, options, split};
 use crate::state::check_level;
 use crate::{Machine, StateError, Update, View};
 
@@ -38,9 +40,7 @@ impl RootMachine {
     /// # Errors
     /// [`StateError`].
     pub fn feature_level(view: &dyn View) -> Result<u16, StateError> {
-        let level = tables::read_number(view, &keys::feature())?.unwrap_or(1);
-        u16::try_from(level)
-            .map_err(|_| StateError::Damaged(format!("{level} is no feature level")))
+        tables::feature_level(view)
     }
 }
 
@@ -69,15 +69,37 @@ fn create_disk(state: &mut dyn Update, command: &RootCommand) -> Result<RootOutc
     else {
         unreachable!("called for this command alone");
     };
-    let wish = disks::Wish {
+    let new = NewDisk {
         nonce: *nonce,
-        name,
+        name: name.clone(),
         size_bytes: *size_bytes,
         container_bytes: *container_bytes,
-        policy,
-        description,
+        policy: policy.clone(),
+        description: description.clone(),
+        options: DiskOptions::default(),
     };
-    disks::create(state, &wish)
+    disks::create(state, &new)
+}
+
+/// The commands on a disk's options and clients.
+fn apply_options(state: &mut dyn Update, command: &RootCommand) -> Result<RootOutcome, Stop> {
+    match command {
+        RootCommand::CreateDiskWithOptions(new) => disks::create(state, new),
+        RootCommand::SetDiskOptions {
+            disk,
+            revision,
+            options,
+        } => {
+            let record = disks::ready(state, *disk)?;
+            options::set(state, record, *revision, options)
+        }
+        RootCommand::ReportClients(report) => clients::report(state, report),
+        RootCommand::AdmitClients { disk, clients } => {
+            let record = disks::ready(state, *disk)?;
+            clients::admit(state, record, clients.as_deref())
+        }
+        _ => unreachable!("called for these commands alone"),
+    }
 }
 
 fn apply_one(
@@ -150,6 +172,10 @@ fn apply_one(
         RootCommand::SplitShard { group, epoch } => split::begin(state, *group, *epoch),
         RootCommand::ShardOpened { group } => split::opened(state, *group),
         RootCommand::SplitDone { group } => split::done(state, *group),
+        RootCommand::CreateDiskWithOptions(_)
+        | RootCommand::SetDiskOptions { .. }
+        | RootCommand::ReportClients(_)
+        | RootCommand::AdmitClients { .. } => apply_options(state, command),
     }
 }
 

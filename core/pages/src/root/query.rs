@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use hedgerow_env::{GroupId, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, DiskState, PendingShardWork, RootAnswer, RootQuery, ShardTable, Topology,
+    DiskEntries, DiskEntry, DiskRecord, DiskState, Extensions, PendingShardWork, RootAnswer,
+    RootQuery, ShardTable, Topology,
 };
 
-use super::{keys, tables};
+use super::{clients, keys, options, tables};
 use crate::{StateError, View};
 
 /// Answers `query`.
@@ -31,6 +32,8 @@ pub fn answer(view: &dyn View, query: &RootQuery) -> Result<RootAnswer, StateErr
         RootQuery::PendingDrops => RootAnswer::Pending(pending(view, keys::PENDING_DROP)?),
         RootQuery::Cluster => RootAnswer::Cluster(tables::cluster(view)?),
         RootQuery::Split => RootAnswer::Split(tables::split(view)?),
+        RootQuery::FeatureLevel => RootAnswer::FeatureLevel(tables::feature_level(view)?),
+        RootQuery::Entries { name } => RootAnswer::Entries(entries(view, name.as_deref())?),
     })
 }
 
@@ -69,6 +72,31 @@ fn disk_by_name(view: &dyn View, name: &str) -> Result<Option<DiskRecord>, State
     };
     let record = tables::disk(view, VirtualDiskId(disk))?;
     Ok(record.filter(|record| record.state == DiskState::Ready))
+}
+
+fn entries(view: &dyn View, name: Option<&str>) -> Result<DiskEntries, StateError> {
+    let records = match name {
+        Some(name) => disk_by_name(view, name)?.into_iter().collect(),
+        None => disks(view)?,
+    };
+    let entry = |record: DiskRecord| {
+        let row = options::read(view, record.disk)?;
+        let mut entry = DiskEntry {
+            options: row.options,
+            revision: row.revision,
+            ..record.into()
+        };
+        clients::fill(view, &mut entry)?;
+        Ok(entry)
+    };
+    Ok(DiskEntries {
+        feature_level: tables::feature_level(view)?,
+        entries: records
+            .into_iter()
+            .map(entry)
+            .collect::<Result<_, StateError>>()?,
+        extensions: Extensions::default(),
+    })
 }
 
 /// Disks with floors or drops outstanding, each with the shards that still have to.

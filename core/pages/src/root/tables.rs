@@ -89,6 +89,12 @@ pub(super) fn cluster(view: &dyn View) -> Result<Option<ClusterId>, StateError> 
     Ok(Some(cluster))
 }
 
+/// The feature level that the root's log has committed.
+pub(super) fn feature_level(view: &dyn View) -> Result<u16, StateError> {
+    let level = read_number(view, &keys::feature())?.unwrap_or(1);
+    u16::try_from(level).map_err(|_| StateError::Damaged(format!("{level} is no feature level")))
+}
+
 pub(super) fn table(view: &dyn View) -> Result<ShardTable, StateError> {
     Ok(read(view, &keys::table())?.unwrap_or_default())
 }

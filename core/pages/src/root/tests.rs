@@ -17,6 +17,7 @@ use crate::{Machine, MemoryState, StateError};
 
 mod draining;
 mod leases;
+mod options;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 

@@ -65,6 +65,10 @@ impl Kind for RootKind {
         match command {
             RootCommand::Initialise { nodes, .. } => 2048 * (nodes.len() + 1),
             RootCommand::CreateShards { shards } => 2048 * (shards.len() + 1),
+            RootCommand::ReportClients(report) => 2048 + 256 * report.clients.len(),
+            RootCommand::AdmitClients { clients, .. } => {
+                2048 + 256 * clients.iter().flatten().count()
+            }
             _ => 2048,
         }
     }

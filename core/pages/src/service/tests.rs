@@ -9,8 +9,8 @@ use hedgerow_env::{
 };
 use hedgerow_net::testing::MemoryNetwork;
 use hedgerow_protocol::{
-    Location, MemberState, NodeRecord, NodeState, Policy, Residence, Roles, ShardCommand,
-    ShardOutcome, ShardRefusal, StoreRecord, Topology,
+    Location, MemberState, NodeRecord, NodeState, Policy, Residence, Roles, RootCommand,
+    RootOutcome, RootRefusal, ShardCommand, ShardOutcome, ShardRefusal, StoreRecord, Topology,
 };
 
 use super::fake::{FakeReplica, FakeReplicas, ROUND_TRIP, only_member};
@@ -174,6 +174,61 @@ async fn a_level_beyond_the_build_is_refused_before_it_is_proposed() {
     let reply = node.shard(ShardRequest::Propose(commands)).await;
     assert_eq!(reply, ShardReply::Outcomes(vec![refused; 2]));
     assert_eq!(node.replica.entries.load(Ordering::SeqCst), 0);
+}
+
+/// The root's answer to one command from a caller that speaks the protocol `version`.
+async fn root_outcome(service: &GroupService, version: u16, command: RootCommand) -> RootOutcome {
+    let request = GroupRequest {
+        group: ROOT_GROUP,
+        body: GroupBody::Root(RootRequest::Propose(vec![command])),
+    };
+    match service.answer_caller(request, version).await {
+        GroupReply::Root(RootReply::Outcomes(mut outcomes)) => outcomes.remove(0),
+        other => panic!("expected outcomes, got {other:?}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_root_takes_new_commands_after_finalising_and_old_callers_before() {
+    let env = MemoryNetwork::new(1).env();
+    let replica = FakeReplica::new(&env, ROOT_GROUP, "node1:1");
+    let replicas = Arc::new(FakeReplicas::default());
+    replicas.add(Arc::clone(&replica));
+    let service = GroupService::new(env, replicas, Arc::new(Directory::new(Vec::new())));
+    let entries = || replica.entries.load(Ordering::SeqCst);
+    let disk = VirtualDiskId(1);
+    let new = || RootCommand::AdmitClients {
+        disk,
+        clients: None,
+    };
+    let old = || RootCommand::DeleteDisk { disk };
+    let was_applied = |outcome| {
+        matches!(
+            outcome,
+            RootOutcome::Refused(RootRefusal::NoSuchDisk { .. })
+        )
+    };
+
+    let too_early = RootRefusal::FeatureLevel {
+        needed: 2,
+        committed: 1,
+    };
+    assert_eq!(
+        root_outcome(&service, 4, new()).await,
+        RootOutcome::Refused(too_early)
+    );
+    assert_eq!(entries(), 0);
+    assert!(was_applied(root_outcome(&service, 3, old()).await));
+
+    root_outcome(&service, 4, RootCommand::Finalise { feature_level: 2 }).await;
+    assert!(was_applied(root_outcome(&service, 4, new()).await));
+    let before = entries();
+    let outcome = root_outcome(&service, 3, old()).await;
+    assert!(
+        format!("{outcome:?}").contains("upgrade this node"),
+        "{outcome:?}"
+    );
+    assert_eq!(entries(), before);
 }
 
 #[tokio::test(start_paused = true)]

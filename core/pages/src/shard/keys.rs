@@ -25,20 +25,36 @@ use hedgerow_env::{
 use crate::StateError;
 use crate::fields::{Put, Take};
 
-pub(super) const CONTAINER: u8 = 1;
-const FLOOR: u8 = 2;
-const MAP: u8 = 3;
-const BLOB: u8 = 4;
-const MARKS: u8 = 5;
-pub(super) const FREE: u8 = 6;
-const HOLE: u8 = 7;
-const FEED: u8 = 8;
-const COLLECTED: u8 = 9;
-const STORE: u8 = 10;
-const RETIRING: u8 = 11;
-pub(super) const SWEEP: u8 = 12;
-const FEATURE: u8 = 13;
-const SHARD: u8 = 14;
+/// Declares each table with its [`Home`], so that a split cannot leave a new table behind.
+macro_rules! tables {
+    ($($visibility:vis $name:ident = $kind:literal => $home:ident;)+) => {
+        $($visibility const $name: u8 = $kind;)+
+
+        pub(super) fn home_of_kind(key: &[u8]) -> Home {
+            match key.first() {
+                $(Some(&$name) => Home::$home,)+
+                _ => Home::Nowhere,
+            }
+        }
+    };
+}
+
+tables! {
+    pub(super) CONTAINER = 1 => InKey;
+    FLOOR = 2 => Everywhere;
+    MAP = 3 => InKey;
+    BLOB = 4 => InKey;
+    MARKS = 5 => InKey;
+    pub(super) FREE = 6 => InKey;
+    HOLE = 7 => InKey;
+    FEED = 8 => InFeed;
+    COLLECTED = 9 => InCollected;
+    STORE = 10 => Everywhere;
+    RETIRING = 11 => InKey;
+    pub(super) SWEEP = 12 => BehindStore;
+    FEATURE = 13 => Everywhere;
+    SHARD = 14 => Nowhere;
+}
 
 /// Where a row says which container it belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,17 +71,6 @@ pub(super) enum Home {
     Everywhere,
     /// The shard's own.
     Nowhere,
-}
-
-pub(super) fn home_of_kind(key: &[u8]) -> Home {
-    match key.first() {
-        Some(&(CONTAINER | MAP | BLOB | MARKS | FREE | HOLE | RETIRING)) => Home::InKey,
-        Some(&SWEEP) => Home::BehindStore,
-        Some(&FEED) => Home::InFeed,
-        Some(&COLLECTED) => Home::InCollected,
-        Some(&(FLOOR | STORE | FEATURE)) => Home::Everywhere,
-        _ => Home::Nowhere,
-    }
 }
 
 /// A position in a store's feed. Also orders commits and placements: `sub` numbers what one log
@@ -176,6 +181,10 @@ pub(super) fn blobs() -> Vec<u8> {
 /// What comes behind every blob.
 pub(super) fn after_blobs() -> Vec<u8> {
     kind(BLOB + 1)
+}
+
+pub(super) fn blobs_of_family(family: FamilyId) -> Vec<u8> {
+    Put::new(BLOB).u64(family.0).done()
 }
 
 pub(super) fn blobs_of(container: ContainerId) -> Vec<u8> {

@@ -26,6 +26,7 @@ mod relocate;
 mod rows;
 pub mod split;
 mod tables;
+pub mod usage;
 pub mod work;
 
 pub use machine::ShardMachine;

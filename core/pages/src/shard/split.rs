@@ -140,7 +140,16 @@ fn container_of(command: &ShardCommand) -> Option<ContainerId> {
         | ShardCommand::Retired { container, .. } => Some(*container),
         ShardCommand::Commit(commit) => Some(commit.container),
         ShardCommand::Relocate(relocate) => Some(relocate.container),
-        _ => None,
+        ShardCommand::Floor { .. }
+        | ShardCommand::Confirm { .. }
+        | ShardCommand::Handled { .. }
+        | ShardCommand::Drop { .. }
+        | ShardCommand::Finalise { .. }
+        | ShardCommand::Split { .. }
+        | ShardCommand::Begin { .. }
+        | ShardCommand::Adopt { .. }
+        | ShardCommand::Open
+        | ShardCommand::Clear { .. } => None,
     }
 }
 

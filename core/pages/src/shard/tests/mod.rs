@@ -10,6 +10,7 @@ mod model;
 mod placements;
 mod relocations;
 mod splits;
+mod usage;
 
 use hedgerow_env::{
     BlobName, ContainerId, ContainerIndex, FamilyId, Generation, LayerId, NodeId, PlacementEpoch,

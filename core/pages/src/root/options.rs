@@ -1,0 +1,85 @@
+//! The options of disks: identity and protection.
+//!
+//! Invariants: a disk's identity never changes; a disk has an options row only from feature level 2
+//! on, so commands of level 1 behave alike on every build until that level is committed.
+
+use hedgerow_env::VirtualDiskId;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_protocol::{
+    DiskOptions, DiskRecord, LEVEL_DISK_OPTIONS, OptionsRow, RootOutcome, RootRefusal, digest,
+    encode,
+};
+
+use super::cluster::invalid;
+use super::keys;
+use super::tables::{self, Stop};
+use crate::fields::Put;
+use crate::{StateError, Update, View};
+
+/// The options of `disk`; the defaults where it has no row.
+pub(super) fn read(view: &dyn View, disk: VirtualDiskId) -> Result<OptionsRow, StateError> {
+    Ok(tables::read(view, &keys::options(disk))?.unwrap_or_default())
+}
+
+pub(super) fn check(options: &DiskOptions) -> Result<(), RootRefusal> {
+    // The tags of level 2, not those of this build: every replica must decide alike.
+    let checked = options.extensions.check(&[]);
+    checked.map_err(|error| invalid(format!("disk options: {error}")))
+}
+
+/// Stores the options of a new disk, with an identity derived from the cluster's and the disk's.
+pub(super) fn create(
+    state: &mut dyn Update,
+    disk: VirtualDiskId,
+    options: &DiskOptions,
+) -> Result<(), StateError> {
+    if tables::feature_level(state)? < LEVEL_DISK_OPTIONS {
+        return Ok(());
+    }
+    let cluster = tables::cluster(state)?.filter(|_| !active(Mutant::IdentityOmitsCluster));
+    let names = Put::value().u128(cluster.map_or(0, |cluster| cluster.0));
+    let identity = digest(&names.u64(disk.0).done());
+    let row = OptionsRow {
+        revision: 0,
+        options: DiskOptions {
+            identity: Some(identity.0.to_be_bytes()),
+            ..options.clone()
+        },
+    };
+    state.put(&keys::options(disk), &encode(&row))
+}
+
+/// `SetDiskOptions`.
+pub(super) fn set(
+    state: &mut dyn Update,
+    record: DiskRecord,
+    revision: u64,
+    options: &DiskOptions,
+) -> Result<RootOutcome, Stop> {
+    check(options)?;
+    let present = read(state, record.disk)?;
+    // The revision rises even if nothing else changes, so that a delayed earlier request fails.
+    let wanted = OptionsRow {
+        revision: revision.saturating_add(1),
+        options: DiskOptions {
+            identity: present.options.identity,
+            ..options.clone()
+        },
+    };
+    let is_retry = present == wanted;
+    if present.revision != revision && !is_retry && !active(Mutant::StaleOptionsApplied) {
+        let revision = present.revision;
+        return Err(RootRefusal::OptionsChanged { revision }.into());
+    }
+    state.put(&keys::options(record.disk), &encode(&wanted))?;
+    Ok(RootOutcome::Disk(record))
+}
+
+/// Refuses to delete or shrink a protected disk.
+pub(super) fn check_unprotected(view: &dyn View, record: &DiskRecord) -> Result<(), Stop> {
+    if read(view, record.disk)?.options.protected && !active(Mutant::ProtectionIgnored) {
+        let name = record.name.clone();
+        return Err(RootRefusal::Protected { name }.into());
+    }
+    Ok(())
+}

@@ -1,0 +1,48 @@
+//! The space that a disk takes in a shard, summed from its blob rows one page at a time.
+//!
+//! Does not: keep counters, so the cost grows with the number of the disk's blobs.
+
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, FamilyId, VirtualDiskId};
+use hedgerow_protocol::{DiskUsage, ShardReply};
+
+use super::keys;
+use super::moving::Own;
+use super::rows::BlobRow;
+use super::tables::walk;
+use crate::fields::after_prefix;
+use crate::{StateError, View};
+
+/// Blob rows summed for one answer: a few milliseconds in which the replica applies nothing.
+pub const USAGE_PAGE_ROWS: usize = 8192;
+
+/// Sums the blobs of `disk` that follow `after`.
+///
+/// # Errors
+/// [`StateError`].
+pub fn page(
+    view: &dyn View,
+    family: FamilyId,
+    disk: VirtualDiskId,
+    after: Option<BlobName>,
+) -> Result<ShardReply, StateError> {
+    let from = after.map(|name| after_prefix(&keys::blob(name)));
+    let own = Own::of(view)?;
+    let (mut usage, mut rows, mut next) = (DiskUsage::default(), 0, None);
+    walk(
+        view,
+        &keys::blobs_of_family(family),
+        from,
+        |(key, value)| {
+            let name = keys::name_of_key(key)?;
+            if name.container.disk == disk && own.has(name.container) {
+                let blob = BlobRow::decode(value)?;
+                usage.used_bytes += u64::from(blob.live_blocks) * BLOCK_UNIT_BYTES;
+                usage.stored_bytes += u64::from(blob.stored_bytes);
+            }
+            rows += 1;
+            next = (rows == USAGE_PAGE_ROWS).then_some(name);
+            Ok(next.is_none())
+        },
+    )?;
+    Ok(ShardReply::Usage { usage, next })
+}

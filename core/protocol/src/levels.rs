@@ -1,0 +1,132 @@
+//! The feature level of every command, and the protocol version of every request to a group.
+//!
+//! Invariant: no match here has a wildcard, so a new command or request does not compile until it
+//! names its level (docs/format/levels.md).
+
+use crate::{GroupBody, RootCommand, RootQuery, RootRequest, ShardCommand, ShardRequest};
+
+/// The feature level that brought disk options and client reports.
+pub const LEVEL_DISK_OPTIONS: u16 = 2;
+
+/// The protocol version that a build speaks at least if it knows `feature_level`.
+#[must_use]
+pub const fn protocol_version_of(feature_level: u16) -> u16 {
+    match feature_level {
+        0 | 1 => 1,
+        2.. => 4,
+    }
+}
+
+impl RootCommand {
+    /// The feature level that the root must have committed before this is proposed.
+    #[must_use]
+    pub const fn level(&self) -> u16 {
+        match self {
+            Self::Initialise { .. }
+            | Self::Join(_)
+            | Self::SetNodeState { .. }
+            | Self::CreateShards { .. }
+            | Self::SetGroupMembers(_)
+            | Self::NextReplica { .. }
+            | Self::CreateDisk { .. }
+            | Self::ResizeDisk { .. }
+            | Self::DeleteDisk { .. }
+            | Self::DiskDropped { .. }
+            | Self::Attach { .. }
+            | Self::Detach { .. }
+            | Self::Renew(_)
+            | Self::ExpireLease { .. }
+            | Self::FloorApplied { .. }
+            | Self::Finalise { .. }
+            | Self::JoinAtStart { .. }
+            | Self::Resize { .. }
+            | Self::CutDone { .. }
+            | Self::TellDraining { .. }
+            | Self::JudgeNode { .. }
+            | Self::SplitShard { .. }
+            | Self::ShardOpened { .. }
+            | Self::SplitDone { .. }
+            | Self::Drain(_) => 1,
+            Self::CreateDiskWithOptions(_)
+            | Self::SetDiskOptions { .. }
+            | Self::ReportClients(_)
+            | Self::AdmitClients { .. } => LEVEL_DISK_OPTIONS,
+        }
+    }
+}
+
+impl ShardCommand {
+    /// The feature level that the shard must have committed before this is proposed.
+    #[must_use]
+    pub const fn level(&self) -> u16 {
+        match self {
+            Self::Place { .. }
+            | Self::Fence { .. }
+            | Self::Floor { .. }
+            | Self::Commit(_)
+            | Self::Void { .. }
+            | Self::Collect { .. }
+            | Self::Confirm { .. }
+            | Self::Handled { .. }
+            | Self::Retired { .. }
+            | Self::Drop { .. }
+            | Self::Finalise { .. }
+            | Self::Relocate(_)
+            | Self::Split { .. }
+            | Self::Begin { .. }
+            | Self::Adopt { .. }
+            | Self::Open
+            | Self::Clear { .. } => 1,
+        }
+    }
+}
+
+impl GroupBody {
+    /// The highest feature level among the commands of this request; 1 for a question.
+    #[must_use]
+    pub fn level(&self) -> u16 {
+        let highest = match self {
+            Self::Root(RootRequest::Propose(all)) => all.iter().map(RootCommand::level).max(),
+            Self::Shard(ShardRequest::Propose(all)) => all.iter().map(ShardCommand::level).max(),
+            Self::Root(RootRequest::Query(_)) | Self::Shard(_) | Self::Retired(_) => None,
+        };
+        highest.unwrap_or(1)
+    }
+
+    /// The protocol version that brought this request: older nodes cannot decode it.
+    #[must_use]
+    pub fn since_version(&self) -> u16 {
+        match self {
+            Self::Root(RootRequest::Propose(_)) | Self::Shard(ShardRequest::Propose(_)) => {
+                protocol_version_of(self.level())
+            }
+            Self::Root(RootRequest::Query(
+                RootQuery::Topology
+                | RootQuery::Table
+                | RootQuery::Disks
+                | RootQuery::DiskByName(_)
+                | RootQuery::Leases
+                | RootQuery::PendingFloors
+                | RootQuery::PendingDrops
+                | RootQuery::Cluster
+                | RootQuery::Split,
+            ))
+            | Self::Shard(
+                ShardRequest::EnsurePlaced { .. }
+                | ShardRequest::Substitute { .. }
+                | ShardRequest::Lookup { .. }
+                | ShardRequest::Pull { .. }
+                | ShardRequest::Names { .. }
+                | ShardRequest::Containers { .. }
+                | ShardRequest::Statistics
+                | ShardRequest::Holdings { .. }
+                | ShardRequest::ContainersAfter { .. }
+                | ShardRequest::Sparse { .. }
+                | ShardRequest::Moving { .. },
+            )
+            | Self::Retired(_) => 1,
+            Self::Root(RootRequest::Query(RootQuery::FeatureLevel | RootQuery::Entries { .. }))
+            | Self::Shard(ShardRequest::Usage { .. }) => 4,
+        }
+    }
+}

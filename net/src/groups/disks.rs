@@ -1,0 +1,86 @@
+//! Questions about disks that work at every feature level: their entries and their usage.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use hedgerow_env::{GroupId, Instant};
+use hedgerow_protocol::{
+    DiskEntries, DiskEntry, DiskRecord, DiskUsage, Extensions, ROOT_GROUP, RootAnswer, RootQuery,
+    ShardReply, ShardRequest,
+};
+
+use super::{GroupClient, GroupError};
+
+impl GroupClient {
+    /// Every disk with its options and clients, or only the one called `name`. Linearizable.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub async fn disk_entries(
+        &self,
+        name: Option<&str>,
+        timeout: Duration,
+    ) -> Result<DiskEntries, GroupError> {
+        let name = name.map(str::to_owned);
+        let records = match self
+            .root_query(RootQuery::Entries { name }, timeout)
+            .await?
+        {
+            RootAnswer::Entries(entries) => return Ok(entries),
+            RootAnswer::Disks(records) => records,
+            RootAnswer::Disk(record) => record.into_iter().collect(),
+            _ => return Err(GroupError::Unexpected { group: ROOT_GROUP }),
+        };
+        Ok(DiskEntries {
+            feature_level: 1,
+            entries: records.into_iter().map(DiskEntry::from).collect(),
+            extensions: Extensions::default(),
+        })
+    }
+
+    /// The space that a disk takes, summed over all shards; not a snapshot while it is written.
+    ///
+    /// # Errors
+    /// [`GroupError`]: a shard did not finish within `timeout`, or its leader is of an older release.
+    pub async fn disk_usage(
+        &self,
+        disk: &DiskRecord,
+        timeout: Duration,
+    ) -> Result<DiskUsage, GroupError> {
+        let deadline = self.env.now() + timeout;
+        let shards = self.directory.shards().into_iter();
+        let parts = shards.map(|group| self.usage_in(group, disk, deadline));
+        let parts = try_join_all(parts).await?;
+        Ok(DiskUsage {
+            used_bytes: parts.iter().map(|part| part.used_bytes).sum(),
+            stored_bytes: parts.iter().map(|part| part.stored_bytes).sum(),
+            extensions: Extensions::default(),
+        })
+    }
+
+    async fn usage_in(
+        &self,
+        group: GroupId,
+        disk: &DiskRecord,
+        deadline: Instant,
+    ) -> Result<DiskUsage, GroupError> {
+        let (mut sum, mut after) = (DiskUsage::default(), None);
+        loop {
+            let request = ShardRequest::Usage {
+                family: disk.family,
+                disk: disk.disk,
+                after,
+            };
+            let left = deadline.since(self.env.now());
+            let ShardReply::Usage { usage, next } = self.shard(group, request, left).await? else {
+                return Err(GroupError::Unexpected { group });
+            };
+            sum.used_bytes += usage.used_bytes;
+            sum.stored_bytes += usage.stored_bytes;
+            after = next;
+            if after.is_none() {
+                return Ok(sum);
+            }
+        }
+    }
+}
