@@ -12,7 +12,6 @@
 pub mod codec;
 pub mod crc32c;
 pub mod initiator;
-mod md5;
 pub mod memory;
 pub mod port;
 mod scsi;

@@ -3,7 +3,15 @@
 //! Pairs keep their order. A key that appears twice is an error of the sender; the reader only
 //! reports pairs and leaves that judgement to the negotiation.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use thiserror::Error;
+
+/// Decodes base64 whose padding was cut off. Initiators need not clear the last digit's unused bits.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    NO_PAD.with_decode_allow_trailing_bits(true),
+);
 
 /// The longest key (RFC 7143 6.1: 63 bytes).
 const KEY_BYTES_MAX: usize = 63;
@@ -131,30 +139,8 @@ fn hexadecimal(digits: &str) -> Option<Vec<u8>> {
 }
 
 fn base64(digits: &str) -> Option<Vec<u8>> {
-    let trimmed = digits.trim_end_matches('=');
-    if trimmed.is_empty() || trimmed.len() % 4 == 1 {
-        return None;
-    }
-    let mut bytes = Vec::with_capacity(trimmed.len() * 3 / 4);
-    let (mut bits, mut count) = (0_u32, 0_u32);
-    for digit in trimmed.bytes() {
-        let value = match digit {
-            b'A'..=b'Z' => digit - b'A',
-            b'a'..=b'z' => digit - b'a' + 26,
-            b'0'..=b'9' => digit - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        bits = (bits << 6 | u32::from(value)) & 0xff_ffff;
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            let [_, _, _, byte] = (bits >> count).to_be_bytes();
-            bytes.push(byte);
-        }
-    }
-    Some(bytes)
+    let bytes = BASE64.decode(digits.trim_end_matches('=')).ok()?;
+    (!bytes.is_empty()).then_some(bytes)
 }
 
 #[cfg(test)]
@@ -192,7 +178,10 @@ mod tests {
         assert_eq!(binary_value("0xAff"), Some(vec![0x0a, 0xff]));
         assert_eq!(binary_value("0bSGVkZ2U="), Some(b"Hedge".to_vec()));
         assert_eq!(binary_value("0BSGVkZw=="), Some(b"Hedg".to_vec()));
-        for bad in ["", "0x", "0xzz", "12", "0b", "0bA", "0b!!!!", "é"] {
+        for lenient in ["0bSGVkZw", "0bSGVkZw=", "0bSGVkZw===", "0bSGVkZx=="] {
+            assert_eq!(binary_value(lenient), Some(b"Hedg".to_vec()), "{lenient}");
+        }
+        for bad in ["0b==", "0bSG=k", "", "0x", "0xzz", "12", "0b", "0bA", "0b!!!!", "é"] {
             assert_eq!(binary_value(bad), None, "{bad:?}");
         }
         let bytes: Vec<u8> = (0..=255).collect();

@@ -3,8 +3,9 @@
 //! Invariant: without a right answer to our own challenge the state never becomes proven. A wrong
 //! user name and a wrong response are told apart by nobody, in answer or in time.
 
+use md5::{Digest as _, Md5};
+
 use crate::codec::text::{binary_value, hexadecimal_value};
-use crate::md5::md5;
 use crate::port::ChapCredentials;
 
 /// CHAP_A of MD5.
@@ -15,7 +16,7 @@ const CHALLENGE_BYTES_MAX: usize = 1024;
 
 /// CHAP_R: MD5 over identifier, secret and challenge.
 pub(crate) fn response(identifier: u8, secret: &[u8], challenge: &[u8]) -> [u8; 16] {
-    md5(&[&[identifier], secret, challenge].concat())
+    Md5::digest([&[identifier], secret, challenge].concat()).into()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -217,5 +218,12 @@ mod tests {
             );
         }
         assert!(chap().step(&pairs(&[("CHAP_A", "6")])).is_err());
+    }
+
+    #[test]
+    fn the_response_is_md5_of_identifier_secret_and_challenge_in_that_order() {
+        // MD5("abc"), RFC 1321 A.5.
+        let expected = 0x9001_5098_3cd2_4fb0_d696_3f7d_28e1_7f72_u128.to_be_bytes();
+        assert_eq!(response(b'a', b"b", b"c"), expected);
     }
 }
