@@ -10,12 +10,12 @@
 
 use std::collections::BTreeMap;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+
 /// The largest number that a page can hold exactly.
 pub const LARGEST_NUMBER: u64 = (1 << 53) - 1;
 /// Effort of the compression, 0 to 10: above 6 time doubles for a percent of size.
 const COMPRESSION_LEVEL: u8 = 6;
-/// Base64's alphabet, RFC 4648 4.
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /// Sections to be packed: a name's length (u8), the name, a length (u32, little-endian), the bytes.
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ impl Pack {
     /// Deflates all sections (RFC 1951, no header) and writes them as base64.
     #[must_use]
     pub fn finish(&self) -> String {
-        base64(&miniz_oxide::deflate::compress_to_vec(
+        BASE64_STANDARD.encode(miniz_oxide::deflate::compress_to_vec(
             &self.bytes,
             COMPRESSION_LEVEL,
         ))
@@ -145,38 +145,9 @@ impl Texts {
     }
 }
 
-/// RFC 4648 4.
-fn base64(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let byte = |at: usize| usize::from(group.get(at).copied().unwrap_or(0));
-        let word = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for (at, shift) in [18, 12, 6, 0].into_iter().enumerate() {
-            if at <= group.len() {
-                text.push(char::from(ALPHABET[word >> shift & 63]));
-            } else {
-                text.push('=');
-            }
-        }
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn base64_is_that_of_the_rfc() {
-        let encoded: Vec<String> = ["", "f", "fo", "foo", "foob", "fooba", "foobar"]
-            .iter()
-            .map(|text| base64(text.as_bytes()))
-            .collect();
-        let vectors = [
-            "", "Zg==", "Zm8=", "Zm9v", "Zm9vYg==", "Zm9vYmE=", "Zm9vYmFy",
-        ];
-        assert_eq!(encoded, vectors);
-    }
 
     #[test]
     fn numbers_take_seven_bits_a_byte_and_deltas_a_sign() {
@@ -196,7 +167,7 @@ mod tests {
         let deflated = miniz_oxide::deflate::compress_to_vec(&pack.bytes, COMPRESSION_LEVEL);
         let inflated = miniz_oxide::inflate::decompress_to_vec(&deflated).unwrap();
         assert_eq!(inflated, b"\x02ab\x03\0\0\0xyz");
-        assert_eq!(pack.finish(), base64(&deflated));
+        assert_eq!(BASE64_STANDARD.decode(pack.finish()).unwrap(), deflated);
     }
 
     #[test]

@@ -1,14 +1,11 @@
-//! What stands at which address, decided before anything is sent.
-//!
-//! `/` lists runs, `/runs.json` the same as data, `/runs/<test>/<time>/` is a run's page, and every
-//! file below a store is readable below `/runs/`.
+//! The pages and files of a store. These functions read files: call them in a blocking job.
 //!
 //! Invariants: nothing outside the store is opened; a directory's address ends in a slash, so that
 //! relative links work. It sends nothing.
 
 use super::super::files::{self, Found, OpenFile, RunEntry};
 use super::super::page;
-use super::http::{self, Request};
+use super::names;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::path::Path;
@@ -33,19 +30,17 @@ pub(super) enum Answer {
 
 const HTML: &str = "text/html; charset=utf-8";
 
-/// Answers a request from `store`. Reads files: not for an async thread.
-pub(super) fn answer(store: &Path, request: &Request) -> Answer {
-    let segments: Vec<&str> = request.segments.iter().map(String::as_str).collect();
-    match segments.as_slice() {
-        [] => index(store),
-        ["runs.json"] => match files::list(store) {
-            Ok(runs) => text(200, "application/json", runs_json(&runs).to_string()),
-            Err(error) => problem(500, &error.to_string()),
-        },
-        ["runs"] => Answer::Moved("/".to_owned()),
-        ["runs", below @ ..] => file(store, below, request),
-        _ => problem(404, "nothing is there"),
+/// The list of runs as JSON.
+pub(super) fn runs(store: &Path) -> Answer {
+    match files::list(store) {
+        Ok(runs) => text(200, "application/json", runs_json(&runs).to_string()),
+        Err(error) => problem(500, &error.to_string()),
     }
+}
+
+/// The page for a path that names nothing.
+pub(super) fn not_found() -> Answer {
+    problem(404, "nothing is there")
 }
 
 /// A page that says what is wrong.
@@ -67,7 +62,8 @@ fn text(status: u16, content_type: &'static str, body: String) -> Answer {
     }
 }
 
-fn index(store: &Path) -> Answer {
+/// The list of runs as a page.
+pub(super) fn index(store: &Path) -> Answer {
     let runs = match files::list(store) {
         Ok(runs) => runs,
         Err(error) => return problem(500, &error.to_string()),
@@ -92,8 +88,8 @@ fn runs_json(runs: &[RunEntry]) -> Value {
     let one = |run: &RunEntry| {
         let path = format!(
             "/runs/{}/{}/",
-            http::encode(&run.test),
-            http::encode(&run.time)
+            names::encode(&run.test),
+            names::encode(&run.time)
         );
         json!({
             "test": run.test,
@@ -106,11 +102,12 @@ fn runs_json(runs: &[RunEntry]) -> Value {
     Value::Array(runs.iter().map(one).collect())
 }
 
-fn file(store: &Path, below: &[&str], request: &Request) -> Answer {
-    let mut segments: Vec<String> = below.iter().map(|&part| part.to_owned()).collect();
+/// What lies at `below` in the store; `directory` says that the path ended in a slash.
+pub(super) fn file(store: &Path, below: &[String], directory: bool) -> Answer {
+    let mut segments = below.to_vec();
     let mut failed = None;
     if let [test, time] = below
-        && request.directory
+        && directory
     {
         match files::refresh_page(store, test, time) {
             Ok(()) => segments.push(files::PAGE_NAME.to_owned()),
@@ -118,15 +115,15 @@ fn file(store: &Path, below: &[&str], request: &Request) -> Answer {
         }
     }
     match files::find(store, &segments) {
-        None => problem(404, "nothing is there"),
+        None => not_found(),
         Some(Found::File(open)) => {
             let name = segments.last().map_or("", String::as_str);
-            Answer::File(open, http::content_type(name))
+            Answer::File(open, names::content_type(name))
         }
-        Some(Found::Directory(_)) if !request.directory => {
+        Some(Found::Directory(_)) if !directory => {
             let path: String = below
                 .iter()
-                .map(|part| format!("/{}", http::encode(part)))
+                .map(|part| format!("/{}", names::encode(part)))
                 .collect();
             Answer::Moved(format!("/runs{path}/"))
         }
@@ -134,7 +131,7 @@ fn file(store: &Path, below: &[&str], request: &Request) -> Answer {
     }
 }
 
-fn listing(below: &[&str], names: &[String], failed: Option<&str>) -> Answer {
+fn listing(below: &[String], names: &[String], failed: Option<&str>) -> Answer {
     let title = page::escape(&below.join("/"));
     let mut html = page::head(&below.join("/"), &[page::BASE_CSS], "");
     write!(html, "<main class=notice><h1>{title}</h1>").expect(CANNOT_FAIL);
@@ -146,7 +143,7 @@ fn listing(below: &[&str], names: &[String], failed: Option<&str>) -> Answer {
     for name in names {
         let bare = name.strip_suffix('/');
         let slash = if bare.is_some() { "/" } else { "" };
-        let address = http::encode(bare.unwrap_or(name));
+        let address = names::encode(bare.unwrap_or(name));
         let name = page::escape(name);
         write!(html, "<li><a href=\"./{address}{slash}\">{name}</a></li>").expect(CANNOT_FAIL);
     }

@@ -4,9 +4,9 @@
 //! Each key is one of etcd's; a compare-and-set is a transaction on its value. Reads are etcd's
 //! linearizable ones, unless the test asks for serializable ones, which may be stale.
 
-mod base64;
 mod http;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use hedgerow_env::{BoxFuture, Env};
 use serde_json::{Value as Json, json};
 
@@ -53,12 +53,14 @@ impl EtcdClient {
             Some(connection) => connection,
             None => Connection::open(&self.shared.env, &self.address).await?,
         };
-        let answer = connection.post(path, body.to_string().as_bytes()).await?;
+        let answer = connection.post(path, body.to_string()).await?;
         self.connection = Some(connection);
         let json = serde_json::from_slice(&answer.body);
         let json: Json = json.map_err(|error| HttpError::Unknown(error.to_string()))?;
         if answer.status != 200 {
-            let text = json["error"].as_str().unwrap_or("no reason");
+            // etcd 3.5 gives the reason as `error` and `message`; 3.6 only as `message`.
+            let text = json["error"].as_str().or(json["message"].as_str());
+            let text = text.unwrap_or("no reason");
             return Err(HttpError::Unknown(format!(
                 "status {}: {text}",
                 answer.status
@@ -69,8 +71,8 @@ impl EtcdClient {
 
     async fn perform_one(&mut self, operation: &Operation) -> Result<Completion, HttpError> {
         let key = format!("jepsen-{}", operation.key.unwrap_or(0));
-        let key = base64::encode(key.as_bytes());
-        let encoded = |value: &Value| base64::encode(value.to_string().as_bytes());
+        let key = BASE64_STANDARD.encode(key);
+        let encoded = |value: &Value| BASE64_STANDARD.encode(value.to_string());
         match (operation.function, &operation.argument) {
             ("read", _) => {
                 let serializable = self.shared.serializable_reads;
@@ -111,7 +113,7 @@ fn read_value(answer: &Json) -> Completion {
     let Some(encoded) = answer["kvs"][0]["value"].as_str() else {
         return Completion::Ok(Value::Nil);
     };
-    let bytes = base64::decode(encoded);
+    let bytes = BASE64_STANDARD.decode(encoded).ok();
     let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
     match text.and_then(|text| text.parse().ok()) {
         Some(number) => Completion::Ok(Value::Int(number)),
