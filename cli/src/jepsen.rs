@@ -1,16 +1,7 @@
 //! `hedgerow jepsen`: the checkers, for histories of this cluster and of others, and the tests.
 
-mod cluster;
-mod control;
-mod damage;
-mod etcd;
-mod namespaces;
-mod node_process;
-pub(crate) mod orders;
-mod os;
-mod processes;
+mod pages;
 mod run;
-mod sim;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -20,7 +11,6 @@ use hedgerow_jepsen::check::Objects;
 use hedgerow_jepsen::command::{self, Asked};
 use hedgerow_jepsen::history::History;
 
-use crate::jepsen_pages;
 use crate::out::{self, say};
 
 /// Exit code for input that cannot be used.
@@ -34,11 +24,11 @@ pub(crate) enum JepsenCommand {
     /// Write a history in another form, to standard output
     Convert(Convert),
     /// Write the page of a history or of a run: one HTML file that needs nothing else
-    Page(jepsen_pages::Page),
+    Page(pages::Page),
     /// Browse a store of runs
-    Serve(jepsen_pages::Serve),
+    Serve(pages::Serve),
     /// Test a cluster, of real processes or simulated: exit 0 valid, 1 invalid, 2 not run, 3 unknown
-    Run(run::Run),
+    Run(hedgerow_jepsen_harness::Options),
 }
 
 /// `hedgerow jepsen check`
@@ -86,8 +76,8 @@ pub(crate) fn run(command: JepsenCommand) -> ExitCode {
         JepsenCommand::Check(check) => self::check(&check),
         JepsenCommand::Convert(convert) => self::convert(&convert),
         JepsenCommand::Run(options) => run::run(options),
-        JepsenCommand::Page(page) => jepsen_pages::page(&page),
-        JepsenCommand::Serve(serve) => jepsen_pages::serve(&serve),
+        JepsenCommand::Page(page) => pages::page(&page),
+        JepsenCommand::Serve(serve) => pages::serve(&serve),
     }
 }
 
@@ -158,5 +148,7 @@ fn check(check: &Check) -> ExitCode {
     ExitCode::from(u8::try_from(code).unwrap_or(EXIT_UNUSABLE))
 }
 
+#[cfg(test)]
+mod http_tests;
 #[cfg(test)]
 mod tests;

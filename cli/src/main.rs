@@ -12,7 +12,6 @@ mod config_file;
 mod dev;
 mod failure;
 mod jepsen;
-mod jepsen_pages;
 mod node_command;
 mod out;
 mod production;

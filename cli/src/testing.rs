@@ -15,7 +15,7 @@ use std::time::Duration;
 use hedgerow_node::StoreScale;
 use serde::Deserialize;
 
-use crate::jepsen::orders::{ORDERS_FILE, Orders, REPORT_FILE, Report};
+use hedgerow_jepsen_harness::orders::{ORDERS_FILE, Orders, REPORT_FILE, Report};
 
 pub(crate) use clock::{SharedClock, TestClock};
 pub(crate) use disk::{Manner, SharedDisk, TestDisk};

@@ -135,12 +135,12 @@ impl Target for Memory {
     }
 }
 
-fn folder(name: &str) -> PathBuf {
+pub(super) fn folder(name: &str) -> PathBuf {
     let name = format!("hedgerow-jepsen-{name}-{}", std::process::id());
     std::env::temp_dir().join(name)
 }
 
-fn env(name: &str) -> Env {
+pub(super) fn env(name: &str) -> Env {
     let logging = Logging {
         level: Level::Error,
     };

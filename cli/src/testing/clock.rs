@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hedgerow_env::{BoxFuture, Clock, Instant, WallTime};
 
-use crate::jepsen::orders::Report;
+use hedgerow_jepsen_harness::orders::Report;
 
 /// A sleeper looks at the clock again after this: the rate may have changed meanwhile.
 const LONGEST_NAP: Duration = Duration::from_millis(100);

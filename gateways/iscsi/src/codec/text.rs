@@ -181,7 +181,9 @@ mod tests {
         for lenient in ["0bSGVkZw", "0bSGVkZw=", "0bSGVkZw===", "0bSGVkZx=="] {
             assert_eq!(binary_value(lenient), Some(b"Hedg".to_vec()), "{lenient}");
         }
-        for bad in ["0b==", "0bSG=k", "", "0x", "0xzz", "12", "0b", "0bA", "0b!!!!", "é"] {
+        for bad in [
+            "0b==", "0bSG=k", "", "0x", "0xzz", "12", "0b", "0bA", "0b!!!!", "é",
+        ] {
             assert_eq!(binary_value(bad), None, "{bad:?}");
         }
         let bytes: Vec<u8> = (0..=255).collect();

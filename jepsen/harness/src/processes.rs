@@ -4,7 +4,7 @@
 //! which process connects, so every directed link can be broken and the nodes know nothing of it.
 //! Clients talk to the nodes' portals directly, as machines outside the cluster's network do.
 //!
-//! Clocks and disks lie by order ([`super::orders`]) in builds with the feature `testing`;
+//! Clocks and disks lie by order ([`crate::orders`]) in builds with the feature `testing`;
 //! everything else strikes unmodified programs.
 
 use std::path::{Path, PathBuf};
@@ -19,32 +19,34 @@ use hedgerow_jepsen::run::{
 use hedgerow_jepsen_clients::{Clients, Ends, Operator};
 use hedgerow_net::{Rpc, admin};
 
-use super::cluster::{Cluster, IsDefect};
-use super::control::Control;
-use super::damage::damage;
-use super::namespaces::Namespaces;
-use super::node_process::{Ended, NodeProcess, Start};
+use crate::cluster::{Cluster, IsDefect};
+use crate::control::Control;
+use crate::damage::damage;
+use crate::namespaces::Namespaces;
+use crate::node_process::{Ended, NodeProcess, Start};
 
 /// A store that is refused is refused within this time of the start.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long disks take to sync at most where power is lost: what is promised too soon is then lost.
 const SYNC_MS: u64 = 60;
-/// How a node ends that stopped itself, and one that did not start.
-const STOPPED: [Option<i32>; 2] = [Some(crate::production::EXIT_HALTED), Some(1)];
+/// The exit codes of a node that stopped itself and of one that did not start, as the manual has them.
+const STOPPED: [Option<i32>; 2] = [Some(70), Some(1)];
 
 /// What a test needs to know of the machine.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(crate) struct Place {
     /// The program to test.
-    pub(super) program: PathBuf,
+    pub(crate) program: PathBuf,
     /// The test's folder: logs, and the nodes' data.
-    pub(super) folder: PathBuf,
+    pub(crate) folder: PathBuf,
     /// A mutant to test the test with.
-    pub(super) mutant: Option<String>,
+    pub(crate) mutant: Option<String>,
+    /// Whether the program takes the section `[test]` in a node's configuration.
+    pub(crate) test_seams: bool,
 }
 
 /// The cluster.
-pub(super) struct Processes {
+pub(crate) struct Processes {
     cluster: Cluster,
     place: Place,
     rpc: Rpc,
@@ -62,7 +64,7 @@ struct Ready {
 }
 
 impl Processes {
-    pub(super) fn new(
+    pub(crate) fn new(
         env: Env,
         namespaces: Option<Namespaces>,
         place: Place,
@@ -140,7 +142,7 @@ impl Processes {
             // So long a write that later ones overtake it, and a sync begins between them.
             slow => (slow, slow / 2),
         };
-        let test = if cfg!(feature = "testing") {
+        let test = if self.place.test_seams {
             let folder = control.folder();
             format!(
                 "\n[test]\ncontrol = {folder:?}\nforgetful_disk = {forgetful}\n\
@@ -339,7 +341,7 @@ impl Processes {
     async fn heal_all(&self) -> anyhow::Result<()> {
         let ready = self.ready();
         for control in &ready.controls {
-            control.order(|orders| *orders = super::orders::Orders::default())?;
+            control.order(|orders| *orders = crate::orders::Orders::default())?;
         }
         self.cluster.heal(&ready.is_defect).await?;
         if ready.damages {
@@ -378,7 +380,7 @@ fn has(plan: &TestPlan, wanted: impl Fn(&Fault) -> bool) -> bool {
 }
 
 /// Whether this build has the clocks and disks that the plan needs.
-pub(super) fn check_build(plan: &TestPlan) -> anyhow::Result<()> {
+pub(crate) fn check_build(plan: &TestPlan, test_seams: bool) -> anyhow::Result<()> {
     let lying = has(plan, |fault| {
         matches!(
             fault,
@@ -389,7 +391,7 @@ pub(super) fn check_build(plan: &TestPlan) -> anyhow::Result<()> {
         )
     }) || plan.small_stores
         || plan.slow_disks_ms > 0;
-    if lying && !cfg!(feature = "testing") {
+    if lying && !test_seams {
         bail!(
             "clocks and disks that lie, and small stores, are in builds for tests alone: cargo build -p hedgerow \
              --features testing"
@@ -399,7 +401,7 @@ pub(super) fn check_build(plan: &TestPlan) -> anyhow::Result<()> {
 }
 
 /// Whether the program holds the bug.
-pub(super) fn check_mutant(program: &Path, name: &str) -> anyhow::Result<()> {
+pub(crate) fn check_mutant(program: &Path, name: &str) -> anyhow::Result<()> {
     let mut command = std::process::Command::new(program);
     // Whatever it is asked, a program refuses a bug that it does not hold.
     command.args(["jepsen", "run", "--nemesis", "help"]);

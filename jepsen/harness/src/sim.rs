@@ -20,7 +20,7 @@ const WITH_RESULTS: [i32; 3] = [0, 1, 3];
     clippy::disallowed_methods,
     reason = "a test's folder belongs to no node"
 )]
-pub(super) fn run(
+pub(crate) fn run(
     plan: &TestPlan,
     folder: &Path,
     program: Option<&Path>,
@@ -56,7 +56,7 @@ pub(super) fn run(
 }
 
 /// Whether the program holds the bug.
-pub(super) fn check_mutant(program: Option<&Path>, name: &str) -> anyhow::Result<()> {
+pub(crate) fn check_mutant(program: Option<&Path>, name: &str) -> anyhow::Result<()> {
     let program = named(program)?;
     let listed = Command::new(&program).arg("mutants").output();
     let listed = listed.with_context(|| program.display().to_string())?;

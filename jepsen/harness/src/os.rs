@@ -11,11 +11,11 @@ use anyhow::Context as _;
 use hedgerow_jepsen::run::fault_proxy::Identify;
 
 /// The process of each node that runs.
-pub(super) type Pids = Arc<Mutex<BTreeMap<u16, u32>>>;
+pub(crate) type Pids = Arc<Mutex<BTreeMap<u16, u32>>>;
 
 /// A signal that a tester sends.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Signal {
+pub(crate) enum Signal {
     Terminate,
     Stop,
     Continue,
@@ -23,7 +23,7 @@ pub(super) enum Signal {
 
 /// Sends `signal` to one process, which must be a child that was not waited for.
 #[expect(unsafe_code, reason = "std sends SIGKILL alone")]
-pub(super) fn send(pid: u32, signal: Signal) -> std::io::Result<()> {
+pub(crate) fn send(pid: u32, signal: Signal) -> std::io::Result<()> {
     let number = match signal {
         Signal::Terminate => libc::SIGTERM,
         Signal::Stop => libc::SIGSTOP,
@@ -38,14 +38,14 @@ pub(super) fn send(pid: u32, signal: Signal) -> std::io::Result<()> {
 }
 
 /// The letter of a process's state: `T` when it is stopped.
-pub(super) fn state(pid: u32) -> Option<char> {
+pub(crate) fn state(pid: u32) -> Option<char> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name in parentheses may hold anything, parentheses too.
     text.rsplit_once(") ")?.1.chars().next()
 }
 
 /// Addresses of loopback that are free now; held together, so that they differ.
-pub(super) fn free_addresses(count: usize) -> anyhow::Result<Vec<String>> {
+pub(crate) fn free_addresses(count: usize) -> anyhow::Result<Vec<String>> {
     let mut held = Vec::new();
     for _ in 0..count {
         held.push(TcpListener::bind("127.0.0.1:0").context("no free port on loopback")?);
@@ -56,7 +56,7 @@ pub(super) fn free_addresses(count: usize) -> anyhow::Result<Vec<String>> {
 }
 
 /// Finds the node whose process holds the caller's end of a connection.
-pub(super) fn identify(pids: &Pids) -> Identify {
+pub(crate) fn identify(pids: &Pids) -> Identify {
     let pids = Arc::clone(pids);
     Arc::new(move |caller, own| {
         let inode = socket_inode(caller, own)?;

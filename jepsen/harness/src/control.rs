@@ -5,17 +5,17 @@ use std::sync::Mutex;
 
 use hedgerow_jepsen::run::Struck;
 
-use super::orders::{ORDERS_FILE, Orders, REPORT_FILE, Report};
+use crate::orders::{ORDERS_FILE, Orders, REPORT_FILE, Report};
 
 /// The control folder of one node.
-pub(super) struct Control {
+pub(crate) struct Control {
     folder: PathBuf,
     /// The present orders, and what the node had reported when they were given.
     state: Mutex<(Orders, Report)>,
 }
 
 impl Control {
-    pub(super) fn new(folder: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn new(folder: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(folder)?;
         Ok(Self {
             folder: folder.to_owned(),
@@ -23,7 +23,7 @@ impl Control {
         })
     }
 
-    pub(super) fn folder(&self) -> &Path {
+    pub(crate) fn folder(&self) -> &Path {
         &self.folder
     }
 
@@ -32,7 +32,7 @@ impl Control {
         clippy::disallowed_methods,
         reason = "the tester's side door is no seam of the node"
     )]
-    pub(super) fn order(&self, change: impl FnOnce(&mut Orders)) -> anyhow::Result<()> {
+    pub(crate) fn order(&self, change: impl FnOnce(&mut Orders)) -> anyhow::Result<()> {
         let report = self.report();
         let mut state = self.state.lock().expect("no panic under this lock");
         let serial = state.0.serial + 1;
@@ -62,7 +62,7 @@ impl Control {
     }
 
     /// Whether the node saw another time than the machine.
-    pub(super) fn clock_struck(&self) -> Struck {
+    pub(crate) fn clock_struck(&self) -> Struck {
         let Some((_, before, report)) = self.obeyed() else {
             return Struck::No("the node did not take the order".to_owned());
         };
@@ -76,7 +76,7 @@ impl Control {
     }
 
     /// Whether a write was refused.
-    pub(super) fn full_struck(&self) -> Struck {
+    pub(crate) fn full_struck(&self) -> Struck {
         let Some((_, before, report)) = self.obeyed() else {
             return Struck::No("the node did not take the order".to_owned());
         };
@@ -90,12 +90,12 @@ impl Control {
     }
 
     /// What was not synced when the node last told.
-    pub(super) fn unsynced_bytes(&self) -> u64 {
+    pub(crate) fn unsynced_bytes(&self) -> u64 {
         self.report().map_or(0, |report| report.unsynced_bytes)
     }
 
     /// The unsynced bytes that the node lost when it obeyed and died.
-    pub(super) fn lost_bytes(&self) -> Option<u64> {
+    pub(crate) fn lost_bytes(&self) -> Option<u64> {
         let (orders, _, report) = self.obeyed()?;
         orders.lose_unsynced.then_some(report.lost_bytes)
     }

@@ -18,9 +18,9 @@ use hedgerow_jepsen::run::{
     TimedFault, node_name,
 };
 
-use super::cluster::{Cluster, IsDefect, may_strike};
-use super::namespaces::Namespaces;
-use super::node_process::Start;
+use crate::cluster::{Cluster, IsDefect, may_strike};
+use crate::namespaces::Namespaces;
+use crate::node_process::Start;
 
 /// Members elect a leader within seconds; a busy machine takes longer.
 const FORM_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,7 +28,7 @@ const ASK_PAUSE: Duration = Duration::from_millis(250);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A cluster of etcd.
-pub(super) struct Etcd {
+pub(crate) struct Etcd {
     cluster: Cluster,
     program: PathBuf,
     folder: PathBuf,
@@ -38,7 +38,7 @@ pub(super) struct Etcd {
 }
 
 impl Etcd {
-    pub(super) fn new(
+    pub(crate) fn new(
         env: Env,
         namespaces: Option<Namespaces>,
         program: Option<PathBuf>,
@@ -145,7 +145,7 @@ impl Etcd {
 }
 
 /// Whether etcd can be tested so.
-pub(super) fn check(plan: &TestPlan) -> anyhow::Result<()> {
+pub(crate) fn check(plan: &TestPlan) -> anyhow::Result<()> {
     if !matches!(plan.workload, WorkloadPlan::CasRegister(_)) {
         bail!("etcd is no block device: use --workload cas-register");
     }

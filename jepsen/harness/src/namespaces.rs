@@ -25,7 +25,7 @@ const NETWORK: &str = "10.213";
 const TESTER: u16 = 254;
 
 /// The network of one test. What it made goes when it is dropped.
-pub(super) struct Namespaces {
+pub(crate) struct Namespaces {
     tag: String,
     subnet: String,
     nodes: u16,
@@ -34,7 +34,7 @@ pub(super) struct Namespaces {
 
 impl Namespaces {
     /// Whether the plan's links are only ever cut: all that is done here.
-    pub(super) fn fit(plan: &TestPlan) -> bool {
+    pub(crate) fn fit(plan: &TestPlan) -> bool {
         plan.faults.iter().all(|timed| match &timed.fault {
             Fault::Links { rules, .. } => *rules == hedgerow_jepsen::run::LinkRules::cut(),
             _ => true,
@@ -42,7 +42,7 @@ impl Namespaces {
     }
 
     /// Makes the network, after removing what testers left that were killed.
-    pub(super) fn create(nodes: u16) -> anyhow::Result<Self> {
+    pub(crate) fn create(nodes: u16) -> anyhow::Result<Self> {
         remove_leftovers()?;
         let pid = std::process::id();
         let network = Self {
@@ -84,12 +84,12 @@ impl Namespaces {
     }
 
     /// The address of a node.
-    pub(super) fn host(&self, node: u16) -> String {
+    pub(crate) fn host(&self, node: u16) -> String {
         format!("{}.{}", self.subnet, node + 1)
     }
 
     /// The arguments of `ip` that run `program` in a node's namespace, in the same process.
-    pub(super) fn within(&self, node: u16, program: &Path) -> Vec<String> {
+    pub(crate) fn within(&self, node: u16, program: &Path) -> Vec<String> {
         let program = program.display().to_string();
         vec!["netns".into(), "exec".into(), self.space(node), program]
     }
@@ -131,22 +131,22 @@ impl Namespaces {
     }
 
     /// Cuts some links.
-    pub(super) fn cut(&self, links: &[Link]) -> anyhow::Result<()> {
+    pub(crate) fn cut(&self, links: &[Link]) -> anyhow::Result<()> {
         self.change(|cut| cut.extend(links))
     }
 
     /// Makes some links whole.
-    pub(super) fn heal(&self, links: &[Link]) -> anyhow::Result<()> {
+    pub(crate) fn heal(&self, links: &[Link]) -> anyhow::Result<()> {
         self.change(|cut| cut.retain(|link| !links.contains(link)))
     }
 
     /// Makes every link whole.
-    pub(super) fn heal_all(&self) -> anyhow::Result<()> {
+    pub(crate) fn heal_all(&self) -> anyhow::Result<()> {
         self.change(BTreeSet::clear)
     }
 
     /// Packets that were dropped on some links until now.
-    pub(super) fn dropped(&self, links: &[Link]) -> anyhow::Result<u64> {
+    pub(crate) fn dropped(&self, links: &[Link]) -> anyhow::Result<u64> {
         let told =
             output(Command::new("nft").args(["list", "counters", "table", "bridge", &self.tag]))?;
         let packets = packets(&told);

@@ -10,9 +10,9 @@ use hedgerow_env::{Env, event};
 use hedgerow_jepsen::run::fault_proxy::{FaultProxy, LinkCounters, Links};
 use hedgerow_jepsen::run::{Fault, Incident, Link, LinkRules, Struck, apart};
 
-use super::namespaces::Namespaces;
-use super::node_process::{Ended, NodeProcess, Start};
-use super::os::{self, Pids};
+use crate::namespaces::Namespaces;
+use crate::node_process::{Ended, NodeProcess, Start};
+use crate::os::{self, Pids};
 
 /// A clean stop closes sessions and gives back what it holds, which takes up to ten seconds when
 /// the cluster does not answer; much more is a hang.
@@ -25,21 +25,21 @@ const PEER_PORT: u16 = 7100;
 const CLIENT_PORT: u16 = 3260;
 
 /// Where the nodes of a cluster are.
-pub(super) struct Places {
+pub(crate) struct Places {
     /// Where each listens for the others.
-    pub(super) listen: Vec<String>,
+    pub(crate) listen: Vec<String>,
     /// Where the others reach it.
-    pub(super) advertised: Vec<String>,
+    pub(crate) advertised: Vec<String>,
     /// Where it listens for clients.
-    pub(super) clients: Vec<String>,
+    pub(crate) clients: Vec<String>,
 }
 
 /// Whether an end that nobody asked for is a defect.
-pub(super) type IsDefect = Box<dyn Fn(&Ended) -> bool + Send + Sync>;
+pub(crate) type IsDefect = Box<dyn Fn(&Ended) -> bool + Send + Sync>;
 
 /// The processes of a cluster.
-pub(super) struct Cluster {
-    pub(super) env: Env,
+pub(crate) struct Cluster {
+    pub(crate) env: Env,
     nodes: tokio::sync::Mutex<Vec<NodeProcess>>,
     pids: Pids,
     links: Links,
@@ -58,7 +58,7 @@ enum Done {
 }
 
 /// Whether every program bears the fault: [`Cluster::begin`] begins it.
-pub(super) fn may_strike(fault: &Fault) -> bool {
+pub(crate) fn may_strike(fault: &Fault) -> bool {
     matches!(
         fault,
         Fault::Kill { .. }
@@ -71,7 +71,7 @@ pub(super) fn may_strike(fault: &Fault) -> bool {
 
 impl Cluster {
     /// A cluster of processes behind proxies, or in `namespaces`.
-    pub(super) fn new(env: Env, namespaces: Option<Namespaces>) -> Self {
+    pub(crate) fn new(env: Env, namespaces: Option<Namespaces>) -> Self {
         Self {
             namespaces,
             nodes: tokio::sync::Mutex::default(),
@@ -86,7 +86,7 @@ impl Cluster {
 
     /// Where `count` nodes listen and what they tell the others of it, and as many further addresses
     /// for clients.
-    pub(super) async fn places(&self, count: u16) -> anyhow::Result<Places> {
+    pub(crate) async fn places(&self, count: u16) -> anyhow::Result<Places> {
         if let Some(namespaces) = &self.namespaces {
             let at = |port: u16| (0..count).map(move |node| (node, port));
             let address = |(node, port)| format!("{}:{port}", namespaces.host(node));
@@ -108,12 +108,12 @@ impl Cluster {
     }
 
     /// The process of a node, in its namespace if it has one.
-    pub(super) fn process(&self, number: u16, start: Start) -> NodeProcess {
+    pub(crate) fn process(&self, number: u16, start: Start) -> NodeProcess {
         NodeProcess::new(self.within(number, start))
     }
 
     /// The process of a node that is not there yet.
-    pub(super) fn absent(&self, number: u16, start: Start) -> NodeProcess {
+    pub(crate) fn absent(&self, number: u16, start: Start) -> NodeProcess {
         NodeProcess::absent(self.within(number, start))
     }
 
@@ -144,7 +144,7 @@ impl Cluster {
     }
 
     /// Starts all of `nodes`, which stand in the order of their numbers.
-    pub(super) async fn start(&self, nodes: Vec<NodeProcess>) -> anyhow::Result<()> {
+    pub(crate) async fn start(&self, nodes: Vec<NodeProcess>) -> anyhow::Result<()> {
         let mut own = self.nodes.lock().await;
         *own = nodes;
         for node in own.iter_mut() {
@@ -163,7 +163,7 @@ impl Cluster {
     }
 
     /// Runs `act` on each of some nodes, whether or not it fails on another.
-    pub(super) async fn on(
+    pub(crate) async fn on(
         &self,
         numbers: &[u16],
         mut act: impl FnMut(&mut NodeProcess) -> anyhow::Result<()>,
@@ -179,14 +179,14 @@ impl Cluster {
     }
 
     /// SIGKILL for each, all at the same moment: whoever is killed last does nothing meanwhile.
-    pub(super) async fn kill_at_once(&self, numbers: &[u16]) -> anyhow::Result<()> {
+    pub(crate) async fn kill_at_once(&self, numbers: &[u16]) -> anyhow::Result<()> {
         // A node that does not run is told of by the second step.
         drop(self.on(numbers, NodeProcess::pause).await);
         self.on(numbers, NodeProcess::kill).await
     }
 
     /// Whether a node's process has ended, of one that has been there.
-    pub(super) async fn is_down(&self, number: u16) -> bool {
+    pub(crate) async fn is_down(&self, number: u16) -> bool {
         let mut nodes = self.nodes.lock().await;
         let node = nodes.get_mut(usize::from(number));
         node.is_none_or(|node| !node.is_absent() && node.pid().is_none())
@@ -213,7 +213,7 @@ impl Cluster {
     }
 
     /// Begins a fault; `None` when it is not one that every program bears.
-    pub(super) async fn begin(&self, fault: &Fault) -> Option<anyhow::Result<()>> {
+    pub(crate) async fn begin(&self, fault: &Fault) -> Option<anyhow::Result<()>> {
         Some(match fault {
             Fault::Kill { nodes } => self.kill_at_once(nodes).await,
             Fault::Pause { nodes } => self.on(nodes, NodeProcess::pause).await,
@@ -248,7 +248,7 @@ impl Cluster {
     }
 
     /// Ends what [`Cluster::begin`] began.
-    pub(super) async fn end(&self, fault: &Fault) -> anyhow::Result<Struck> {
+    pub(crate) async fn end(&self, fault: &Fault) -> anyhow::Result<Struck> {
         match fault {
             Fault::Kill { nodes } => {
                 self.on(nodes, NodeProcess::start).await?;
@@ -310,7 +310,7 @@ impl Cluster {
     }
 
     /// Opens every link, resumes and starts every process.
-    pub(super) async fn heal(&self, is_defect: &IsDefect) -> anyhow::Result<()> {
+    pub(crate) async fn heal(&self, is_defect: &IsDefect) -> anyhow::Result<()> {
         self.links.heal_all();
         if let Some(namespaces) = &self.namespaces {
             namespaces.heal_all()?;
@@ -329,7 +329,7 @@ impl Cluster {
     }
 
     /// Notes the ends that nobody asked for.
-    pub(super) async fn note_ends(&self, is_defect: &IsDefect) {
+    pub(crate) async fn note_ends(&self, is_defect: &IsDefect) {
         for node in self.nodes.lock().await.iter_mut() {
             for ended in node.take_ended() {
                 let text = format!("ended by itself: {}; {}", ended.status, ended.last_words);
@@ -340,20 +340,20 @@ impl Cluster {
     }
 
     /// Whether a node has shown a defect.
-    pub(super) async fn has_defect(&self, is_defect: &IsDefect) -> bool {
+    pub(crate) async fn has_defect(&self, is_defect: &IsDefect) -> bool {
         self.note_ends(is_defect).await;
         let incidents = self.incidents.lock().expect("no panic under this lock");
         incidents.iter().any(|incident| incident.defect)
     }
 
-    pub(super) fn note(&self, node: &str, text: String, defect: bool) {
+    pub(crate) fn note(&self, node: &str, text: String, defect: bool) {
         let node = node.to_owned();
         let mut incidents = self.incidents.lock().expect("no panic under this lock");
         incidents.push(Incident { node, text, defect });
     }
 
     /// Stops every process; what happened that nobody asked for.
-    pub(super) async fn tear_down(&self, is_defect: &IsDefect) -> Vec<Incident> {
+    pub(crate) async fn tear_down(&self, is_defect: &IsDefect) -> Vec<Incident> {
         self.note_ends(is_defect).await;
         let mut stopping = Vec::new();
         for (node, number) in self.nodes.lock().await.iter_mut().zip(0_u16..) {

@@ -4,45 +4,45 @@
 use serde::{Deserialize, Serialize};
 
 /// The file that a tester replaces.
-pub(crate) const ORDERS_FILE: &str = "orders.json";
+pub const ORDERS_FILE: &str = "orders.json";
 /// The file that the node replaces.
-pub(crate) const REPORT_FILE: &str = "report.json";
+pub const REPORT_FILE: &str = "report.json";
 /// What a tester wants.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Orders {
+pub struct Orders {
     /// Grows with every change.
-    pub(crate) serial: u64,
+    pub serial: u64,
     /// Added to the wall clock.
-    pub(crate) wall_offset_ms: i64,
+    pub wall_offset_ms: i64,
     /// Parts per million that the monotonic clock is too fast.
-    pub(crate) rate_ppm: i32,
+    pub rate_ppm: i32,
     /// The two are put on and taken off in turns of this length, if not zero.
-    pub(crate) strobe_ms: u64,
+    pub strobe_ms: u64,
     /// No file may grow or be written to.
-    pub(crate) disk_full: bool,
+    pub disk_full: bool,
     /// Lose what was not synced, then die of SIGKILL.
-    pub(crate) lose_unsynced: bool,
+    pub lose_unsynced: bool,
 }
 
 /// What a node did.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub struct Report {
     /// Of the orders that it obeys.
-    pub(crate) serial: u64,
+    pub serial: u64,
     /// The wall clock as the node sees it.
-    pub(crate) wall_ms: u64,
+    pub wall_ms: u64,
     /// The monotonic clock as the node sees it.
-    pub(crate) now_ns: u64,
+    pub now_ns: u64,
     /// How often the clock was changed.
-    pub(crate) clock_changes: u64,
+    pub clock_changes: u64,
     /// Writes refused for want of space.
-    pub(crate) refused_writes: u64,
+    pub refused_writes: u64,
     /// Bytes of unsynced writes at this moment.
     #[serde(default)]
-    pub(crate) unsynced_bytes: u64,
+    pub unsynced_bytes: u64,
     /// Bytes of unsynced writes that were lost at the end.
-    pub(crate) lost_bytes: u64,
+    pub lost_bytes: u64,
     /// Files that they belonged to.
-    pub(crate) lost_files: u64,
+    pub lost_files: u64,
 }

@@ -6,7 +6,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::{Context as _, bail};
 
-use super::os::{self, Signal};
+use crate::os::{self, Signal};
 
 /// What an incident quotes of a log.
 const QUOTED_LINES: usize = 3;
@@ -15,17 +15,17 @@ const PANIC_LINES: usize = 200;
 
 /// How one process is started.
 #[derive(Debug, Clone)]
-pub(super) struct Start {
-    pub(super) name: String,
-    pub(super) program: PathBuf,
-    pub(super) arguments: Vec<String>,
-    pub(super) variables: Vec<(String, String)>,
-    pub(super) log: PathBuf,
+pub(crate) struct Start {
+    pub(crate) name: String,
+    pub(crate) program: PathBuf,
+    pub(crate) arguments: Vec<String>,
+    pub(crate) variables: Vec<(String, String)>,
+    pub(crate) log: PathBuf,
 }
 
 /// The process of one node, if it runs.
 #[derive(Debug)]
-pub(super) struct NodeProcess {
+pub(crate) struct NodeProcess {
     start: Start,
     child: Option<Child>,
     /// Whether it is not there yet: only [`NodeProcess::appear`] starts it.
@@ -40,13 +40,13 @@ pub(super) struct NodeProcess {
 
 /// A process that ended by itself.
 #[derive(Debug, Clone)]
-pub(super) struct Ended {
-    pub(super) status: ExitStatus,
-    pub(super) last_words: String,
+pub(crate) struct Ended {
+    pub(crate) status: ExitStatus,
+    pub(crate) last_words: String,
 }
 
 impl NodeProcess {
-    pub(super) fn new(start: Start) -> Self {
+    pub(crate) fn new(start: Start) -> Self {
         Self {
             start,
             child: None,
@@ -58,28 +58,28 @@ impl NodeProcess {
     }
 
     /// One that is not there until it appears.
-    pub(super) fn absent(start: Start) -> Self {
+    pub(crate) fn absent(start: Start) -> Self {
         let mut node = Self::new(start);
         node.absent = true;
         node
     }
 
-    pub(super) fn is_absent(&self) -> bool {
+    pub(crate) fn is_absent(&self) -> bool {
         self.absent
     }
 
     /// Starts one that was absent.
-    pub(super) fn appear(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn appear(&mut self) -> anyhow::Result<()> {
         self.absent = false;
         self.start()
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.start.name
     }
 
     /// Starts it, with its output appended to its log. Does nothing when it runs, or is absent.
-    pub(super) fn start(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn start(&mut self) -> anyhow::Result<()> {
         if self.absent {
             return Ok(());
         }
@@ -104,7 +104,7 @@ impl NodeProcess {
     }
 
     /// Its number while it runs; notes an end that nobody asked for.
-    pub(super) fn pid(&mut self) -> Option<u32> {
+    pub(crate) fn pid(&mut self) -> Option<u32> {
         let child = self.child.as_mut()?;
         match child.try_wait() {
             Ok(None) => Some(child.id()),
@@ -124,7 +124,7 @@ impl NodeProcess {
     }
 
     /// SIGKILL; whether it ran until then, and died of it.
-    pub(super) fn kill(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         if self.pid().is_none() {
             bail!("{} does not run", self.name());
         }
@@ -138,7 +138,7 @@ impl NodeProcess {
     }
 
     /// SIGTERM, without waiting for the end.
-    pub(super) fn begin_stop(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn begin_stop(&mut self) -> anyhow::Result<()> {
         let pid = self.pid();
         let pid = pid.with_context(|| format!("{} does not run", self.start.name))?;
         os::send(pid, Signal::Continue)?;
@@ -148,7 +148,7 @@ impl NodeProcess {
     }
 
     /// How the process ended after [`NodeProcess::begin_stop`], once it has.
-    pub(super) fn stopped(&mut self) -> Option<anyhow::Result<()>> {
+    pub(crate) fn stopped(&mut self) -> Option<anyhow::Result<()>> {
         if self.pid().is_some() {
             return None;
         }
@@ -166,7 +166,7 @@ impl NodeProcess {
     }
 
     /// SIGSTOP.
-    pub(super) fn pause(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn pause(&mut self) -> anyhow::Result<()> {
         let pid = self
             .pid()
             .with_context(|| format!("{} does not run", self.start.name))?;
@@ -174,7 +174,7 @@ impl NodeProcess {
     }
 
     /// SIGCONT; whether it was stopped until then.
-    pub(super) fn resume(&mut self) -> anyhow::Result<bool> {
+    pub(crate) fn resume(&mut self) -> anyhow::Result<bool> {
         let pid = self
             .pid()
             .with_context(|| format!("{} does not run", self.start.name))?;
@@ -184,12 +184,12 @@ impl NodeProcess {
     }
 
     /// The next end is one that the tester ordered.
-    pub(super) fn expect_end(&mut self) {
+    pub(crate) fn expect_end(&mut self) {
         self.stopping = true;
     }
 
     /// The ends that nobody asked for, each told once.
-    pub(super) fn take_ended(&mut self) -> Vec<Ended> {
+    pub(crate) fn take_ended(&mut self) -> Vec<Ended> {
         self.pid();
         std::mem::take(&mut self.ended)
     }

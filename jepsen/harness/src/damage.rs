@@ -18,7 +18,7 @@ const PAGE_BYTES: u64 = 4096;
 const SPAN_BYTES: u64 = 64 << 10;
 
 /// Damages one file below `folder`; says which and how.
-pub(super) fn damage(folder: &Path, kind: DamageKind, draw: u64) -> anyhow::Result<String> {
+pub(crate) fn damage(folder: &Path, kind: DamageKind, draw: u64) -> anyhow::Result<String> {
     let mut random = Random::from_seed(draw);
     let mut files = Vec::new();
     collect(folder, &mut files)?;

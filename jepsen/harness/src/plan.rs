@@ -1,0 +1,114 @@
+//! The plan of a test: drawn from the options, read from a file, or recovered from an earlier run.
+
+use anyhow::{Context as _, bail};
+use hedgerow_env::Random;
+use hedgerow_jepsen::report;
+use hedgerow_jepsen::run::workload::{BlockPlan, LifecyclePlan, RegisterPlan, WorkloadPlan};
+use hedgerow_jepsen::run::{ClientPlan, TestPlan, kinds_named};
+
+use crate::Host;
+use crate::options::{Options, WorkloadName};
+
+/// Keys or names, if nobody says how many.
+const KEYS: u32 = 5;
+/// Of a hundred operations, so many are reads if nobody says how many.
+const READS_PERCENT: u32 = 50;
+/// How unevenly things are chosen, if nobody says.
+const SKEW: u32 = 30;
+/// New seeds are below this, so that they are easy to type again.
+const NEW_SEEDS: u64 = 1_000_000;
+
+pub(crate) fn plan(host: &dyn Host, options: &Options) -> anyhow::Result<TestPlan> {
+    if let Some(path) = &options.plan {
+        let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
+        let mut plan: TestPlan =
+            serde_json::from_str(&text).with_context(|| path.display().to_string())?;
+        plan.check().with_context(|| path.display().to_string())?;
+        plan.seed = options.seed.unwrap_or(plan.seed);
+        return Ok(plan);
+    }
+    if let Some(run) = &options.replay {
+        let (mut again, left_out) = report::read_again(run).map_err(|error| {
+            let remedy = "; --replay takes the folder of a run, such as store/<test>/<time>";
+            let remedy = if error.is_missing() { remedy } else { "" };
+            anyhow::anyhow!("{error}{remedy}")
+        })?;
+        for what in left_out {
+            eprintln!("hedgerow: not carried over: {what}");
+        }
+        again.seed = options.seed.unwrap_or(again.seed);
+        return Ok(again);
+    }
+    check_workload(options)?;
+    let new_seed = || host.random().below(NEW_SEEDS);
+    let seed = options.seed.unwrap_or_else(new_seed);
+    let mut random = Random::from_seed(seed);
+    let workload = workload(options, &mut random);
+    let clients = ClientPlan {
+        concurrency: options.concurrency,
+        rate: options.rate,
+        crash_ppm: options.client_crash_ppm,
+        timeout_ms: options.timeout_ms,
+    };
+    let kinds = kinds_named(&options.nemesis, options.nodes)?;
+    let size = (options.nodes, options.time);
+    let asked = (kinds.as_slice(), options.cuts * 1000);
+    let mut plan = TestPlan::draw(seed, size, workload, clients, asked)?.aimed(options.aim);
+    plan.small_stores = options.small_stores;
+    (plan.slow_disks_ms, plan.rest_ms) = (options.slow_disks, options.bursts);
+    plan.check()?;
+    Ok(plan)
+}
+
+fn workload(options: &Options, random: &mut Random) -> WorkloadPlan {
+    let reads_percent = options.reads.unwrap_or(READS_PERCENT);
+    let skew = options.skew.unwrap_or(SKEW);
+    match options.workload {
+        WorkloadName::Block => {
+            let mut block = BlockPlan::draw(random, options.block_size, skew);
+            if let (Some(blocks), Some(last)) = (options.blocks, block.hot.last_mut()) {
+                last.count = blocks;
+            }
+            block.stray_one_in = options.stray_one_in;
+            block.strays_read = options.strays_read;
+            block.reads_percent = reads_percent;
+            WorkloadPlan::Block(block)
+        }
+        WorkloadName::CasRegister => WorkloadPlan::CasRegister(RegisterPlan {
+            keys: options.keys.unwrap_or(KEYS),
+            reads_percent,
+            skew,
+        }),
+        WorkloadName::DiskLifecycle => WorkloadPlan::DiskLifecycle(LifecyclePlan {
+            names: options.keys.unwrap_or(KEYS),
+        }),
+    }
+}
+
+/// Whether every option means something for the workload.
+fn check_workload(options: &Options) -> anyhow::Result<()> {
+    let about_choice = [
+        ("--reads", options.reads.is_some()),
+        ("--skew", options.skew.is_some()),
+    ];
+    let about_blocks = [
+        ("--blocks", options.blocks.is_some()),
+        ("--block-size", options.block_size.is_some()),
+        ("--stray-one-in", options.stray_one_in > 0),
+    ];
+    let about_keys = [("--keys", options.keys.is_some())];
+    let (foreign, workload) = match options.workload {
+        WorkloadName::Block => (about_keys.to_vec(), "block"),
+        WorkloadName::CasRegister => (about_blocks.to_vec(), "cas-register"),
+        WorkloadName::DiskLifecycle => {
+            let foreign = [&about_blocks[..], &about_choice[..]];
+            (foreign.concat(), "disk-lifecycle")
+        }
+    };
+    match foreign.iter().find(|(_, given)| *given) {
+        Some((option, _)) => {
+            bail!("{option} means nothing for --workload {workload}: leave it out")
+        }
+        None => Ok(()),
+    }
+}
