@@ -1,5 +1,6 @@
 //! [`Node`]: one node from its start to its stop.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use hedgerow_disk::Recovery;
 use hedgerow_disk::journal::CLOSED;
 use hedgerow_disk::superblock::SuperblockError;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ClusterId, Env, HaltReason, NodeId, Phase, StoreId, event};
+use hedgerow_env::{ClusterId, Env, HaltReason, NodeId, Phase, StoreId, VirtualDiskId, event};
 use hedgerow_hblock::DiskStore;
 use hedgerow_net::{Directory, GroupClient, Identity, RoleSet, Rpc, ServiceId};
 use hedgerow_protocol::{
@@ -21,6 +22,7 @@ use crate::admin::endpoint::{AdminEndpoint, AdminState};
 use crate::bootstrap;
 use crate::config::NodeConfig;
 use crate::error::{self, NodeError, RolesError};
+use crate::gateways;
 use crate::refresh;
 use crate::reserve;
 use crate::roles::{PAGES_DIRECTORY, Running};
@@ -346,7 +348,35 @@ impl Node {
     /// Where its iSCSI portal listens, once it does.
     #[must_use]
     pub fn portal_address(&self) -> Option<String> {
-        self.0.running.portal_address()
+        let mut all = self.0.running.gateways().into_iter();
+        let portal = all.find(|gateway| gateway.service() == gateways::iscsi::SERVICE)?;
+        Some(portal.address().to_owned())
+    }
+
+    /// The URL of each gateway that listens, by the name of its service (`iscsi`, `nbd`).
+    #[must_use]
+    pub fn endpoints(&self) -> BTreeMap<&'static str, String> {
+        let all = self.0.running.gateways().into_iter();
+        all.map(|one| {
+            (
+                one.service(),
+                format!("{}://{}", one.service(), one.address()),
+            )
+        })
+        .collect()
+    }
+
+    /// Whether its roles run and its gateways, if it has any, know the cluster's disks.
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        let running = &self.0.running;
+        self.waits_for().is_none() && running.volumes().is_none_or(|all| all.is_loaded())
+    }
+
+    /// The clients that have a session at any of its gateways, by disk.
+    #[must_use]
+    pub fn clients(&self) -> Vec<(VirtualDiskId, String)> {
+        self.0.running.clients()
     }
 
     /// Its proxy, once it runs.

@@ -1,13 +1,13 @@
 //! The roles of a node as they start and stop: Pages' replicas and services, HBlock, the proxy and
-//! its portals.
+//! its gateways.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use hedgerow_disk::Recovery;
-use hedgerow_env::{ClusterId, Env, GroupId, StoreId, event};
+use hedgerow_env::{ClusterId, Env, GroupId, StoreId, VirtualDiskId, event};
 use hedgerow_hblock::{DiskStore, HBlock, StorePromises};
-use hedgerow_iscsi::IscsiServer;
 use hedgerow_net::{GroupClient, Rpc, ServiceId};
 use hedgerow_pages::drivers::Drivers;
 use hedgerow_pages::raft::{HostConfig, HostError, PagesHost};
@@ -19,13 +19,13 @@ use hedgerow_protocol::{
     Export, GroupMember, GroupRecord, MemberId, NodeRecord, NodeReply, ROOT_GROUP, Roles,
     RootCommand, RootOutcome, SERVICE_GROUP,
 };
-use hedgerow_proxy::Proxy;
+use hedgerow_proxy::{Proxy, Volumes};
 
 use crate::admin::AdminService;
 use crate::admin::resize::Clearing;
 use crate::config::NodeConfig;
 use crate::error::RolesError;
-use crate::gateways::iscsi::Catalog;
+use crate::gateways::{self, Gateway};
 use crate::refresh::RootReplica;
 use crate::stores::Stores;
 
@@ -36,14 +36,17 @@ const FORMING_PAUSE: Duration = Duration::from_millis(100);
 /// Pause before the root's replica is tried again that found no room: room comes back by deletions.
 const ROOM_PAUSE: Duration = Duration::from_secs(2);
 
+/// How long a question about exports waits for a fresh disk list: less than its asker waits.
+const EXPORTS_TIMEOUT: Duration = Duration::from_millis(300);
+
 #[derive(Default)]
 struct Parts {
     pages: Option<Arc<PagesHost>>,
     hblock: Option<HBlock>,
     proxy: Option<Proxy>,
-    portal: Option<Arc<IscsiServer>>,
-    portal_address: Option<String>,
-    catalog: Option<Arc<Catalog>>,
+    /// None on a node without gateways.
+    volumes: Option<Volumes>,
+    gateways: Vec<Arc<dyn Gateway>>,
 }
 
 /// What runs at this node now.
@@ -211,7 +214,7 @@ impl Running {
         }
     }
 
-    /// Starts the data service, the proxy and the portal, as far as the roles ask for them.
+    /// Starts the data service, the proxy and the gateways, as far as the roles ask for them.
     pub(crate) async fn start_data(
         &self,
         config: &NodeConfig,
@@ -246,18 +249,14 @@ impl Running {
             );
             self.with(|parts| parts.proxy = Some(proxy.clone()));
             admin.proxy = Some(proxy.clone());
-            if let Some(iscsi) = &config.iscsi {
-                let catalog = Catalog::new(self.env.clone(), proxy, iscsi.clone());
-                admin.catalog = Some(Arc::clone(&catalog));
-                let targets = Arc::clone(&catalog);
-                let server = IscsiServer::start(&self.env, &iscsi.listen, targets).await?;
-                let server = Arc::new(server);
-                catalog.keep_following(self.groups.clone(), Arc::downgrade(&server));
-                let address = reachable(server.address(), &config.advertise);
+            let volumes = Volumes::new(proxy);
+            let gateways = gateways::start_all(&self.env, config, &volumes).await?;
+            if !gateways.is_empty() {
+                volumes.start();
+                admin.catalog = Some(volumes.clone());
                 self.with(|parts| {
-                    parts.portal_address = Some(address);
-                    parts.portal = Some(server);
-                    parts.catalog = Some(catalog);
+                    parts.volumes = Some(volumes);
+                    parts.gateways = gateways;
                 });
             }
         }
@@ -346,22 +345,39 @@ impl Running {
         self.with(|parts| parts.proxy.clone())
     }
 
-    /// The disks that this node exports.
-    pub(crate) fn exports(&self) -> Vec<Export> {
-        let portal = self.with(|parts| parts.catalog.clone().zip(parts.portal_address.clone()));
-        portal.map_or_else(Vec::new, |(catalog, address)| catalog.urls(&address))
+    pub(crate) fn gateways(&self) -> Vec<Arc<dyn Gateway>> {
+        self.with(|parts| parts.gateways.clone())
     }
 
-    pub(crate) fn portal_address(&self) -> Option<String> {
-        self.with(|parts| parts.portal_address.clone())
+    pub(crate) fn volumes(&self) -> Option<Volumes> {
+        self.with(|parts| parts.volumes.clone())
+    }
+
+    /// The disks that this node exports, with one URL for each gateway.
+    pub(crate) fn exports(&self) -> Vec<Export> {
+        let gateways = self.gateways();
+        gateways.iter().flat_map(|one| one.exports()).collect()
+    }
+
+    /// Waits briefly until [`Running::exports`] has every disk that exists now.
+    pub(crate) async fn refresh_exports(&self) {
+        if let Some(volumes) = self.volumes() {
+            volumes.refresh(EXPORTS_TIMEOUT).await;
+        }
+    }
+
+    /// The clients that have a session at any gateway, by disk.
+    pub(crate) fn clients(&self) -> Vec<(VirtualDiskId, String)> {
+        self.volumes().map_or_else(Vec::new, |all| all.clients())
     }
 
     /// Stops what runs, clients first.
     pub(crate) async fn shutdown(&self) {
-        let portal = self.with(|parts| parts.portal.take());
-        if let Some(portal) = portal {
-            portal.stop().await;
+        if let Some(volumes) = self.volumes() {
+            volumes.stop();
         }
+        let gateways = self.with(|parts| std::mem::take(&mut parts.gateways));
+        join_all(gateways.iter().map(|gateway| gateway.stop())).await;
         if let Some(proxy) = self.proxy() {
             proxy.shutdown().await;
         }
@@ -372,18 +388,6 @@ impl Running {
         if let Some(host) = self.pages() {
             host.shutdown().await;
         }
-    }
-}
-
-/// Where others reach a portal that listens at `portal`: one that listens at every address is at the
-/// host that the node advertises.
-fn reachable(portal: &str, advertised: &str) -> String {
-    let host = advertised.rsplit_once(':').map(|(host, _)| host);
-    match (portal.parse::<std::net::SocketAddr>(), host) {
-        (Ok(address), Some(host)) if address.ip().is_unspecified() => {
-            format!("{host}:{}", address.port())
-        }
-        _ => portal.to_owned(),
     }
 }
 

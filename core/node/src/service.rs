@@ -101,7 +101,10 @@ impl NodeService {
                 damaged: self.running.damaged(),
             },
             NodeRequest::FeatureLevel => NodeReply::FeatureLevel(hedgerow_protocol::FEATURE_LEVEL),
-            NodeRequest::Exports => NodeReply::Exports(self.running.exports()),
+            NodeRequest::Exports => {
+                self.running.refresh_exports().await;
+                NodeReply::Exports(self.running.exports())
+            }
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
         }
     }

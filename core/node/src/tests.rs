@@ -1,6 +1,8 @@
 //! Several parts of a node together, in virtual time; and what the tests of single parts share.
 
 mod attachments;
+mod logins;
+mod refusals;
 mod replicas;
 mod resizes;
 mod stage;

@@ -60,29 +60,28 @@ impl Geometry {
     }
 }
 
-/// Why an operation was not done, named by what the initiator is told to do. But for
+/// Why an operation was not done, named by what the client should do. Except for
 /// [`BlockError::OutcomeUnknown`], [`BlockError::NoSpace`] and [`BlockError::Medium`] nothing was
 /// begun, or it has no effect.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum BlockError {
-    /// Too much is in progress, or there is no room for now: nothing was done, the initiator retries
-    /// soon (status BUSY).
+    /// Too much is in progress: nothing was done, retry soon.
     #[error("the device is busy")]
     Busy,
-    /// The device cannot serve now but is expected back (NOT READY, becoming ready).
+    /// The device could not serve for a while but is expected back: nothing was done, retry.
     #[error("the device is unavailable for now")]
     Unavailable,
     /// The range lies outside the device: it shrank after the command was checked.
     #[error("the range is outside the device")]
     OutOfRange,
-    /// This access path lost the disk: another proxy owns it, or it was detached or deleted.
+    /// The disk was deleted.
     #[error("the device is gone from this access path")]
     Gone,
     /// The disk refuses writes.
     #[error("the device is read-only")]
     ReadOnly,
-    /// There was room for a part of the write only, which was done; the initiator repeats all of it
-    /// (NOT READY, SPACE ALLOCATION IN PROGRESS: a temporary lack, SBC-3 4.7.3).
+    /// Space stayed short while the write waited for it (ENOSPC). Parts of it may have been done;
+    /// nothing more of it will be.
     #[error("no space is left")]
     NoSpace,
     /// The bytes cannot be read or stored: every copy is damaged or lost (MEDIUM ERROR).

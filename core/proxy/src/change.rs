@@ -22,6 +22,7 @@ use crate::inflight::{Operation, OperationTag};
 use crate::pieces::{Piece, pieces};
 use crate::proxy::{AttachError, Proxy};
 use crate::range_locks::Sharing;
+use crate::write::NO_SPACE_TIMEOUT;
 
 /// How long another attachment is tried for a change whose outcome is unknown. A root that elects
 /// a leader answers within it, and initiators wait for 30 s or longer.
@@ -41,6 +42,7 @@ pub struct WriteRequest {
     length: u64,
     /// None: zeros.
     data: Option<Bytes>,
+    space_timeout: Duration,
 }
 
 impl WriteRequest {
@@ -54,6 +56,7 @@ impl WriteRequest {
             offset,
             length: u64::try_from(data.len()).expect("usize fits 64 bits"),
             data: Some(data),
+            space_timeout: NO_SPACE_TIMEOUT,
         }
     }
 
@@ -64,6 +67,15 @@ impl WriteRequest {
             offset,
             length,
             data: None,
+            space_timeout: NO_SPACE_TIMEOUT,
+        }
+    }
+
+    /// Waits for space this long instead of [`NO_SPACE_TIMEOUT`].
+    pub(crate) fn waiting_for_space(self, space_timeout: Duration) -> Self {
+        Self {
+            space_timeout,
+            ..self
         }
     }
 
@@ -119,6 +131,7 @@ impl Attachment {
         operation: &Operation,
     ) -> Result<(), IoError> {
         let _under_way = self.begin();
+        operation.set_space_timeout(change.space_timeout);
         let cut = change.pieces(self.record.container_bytes);
         let parts = cut.iter().map(|piece| {
             let data = change.data.as_ref().map(|data| piece.slice(data));
@@ -186,7 +199,8 @@ impl Proxy {
         let mut pause = BACKOFF_FIRST;
         loop {
             let left = give_up.since(self.env().now());
-            let next = self.env().timeout(left, self.attach_again(&lost)).await;
+            let attach = self.attach_exactly(&lost.record().name, lost.id());
+            let next = self.env().timeout(left, attach).await;
             match next.map_err(|_| ChangeError::OutcomeUnknown)? {
                 Ok(next) if !next.follows(&lost) => return Err(ChangeError::OutcomeUnknown),
                 Ok(next) => {

@@ -74,9 +74,13 @@ pub enum IoError {
         /// Some pieces of it (of one container, 1 MiB at most) were done; none is in part.
         in_part: bool,
     },
-    /// A read found no usable copy in time: try again later.
+    /// A read reached no usable copy in time: try again later.
     #[error("unavailable: {0}")]
     Unavailable(String),
+    /// Every member that should hold the data answered, and none has an intact copy. A retry will
+    /// not help; writing the range again does.
+    #[error("no intact copy of {0}")]
+    Damaged(String),
 }
 
 /// What the driver files share.
@@ -499,6 +503,28 @@ impl Attachment {
                 .entry(index)
                 .or_insert_with(|| Arc::new(Container::new(id))),
         )
+    }
+
+    /// The end of the containers from byte `offset` on that are known never to have been used;
+    /// `offset` or less when there are none.
+    ///
+    /// Once all containers are fenced this attachment knows each one that exists, and while its
+    /// lease holds nobody else can add one. Older layers may have data in other containers.
+    pub(crate) fn unused_until(&self, offset: u64) -> u64 {
+        if !self.fenced_all.load(Ordering::SeqCst) || self.record.layers.len() > 1 {
+            return offset;
+        }
+        let container_bytes = self.record.container_bytes;
+        let index = u32::try_from(offset / container_bytes).expect("sizes keep indices within u32");
+        let next = {
+            let containers = self.containers.lock().expect("no panic under this lock");
+            let mut later = containers.range(ContainerIndex(index)..);
+            later.next().map(|(index, _)| *index)
+        };
+        if self.is_lost() || !self.lease_holds() {
+            return offset;
+        }
+        next.map_or(u64::MAX, |index| u64::from(index.0) * container_bytes)
     }
 
     pub(crate) fn known_containers(&self) -> Vec<Arc<Container>> {

@@ -7,13 +7,15 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
 
 use hedgerow_env::Env;
 pub use hedgerow_ports::OperationTag;
 use tokio::sync::Notify;
 
 use crate::range_locks::{RangeLocks, Sharing, Ticket};
+use crate::write::NO_SPACE_TIMEOUT;
 
 /// A state-changing operation under way.
 #[derive(Default)]
@@ -22,11 +24,22 @@ pub(crate) struct Operation {
     pub(crate) wake: Notify,
     settled: AtomicBool,
     settle: Notify,
+    space_timeout: OnceLock<Duration>,
 }
 
 impl Operation {
     pub(crate) fn is_cancelled(&self) -> bool {
         self.cancelled.load(Ordering::SeqCst)
+    }
+
+    /// How long it waits for space in full stores.
+    pub(crate) fn space_timeout(&self) -> Duration {
+        *self.space_timeout.get().unwrap_or(&NO_SPACE_TIMEOUT)
+    }
+
+    /// Sets that; the first call counts.
+    pub(crate) fn set_space_timeout(&self, timeout: Duration) {
+        self.space_timeout.get_or_init(|| timeout);
     }
 
     /// Asks for its end.

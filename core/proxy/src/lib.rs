@@ -5,7 +5,7 @@
 //! `range_locks` (which changes wait for which), `ack_tracker` (when the acknowledgements of several members
 //! are enough), `suspects` (which copies are silently missing).
 //! Drivers: [`Proxy`] (attach, renew, detach; changes that outlast an attachment) and [`VirtualDisk`]
-//! (read, write, zero).
+//! (read, write, zero). [`Volumes`] serves disks to gateways through the block port.
 //!
 //! Invariants: a write is acknowledged only after its map commit; nothing of a container is read or
 //! cached before it is fenced under this attachment; a cached entry answers only while the lease
@@ -13,6 +13,7 @@
 //! Does not: decide placements or quorums (the shard and HBlock do), or speak a client protocol.
 
 mod ack_tracker;
+mod allocation;
 mod change;
 mod commit;
 mod container;
@@ -29,6 +30,7 @@ mod relocate;
 mod sequences;
 mod suspects;
 mod unit;
+mod volumes;
 mod write;
 
 #[cfg(test)]
@@ -43,6 +45,7 @@ pub use pieces::{Piece, pieces};
 pub use proxy::{AttachError, Proxy, ProxyConfig};
 pub use sequences::Sequences;
 pub use unit::{UnitError, decode_unit, encode_units};
+pub use volumes::{Listed, VolumeCatalog, Volumes};
 pub use write::NO_SPACE_TIMEOUT;
 
 #[expect(deprecated, reason = "former names stay exported")]

@@ -135,6 +135,10 @@ impl Proxy {
         &self.0.env
     }
 
+    pub(crate) fn groups(&self) -> &GroupClient {
+        &self.0.groups
+    }
+
     /// What outlasts attachments of this disk; forgotten when nobody has one or changes anything.
     pub(crate) fn inflight(&self, disk: VirtualDiskId) -> Arc<InflightOperations> {
         self.with(|state| {
@@ -189,15 +193,15 @@ impl Proxy {
         self.attach_found(record).await
     }
 
-    /// Attaches the disk of a lost attachment, unless another has its name by now.
-    pub(crate) async fn attach_again(
+    /// Attaches `disk`, and never another disk that has taken its `name`.
+    pub(crate) async fn attach_exactly(
         &self,
-        lost: &VirtualDisk,
+        name: &str,
+        disk: VirtualDiskId,
     ) -> Result<VirtualDisk, AttachError> {
-        let name = &lost.record().name;
         let record = self.find(name).await.map_err(try_again)?;
-        let record = record.filter(|record| record.disk == lost.id());
-        let record = record.ok_or_else(|| AttachError::NoSuchDisk(name.clone()))?;
+        let record = record.filter(|record| record.disk == disk);
+        let record = record.ok_or_else(|| AttachError::NoSuchDisk(name.to_owned()))?;
         self.attach_found(record).await
     }
 

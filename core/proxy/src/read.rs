@@ -32,6 +32,19 @@ const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// One member is given this long to answer a read.
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(800);
 
+/// A blob is reported as damaged when every member has denied having an intact copy for this long.
+/// A fault on the way, or a copy that is being moved, passes within it.
+const DAMAGE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why units were not fetched.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FetchError {
+    /// A member that may have a copy did not answer.
+    Unreachable,
+    /// Every member answered, and none has an intact copy of this blob.
+    NoIntactCopy(BlobName),
+}
+
 /// The plain bytes of units, by (blob, unit).
 pub(crate) type Units = BTreeMap<(BlobName, u16), Bytes>;
 
@@ -43,6 +56,8 @@ impl Attachment {
         let give_up = self.env.now() + READ_TIMEOUT;
         let mut pause = BACKOFF_FIRST;
         let mut distrust_cache = false;
+        // Since when each blob that fresh look-ups name has had no intact copy.
+        let mut damaged = BTreeMap::new();
         loop {
             if self.is_lost() && !active(Mutant::LostAttachmentReads) {
                 return Err(IoError::Fenced);
@@ -65,12 +80,21 @@ impl Attachment {
                 let lacking = Mutex::default();
                 let fetched = self.fetch(&container, &range, &extents, &lacking).await;
                 self.look_again(&container, &range, lacking.into_inner().expect("no panic"));
-                if let Some(bytes) = fetched {
-                    let kept = active(Mutant::LeaseUncheckedAfterRead);
-                    if !from_cache || kept || self.lease_holds() {
-                        return Ok(bytes);
+                match fetched {
+                    Ok(bytes) => {
+                        let kept = active(Mutant::LeaseUncheckedAfterRead);
+                        if !from_cache || kept || self.lease_holds() {
+                            return Ok(bytes);
+                        }
+                        continue;
                     }
-                    continue;
+                    Err(FetchError::NoIntactCopy(blob)) if !from_cache => {
+                        let now = self.env.now();
+                        if now.since(*damaged.entry(blob).or_insert(now)) >= DAMAGE_TIMEOUT {
+                            return Err(IoError::Damaged(blob.to_string()));
+                        }
+                    }
+                    Err(_) => damaged.clear(),
                 }
             }
             distrust_cache = true;
@@ -85,7 +109,7 @@ impl Attachment {
     }
 
     /// Asks the shard, and fills the cache as far as that is allowed. None: not now.
-    async fn look_up(
+    pub(crate) async fn look_up(
         &self,
         container: &Container,
         range: Range<u32>,
@@ -160,17 +184,17 @@ impl Attachment {
         });
     }
 
-    /// Fetches what the extents name and puts it together. None: some unit has no usable copy now.
+    /// Fetches what the extents name and puts it together.
     async fn fetch(
         &self,
         container: &Container,
         range: &Range<u32>,
         extents: &[KnownExtent],
         lacking: &Mutex<Vec<Lacking>>,
-    ) -> Option<Bytes> {
+    ) -> Result<Bytes, FetchError> {
         let _phase = self.env.phase(Phase::Read);
         let units = self.fetch_units(container, extents, lacking).await?;
-        Some(assemble(range, extents, &units))
+        Ok(assemble(range, extents, &units))
     }
 
     /// Fetches every unit that the extents name, checked against their digests.
@@ -179,7 +203,7 @@ impl Attachment {
         container: &Container,
         extents: &[KnownExtent],
         lacking: &Mutex<Vec<Lacking>>,
-    ) -> Option<Units> {
+    ) -> Result<Units, FetchError> {
         let mut wanted: BTreeMap<BlobName, Wanted> = BTreeMap::new();
         for extent in extents {
             if let MapTarget::Data {
@@ -194,12 +218,12 @@ impl Attachment {
         }
         let fetches = wanted.iter().map(|(blob, want)| async move {
             match self.fetch_blob(container, *blob, want, lacking).await {
-                None if active(Mutant::MissingUnitReadsAsZeros) => Ok(Vec::new()),
-                fetched => fetched.ok_or(()),
+                Err(_) if active(Mutant::MissingUnitReadsAsZeros) => Ok(Vec::new()),
+                fetched => fetched,
             }
         });
-        let fetched = try_join_all(fetches).await.ok()?;
-        Some(fetched.into_iter().flatten().collect())
+        let fetched = try_join_all(fetches).await?;
+        Ok(fetched.into_iter().flatten().collect())
     }
 
     async fn fetch_blob(
@@ -208,26 +232,31 @@ impl Attachment {
         blob: BlobName,
         want: &Wanted,
         lacking: &Mutex<Vec<Lacking>>,
-    ) -> Option<Vec<((BlobName, u16), Bytes)>> {
-        let placement = container.with(|state| state.placements.get(&blob.container).cloned())?;
+    ) -> Result<Vec<((BlobName, u16), Bytes)>, FetchError> {
+        let placement = container.with(|state| state.placements.get(&blob.container).cloned());
+        let placement = placement.ok_or(FetchError::Unreachable)?;
+        let mut error = FetchError::NoIntactCopy(blob);
         for (store, node) in self.readers(&placement, &want.missing) {
             let Some(address) = self.groups.directory().address_of(node) else {
+                error = FetchError::Unreachable;
                 self.refresh_directory().await;
                 continue;
             };
             let peer = Peer::new(address, node);
             match self.read_units(&peer, store, blob, &want.units).await {
-                Fetched::Units(units) => return Some(units),
+                Fetched::Units(units) => return Ok(units),
                 Fetched::Missing if !want.missing.contains(&store) => {
                     let mut lacking = lacking.lock().expect("no panic under this lock");
                     lacking.push(Lacking { store, name: blob });
                 }
-                Fetched::Missing | Fetched::Nothing => {
+                Fetched::Missing | Fetched::Damaged => {}
+                Fetched::Nothing => {
+                    error = FetchError::Unreachable;
                     event!(self.env, Debug, "proxy", "{blob}: no answer from {store}");
                 }
             }
         }
-        None
+        Err(error)
     }
 
     /// Members in the order to ask: those that have the blob first, the quickest first among them.
@@ -261,6 +290,7 @@ impl Attachment {
         let records = match decode::<HBlockReply>(&reply.head) {
             Ok(HBlockReply::Units(records)) if records.len() == wanted.len() => records,
             Ok(HBlockReply::Refused(HBlockRefusal::Missing)) => return Fetched::Missing,
+            Ok(HBlockReply::Refused(HBlockRefusal::Damaged)) => return Fetched::Damaged,
             Ok(_) | Err(_) => return Fetched::Nothing,
         };
         let mut at = 0;
@@ -280,7 +310,7 @@ impl Attachment {
                         "{name} unit {unit} at {store}: {error}"
                     );
                     self.report_suspect(peer.clone(), store, name);
-                    return Fetched::Nothing;
+                    return Fetched::Damaged;
                 }
             }
             at = end;
@@ -351,7 +381,9 @@ enum Fetched {
     Units(Vec<((BlobName, u16), Bytes)>),
     /// It does not have the blob.
     Missing,
-    /// Nothing of use.
+    /// Its copy is damaged.
+    Damaged,
+    /// No answer, or none that says anything about its copy.
     Nothing,
 }
 

@@ -93,7 +93,7 @@ impl Attachment {
         }
         let _phase = self.env.phase(Phase::Relocation);
         let lacking = Mutex::default();
-        let Some(units) = self.fetch_units(&container, &extents, &lacking).await else {
+        let Ok(units) = self.fetch_units(&container, &extents, &lacking).await else {
             // It is walked again.
             container.with(|state| state.walked = None);
             return Ok(());

@@ -3,6 +3,7 @@
 
 mod changes;
 mod leases;
+mod reads;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

@@ -41,9 +41,9 @@ const SUBSTITUTE_AFTER: Duration = Duration::from_millis(300);
 /// A placement question to the shard.
 const PLACE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a write is offered to full stores before it is withdrawn. Space that is being freed
-/// comes back within a few seconds (collection every second, compaction behind it), and initiators
-/// should be told long before they lose patience (30 s).
+/// How long a write is offered to full stores before it is withdrawn, unless it asks for longer.
+/// Space that is being freed comes back within a few seconds (collection every second, compaction
+/// behind it).
 pub const NO_SPACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The former name of `NO_SPACE_TIMEOUT`.
 #[deprecated(note = "renamed to `NO_SPACE_TIMEOUT`")]
@@ -236,7 +236,8 @@ impl Attachment {
                 Stored::NotYet(lack) => {
                     let now = self.env.now();
                     full_since = (lack == Shortfall::Room).then(|| full_since.unwrap_or(now));
-                    if full_since.is_some_and(|since| now.since(since) >= NO_SPACE_TIMEOUT) {
+                    let timeout = attempt.operation.space_timeout();
+                    if full_since.is_some_and(|since| now.since(since) >= timeout) {
                         let ended = match self.void(attempt).await? {
                             Ended::Applied => Ended::Applied,
                             Ended::Void | Ended::NoSpace => Ended::NoSpace,

@@ -20,7 +20,7 @@ pub mod session;
 mod target;
 
 pub use port::{
-    BlockDevice, BlockError, ChapAccount, ChapCredentials, Geometry, LogicalUnit, NameError,
-    OperationTag, TARGET_NAME_PREFIX, TargetCatalog, TargetDescription, target_name,
+    Admission, BlockDevice, BlockError, ChapAccount, ChapCredentials, Geometry, LogicalUnit,
+    NameError, OperationTag, TARGET_NAME_PREFIX, TargetCatalog, TargetDescription, target_name,
 };
 pub use server::{IscsiServer, ServerError};

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use hedgerow_ports::AllocationExtent;
 
 use crate::port::{
     BlockDevice, BlockError, ChapCredentials, Geometry, LogicalUnit, OperationTag, TargetCatalog,
@@ -109,6 +110,23 @@ impl Content {
         });
     }
 
+    /// The run of allocated or missing pages at `first_byte`, cut to `length`.
+    fn run(&self, first_byte: u64, length: u64) -> AllocationExtent {
+        let page_bytes = u64::try_from(PAGE_BYTES).expect("a small number");
+        let first = first_byte / page_bytes;
+        let allocated = self.pages.contains_key(&first);
+        let end = if allocated {
+            (first..u64::MAX).find(|page| !self.pages.contains_key(page))
+        } else {
+            self.pages.range(first..).next().map(|(page, _)| *page)
+        };
+        let length_bytes = end.map_or(length, |end| length.min(end * page_bytes - first_byte));
+        AllocationExtent {
+            length_bytes,
+            allocated,
+        }
+    }
+
     fn zero(&mut self, first_byte: u64, length: u64) {
         let page_bytes = u64::try_from(PAGE_BYTES).expect("a small number");
         let end = first_byte + length;
@@ -170,6 +188,18 @@ impl BlockDevice for MemoryDisk {
         let result = content
             .check(first_byte, length_bytes)
             .map(|()| content.zero(first_byte, length_bytes));
+        Box::pin(std::future::ready(result))
+    }
+
+    fn allocation(
+        &self,
+        first_byte: u64,
+        length_bytes: u64,
+    ) -> BoxFuture<'static, Result<Vec<AllocationExtent>, BlockError>> {
+        let content = self.lock();
+        let result = content
+            .check(first_byte, length_bytes)
+            .map(|()| vec![content.run(first_byte, length_bytes)]);
         Box::pin(std::future::ready(result))
     }
 

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-pub use hedgerow_ports::{BlockDevice, BlockError, Geometry, OperationTag};
+use futures_util::future::BoxFuture;
+pub use hedgerow_ports::{BlockDevice, BlockError, Geometry, OpenError, OperationTag};
 use thiserror::Error;
 
 /// The longest iSCSI name, in bytes (RFC 7143 4.2.7.1: 223).
@@ -85,6 +86,50 @@ pub trait TargetCatalog: Send + Sync {
 
     /// The target of that name, if it is exported here now.
     fn find(&self, name: &str) -> Option<TargetDescription>;
+
+    /// Whether the two methods above answer from a copy that may be stale. Every login then waits
+    /// for [`TargetCatalog::refresh`].
+    fn is_cached(&self) -> bool {
+        false
+    }
+
+    /// Brings the copy up to date for a login to `target` (in lower case), or for discovery.
+    ///
+    /// # Errors
+    /// It is not known whether the target exists: the initiator is told to retry.
+    fn refresh<'a>(&'a self, _target: Option<&'a str>) -> BoxFuture<'a, Result<(), OpenError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Decides whether an authenticated `initiator` (its name in lower case) may open a session.
+    ///
+    /// # Errors
+    /// [`OpenError`]: the login is refused.
+    fn admit(&self, _target: &TargetDescription, _initiator: &str) -> Result<Admission, OpenError> {
+        Ok(Admission::default())
+    }
+}
+
+/// A catalog's permission for one session, which the target keeps until the session has ended.
+#[derive(Default)]
+pub struct Admission {
+    _guard: Option<Box<dyn Send + Sync>>,
+}
+
+impl Admission {
+    /// A permission that drops `guard` when the session ends.
+    #[must_use]
+    pub fn holding(guard: impl Send + Sync + 'static) -> Self {
+        Self {
+            _guard: Some(Box::new(guard)),
+        }
+    }
+}
+
+impl fmt::Debug for Admission {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Admission")
+    }
 }
 
 /// The target name of a disk: `iqn.2026-11.io.hedgerow:<disk name>`.

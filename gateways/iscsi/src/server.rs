@@ -23,9 +23,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::codec::frame::{Digests, Framer, Gather};
 use crate::port::{BlockError, TargetCatalog};
-use crate::session::{
-    CloseReason, Effect, Event, MediumOperation, Operate, OperationId, Seed, Session,
-};
+use crate::session::{CloseReason, Effect, Event, Operate, OperationId, Seed, Session};
 use crate::target::Targets;
 
 /// Most connections at a time, of all targets together.
@@ -112,6 +110,11 @@ impl IscsiServer {
     /// Ends the sessions of a target that the catalog no longer lists, and forgets its state.
     pub fn withdraw(&self, target_name: &str) {
         self.targets.withdraw(target_name);
+    }
+
+    /// Withdraws every target that the catalog no longer lists, or lists with other disks.
+    pub fn withdraw_missing(&self) {
+        self.targets.withdraw_missing();
     }
 
     /// Stops accepting and ends all sessions; returns when they have ended or after a while.
@@ -464,27 +467,6 @@ fn operation(operate: Operate) -> BoxFuture<'static, Completion> {
         medium,
         tag,
     } = operate;
-    let work: BoxFuture<'static, Result<Bytes, BlockError>> = match medium {
-        MediumOperation::Read {
-            first_byte,
-            length_bytes,
-        } => device.read(first_byte, length_bytes),
-        MediumOperation::Write { first_byte, data } => {
-            let write = device.write(first_byte, data, tag);
-            Box::pin(async move { write.await.map(|()| Bytes::new()) })
-        }
-        MediumOperation::WriteZeroes {
-            first_byte,
-            length_bytes,
-            unmap,
-        } => {
-            let write = device.write_zeroes(first_byte, length_bytes, unmap, tag);
-            Box::pin(async move { write.await.map(|()| Bytes::new()) })
-        }
-        MediumOperation::Flush => {
-            let flush = device.flush();
-            Box::pin(async move { flush.await.map(|()| Bytes::new()) })
-        }
-    };
+    let work = medium.start(&*device, tag);
     Box::pin(async move { (operation, work.await) })
 }

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::port::{
-    BlockDevice, Geometry, LogicalUnit, OperationTag, TargetCatalog, TargetDescription,
+    Admission, BlockDevice, Geometry, LogicalUnit, OperationTag, TargetCatalog, TargetDescription,
 };
 use crate::scsi::mode::ModeParameters;
 use crate::scsi::reservation::Reservations;
@@ -361,6 +361,7 @@ struct SessionEntry {
     tsih: u16,
     closing: Option<CloseCause>,
     wake: Arc<Notify>,
+    _admission: Admission,
 }
 
 /// Why a target asks a session to end.
@@ -434,6 +435,14 @@ impl Target {
         }
     }
 
+    /// Whether `description` shows the same disks, and not others that have taken the name.
+    fn is(&self, description: &TargetDescription) -> bool {
+        self.units().iter().all(|unit| {
+            let described = description.units.get(&unit.number);
+            described.is_none_or(|described| described.identity == unit.description().identity)
+        })
+    }
+
     pub(crate) fn unit(&self, number: u16) -> Option<Arc<Unit>> {
         self.units
             .lock()
@@ -457,7 +466,12 @@ impl Target {
 
     /// Enters a session; older ones of the same initiator port are asked to end. None when the
     /// table is full.
-    pub(crate) fn open_session(&self, port: &InitiatorPort, wake: Arc<Notify>) -> Option<Opened> {
+    pub(crate) fn open_session(
+        &self,
+        port: &InitiatorPort,
+        wake: Arc<Notify>,
+        admission: Admission,
+    ) -> Option<Opened> {
         let mut sessions = self.sessions();
         if sessions.entries.len() >= SESSIONS_MAX {
             return None;
@@ -487,6 +501,7 @@ impl Target {
             tsih,
             closing: None,
             wake,
+            _admission: admission,
         };
         sessions.entries.insert(session, entry);
         drop(sessions);
@@ -576,16 +591,26 @@ impl Targets {
         self.catalog.target_names()
     }
 
+    pub(crate) fn catalog(&self) -> &Arc<dyn TargetCatalog> {
+        &self.catalog
+    }
+
+    /// The target of that name. iSCSI names compare without case (RFC 3722).
     pub(crate) fn describe(&self, name: &str) -> Option<TargetDescription> {
-        self.catalog.find(name)
+        let exact = self.catalog.find(name);
+        exact.or_else(|| self.catalog.find(&name.to_ascii_lowercase()))
     }
 
     /// The shared state of a described target.
     pub(crate) fn open(&self, description: TargetDescription) -> Arc<Target> {
         let mut live = self.live.lock().expect("no holder of this lock panics");
         if let Some(known) = live.get(&description.name) {
-            known.refresh(description);
-            return Arc::clone(known);
+            if known.is(&description) {
+                known.refresh(description);
+                return Arc::clone(known);
+            }
+            // The sessions and reservations of a deleted disk must not pass to its successor.
+            known.close_all(CloseCause::Withdrawn);
         }
         let target = Arc::new(Target::new(description, self.numbers.clone()));
         live.insert(target.name.clone(), Arc::clone(&target));
@@ -602,6 +627,18 @@ impl Targets {
         if let Some(target) = target {
             target.close_all(CloseCause::Withdrawn);
         }
+    }
+
+    /// Withdraws every target that the catalog no longer lists, or lists with other disks.
+    pub(crate) fn withdraw_missing(&self) {
+        let mut live = self.live.lock().expect("no holder of this lock panics");
+        live.retain(|name, target| {
+            let stays = self.catalog.find(name).is_some_and(|now| target.is(&now));
+            if !stays {
+                target.close_all(CloseCause::Withdrawn);
+            }
+            stays
+        });
     }
 
     /// Ends all sessions.

@@ -654,7 +654,12 @@ fn settle(
             agents.finish(id, Outcome::Fail);
             true
         }
-        Err(IoError::Fenced | IoError::Unavailable(_) | IoError::NoRoom { in_part: true }) => {
+        Err(
+            IoError::Fenced
+            | IoError::Unavailable(_)
+            | IoError::Damaged(_)
+            | IoError::NoRoom { in_part: true },
+        ) => {
             agents.finish(id, Outcome::Info);
             false
         }

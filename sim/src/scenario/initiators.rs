@@ -206,12 +206,18 @@ fn is_short(agents: &Agents, operation: &ClientOperation) -> bool {
         && offset + length < agents.disk_bytes()
 }
 
-/// Whether a target says so that it has not begun the command: NOT READY (but for a lack of room,
-/// which may come in the middle), ILLEGAL REQUEST, UNIT ATTENTION.
-fn is_not_begun(key: u8, code: u16) -> bool {
-    const SPACE_ALLOCATION_IN_PROGRESS: u16 = 0x0414;
-    matches!(key, 5 | 6) || key == 2 && code != SPACE_ALLOCATION_IN_PROGRESS
+/// Whether the sense key says that the command was not begun: NOT READY, ILLEGAL REQUEST or UNIT
+/// ATTENTION.
+fn is_not_begun(key: u8) -> bool {
+    matches!(key, 2 | 5 | 6)
 }
+
+/// DATA PROTECT, SPACE ALLOCATION FAILED WRITE PROTECT. Some blocks of the write may have been done,
+/// but none in part, and none is done after the answer.
+const NO_SPACE: CommandError = CommandError::Sense {
+    key: 7,
+    code: 0x2707,
+};
 
 /// Whether an answer is wrong whatever befell the cluster: every command is well-formed and within the disk,
 /// which only grows, and a failed command says why. No medium fails but where it is read.
@@ -306,9 +312,9 @@ fn judge(
         Some(Err(_)) if operation.deed == Op::Read => (Outcome::Fail, false),
         Some(Err(CommandError::Busy | CommandError::ReservationConflict)) => (Outcome::Fail, true),
         Some(Err(CommandError::Aborted)) => (Outcome::Ended, true),
-        Some(Err(CommandError::Sense { key, code })) if is_not_begun(key, code) => {
-            (Outcome::Fail, false)
-        }
+        Some(Err(NO_SPACE)) if operation.count == 1 => (Outcome::Fail, true),
+        Some(Err(NO_SPACE)) => (Outcome::Ended, true),
+        Some(Err(CommandError::Sense { key, .. })) if is_not_begun(key) => (Outcome::Fail, false),
         Some(Err(_)) | None => (Outcome::Info, false),
     }
 }

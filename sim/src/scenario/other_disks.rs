@@ -231,9 +231,12 @@ async fn operate(
             | IoError::Misaligned { .. }
             | IoError::NoRoom { in_part: false },
         ) => Outcome::Fail,
-        Err(IoError::Fenced | IoError::Unavailable(_) | IoError::NoRoom { in_part: true }) => {
-            Outcome::Info
-        }
+        Err(
+            IoError::Fenced
+            | IoError::Unavailable(_)
+            | IoError::Damaged(_)
+            | IoError::NoRoom { in_part: true },
+        ) => Outcome::Info,
     };
     let known = outcome != Outcome::Info;
     agents.finish_aside(op, outcome);

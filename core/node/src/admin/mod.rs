@@ -17,10 +17,9 @@ use hedgerow_protocol::{
     NodeReply, NodeRequest, NodeState, Roles, RootAnswer, RootCommand, RootOutcome, RootQuery,
     RootRefusal, check_disk_name,
 };
-use hedgerow_proxy::Proxy;
+use hedgerow_proxy::{Proxy, Volumes};
 
 use crate::admin::resize::Clearing;
-use crate::gateways::iscsi::Catalog;
 
 /// One question to a group on behalf of an operator.
 pub(crate) const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,8 +36,8 @@ pub(crate) struct AdminService {
     pub(crate) groups: GroupClient,
     /// This node's proxy, if it has one.
     pub(crate) proxy: Option<Proxy>,
-    /// What its portal exports, if it has one.
-    pub(crate) catalog: Option<Arc<Catalog>>,
+    /// What its gateways serve, if it has any.
+    pub(crate) catalog: Option<Volumes>,
     /// What is being cleared here.
     pub(crate) clearing: Clearing,
 }

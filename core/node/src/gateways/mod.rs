@@ -1,3 +1,67 @@
-//! The gateways of a node: the servers of client protocols in front of its proxy.
+//! The gateways of a node: the servers of client protocols in front of its [`Volumes`].
+//!
+//! A gateway is one file here that implements [`Gateway`], and one line in [`start_all`].
 
 pub(crate) mod iscsi;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use hedgerow_env::Env;
+use hedgerow_protocol::Export;
+use hedgerow_proxy::{VolumeCatalog, Volumes};
+
+use crate::config::{Exports, NodeConfig};
+use crate::error::RolesError;
+
+/// A running server of one client protocol.
+pub(crate) trait Gateway: Send + Sync {
+    /// The name of the service, which is also the scheme of its URLs.
+    fn service(&self) -> &'static str;
+
+    /// Where clients reach it: `host:port`.
+    fn address(&self) -> &str;
+
+    /// The disks that it exports now, each with its URL.
+    fn exports(&self) -> Vec<Export>;
+
+    /// Stops accepting clients and ends their sessions.
+    fn stop(&self) -> BoxFuture<'_, ()>;
+}
+
+/// Starts the configured gateways. iSCSI is first, because scripts take a disk's first URL for it.
+pub(crate) async fn start_all(
+    env: &Env,
+    config: &NodeConfig,
+    volumes: &Volumes,
+) -> Result<Vec<Arc<dyn Gateway>>, RolesError> {
+    let mut all = Vec::new();
+    if let Some(portal) = &config.iscsi {
+        all.push(iscsi::start(env, config, portal, volumes).await?);
+    }
+    Ok(all)
+}
+
+/// The view of `volumes` for a gateway that is configured to export `exports`.
+fn catalog(volumes: &Volumes, exports: &Exports) -> VolumeCatalog {
+    match exports {
+        Exports::All => volumes.catalog(|_| true),
+        Exports::Names(names) => {
+            let names: BTreeSet<String> = names.iter().cloned().collect();
+            volumes.catalog(move |name| names.contains(name))
+        }
+    }
+}
+
+/// Where clients reach a server that listens at `listening`. One that listens at every address is
+/// at the host of the node's `advertised` address.
+fn reachable(listening: &str, advertised: &str) -> String {
+    let host = advertised.rsplit_once(':').map(|(host, _)| host);
+    match (listening.parse::<std::net::SocketAddr>(), host) {
+        (Ok(address), Some(host)) if address.ip().is_unspecified() => {
+            format!("{host}:{}", address.port())
+        }
+        _ => listening.to_owned(),
+    }
+}

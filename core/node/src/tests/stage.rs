@@ -18,7 +18,7 @@ use hedgerow_protocol::{
     SERVICE_GROUP, ShardCommand, ShardOutcome, ShardRefusal, ShardReply, ShardRequest, ShardTable,
     decode, encode,
 };
-use hedgerow_proxy::{Proxy, ProxyConfig};
+use hedgerow_proxy::{Proxy, ProxyConfig, Volumes};
 
 use super::{ADDRESS, group_of_one, identity, record};
 
@@ -32,6 +32,10 @@ pub(super) fn demo() -> DiskRecord {
 /// What the groups know, and how they answer.
 #[derive(Default)]
 pub(super) struct State {
+    /// The disk list; none: the root does not give it.
+    pub(super) listed: Option<Vec<DiskRecord>>,
+    /// How often the list was requested.
+    pub(super) lists: u32,
     /// So often the disk was attached.
     pub(super) grants: u64,
     /// Who has it.
@@ -65,6 +69,15 @@ impl State {
                 RootReply::Outcomes(commands.iter().map(|one| self.decide(one)).collect())
             }
             RootRequest::Query(RootQuery::Table) => RootReply::Answer(RootAnswer::Table(table())),
+            RootRequest::Query(RootQuery::Disks) => {
+                self.lists += 1;
+                let listed = self.listed.clone().map(RootAnswer::Disks);
+                RootReply::Answer(listed.unwrap_or(RootAnswer::Disk(None)))
+            }
+            RootRequest::Query(RootQuery::DiskByName(name)) if self.listed.is_some() => {
+                let found = self.listed.iter().flatten().find(|disk| disk.name == name);
+                RootReply::Answer(RootAnswer::Disk(found.cloned()))
+            }
             RootRequest::Query(_) => RootReply::Answer(RootAnswer::Disk(Some(self.disk()))),
         }
     }
@@ -205,6 +218,17 @@ impl Stage {
 
     pub(super) fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
         act(&mut self.played.0.lock().unwrap())
+    }
+
+    /// A registry that follows the disk list.
+    pub(super) fn volumes(&self) -> Volumes {
+        let volumes = Volumes::new(self.proxy.clone());
+        volumes.start();
+        volumes
+    }
+
+    pub(super) fn list(&self, disks: &[DiskRecord]) {
+        self.with(|state| state.listed = Some(disks.to_vec()));
     }
 
     pub(super) async fn second(&self) {

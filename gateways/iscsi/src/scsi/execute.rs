@@ -4,6 +4,8 @@
 //! the session feeds with the data-out buffer and with each operation's completion.
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
+use futures_util::future::BoxFuture;
 use hedgerow_env::mutants::{Mutant, active};
 
 use super::cdb::{self, Blocks, ByteCheck, Operation};
@@ -11,8 +13,8 @@ use super::execution::{Execution, Range, Work};
 use super::sense::Sense;
 use super::table::Access;
 use super::write_same_blocks_max;
-use super::{TRANSFER_BYTES_MAX, inquiry, opcodes, parameters, persist, status};
-use crate::port::Geometry;
+use super::{TRANSFER_BYTES_MAX, inquiry, opcodes, parameters, persist, provisioning, status};
+use crate::port::{BlockDevice, BlockError, Geometry, OperationTag};
 use crate::target::{InitiatorPort, SessionId, Target, Unit};
 
 /// Who sends a command, and to what.
@@ -54,7 +56,7 @@ impl Reply {
     }
 
     /// Parameter data, cut to the allocation length (SPC-4 4.2.5.6).
-    fn parameters(mut data: Vec<u8>, allocation: u32) -> Self {
+    pub(super) fn parameters(mut data: Vec<u8>, allocation: u32) -> Self {
         data.truncate(usize::try_from(allocation).unwrap_or(usize::MAX));
         Self::data(Bytes::from(data))
     }
@@ -98,9 +100,48 @@ pub enum MediumOperation {
     },
     /// Make acknowledged writes durable.
     Flush,
+    /// Find out what is mapped; it completes with the parameter data of GET LBA STATUS.
+    Allocation {
+        /// Byte offset.
+        first_byte: u64,
+        /// Length; the answer may cover less.
+        length_bytes: u64,
+    },
 }
 
 impl MediumOperation {
+    /// Hands it to `device`; the result is what the session expects as its completion.
+    pub(crate) fn start(
+        self,
+        device: &dyn BlockDevice,
+        tag: OperationTag,
+    ) -> BoxFuture<'static, Result<Bytes, BlockError>> {
+        let done = match self {
+            Self::Read {
+                first_byte,
+                length_bytes,
+            } => return device.read(first_byte, length_bytes),
+            Self::Allocation {
+                first_byte,
+                length_bytes,
+            } => {
+                let geometry = device.geometry();
+                let extents = device.allocation(first_byte, length_bytes);
+                return Box::pin(extents.map_ok(move |extents| {
+                    provisioning::parameter_data(first_byte, &extents, geometry)
+                }));
+            }
+            Self::Write { first_byte, data } => device.write(first_byte, data, tag),
+            Self::WriteZeroes {
+                first_byte,
+                length_bytes,
+                unmap,
+            } => device.write_zeroes(first_byte, length_bytes, unmap, tag),
+            Self::Flush => device.flush(),
+        };
+        Box::pin(done.map_ok(|()| Bytes::new()))
+    }
+
     /// Whether it changes the medium, so that its end must be awaited before an abort is answered.
     pub(crate) fn changes(&self) -> bool {
         matches!(self, Self::Write { .. } | Self::WriteZeroes { .. })
@@ -205,6 +246,11 @@ fn dispatch(
         | Operation::Unmap { .. }
         | Operation::SynchronizeCache(_)
         | Operation::Prefetch(_) => medium(unit, geometry, operation),
+        Operation::LbaStatus { first, allocation } => {
+            let range = provisioning::range(first, geometry)?;
+            let work = Work::LbaStatus { range, allocation };
+            Ok(Begun::Execution(Execution::new(work, geometry)))
+        }
         Operation::ModeSelect { long, length } => {
             let execution = Execution::new(Work::ModeSelect { long }, geometry);
             execution.with_parameters(length).map(Begun::Execution)
@@ -293,9 +339,6 @@ fn constant(geometry: Geometry, operation: Operation) -> Result<Reply, Sense> {
         Operation::ReadCapacity10 => Reply::parameters(parameters::capacity10(geometry), 8),
         Operation::ReadCapacity16 { allocation } => {
             Reply::parameters(parameters::capacity16(geometry), allocation)
-        }
-        Operation::LbaStatus { first, allocation } => {
-            Reply::parameters(parameters::lba_status(first, geometry)?, allocation)
         }
         Operation::ReportOpcodes {
             options,

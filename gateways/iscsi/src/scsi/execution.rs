@@ -17,6 +17,11 @@ use crate::target::InitiatorPort;
 /// Size of the pieces in which long verifications and patterns are worked off.
 const PIECE_BYTES: u64 = 1 << 20;
 
+/// How often a command that has changed the medium repeats a step that the device could not begin.
+/// BUSY would be untrue by then, and not every initiator retries ABORTED COMMAND. The device itself
+/// waits for seconds each time, so an initiator's own time-out comes first.
+const STEP_RETRIES_MAX: u32 = 8;
+
 /// A byte range inside the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Range {
@@ -62,6 +67,11 @@ pub(super) enum Work {
         scope_and_kind: u8,
     },
     Flush,
+    LbaStatus {
+        range: Range,
+        /// ALLOCATION LENGTH.
+        allocation: u32,
+    },
 }
 
 /// A command that needs the medium, or data from the initiator.
@@ -71,6 +81,7 @@ pub(crate) struct Execution {
     geometry: Geometry,
     data_out: u32,
     data_in: u32,
+    retries: u32,
     /// The command's task must abort these ports' tasks when it is done (PREEMPT AND ABORT).
     pub(crate) abort_ports: Option<Vec<InitiatorPort>>,
 }
@@ -82,6 +93,7 @@ impl Execution {
             geometry,
             data_out: 0,
             data_in: 0,
+            retries: 0,
             abort_ports: None,
         }
     }
@@ -218,7 +230,7 @@ impl Execution {
                 let (action, scope_and_kind) = (*action, *scope_and_kind);
                 Step::Reply(self.persist_out(context, action, scope_and_kind, &data))
             }
-            Work::Read(_) | Work::Flush => self.next(),
+            Work::Read(_) | Work::Flush | Work::LbaStatus { .. } => self.next(),
         }
     }
 
@@ -226,11 +238,7 @@ impl Execution {
     pub(crate) fn complete(&mut self, completion: Result<Bytes, BlockError>) -> Step {
         let bytes = match completion {
             Ok(bytes) => bytes,
-            Err(error) if self.has_changed_medium() && means_no_effect(&error) => {
-                // Initiators repeat an aborted command, and assume nothing of what it has done.
-                return Step::Reply(Sense::ABORTED.into());
-            }
-            Err(error) => return Step::Reply(failure(&error, self.writing())),
+            Err(error) => return self.failed(&error),
         };
         match &mut self.work {
             Work::Read(range) => {
@@ -241,10 +249,13 @@ impl Execution {
                 );
                 Step::Reply(Reply::data(bytes))
             }
-            Work::Write { verify: None, .. } | Work::ModeSelect { .. } => {
-                Step::Reply(Reply::good())
+            Work::LbaStatus { allocation, .. } => {
+                Step::Reply(Reply::parameters(bytes.into(), *allocation))
             }
-            Work::PersistOut { .. } | Work::Flush => Step::Reply(Reply::good()),
+            Work::Write { verify: None, .. }
+            | Work::ModeSelect { .. }
+            | Work::PersistOut { .. }
+            | Work::Flush => Step::Reply(Reply::good()),
             Work::Write {
                 written: written @ false,
                 ..
@@ -287,6 +298,20 @@ impl Execution {
                 self.next()
             }
         }
+    }
+
+    /// Goes on after an operation that the device refused or failed.
+    fn failed(&mut self, error: &BlockError) -> Step {
+        if !self.has_changed_medium() || !means_no_effect(error) {
+            return Step::Reply(failure(error, self.writing()));
+        }
+        let may_pass = matches!(error, BlockError::Busy | BlockError::Unavailable);
+        if may_pass && self.retries < STEP_RETRIES_MAX {
+            self.retries += 1;
+            return self.next();
+        }
+        // Initiators assume nothing about what an aborted command has done.
+        Step::Reply(Sense::ABORTED.into())
     }
 
     /// Whether an earlier operation of this command changed the medium.
@@ -337,6 +362,7 @@ impl Execution {
         let operation = match &mut self.work {
             Work::Read(range) if range.length > 0 => Some(read(*range)),
             Work::Flush => Some(MediumOperation::Flush),
+            Work::LbaStatus { range, .. } => Some(allocation(*range)),
             Work::Write { range, .. } if range.length == 0 => None,
             Work::Write {
                 range,
@@ -392,15 +418,7 @@ impl Execution {
                     data,
                 })
             }
-            Work::Unmap { ranges, done } => {
-                ranges
-                    .get(*done)
-                    .map(|(first, length)| MediumOperation::WriteZeroes {
-                        first_byte: *first,
-                        length_bytes: *length,
-                        unmap: true,
-                    })
-            }
+            Work::Unmap { ranges, done } => ranges.get(*done).copied().map(unmap),
             _ => None,
         };
         operation.map_or_else(|| Step::Reply(Reply::good()), Step::Operate)
@@ -462,6 +480,21 @@ fn read(range: Range) -> MediumOperation {
     }
 }
 
+fn unmap((first_byte, length_bytes): (u64, u64)) -> MediumOperation {
+    MediumOperation::WriteZeroes {
+        first_byte,
+        length_bytes,
+        unmap: true,
+    }
+}
+
+fn allocation(range: Range) -> MediumOperation {
+    MediumOperation::Allocation {
+        first_byte: range.first,
+        length_bytes: range.length,
+    }
+}
+
 /// Compares the data-out buffer, from `offset` of it, with the medium.
 fn compare(expected: &[u8], found: &[u8], offset: u64) -> Reply {
     match expected.iter().zip(found).position(|(a, b)| a != b) {
@@ -496,10 +529,10 @@ fn means_no_effect(error: &BlockError) -> bool {
 /// What the initiator is told when the port refused or failed.
 fn failure(error: &BlockError, writing: bool) -> Reply {
     match error {
-        BlockError::Busy => Reply::status(status::BUSY),
-        BlockError::Unavailable => Sense::BECOMING_READY.into(),
+        // Not NOT READY, which qemu passes to the guest as an I/O error instead of retrying.
+        BlockError::Busy | BlockError::Unavailable => Reply::status(status::BUSY),
         BlockError::OutOfRange => Sense::OUT_OF_RANGE.into(),
-        BlockError::Gone => Sense::NOT_ACCESSIBLE.into(),
+        BlockError::Gone => Sense::NO_UNIT.into(),
         BlockError::ReadOnly => Sense::WRITE_PROTECTED.into(),
         BlockError::NoSpace => Sense::NO_SPACE.into(),
         BlockError::Medium(_) if writing => Sense::WRITE_ERROR.into(),

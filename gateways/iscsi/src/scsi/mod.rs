@@ -15,6 +15,7 @@ pub(crate) mod mode;
 pub(crate) mod opcodes;
 pub(crate) mod parameters;
 pub(crate) mod persist;
+mod provisioning;
 pub(crate) mod reservation;
 pub(crate) mod sense;
 pub(crate) mod table;

@@ -7,8 +7,6 @@ use bytes::Bytes;
 pub(crate) enum Key {
     /// Nothing to say.
     NoSense,
-    /// The unit cannot be used now.
-    NotReady,
     /// The medium is damaged.
     MediumError,
     /// The command cannot be done as it is.
@@ -27,7 +25,6 @@ impl Key {
     fn code(self) -> u8 {
         match self {
             Self::NoSense => 0x0,
-            Self::NotReady => 0x2,
             Self::MediumError => 0x3,
             Self::IllegalRequest => 0x5,
             Self::UnitAttention => 0x6,
@@ -92,19 +89,14 @@ impl Sense {
     pub(crate) const INVALID_RELEASE: Self = Self::illegal(0x2604);
     /// INSUFFICIENT REGISTRATION RESOURCES.
     pub(crate) const REGISTRATIONS_FULL: Self = Self::illegal(0x5504);
-    /// LOGICAL UNIT NOT READY, CAUSE: IN PROCESS OF BECOMING READY.
-    pub(crate) const BECOMING_READY: Self = Self::new(Key::NotReady, 0x0401);
-    /// LOGICAL UNIT NOT ACCESSIBLE, TARGET PORT IN UNAVAILABLE STATE: another path has the disk.
-    pub(crate) const NOT_ACCESSIBLE: Self = Self::new(Key::NotReady, 0x040c);
     /// UNRECOVERED READ ERROR.
     pub(crate) const READ_ERROR: Self = Self::new(Key::MediumError, 0x1100);
     /// WRITE ERROR.
     pub(crate) const WRITE_ERROR: Self = Self::new(Key::MediumError, 0x0c00);
     /// WRITE PROTECTED.
     pub(crate) const WRITE_PROTECTED: Self = Self::new(Key::DataProtect, 0x2700);
-    /// LOGICAL UNIT NOT READY, SPACE ALLOCATION IN PROGRESS: thin provisioning lacks room for now.
-    /// Not SPACE ALLOCATION FAILED WRITE PROTECT, at which initiators give up.
-    pub(crate) const NO_SPACE: Self = Self::new(Key::NotReady, 0x0414);
+    /// SPACE ALLOCATION FAILED WRITE PROTECT: hosts report ENOSPC, and hypervisors pause the guest.
+    pub(crate) const NO_SPACE: Self = Self::new(Key::DataProtect, 0x2707);
     /// NO ADDITIONAL SENSE INFORMATION: the target gave the command up.
     pub(crate) const ABORTED: Self = Self::new(Key::AbortedCommand, 0x0000);
 

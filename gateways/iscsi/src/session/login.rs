@@ -11,7 +11,7 @@ use super::parameters::{Agreed, DEFAULT_DATA_SEGMENT_BYTES, OUR_DATA_SEGMENT_BYT
 use super::{CloseReason, Effect, Event, Seed, Settlement};
 use crate::codec::text::{self, TEXT_BYTES_MAX};
 use crate::codec::{Counters, Request, Response, request, response};
-use crate::port::{NAME_BYTES_MAX, TargetDescription};
+use crate::port::{NAME_BYTES_MAX, OpenError, TargetDescription};
 use crate::scsi::inquiry::PORTAL_GROUP;
 use crate::target::{InitiatorPort, Opened, Target};
 
@@ -28,6 +28,7 @@ struct Refused(u16, &'static str);
 
 const INITIATOR_ERROR: u16 = 0x0200;
 const AUTHENTICATION_FAILURE: u16 = 0x0201;
+const AUTHORIZATION_FAILURE: u16 = 0x0202;
 const NOT_FOUND: u16 = 0x0203;
 const UNSUPPORTED_VERSION: u16 = 0x0205;
 const TOO_MANY_CONNECTIONS: u16 = 0x0206;
@@ -41,6 +42,16 @@ const OUT_OF_RESOURCES: u16 = 0x0302;
 impl From<Denied> for Refused {
     fn from(denied: Denied) -> Self {
         Self(AUTHENTICATION_FAILURE, denied.0)
+    }
+}
+
+impl From<OpenError> for Refused {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::NotFound => Self(NOT_FOUND, "the target has gone"),
+            OpenError::Unavailable => Self(SERVICE_UNAVAILABLE, "the disk list is not available"),
+            OpenError::NotAdmitted => Self(AUTHORIZATION_FAILURE, "the initiator is not admitted"),
+        }
     }
 }
 
@@ -82,6 +93,8 @@ pub(super) struct Login {
     text: Vec<u8>,
     requests: u32,
     status_sn: u32,
+    /// The request that names the target, while the catalog is refreshed.
+    held: Option<request::Login>,
     /// The last response, while sessions that it displaces come to their end.
     waiting: Option<(response::Login, Arc<Target>, Opened, request::Login)>,
 }
@@ -101,6 +114,7 @@ impl Login {
             text: Vec::new(),
             requests: 0,
             status_sn: 0,
+            held: None,
             waiting: None,
         }
     }
@@ -145,6 +159,11 @@ impl Login {
                 }
                 Outcome::Continue
             }
+            Event::Settled { settled, .. } if self.held.is_some() => match self.held.take() {
+                Some(request) if settled => self.request(now, &request, effects),
+                Some(request) => self.refuse(&request, OpenError::Unavailable.into(), effects),
+                None => Outcome::Continue,
+            },
             Event::Settled { settled, .. } => match self.waiting.take() {
                 Some((last, target, opened, request)) if settled => {
                     self.finish(now, last, Some((target, opened)), &request, effects)
@@ -157,8 +176,8 @@ impl Login {
                 None => Outcome::Continue,
             },
             Event::Received(pdu) => match Request::decode(&pdu) {
-                Ok(Request::Login(request)) if self.waiting.is_none() => {
-                    self.request(now, &request, effects)
+                Ok(Request::Login(request)) if self.waiting.is_none() && self.held.is_none() => {
+                    self.received(now, request, effects)
                 }
                 Ok(_) => {
                     effects.push(Effect::Close(CloseReason::Protocol(
@@ -177,15 +196,44 @@ impl Login {
         }
     }
 
+    /// Holds back the request that names the target until the catalog is up to date: an initiator
+    /// does not retry "not found".
+    fn received(
+        &mut self,
+        now: Instant,
+        request: request::Login,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        if self.requests == 0 {
+            self.status_sn = request.expected_status;
+        }
+        let catalog = self.seed.targets.catalog();
+        if self.identity.is_some() || request.continues || !catalog.is_cached() {
+            return self.request(now, &request, effects);
+        }
+        let Ok(keys) = text::parse(&[&self.text[..], &request.data[..]].concat()) else {
+            return self.request(now, &request, effects);
+        };
+        let target = keys.iter().find(|(key, _)| key == "TargetName");
+        let target = target.map(|(_, name)| name.to_ascii_lowercase());
+        let settlement = Settlement {
+            catalog: Some((Arc::clone(catalog), target)),
+            ..Settlement::default()
+        };
+        effects.push(Effect::Await {
+            ticket: 0,
+            settlement,
+        });
+        self.held = Some(request);
+        Outcome::Continue
+    }
+
     fn request(
         &mut self,
         now: Instant,
         request: &request::Login,
         effects: &mut Vec<Effect>,
     ) -> Outcome {
-        if self.requests == 0 {
-            self.status_sn = request.expected_status;
-        }
         self.requests += 1;
         match self.answer(request) {
             Ok(Some(reply)) if reply.transit && reply.next_stage == FULL_FEATURE => {
@@ -370,7 +418,8 @@ impl Login {
             ));
         }
         let port = InitiatorPort {
-            name: name.to_owned(),
+            // iSCSI names compare without case (RFC 3722).
+            name: name.to_ascii_lowercase(),
             isid: request.isid,
         };
         let target = match find("SessionType") {
@@ -470,8 +519,10 @@ impl Login {
         };
         // What the catalog said at the first request may be old by now.
         let described = self.seed.targets.describe(&described.name);
-        let target = described.map(|described| self.seed.targets.open(described));
-        let target = target.ok_or(Refused(NOT_FOUND, "the target has gone"))?;
+        let described = described.ok_or(OpenError::NotFound)?;
+        let catalog = self.seed.targets.catalog();
+        let admission = catalog.admit(&described, &identity.port.name)?;
+        let target = self.seed.targets.open(described);
         if request.tsih != 0 {
             return Err(if target.has_session(&identity.port, request.tsih) {
                 Refused(TOO_MANY_CONNECTIONS, "a session has one connection")
@@ -479,7 +530,7 @@ impl Login {
                 Refused(NO_SUCH_SESSION, "no session has this TSIH")
             });
         }
-        let opened = target.open_session(&identity.port, Arc::clone(&self.seed.wake));
+        let opened = target.open_session(&identity.port, Arc::clone(&self.seed.wake), admission);
         let opened = opened.ok_or(Refused(
             OUT_OF_RESOURCES,
             "the target has too many sessions",

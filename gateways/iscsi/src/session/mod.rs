@@ -28,7 +28,7 @@ use thiserror::Error;
 use tokio::sync::Notify;
 
 use crate::codec::{CodecError, Digests, RawPdu, Response};
-use crate::port::{BlockDevice, BlockError, OperationTag};
+use crate::port::{BlockDevice, BlockError, OperationTag, TargetCatalog};
 pub use crate::scsi::execute::MediumOperation;
 use crate::target::{CloseCause, SessionId, Target, Targets, Unit};
 use full::FullFeature;
@@ -131,10 +131,15 @@ pub struct Settlement {
     units: Vec<Arc<Unit>>,
     /// Whether those devices are taken into use for it.
     take: bool,
+    /// A catalog that must be refreshed, for this target or for discovery.
+    catalog: Option<(Arc<dyn TargetCatalog>, Option<String>)>,
 }
 
 impl std::fmt::Debug for Settlement {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.catalog.is_some() {
+            return formatter.write_str("the catalog");
+        }
         let count: usize = self.operations.iter().map(|(_, tags)| tags.len()).sum();
         write!(formatter, "{count} operations")?;
         if let Some((_, sessions)) = &self.sessions {
@@ -152,11 +157,17 @@ impl Settlement {
         self.operations.iter().all(|(_, tags)| tags.is_empty())
             && self.sessions.is_none()
             && self.units.is_empty()
+            && self.catalog.is_none()
     }
 
     /// Cancels the operations and resolves when all of them, and the sessions, have ended, and the
-    /// units' devices are settled. False when a device could not tell.
+    /// units' devices are settled. False when a device or the catalog could not tell.
     pub async fn wait(self) -> bool {
+        if let Some((catalog, target)) = &self.catalog
+            && catalog.refresh(target.as_deref()).await.is_err()
+        {
+            return false;
+        }
         for (unit, tags) in &self.operations {
             unit.settle(tags).await;
         }

@@ -90,7 +90,7 @@ fn send_targets(
         }
         ("", Some(own)) => vec![own],
         (name, Some(own)) => {
-            if name == own {
+            if name.eq_ignore_ascii_case(own) {
                 vec![own]
             } else {
                 Vec::new()
@@ -100,7 +100,7 @@ fn send_targets(
             .names
             .iter()
             .map(String::as_str)
-            .filter(|known| *known == name)
+            .filter(|known| known.eq_ignore_ascii_case(name))
             .collect(),
     };
     for name in names {
@@ -166,6 +166,7 @@ mod tests {
             exchange.next_part(8192, 1).data
         };
         assert_eq!(ask("SendTargets=\0"), "TargetName=iqn.a\0");
+        assert_eq!(ask("SendTargets=IQN.A\0"), "TargetName=iqn.a\0");
         assert_eq!(ask("SendTargets=iqn.b\0"), "");
         assert_eq!(ask("SendTargets=All\0"), "SendTargets=Reject\0");
         assert_eq!(ask("Other=1\0"), "Other=NotUnderstood\0");

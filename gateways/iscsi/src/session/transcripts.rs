@@ -200,27 +200,7 @@ impl Talk {
     /// Lets the oldest operation end, performed on the disk.
     fn finish_operation(&mut self) {
         let operate = self.operations.remove(0);
-        let result = match operate.medium.clone() {
-            MediumOperation::Read {
-                first_byte,
-                length_bytes,
-            } => now(operate.device.read(first_byte, length_bytes)),
-            MediumOperation::Write { first_byte, data } => {
-                now(operate.device.write(first_byte, data, operate.tag)).map(|()| Bytes::new())
-            }
-            MediumOperation::WriteZeroes {
-                first_byte,
-                length_bytes,
-                unmap,
-            } => {
-                let zero =
-                    operate
-                        .device
-                        .write_zeroes(first_byte, length_bytes, unmap, operate.tag);
-                now(zero).map(|()| Bytes::new())
-            }
-            MediumOperation::Flush => Ok(Bytes::new()),
-        };
+        let result = now(operate.medium.start(&*operate.device, operate.tag));
         self.end_operation(operate.operation, result);
     }
 
@@ -287,6 +267,10 @@ fn show(effect: &Effect) -> String {
                 format!("operate zero {first_byte}+{length_bytes}")
             }
             MediumOperation::Flush => "operate flush".to_owned(),
+            MediumOperation::Allocation {
+                first_byte,
+                length_bytes,
+            } => format!("operate allocation {first_byte}+{length_bytes}"),
         },
         Effect::Await { settlement, .. } => format!("await {settlement:?}"),
         Effect::Framing { digests, .. } => format!("digests {} {}", digests.header, digests.data),
@@ -616,9 +600,9 @@ fn silence_is_asked_about_once_and_then_ends_the_session() {
 fn ports_errors_become_what_the_initiator_should_do() {
     for (error, answer) in [
         (BlockError::Busy, "status 08 None"),
-        (BlockError::Unavailable, "status 02 sense 2/0401 None"),
-        (BlockError::Gone, "status 02 sense 2/040c None"),
-        (BlockError::NoSpace, "status 02 sense 2/0414 None"),
+        (BlockError::Unavailable, "status 08 None"),
+        (BlockError::Gone, "status 02 sense 5/2500 None"),
+        (BlockError::NoSpace, "status 02 sense 7/2707 None"),
         (
             BlockError::Medium("x".to_owned()),
             "status 02 sense 3/0c00 None",

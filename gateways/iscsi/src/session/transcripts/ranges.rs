@@ -80,7 +80,7 @@ fn an_unmap_with_one_range_that_ends_beyond_the_disk_zeroes_none() {
     );
 }
 
-/// The disk is lost to this portal before the first operation of a command, or before its second.
+/// The disk is unavailable or deleted before the first operation of a command, or before its second.
 #[test]
 fn a_command_that_was_done_in_part_is_not_called_not_begun() {
     let list = unmap_list(&[(1, 1), (4, 1)]);
@@ -94,22 +94,59 @@ fn a_command_that_was_done_in_part_is_not_called_not_begun() {
         // WRITE, which has one operation alone.
         (&[0x2a, 0, 0, 0, 0, 0, 0, 0, 1, 0], &[7; 512]),
     ];
-    let check = |(cdb, data): (&[u8], &[u8]), done: usize, sense: &str| {
+    let check = |(cdb, data): (&[u8], &[u8]), done: usize, errors: &[BlockError]| {
         let mut talk = Talk::new(portal_of(4096, None));
         talk.log_in(&[]);
         talk.cdb(1, cdb, u32::try_from(data.len()).unwrap(), data);
         (0..done).for_each(|_| talk.finish_operation());
         talk.log.clear();
-        let operation = talk.operations.remove(0).operation;
-        talk.end_operation(operation, Err(BlockError::Unavailable));
-        assert!(talk.log.contains(sense), "{:02x}: {}", cdb[0], talk.log);
+        let step = talk.operations[0].medium.clone();
+        for error in errors {
+            let operate = talk.operations.remove(0);
+            assert_eq!(operate.medium, step, "the same step is repeated");
+            talk.end_operation(operate.operation, Err(error.clone()));
+        }
+        while !talk.operations.is_empty() {
+            talk.finish_operation();
+        }
+        talk.log.lines().last().unwrap().to_owned()
     };
+    let unavailable = |times| vec![BlockError::Unavailable; times];
     for command in commands {
-        check(command, 0, "status 02 sense 2/0401");
+        assert_eq!(check(command, 0, &unavailable(1)), "< status 08 None");
     }
-    for command in &commands[..3] {
-        check(*command, 1, "status 02 sense b/0000");
+    for command in commands[..3].iter().copied() {
+        let aborted = "< status 02 sense b/0000 None";
+        assert_eq!(check(command, 1, &unavailable(8)), "< status 00 None");
+        assert_eq!(check(command, 1, &unavailable(9)), aborted);
+        assert_eq!(check(command, 1, &[BlockError::Gone]), aborted);
     }
+}
+
+/// The disk in memory allocates 128 blocks at a time.
+#[test]
+fn get_lba_status_tells_data_from_holes() {
+    let mut talk = Talk::logged_in(&[]);
+    talk.write(1, 130, 1, 512, true);
+    talk.finish_operation();
+    let cdb = |first: u64| [&[0x9e, 0x12][..], &first.to_be_bytes(), &[0, 0, 0, 24]].concat();
+    for (first, count, status) in [(5_u64, 123_u32, 1), (128, 128, 0), (256, 1792, 1)] {
+        talk.cdb(2, &cdb(first), 24, &[]);
+        let operate = talk.operations.remove(0);
+        let data = now(operate.medium.start(&*operate.device, operate.tag)).unwrap();
+        let header = [0, 0, 0, 20, 0, 0, 0, 0];
+        let expected = [
+            &header[..],
+            &first.to_be_bytes(),
+            &count.to_be_bytes(),
+            &[status, 0, 0, 0],
+        ];
+        assert_eq!(data, expected.concat(), "from block {first}");
+        talk.end_operation(operate.operation, Ok(data));
+    }
+    talk.log.clear();
+    talk.cdb(2, &cdb(2048), 24, &[]);
+    talk.check("> cdb 9e\n< status 02 sense 5/2100 Underflow(24)");
 }
 
 /// What a command moves for each block that it names.

@@ -1,5 +1,5 @@
-//! What an initiator is told when the proxy refuses: from the proxy's error, through the export's
-//! words for it, the session and the wire, to a SCSI status.
+//! What an initiator is told when the proxy refuses: from the proxy's error, through the block
+//! port, the session and the wire, to a SCSI status.
 
 use std::sync::Arc;
 
@@ -12,8 +12,6 @@ use hedgerow_iscsi::{BlockDevice, BlockError, Geometry, IscsiServer, OperationTa
 use hedgerow_net::testing::MemoryNetwork;
 use hedgerow_proxy::{ChangeError, IoError};
 
-use super::{block_error, change_error};
-
 const TARGET: &str = "iqn.2026-11.io.hedgerow:full";
 const INITIATOR: &str = "iqn.2026-11.io.hedgerow.test:initiator";
 const BLOCK_BYTES: u32 = 512;
@@ -24,7 +22,7 @@ struct Refusing(IoError);
 impl Refusing {
     fn change(&self) -> BoxFuture<'static, Result<(), BlockError>> {
         let error = ChangeError::Io(self.0.clone());
-        async move { Err(change_error(error)) }.boxed()
+        async move { Err(error.into()) }.boxed()
     }
 }
 
@@ -35,7 +33,7 @@ impl BlockDevice for Refusing {
 
     fn read(&self, _: u64, _: u32) -> BoxFuture<'static, Result<Bytes, BlockError>> {
         let error = self.0.clone();
-        async move { Err(block_error(error)) }.boxed()
+        async move { Err(error.into()) }.boxed()
     }
 
     fn write(
@@ -111,16 +109,17 @@ async fn told(error: IoError) -> [CommandError; 2] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_cluster_is_busy_and_a_part_that_was_done_is_said() {
-    let sense = |code| CommandError::Sense { key: 2, code };
+async fn a_full_cluster_is_an_error_and_passing_trouble_is_busy() {
+    // DATA PROTECT, SPACE ALLOCATION FAILED WRITE PROTECT.
+    let no_space = || CommandError::Sense {
+        key: 7,
+        code: 0x2707,
+    };
     for (error, answer) in [
-        // Nothing was done: BUSY, and the initiator tries again by itself.
-        (IoError::NoRoom { in_part: false }, CommandError::Busy),
-        // Some of it was: NOT READY, SPACE ALLOCATION IN PROGRESS.
-        (IoError::NoRoom { in_part: true }, sense(0x0414)),
-        // NOT READY, IN PROCESS OF BECOMING READY.
-        (IoError::Unavailable("no quorum".into()), sense(0x0401)),
-        (IoError::Fenced, sense(0x0401)),
+        (IoError::NoRoom { in_part: false }, no_space()),
+        (IoError::NoRoom { in_part: true }, no_space()),
+        (IoError::Unavailable("no quorum".into()), CommandError::Busy),
+        (IoError::Fenced, CommandError::Busy),
     ] {
         assert_eq!(
             told(error.clone()).await,

@@ -1,0 +1,152 @@
+//! [`VolumeCatalog`]: one gateway's view of [`Volumes`], limited to the disks that it exports.
+//!
+//! Every open fetches the disk list first, so a disk can be opened at any node as soon as it is
+//! created. While the root is unreachable, known disks open from the last list.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use hedgerow_ports::{BlockCatalog, BlockDevice, BlockSession, DiskInfo, OpenError};
+use hedgerow_protocol::DiskRecord;
+
+use super::Volumes;
+use super::device::Device;
+use super::volume::Volume;
+
+/// How long a client waits for a fresh list when the last one cannot answer it. A root election
+/// fits into it, and so does the rest of an iSCSI login into the initiator's 15 s.
+const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a client waits for a fresh list before the last one answers it.
+const KNOWN_TIMEOUT: Duration = Duration::from_secs(2);
+
+type Filter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+
+/// The disks that one gateway exports.
+#[derive(Clone)]
+pub struct VolumeCatalog {
+    volumes: Volumes,
+    is_exported: Filter,
+    /// The namespace of operation tags for [`Listed::device`].
+    scope: u64,
+}
+
+/// A disk as the last list shows it, for a gateway whose sessions share one device.
+pub struct Listed {
+    /// Its record.
+    pub record: DiskRecord,
+    /// 128 bits that name it on every node, for as long as it exists.
+    pub identity: [u8; 16],
+    /// The disk. Operation tags must be unique among all devices of one catalog. It does not keep
+    /// the disk attached: that takes a session ([`VolumeCatalog::admit`]).
+    pub device: Arc<dyn BlockDevice>,
+}
+
+impl VolumeCatalog {
+    pub(super) fn new(volumes: Volumes, is_exported: Filter) -> Self {
+        Self {
+            scope: volumes.new_scope(),
+            volumes,
+            is_exported,
+        }
+    }
+
+    /// The exported disks of the last list, by name.
+    #[must_use]
+    pub fn records(&self) -> Vec<DiskRecord> {
+        self.exported().map(|volume| volume.record()).collect()
+    }
+
+    /// The exported disk called `name` in the last list.
+    #[must_use]
+    pub fn find(&self, name: &str) -> Option<Listed> {
+        let volume = self.volume(name)?;
+        Some(Listed {
+            record: volume.record(),
+            identity: volume.identity(),
+            device: Arc::new(Device::new(volume, self.scope, None)),
+        })
+    }
+
+    /// Brings the list up to date for a client that asks for the disk `name`, or for all disks.
+    ///
+    /// # Errors
+    /// [`OpenError::Unavailable`]: there is no fresh list, and the last one lacks the answer.
+    pub async fn refresh(&self, name: Option<&str>) -> Result<(), OpenError> {
+        let is_known = match name {
+            Some(name) if !(self.is_exported)(name) => return Ok(()),
+            Some(name) => self.volumes.find(name).is_some(),
+            None => self.volumes.is_loaded(),
+        };
+        if !is_known {
+            let is_fresh = self.volumes.refresh(UNKNOWN_TIMEOUT).await;
+            return is_fresh.then_some(()).ok_or(OpenError::Unavailable);
+        }
+        if !self.volumes.is_cut_off() {
+            self.volumes.refresh(KNOWN_TIMEOUT).await;
+        }
+        Ok(())
+    }
+
+    /// Opens a session of `client` on the disk `name` of the last list, if it has this `identity`.
+    ///
+    /// # Errors
+    /// [`OpenError::NotFound`].
+    pub fn admit(
+        &self,
+        name: &str,
+        identity: [u8; 16],
+        client: &str,
+    ) -> Result<BlockSession, OpenError> {
+        let volume = self
+            .volume(name)
+            .filter(|volume| volume.identity() == identity);
+        self.session(volume.ok_or(OpenError::NotFound)?, client)
+    }
+
+    fn session(&self, volume: Arc<Volume>, client: &str) -> Result<BlockSession, OpenError> {
+        let guard = volume.enter(client)?;
+        let device = Device::new(Arc::clone(&volume), self.volumes.new_scope(), Some(guard));
+        Ok(BlockSession {
+            device: Arc::new(device),
+            withdrawn: async move { volume.withdrawn().await }.boxed(),
+        })
+    }
+
+    fn volume(&self, name: &str) -> Option<Arc<Volume>> {
+        self.volumes.find(name).filter(|_| (self.is_exported)(name))
+    }
+
+    fn exported(&self) -> impl Iterator<Item = Arc<Volume>> {
+        let volumes = self.volumes.volumes().into_iter();
+        volumes.filter(|volume| (self.is_exported)(volume.name()))
+    }
+}
+
+impl BlockCatalog for VolumeCatalog {
+    fn list(&self) -> BoxFuture<'static, Result<Vec<DiskInfo>, OpenError>> {
+        let this = self.clone();
+        Box::pin(async move {
+            this.refresh(None).await?;
+            let info = |volume: Arc<Volume>| DiskInfo {
+                name: volume.name().to_owned(),
+                description: volume.record().description,
+                geometry: volume.geometry(),
+            };
+            Ok(this.exported().map(info).collect())
+        })
+    }
+
+    fn open(
+        &self,
+        name: &str,
+        client: &str,
+    ) -> BoxFuture<'static, Result<BlockSession, OpenError>> {
+        let (this, name, client) = (self.clone(), name.to_owned(), client.to_owned());
+        Box::pin(async move {
+            this.refresh(Some(&name)).await?;
+            this.session(this.volume(&name).ok_or(OpenError::NotFound)?, &client)
+        })
+    }
+}

@@ -1,0 +1,278 @@
+//! [`Device`]: the block port over a [`Volume`].
+//!
+//! Invariants: a write that was begun is answered with its outcome or as unknown; the tags that a
+//! handle is given are translated, so handles of different scopes never cancel each other's writes.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use hedgerow_env::event;
+use hedgerow_ports::{AllocationExtent, BlockDevice, BlockError, Geometry, OperationTag};
+use tokio::sync::Notify;
+
+use super::volume::{ATTACH_PAUSE, ATTACH_TIMEOUT, SessionGuard, Volume};
+use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
+
+/// How long a client's write waits for space. Space that a trim has freed comes back within it, and
+/// the answer still arrives before a host's command time-out (30 s on Linux).
+const SPACE_TIMEOUT: Duration = Duration::from_secs(15);
+/// A cancellation that overtook its write on another thread is repeated after this pause.
+const CANCEL_PAUSE: Duration = Duration::from_millis(10);
+/// The first tag handed to the proxy; those below are left to its other users.
+const FIRST_TAG: u64 = 1 << 62;
+
+impl From<IoError> for BlockError {
+    fn from(error: IoError) -> Self {
+        match error {
+            IoError::OutOfRange => Self::OutOfRange,
+            IoError::Misaligned { .. } => Self::Medium("misaligned request".into()),
+            IoError::Fenced | IoError::Unavailable(_) => Self::Unavailable,
+            IoError::Cancelled => Self::Cancelled,
+            IoError::NoRoom { .. } => Self::NoSpace,
+            IoError::Damaged(text) => Self::Medium(text),
+        }
+    }
+}
+
+impl From<ChangeError> for BlockError {
+    fn from(error: ChangeError) -> Self {
+        match error {
+            ChangeError::Io(error) => error.into(),
+            ChangeError::OutcomeUnknown => Self::OutcomeUnknown,
+        }
+    }
+}
+
+/// A handle's scope, and a tag within it.
+type ScopedTag = (u64, OperationTag);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// It waits for the attachment.
+    Waiting,
+    /// It was cancelled while it waited, and never reaches the proxy.
+    Cancelled,
+    /// The proxy has it under this tag.
+    Begun(OperationTag),
+}
+
+#[derive(Default)]
+struct TagTable {
+    writes: BTreeMap<ScopedTag, Progress>,
+    issued: u64,
+}
+
+/// The writes under way on one volume, from all handles.
+#[derive(Default)]
+pub(super) struct Tags {
+    table: Mutex<TagTable>,
+    ended: Notify,
+}
+
+impl Tags {
+    fn table(&self) -> MutexGuard<'_, TagTable> {
+        self.table.lock().expect("no panic under this lock")
+    }
+
+    /// The proxy's tag for a write that begins now; none when it was cancelled.
+    fn begin(&self, key: ScopedTag) -> Option<OperationTag> {
+        let mut table = self.table();
+        if table.writes.get(&key) == Some(&Progress::Cancelled) {
+            return None;
+        }
+        table.issued += 1;
+        let tag = OperationTag(FIRST_TAG + table.issued);
+        table.writes.insert(key, Progress::Begun(tag));
+        Some(tag)
+    }
+
+    /// Keeps a write from beginning; returns the proxy's tag if it has begun already.
+    fn cancel(&self, key: ScopedTag) -> Option<OperationTag> {
+        let mut table = self.table();
+        let progress = table.writes.get_mut(&key)?;
+        if let Progress::Begun(tag) = *progress {
+            return Some(tag);
+        }
+        *progress = Progress::Cancelled;
+        None
+    }
+}
+
+/// A write's entry in [`Tags`], until it is dropped.
+struct PendingWrite {
+    volume: Arc<Volume>,
+    key: ScopedTag,
+}
+
+impl Drop for PendingWrite {
+    fn drop(&mut self) {
+        self.volume.tags.table().writes.remove(&self.key);
+        self.volume.tags.ended.notify_waiters();
+    }
+}
+
+impl PendingWrite {
+    async fn run(&self, disk: &VirtualDisk, request: WriteRequest) -> Result<(), BlockError> {
+        let volume = &self.volume;
+        let tag = volume.tags.begin(self.key).ok_or(BlockError::Cancelled)?;
+        let request = request.waiting_for_space(SPACE_TIMEOUT);
+        let result = volume.proxy.change(disk, request, tag).await;
+        // The write may have attached the disk again; that attachment is the volume's to release.
+        if disk.is_lost()
+            && let Some(present) = volume.proxy.attachment_of(disk.id())
+        {
+            volume.adopt(&present);
+        }
+        if let Err(ChangeError::Io(IoError::NoRoom { .. })) = result {
+            volume.warn_full();
+        }
+        Ok(result?)
+    }
+}
+
+/// A handle on a volume.
+pub(super) struct Device {
+    volume: Arc<Volume>,
+    scope: u64,
+    _session: Option<SessionGuard>,
+}
+
+impl Device {
+    pub(super) fn new(volume: Arc<Volume>, scope: u64, session: Option<SessionGuard>) -> Self {
+        Self {
+            volume,
+            scope,
+            _session: session,
+        }
+    }
+
+    /// Runs a query that changes nothing. If its attachment is lost it is retried under the next.
+    fn query<T, F>(
+        &self,
+        ask: impl Fn(VirtualDisk) -> F + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, BlockError>>
+    where
+        T: Send,
+        F: Future<Output = Result<T, IoError>> + Send,
+    {
+        let volume = Arc::clone(&self.volume);
+        Box::pin(async move {
+            let env = volume.env();
+            let give_up = env.now() + ATTACH_TIMEOUT;
+            loop {
+                let disk = volume.attach().await?;
+                match ask(disk).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(IoError::Fenced) if env.now() < give_up => env.sleep(ATTACH_PAUSE).await,
+                    Err(error @ IoError::Damaged(_)) => {
+                        event!(env, Warn, "volumes", "{}: {error}", volume.name());
+                        return Err(error.into());
+                    }
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        })
+    }
+
+    /// Nothing is begun before there is an attachment. From then on the write runs in a task of
+    /// its own, so that it is settled even if the caller goes away.
+    fn change(
+        &self,
+        request: WriteRequest,
+        tag: OperationTag,
+    ) -> BoxFuture<'static, Result<(), BlockError>> {
+        let (volume, key) = (Arc::clone(&self.volume), (self.scope, tag));
+        volume.tags.table().writes.insert(key, Progress::Waiting);
+        let write = PendingWrite { volume, key };
+        Box::pin(async move {
+            let disk = write.volume.attach().await?;
+            let (answer, result) = tokio::sync::oneshot::channel();
+            let env = write.volume.env().clone();
+            env.spawn("volume-write", async move {
+                let result = write.run(&disk, request).await;
+                // The caller may reuse the tag as soon as it has the answer.
+                drop(write);
+                drop(answer.send(result));
+            });
+            result.await.unwrap_or(Err(BlockError::OutcomeUnknown))
+        })
+    }
+}
+
+impl BlockDevice for Device {
+    fn geometry(&self) -> Geometry {
+        self.volume.geometry()
+    }
+
+    fn read(
+        &self,
+        first_byte: u64,
+        length_bytes: u32,
+    ) -> BoxFuture<'static, Result<Bytes, BlockError>> {
+        self.query(move |disk| async move { disk.read(first_byte, u64::from(length_bytes)).await })
+    }
+
+    fn write(
+        &self,
+        first_byte: u64,
+        data: Bytes,
+        tag: OperationTag,
+    ) -> BoxFuture<'static, Result<(), BlockError>> {
+        self.change(WriteRequest::write(first_byte, data), tag)
+    }
+
+    fn write_zeroes(
+        &self,
+        first_byte: u64,
+        length_bytes: u64,
+        _unmap: bool,
+        tag: OperationTag,
+    ) -> BoxFuture<'static, Result<(), BlockError>> {
+        self.change(WriteRequest::zero(first_byte, length_bytes), tag)
+    }
+
+    fn allocation(
+        &self,
+        first_byte: u64,
+        length_bytes: u64,
+    ) -> BoxFuture<'static, Result<Vec<AllocationExtent>, BlockError>> {
+        self.query(move |disk| async move { disk.allocation(first_byte, length_bytes).await })
+    }
+
+    fn flush(&self) -> BoxFuture<'static, Result<(), BlockError>> {
+        // Every acknowledged write is durable already.
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn cancel(&self, tag: OperationTag) -> BoxFuture<'static, ()> {
+        let (volume, key) = (Arc::clone(&self.volume), (self.scope, tag));
+        let begun = volume.tags.cancel(key);
+        Box::pin(async move {
+            let Some(tag) = begun else { return };
+            loop {
+                volume.proxy.inflight(volume.id()).cancel(tag).await;
+                let ended = volume.tags.ended.notified();
+                if volume.tags.table().writes.get(&key) != Some(&Progress::Begun(tag)) {
+                    return;
+                }
+                let _ended_or_due = volume.env().timeout(CANCEL_PAUSE, ended).await;
+            }
+        })
+    }
+
+    fn settle(&self, take: bool) -> BoxFuture<'static, Result<(), BlockError>> {
+        let volume = Arc::clone(&self.volume);
+        Box::pin(async move {
+            // A lost attachment may have left writes that no fence has stopped yet.
+            if !volume.is_used() && !take {
+                return Ok(());
+            }
+            let disk = volume.attach().await?;
+            let settled = volume.env().timeout(ATTACH_TIMEOUT, disk.settled()).await;
+            Ok(settled.map_err(|_| BlockError::Unavailable)??)
+        })
+    }
+}

@@ -1,0 +1,230 @@
+//! [`Volumes`]: the disks that a node serves, shared by all of its gateways.
+//!
+//! A node has one registry, so a disk has one attachment however many gateways use it, and it is
+//! released only when no gateway has a session on it. `volume` attaches and releases one disk,
+//! `device` is a client's handle on it, and `catalog` is one gateway's view of the registry.
+//!
+//! Invariants: disk lists are fetched one at a time, so an older list never replaces a newer one; a
+//! disk is reported as missing only by a list that was requested after the question.
+//! Does not: speak a client protocol, or authenticate.
+
+mod catalog;
+mod device;
+mod volume;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use hedgerow_env::{Env, VirtualDiskId, event};
+use hedgerow_protocol::{DiskRecord, DiskState, RootAnswer, RootQuery};
+use tokio::sync::Notify;
+
+pub use catalog::{Listed, VolumeCatalog};
+use volume::Volume;
+
+use crate::{Proxy, VirtualDisk};
+
+/// The disk list is fetched at least this often: a resize or a deletion is noticed within it.
+const LIST_PERIOD: Duration = Duration::from_secs(1);
+/// The pause between two lists, however many clients ask for one. It bounds the load that a flood
+/// of logins puts on the root.
+const LIST_GAP: Duration = Duration::from_millis(25);
+/// A list that takes longer is requested again.
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The disks that a node serves. Clones share the registry.
+#[derive(Clone)]
+pub struct Volumes(Arc<Registry>);
+
+struct Registry {
+    proxy: Proxy,
+    state: Mutex<State>,
+    /// Somebody waits for a fresh list.
+    list_wanted: Notify,
+    /// A request for the list has ended, with or without an answer.
+    list_ended: Notify,
+    scopes: AtomicU64,
+}
+
+#[derive(Default)]
+struct State {
+    volumes: BTreeMap<String, Arc<Volume>>,
+    /// Requests for the list are numbered from 1: the newest that was begun, that has ended, and
+    /// that was answered.
+    begun: u64,
+    ended: u64,
+    answered: u64,
+    stopped: bool,
+}
+
+impl Volumes {
+    /// A registry over `proxy` that knows no disks until [`Volumes::start`].
+    #[must_use]
+    pub fn new(proxy: Proxy) -> Self {
+        Self(Arc::new(Registry {
+            proxy,
+            state: Mutex::default(),
+            list_wanted: Notify::new(),
+            list_ended: Notify::new(),
+            scopes: AtomicU64::new(0),
+        }))
+    }
+
+    /// Follows the cluster's disk list until [`Volumes::stop`]. Call it once.
+    pub fn start(&self) {
+        self.env().spawn("volume-list", self.clone().follow());
+    }
+
+    /// Stops following the list. Attached disks are released by [`Proxy::shutdown`].
+    pub fn stop(&self) {
+        self.state().stopped = true;
+    }
+
+    /// One gateway's view: the disks whose names `is_exported` accepts.
+    #[must_use]
+    pub fn catalog(
+        &self,
+        is_exported: impl Fn(&str) -> bool + Send + Sync + 'static,
+    ) -> VolumeCatalog {
+        VolumeCatalog::new(self.clone(), Arc::new(is_exported))
+    }
+
+    /// Whether the disk list has been loaded at least once.
+    #[must_use]
+    pub fn is_loaded(&self) -> bool {
+        self.state().answered > 0
+    }
+
+    /// Waits up to `timeout` for a list that is at least as new as this call; false without one.
+    /// Concurrent callers share a request.
+    pub async fn refresh(&self, timeout: Duration) -> bool {
+        let stale = self.state().begun;
+        let fresh = async {
+            loop {
+                let ended = self.0.list_ended.notified();
+                if self.state().answered > stale {
+                    return;
+                }
+                self.0.list_wanted.notify_one();
+                ended.await;
+            }
+        };
+        self.env().timeout(timeout, fresh).await.is_ok()
+    }
+
+    /// Resolves when the next request for the list has ended: about once a second.
+    pub async fn listed(&self) {
+        self.0.list_ended.notified().await;
+    }
+
+    /// Whether clients' commands go through this attachment.
+    #[must_use]
+    pub fn uses(&self, attachment: &VirtualDisk) -> bool {
+        let volumes = self.volumes();
+        let mut attached = volumes.iter().filter_map(|volume| volume.attached());
+        attached.any(|used| used.writer() == attachment.writer())
+    }
+
+    /// The clients that have a session at any gateway, by disk.
+    #[must_use]
+    pub fn clients(&self) -> Vec<(VirtualDiskId, String)> {
+        let mut all = Vec::new();
+        for volume in self.volumes() {
+            all.extend(volume.clients().into_iter().map(|name| (volume.id(), name)));
+        }
+        all
+    }
+
+    fn env(&self) -> &Env {
+        self.0.proxy.env()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().expect("no panic under this lock")
+    }
+
+    fn volumes(&self) -> Vec<Arc<Volume>> {
+        self.state().volumes.values().cloned().collect()
+    }
+
+    fn find(&self, name: &str) -> Option<Arc<Volume>> {
+        self.state().volumes.get(name).cloned()
+    }
+
+    /// Whether the newest request for the list went unanswered.
+    fn is_cut_off(&self) -> bool {
+        let state = self.state();
+        state.answered < state.ended
+    }
+
+    /// A namespace for operation tags that no other handle has.
+    fn new_scope(&self) -> u64 {
+        self.0.scopes.fetch_add(1, Ordering::Relaxed)
+    }
+
+    async fn follow(self) {
+        let env = self.env().clone();
+        let mut next_sweep = env.now();
+        while !self.state().stopped {
+            let answered = self.fetch_list().await;
+            if env.now() >= next_sweep {
+                next_sweep = env.now() + LIST_PERIOD;
+                if answered {
+                    self.volumes().iter().for_each(Volume::release_if_idle);
+                }
+            }
+            env.sleep(LIST_GAP).await;
+            let _wanted_or_due = env
+                .deadline(next_sweep, self.0.list_wanted.notified())
+                .await;
+        }
+    }
+
+    /// Requests the list once; false when it was not answered.
+    async fn fetch_list(&self) -> bool {
+        self.state().begun += 1;
+        let groups = self.0.proxy.groups();
+        let answered = match groups.root_query(RootQuery::Disks, LIST_TIMEOUT).await {
+            Ok(RootAnswer::Disks(records)) => {
+                self.apply(&records);
+                true
+            }
+            _ => false,
+        };
+        {
+            let mut state = self.state();
+            state.ended = state.begun;
+            if answered {
+                state.answered = state.begun;
+            }
+        }
+        self.0.list_ended.notify_waiters();
+        answered
+    }
+
+    /// Takes in a list. A disk that is gone, or whose name another disk has taken, is withdrawn.
+    fn apply(&self, records: &[DiskRecord]) {
+        let mut state = self.state();
+        let mut former = std::mem::take(&mut state.volumes);
+        for record in records {
+            if record.state != DiskState::Ready {
+                continue;
+            }
+            let name = &record.name;
+            let is_known = former.get(name).is_some_and(|v| v.id() == record.disk);
+            let known = is_known.then(|| former.remove(name)).flatten();
+            let volume = known.unwrap_or_else(|| {
+                event!(self.env(), Info, "volumes", "found disk {name}");
+                Volume::new(self.0.proxy.clone(), record.clone())
+            });
+            volume.update(record);
+            state.volumes.insert(name.clone(), volume);
+        }
+        for (name, volume) in former {
+            event!(self.env(), Info, "volumes", "disk {name} was deleted");
+            volume.withdraw();
+        }
+    }
+}
