@@ -395,6 +395,12 @@ catalogue! {
     ProtectionIgnored = "protection-ignored",
     /// A delayed change of a disk's options undoes a later one.
     StaleOptionsApplied = "stale-options-applied",
+    /// Hosts are shown the identity that a disk has within its cluster, not the unique one.
+    IdentityWithoutCluster = "identity-without-cluster",
+    /// A node lets the client of a deleted disk into its successor until the root has barred it.
+    BarAwaitsReport = "bar-awaits-report",
+    /// A client whose session ended over a deletion that no list has shown yet is not barred.
+    CutOffClientForgotten = "cut-off-client-forgotten",
 }
 
 #[cfg(feature = "mutants")]

@@ -12,6 +12,7 @@ use crate::gateways::{Gateway, iscsi};
 
 const PORTAL: &str = "node:3260";
 const ADVERTISED: &str = "nat.example:13260";
+const AUTHORIZATION_FAILURE: u16 = 0x0202;
 const NOT_FOUND: u16 = 0x0203;
 const SERVICE_UNAVAILABLE: u16 = 0x0301;
 
@@ -86,4 +87,6 @@ async fn the_sessions_of_a_replaced_disk_end_and_those_of_its_successor_stay() {
     stage.second().await;
     assert!(old.geometry().await.is_err());
     new.geometry().await.unwrap();
+    let again = log_in(&stage, "IQN.X:OLD", &target).await;
+    assert_eq!(again.err(), Some(AUTHORIZATION_FAILURE));
 }

@@ -1,22 +1,23 @@
 //! A real proxy, and a node that plays the root and the shard of one disk that has holes alone.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{
     BoxFuture, ContainerId, ContainerIndex, Env, Generation, GroupId, Instant, MapEpoch, NodeId,
-    StoreId, WriterId,
+    StoreId, VirtualDiskId, WriterId,
 };
 use hedgerow_net::testing::MemoryNetwork;
 use hedgerow_net::{
     Caller, Directory, GroupClient, Message, Refusal, Rpc, RpcConfig, Service, ServiceId,
 };
 use hedgerow_protocol::{
-    DiskRecord, Grant, GroupBody, GroupReply, GroupRequest, MapExtent, MapTarget, MapView,
-    ROOT_GROUP, RootAnswer, RootCommand, RootOutcome, RootQuery, RootReply, RootRequest,
-    SERVICE_GROUP, ShardCommand, ShardOutcome, ShardRefusal, ShardReply, ShardRequest, ShardTable,
-    decode, encode,
+    ClientReport, DiskEntries, DiskEntry, DiskRecord, Extensions, Grant, GroupBody, GroupReply,
+    GroupRequest, MapExtent, MapTarget, MapView, ROOT_GROUP, RootAnswer, RootCommand, RootOutcome,
+    RootQuery, RootReply, RootRequest, SERVICE_GROUP, ShardCommand, ShardOutcome, ShardRefusal,
+    ShardReply, ShardRequest, ShardTable, decode, encode,
 };
 use hedgerow_proxy::{Proxy, ProxyConfig, Volumes};
 
@@ -34,6 +35,14 @@ pub(super) fn demo() -> DiskRecord {
 pub(super) struct State {
     /// The disk list; none: the root does not give it.
     pub(super) listed: Option<Vec<DiskRecord>>,
+    /// The cluster is at feature level 1.
+    pub(super) is_old: bool,
+    /// What every listed disk has at level 2.
+    pub(super) identity: Option<[u8; 16]>,
+    /// The newest client report of each disk. Those of disks that are not listed bar their clients.
+    pub(super) reports: BTreeMap<VirtualDiskId, ClientReport>,
+    /// Client reports are not answered, and have no effect.
+    pub(super) loses_reports: bool,
     /// How often the list was requested.
     pub(super) lists: u32,
     /// So often the disk was attached.
@@ -65,20 +74,44 @@ impl State {
 
     fn root(&mut self, request: RootRequest) -> RootReply {
         match request {
+            RootRequest::Propose(commands)
+                if self.loses_reports
+                    && matches!(commands[..], [RootCommand::ReportClients(_)]) =>
+            {
+                RootReply::Outcomes(Vec::new())
+            }
             RootRequest::Propose(commands) => {
                 RootReply::Outcomes(commands.iter().map(|one| self.decide(one)).collect())
             }
             RootRequest::Query(RootQuery::Table) => RootReply::Answer(RootAnswer::Table(table())),
-            RootRequest::Query(RootQuery::Disks) => {
+            RootRequest::Query(RootQuery::Entries { name: None }) if self.listed.is_some() => {
                 self.lists += 1;
-                let listed = self.listed.clone().map(RootAnswer::Disks);
-                RootReply::Answer(listed.unwrap_or(RootAnswer::Disk(None)))
+                RootReply::Answer(RootAnswer::Entries(self.entries()))
+            }
+            RootRequest::Query(RootQuery::Entries { name: None }) => {
+                RootReply::Outcomes(Vec::new())
             }
             RootRequest::Query(RootQuery::DiskByName(name)) if self.listed.is_some() => {
                 let found = self.listed.iter().flatten().find(|disk| disk.name == name);
                 RootReply::Answer(RootAnswer::Disk(found.cloned()))
             }
             RootRequest::Query(_) => RootReply::Answer(RootAnswer::Disk(Some(self.disk()))),
+        }
+    }
+
+    fn entries(&self) -> DiskEntries {
+        let entry = |record: &DiskRecord| {
+            let mut entry = DiskEntry::from(record.clone());
+            entry.options.identity = self.identity;
+            let named = self.reports.values().filter(|one| one.name == record.name);
+            let deleted = named.filter(|one| one.disk != record.disk);
+            entry.barred = deleted.flat_map(|one| one.clients.clone()).collect();
+            entry
+        };
+        DiskEntries {
+            feature_level: if self.is_old { 1 } else { 2 },
+            entries: self.listed.iter().flatten().map(entry).collect(),
+            extensions: Extensions::default(),
         }
     }
 
@@ -99,6 +132,10 @@ impl State {
                 self.resized
                     .clone()
                     .expect("the test says what comes of it")
+            }
+            RootCommand::ReportClients(report) => {
+                self.reports.insert(report.disk, report.clone());
+                RootOutcome::Done
             }
             RootCommand::Renew(_) => RootOutcome::Renewed { renewed_at: 1 },
             _ => RootOutcome::Done,

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use hedgerow_env::event;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_ports::{BlockCatalog, BlockDevice, BlockSession, DiskInfo, OpenError};
 use hedgerow_protocol::DiskRecord;
 
@@ -92,7 +94,7 @@ impl VolumeCatalog {
     /// Opens a session of `client` on the disk `name` of the last list, if it has this `identity`.
     ///
     /// # Errors
-    /// [`OpenError::NotFound`].
+    /// [`OpenError::NotFound`] or [`OpenError::NotAdmitted`].
     pub fn admit(
         &self,
         name: &str,
@@ -106,7 +108,23 @@ impl VolumeCatalog {
     }
 
     fn session(&self, volume: Arc<Volume>, client: &str) -> Result<BlockSession, OpenError> {
-        let guard = volume.enter(client)?;
+        let (name, client) = (volume.name(), client.to_ascii_lowercase());
+        let entered =
+            if self.volumes.bars_locally(name, &client) && !active(Mutant::BarAwaitsReport) {
+                Err(OpenError::NotAdmitted)
+            } else {
+                volume.enter(&client)
+            };
+        if let Err(OpenError::NotAdmitted) = entered {
+            event!(
+                self.volumes.env(),
+                Warn,
+                "volumes",
+                "{name}: refused {client:?}, which was connected to a deleted disk of this name; \
+                 once it has dropped that disk, run `hedgerow disk admit {name} CLIENT`"
+            );
+        }
+        let guard = entered?;
         let device = Device::new(Arc::clone(&volume), self.volumes.new_scope(), Some(guard));
         Ok(BlockSession {
             device: Arc::new(device),

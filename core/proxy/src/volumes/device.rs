@@ -129,7 +129,9 @@ impl PendingWrite {
         if let Err(ChangeError::Io(IoError::NoRoom { .. })) = result {
             volume.warn_full();
         }
-        Ok(result?)
+        result
+            .map_err(BlockError::from)
+            .inspect_err(|error| volume.note_failure(error))
     }
 }
 

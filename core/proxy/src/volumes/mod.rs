@@ -3,25 +3,29 @@
 //! A node has one registry, so a disk has one attachment however many gateways use it, and it is
 //! released only when no gateway has a session on it. `volume` attaches and releases one disk,
 //! `device` is a client's handle on it, and `catalog` is one gateway's view of the registry.
+//! `clients` and `reports` keep the clients of a deleted disk away from a new disk of its name.
 //!
 //! Invariants: disk lists are fetched one at a time, so an older list never replaces a newer one; a
 //! disk is reported as missing only by a list that was requested after the question.
 //! Does not: speak a client protocol, or authenticate.
 
 mod catalog;
+mod clients;
 mod device;
+mod reports;
 mod volume;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::{Env, VirtualDiskId, event};
-use hedgerow_protocol::{DiskRecord, DiskState, RootAnswer, RootQuery};
+use hedgerow_protocol::{DiskEntries, DiskEntry, DiskState, LEVEL_DISK_OPTIONS};
 use tokio::sync::Notify;
 
 pub use catalog::{Listed, VolumeCatalog};
+use reports::{LastReport, Reporter};
 use volume::Volume;
 
 use crate::{Proxy, VirtualDisk};
@@ -40,6 +44,7 @@ pub struct Volumes(Arc<Registry>);
 
 struct Registry {
     proxy: Proxy,
+    reporter: Arc<Reporter>,
     state: Mutex<State>,
     /// Somebody waits for a fresh list.
     list_wanted: Notify,
@@ -56,6 +61,11 @@ struct State {
     begun: u64,
     ended: u64,
     answered: u64,
+    /// The cluster's feature level allows client reports. Without them nobody is barred.
+    tracks_clients: bool,
+    last_reports: BTreeMap<VirtualDiskId, LastReport>,
+    /// Disks with options that this release does not know.
+    unsupported: BTreeSet<VirtualDiskId>,
     stopped: bool,
 }
 
@@ -64,6 +74,7 @@ impl Volumes {
     #[must_use]
     pub fn new(proxy: Proxy) -> Self {
         Self(Arc::new(Registry {
+            reporter: Arc::new(Reporter::new(proxy.session())),
             proxy,
             state: Mutex::default(),
             list_wanted: Notify::new(),
@@ -75,9 +86,12 @@ impl Volumes {
     /// Follows the cluster's disk list until [`Volumes::stop`]. Call it once.
     pub fn start(&self) {
         self.env().spawn("volume-list", self.clone().follow());
+        self.env()
+            .spawn("volume-reports", self.clone().report_clients());
     }
 
-    /// Stops following the list. Attached disks are released by [`Proxy::shutdown`].
+    /// Stops following the list and reporting clients; call it before gateways end their sessions.
+    /// Attached disks are released by [`Proxy::shutdown`].
     pub fn stop(&self) {
         self.state().stopped = true;
     }
@@ -182,17 +196,14 @@ impl Volumes {
         }
     }
 
-    /// Requests the list once; false when it was not answered.
+    /// Brings the list up to date for those who wait; false when the root did not answer.
     async fn fetch_list(&self) -> bool {
         self.state().begun += 1;
-        let groups = self.0.proxy.groups();
-        let answered = match groups.root_query(RootQuery::Disks, LIST_TIMEOUT).await {
-            Ok(RootAnswer::Disks(records)) => {
-                self.apply(&records);
-                true
-            }
-            _ => false,
-        };
+        let answered = self.request_list().await;
+        // A last report corrects who is barred, so waiting clients get a list from after it.
+        if answered && self.send_last_reports().await {
+            self.request_list().await;
+        }
         {
             let mut state = self.state();
             state.ended = state.begun;
@@ -204,27 +215,60 @@ impl Volumes {
         answered
     }
 
+    async fn request_list(&self) -> bool {
+        let listed = self.0.proxy.groups().disk_entries(None, LIST_TIMEOUT).await;
+        listed.map(|listed| self.apply(listed)).is_ok()
+    }
+
     /// Takes in a list. A disk that is gone, or whose name another disk has taken, is withdrawn.
-    fn apply(&self, records: &[DiskRecord]) {
+    fn apply(&self, listed: DiskEntries) {
         let mut state = self.state();
+        state.tracks_clients = listed.feature_level >= LEVEL_DISK_OPTIONS;
         let mut former = std::mem::take(&mut state.volumes);
-        for record in records {
-            if record.state != DiskState::Ready {
+        for entry in listed.entries {
+            if entry.record.state != DiskState::Ready || !self.supports(&mut state, &entry) {
                 continue;
             }
-            let name = &record.name;
-            let is_known = former.get(name).is_some_and(|v| v.id() == record.disk);
-            let known = is_known.then(|| former.remove(name)).flatten();
+            let name = entry.record.name.clone();
+            let is_known = former
+                .get(&name)
+                .is_some_and(|v| v.id() == entry.record.disk);
+            let known = is_known.then(|| former.remove(&name)).flatten();
             let volume = known.unwrap_or_else(|| {
-                event!(self.env(), Info, "volumes", "found disk {name}");
-                Volume::new(self.0.proxy.clone(), record.clone())
+                event!(self.env(), Info, "volumes", "serving disk {name}");
+                Volume::new(self.0.proxy.clone(), Arc::clone(&self.0.reporter), &entry)
             });
-            volume.update(record);
-            state.volumes.insert(name.clone(), volume);
+            volume.update(entry);
+            state.volumes.insert(name, volume);
         }
+        state.last_reports.retain(|_, last| !last.is_confirmed);
         for (name, volume) in former {
-            event!(self.env(), Info, "volumes", "disk {name} was deleted");
-            volume.withdraw();
+            event!(self.env(), Info, "volumes", "no longer serving disk {name}");
+            if let Some(report) = volume.withdraw().filter(|_| state.tracks_clients) {
+                let is_confirmed = false;
+                let last = LastReport {
+                    report,
+                    is_confirmed,
+                };
+                state.last_reports.insert(volume.id(), last);
+            }
         }
+    }
+
+    /// Whether this release may serve the disk; logs once why not.
+    fn supports(&self, state: &mut State, entry: &DiskEntry) -> bool {
+        let Err(error) = entry.options.check() else {
+            return true;
+        };
+        if state.unsupported.insert(entry.record.disk) {
+            let name = &entry.record.name;
+            event!(
+                self.env(),
+                Warn,
+                "volumes",
+                "cannot serve disk {name}: {error}"
+            );
+        }
+        false
     }
 }

@@ -5,16 +5,18 @@
 //! released, so that another node gets it without waiting for a lease to expire.
 //! Invariant: a volume never touches another disk that has taken its name.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, Instant, VirtualDiskId, event};
 use hedgerow_ports::{BlockError, Geometry, OpenError};
-use hedgerow_protocol::DiskRecord;
+use hedgerow_protocol::{ClientReport, DiskEntry, DiskRecord};
 use tokio::sync::Notify;
 
+use super::clients::Clients;
 use super::device::Tags;
+use super::reports::Reporter;
 use crate::{AttachError, Proxy, VirtualDisk};
 
 /// How long a command waits for an attachment held elsewhere: the lease of a dead proxy ends
@@ -30,8 +32,9 @@ const FULL_WARNING_PERIOD: Duration = Duration::from_secs(60);
 struct State {
     record: DiskRecord,
     attached: Option<VirtualDisk>,
-    /// Open sessions, counted by client.
-    sessions: BTreeMap<String, usize>,
+    clients: Clients,
+    /// Clients of deleted disks of this name that have not been admitted.
+    barred: Vec<String>,
     idle_sweeps: u32,
     withdrawn: bool,
     warned_full: Option<Instant>,
@@ -41,8 +44,10 @@ struct State {
 pub(super) struct Volume {
     pub(super) proxy: Proxy,
     pub(super) tags: Tags,
+    reporter: Arc<Reporter>,
     id: VirtualDiskId,
     name: String,
+    identity: [u8; 16],
     state: Mutex<State>,
     attaching: tokio::sync::Mutex<()>,
     withdrawal: Notify,
@@ -56,28 +61,29 @@ pub(super) struct SessionGuard {
 
 impl Drop for SessionGuard {
     fn drop(&mut self) {
-        self.volume.with(|state| {
-            let count = state.sessions.get_mut(&self.client);
-            let count = count.expect("a session is counted until its guard is dropped");
-            *count -= 1;
-            if *count == 0 {
-                state.sessions.remove(&self.client);
-            }
-        });
+        self.volume.with(|state| state.clients.leave(&self.client));
+        self.volume.reporter.changed.notify_one();
     }
 }
 
 impl Volume {
-    pub(super) fn new(proxy: Proxy, record: DiskRecord) -> Arc<Self> {
+    pub(super) fn new(proxy: Proxy, reporter: Arc<Reporter>, entry: &DiskEntry) -> Arc<Self> {
+        let reported = entry.clients.iter();
+        let own = reported.filter(|(node, _)| *node == reporter.session.node);
+        let inherited = own.map(|(_, client)| client.clone()).collect();
+        let clients = Clients::new(inherited, proxy.env().now());
         Arc::new(Self {
             proxy,
             tags: Tags::default(),
-            id: record.disk,
-            name: record.name.clone(),
+            reporter,
+            id: entry.record.disk,
+            name: entry.record.name.clone(),
+            identity: identity_of(entry),
             state: Mutex::new(State {
-                record,
+                record: entry.record.clone(),
                 attached: None,
-                sessions: BTreeMap::new(),
+                clients,
+                barred: Vec::new(),
                 idle_sweeps: 0,
                 withdrawn: false,
                 warned_full: None,
@@ -108,8 +114,7 @@ impl Volume {
     }
 
     pub(super) fn identity(&self) -> [u8; 16] {
-        let family = self.with(|state| state.record.family);
-        (u128::from(family.0) << 64 | u128::from(self.id.0)).to_be_bytes()
+        self.identity
     }
 
     pub(super) fn geometry(&self) -> Geometry {
@@ -120,28 +125,58 @@ impl Volume {
     }
 
     pub(super) fn clients(&self) -> Vec<String> {
-        self.with(|state| state.sessions.keys().cloned().collect())
+        self.with(|state| state.clients.with_sessions().cloned().collect())
     }
 
-    /// Opens a session of `client`.
+    /// Opens a session of `client`, whose name is in lower case.
     pub(super) fn enter(self: &Arc<Self>, client: &str) -> Result<SessionGuard, OpenError> {
         self.with(|state| {
             if state.withdrawn {
                 return Err(OpenError::NotFound);
             }
-            *state.sessions.entry(client.to_owned()).or_default() += 1;
+            if state.barred.iter().any(|barred| barred == client) {
+                return Err(OpenError::NotAdmitted);
+            }
+            state.clients.enter(client);
             state.idle_sweeps = 0;
             Ok(())
         })?;
+        self.reporter.changed.notify_one();
         Ok(SessionGuard {
             volume: Arc::clone(self),
             client: client.to_owned(),
         })
     }
 
-    /// Takes in the disk's record from a list.
-    pub(super) fn update(&self, record: &DiskRecord) {
+    /// Notes a failed command. One that may mean a deletion makes clients disconnect and come back.
+    pub(super) fn note_failure(&self, error: &BlockError) {
+        if matches!(error, BlockError::Gone | BlockError::OutcomeUnknown) {
+            self.with(|state| state.clients.cut_off());
+        }
+    }
+
+    pub(super) fn needs_report(&self) -> bool {
+        self.with(|state| state.clients.needs_report())
+    }
+
+    /// The report of its clients that is due; none follows the last one.
+    pub(super) fn begin_report(&self) -> Option<ClientReport> {
         self.with(|state| {
+            let clients = state.clients.begin_report().filter(|_| !state.withdrawn)?;
+            Some(self.reporter.next(self.id, &self.name, clients))
+        })
+    }
+
+    pub(super) fn confirm_report(&self, clients: Vec<String>) {
+        self.with(|state| state.clients.confirm(clients));
+    }
+
+    /// Takes in the disk's entry from a list.
+    pub(super) fn update(&self, DiskEntry { record, barred, .. }: DiskEntry) {
+        let now = self.env().now();
+        self.with(|state| {
+            state.barred = barred;
+            state.clients.listed(now);
             // A list from before the attachment may still have the size from before a shrink.
             if record.generation < state.record.generation {
                 return;
@@ -149,20 +184,23 @@ impl Volume {
             if let Some(disk) = &state.attached {
                 disk.set_size_bytes(record.size_bytes);
             }
-            state.record = record.clone();
+            state.record = record;
         });
     }
 
-    /// The disk was deleted: ends its attachment and tells its sessions.
-    pub(super) fn withdraw(&self) {
-        let attached = self.with(|state| {
+    /// The disk was deleted: ends its attachment and tells its sessions. Returns its last report.
+    pub(super) fn withdraw(&self) -> Option<ClientReport> {
+        let (attached, report) = self.with(|state| {
             state.withdrawn = true;
-            state.attached.take()
+            let clients = state.clients.last_report();
+            let report = clients.map(|clients| self.reporter.next(self.id, &self.name, clients));
+            (state.attached.take(), report)
         });
         if let Some(disk) = attached {
             disk.lose("the disk was deleted");
         }
         self.withdrawal.notify_waiters();
+        report
     }
 
     /// Resolves once the disk is withdrawn.
@@ -205,7 +243,10 @@ impl Volume {
                     self.adopt(&disk);
                     return Ok(disk);
                 }
-                Err(AttachError::NoSuchDisk(_)) => return Err(BlockError::Gone),
+                Err(AttachError::NoSuchDisk(_)) => {
+                    self.note_failure(&BlockError::Gone);
+                    return Err(BlockError::Gone);
+                }
                 Err(error) => {
                     let env = self.env();
                     event!(env, Info, "volumes", "{name}: not attached yet: {error}");
@@ -238,7 +279,7 @@ impl Volume {
     /// Called once a second: releases the attachment when no session has used it for a while.
     pub(super) fn release_if_idle(self: &Arc<Self>) {
         let released = self.with(|state| {
-            if !state.sessions.is_empty() {
+            if state.clients.with_sessions().next().is_some() {
                 return None;
             }
             state.idle_sweeps = state.idle_sweeps.saturating_add(1);
@@ -286,4 +327,15 @@ impl Volume {
             );
         }
     }
+}
+
+/// What hosts know a disk by. One from feature level 1 keeps the identity that they have seen, which
+/// is unique only within its cluster.
+fn identity_of(entry: &DiskEntry) -> [u8; 16] {
+    let (family, disk) = (entry.record.family.0, entry.record.disk.0);
+    let legacy = (u128::from(family) << 64 | u128::from(disk)).to_be_bytes();
+    let assigned = entry.options.identity;
+    assigned
+        .filter(|_| !active(Mutant::IdentityWithoutCluster))
+        .unwrap_or(legacy)
 }
