@@ -12,8 +12,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
+use bytes::{Bytes, BytesMut};
+use futures_util::future::{Either, join_all, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::BLOB_BYTES_MAX;
 
@@ -42,6 +42,8 @@ pub struct WriteRequest {
     length: u64,
     /// None: zeros.
     data: Option<Bytes>,
+    /// It covers a part of one block, whose other bytes stay as they are.
+    partial: bool,
     space_timeout: Duration,
 }
 
@@ -56,7 +58,17 @@ impl WriteRequest {
             offset,
             length: u64::try_from(data.len()).expect("usize fits 64 bits"),
             data: Some(data),
+            partial: false,
             space_timeout: NO_SPACE_TIMEOUT,
+        }
+    }
+
+    /// Writes `data` at `offset` within one block: an atomic read-modify-write.
+    #[must_use]
+    pub fn partial(offset: u64, data: Bytes) -> Self {
+        Self {
+            partial: true,
+            ..Self::write(offset, data)
         }
     }
 
@@ -67,6 +79,7 @@ impl WriteRequest {
             offset,
             length,
             data: None,
+            partial: false,
             space_timeout: NO_SPACE_TIMEOUT,
         }
     }
@@ -86,6 +99,58 @@ impl WriteRequest {
     /// Its bytes of the disk.
     pub(crate) fn range(&self) -> Range<u64> {
         self.offset..self.offset.saturating_add(self.length)
+    }
+
+    /// The whole blocks of `disk` that it rewrites.
+    fn blocks(&self, disk: &VirtualDisk) -> Result<Range<u64>, IoError> {
+        if !self.partial {
+            disk.check(self.offset, self.length)?;
+            return Ok(self.range());
+        }
+        let block_size = disk.record().policy.block_size;
+        let block_bytes = u64::from(block_size);
+        let start = self.offset - self.offset % block_bytes;
+        disk.check(start, block_bytes)?;
+        if self.range().end > start + block_bytes {
+            return Err(IoError::Misaligned { block_size });
+        }
+        Ok(start..start + block_bytes)
+    }
+
+    /// Turns a partial write into one of its whole `block`, which the caller has locked. `None` if
+    /// the block holds only zeros before and after, so that a hole stays one.
+    async fn merged(
+        self,
+        disk: &VirtualDisk,
+        block: Range<u64>,
+        operation: &Operation,
+    ) -> Result<Option<Self>, IoError> {
+        let (true, Some(data)) = (self.partial, &self.data) else {
+            return Ok(Some(self));
+        };
+        let length = block.end - block.start;
+        let reading = std::pin::pin!(disk.read(block.start, length));
+        let before = match select(std::pin::pin!(operation.cancelled()), reading).await {
+            Either::Left(_) => return Err(IoError::Cancelled),
+            // Nothing has been written, so the outcome is known.
+            Either::Right((Err(IoError::Fenced), _)) => {
+                return Err(IoError::Unavailable("the attachment was lost".into()));
+            }
+            Either::Right((read, _)) => read?,
+        };
+        if before.iter().chain(data).all(|byte| *byte == 0) {
+            return Ok(None);
+        }
+        let within = usize::try_from(self.offset - block.start).expect("within a block");
+        let mut after = BytesMut::from(before);
+        after[within..within + data.len()].copy_from_slice(data);
+        Ok(Some(Self {
+            offset: block.start,
+            length,
+            data: Some(after.freeze()),
+            partial: false,
+            ..self
+        }))
     }
 
     fn pieces(&self, container_bytes: u64) -> Vec<Piece> {
@@ -154,14 +219,17 @@ impl Proxy {
         change: WriteRequest,
         tag: OperationTag,
     ) -> Result<(), ChangeError> {
-        disk.check(change.offset, change.length)?;
-        let claim = (change.range(), Sharing::Exclusive);
+        let blocks = change.blocks(disk)?;
+        let claim = (blocks.clone(), Sharing::Exclusive);
         let (proxy, first) = (self.clone(), disk.clone());
         let done = disk
             .0
             .inflight
             .run(self.env(), tag, claim, |operation| async move {
-                proxy.see_through(first, &change, &operation).await
+                match change.merged(&first, blocks, &operation).await? {
+                    Some(change) => proxy.see_through(first, &change, &operation).await,
+                    None => Ok(()),
+                }
             });
         done.await.unwrap_or(Err(ChangeError::OutcomeUnknown))
     }

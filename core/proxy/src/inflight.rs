@@ -42,6 +42,17 @@ impl Operation {
         self.space_timeout.get_or_init(|| timeout);
     }
 
+    /// Returns once it is cancelled.
+    pub(crate) async fn cancelled(&self) {
+        loop {
+            let woken = self.wake.notified();
+            if self.is_cancelled() {
+                return;
+            }
+            woken.await;
+        }
+    }
+
     /// Asks for its end.
     pub(crate) fn cancel(&self) {
         self.cancelled.store(true, Ordering::SeqCst);

@@ -226,6 +226,15 @@ impl BlockDevice for Device {
         self.change(WriteRequest::write(first_byte, data), tag)
     }
 
+    fn write_partial(
+        &self,
+        first_byte: u64,
+        data: Bytes,
+        tag: OperationTag,
+    ) -> BoxFuture<'static, Result<(), BlockError>> {
+        self.change(WriteRequest::partial(first_byte, data), tag)
+    }
+
     fn write_zeroes(
         &self,
         first_byte: u64,
