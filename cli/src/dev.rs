@@ -1,9 +1,12 @@
 //! `hedgerow dev`: a three-node cluster in one process, with real TCP between the nodes and real
-//! files, and one disk exported over iSCSI.
+//! files, and one disk exported over iSCSI and NBD.
 //!
 //! The addresses are chosen at the first start and kept in `dev.toml`, so that the nodes find each
 //! other, and the initiators the disk, at every later start.
 
+mod nbd_address;
+
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -13,11 +16,15 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use hedgerow_env::{DiskError, parse_byte_count};
 use hedgerow_net::VersionRange;
-use hedgerow_node::{Exports, GroupTiming, IscsiConfig, Node, NodeConfig, PoolConfig, StoreScale};
+use hedgerow_node::{
+    Exports, GroupTiming, IscsiConfig, NbdConfig, Node, NodeConfig, PoolConfig, StoreScale,
+};
 use hedgerow_protocol::{AdminReply, AdminRequest, Location, Policy, Residence, Roles};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use self::nbd_address::NbdAddress;
+use crate::node_command::stop_signal;
 use crate::production::{Logging, production_env};
 use crate::{out, progress};
 
@@ -25,12 +32,14 @@ use crate::{out, progress};
 const BLOCK_SIZE: u32 = 512;
 /// How many nodes `dev` starts.
 const NODES: usize = 3;
-/// Capacity that each node's pool reports.
+/// Capacity of each node's pool, unless the file system is smaller.
 const POOL_BYTES: u64 = 100 << 30;
 /// The disk must be there within this time, or something is wrong.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The one disk.
 const DISK: &str = "demo";
+/// The services that export it.
+const SERVICES: [&str; 2] = ["iscsi", "nbd"];
 
 /// `hedgerow dev`
 #[derive(Args, Debug)]
@@ -42,16 +51,23 @@ pub(crate) struct DevOptions {
     /// 127.0.0.1:3260, or a free port if that is taken]
     #[arg(long, value_name = "ADDR:PORT")]
     iscsi: Option<String>,
+    /// Where the NBD server listens [default: as the last time; at first
+    /// 127.0.0.1:10809; a free port if that is taken]
+    #[arg(long, value_name = "ADDR:PORT")]
+    nbd: Option<String>,
     /// Size of the disk `demo`, when it is created
     #[arg(long, value_name = "SIZE", default_value = "10GiB")]
     disk_size: String,
-    /// Tell in JSON what can be used, and errors
+    /// Print endpoints and errors as JSON
     #[arg(long)]
     pub(crate) json: bool,
     /// For `cargo xtask bench`: run the workloads that come on standard input
     #[arg(long, hide = true)]
     bench_proxy: bool,
 }
+
+/// The URL of the disk for each service, by the service's name.
+type Endpoints = BTreeMap<&'static str, String>;
 
 /// What later starts and other commands need to know.
 #[derive(Debug, Serialize, Deserialize)]
@@ -154,11 +170,17 @@ fn keep(directory: &Path, file: &DevFile) -> anyhow::Result<()> {
 async fn start_nodes(
     directory: &Path,
     file: &DevFile,
+    nbd: &str,
     logging: Logging,
 ) -> anyhow::Result<Vec<Node>> {
     let mut nodes = Vec::new();
     for number in 0..NODES {
-        let config = node_config(file, number);
+        let mut config = node_config(file, number);
+        config.nbd = (number == 0).then(|| NbdConfig {
+            listen: nbd.to_owned(),
+            exports: Exports::All,
+            advertise: None,
+        });
         let env = match production_env(&config.name, &directory.join(&config.name), logging) {
             Ok(env) => env,
             Err(error) if error.downcast_ref::<DiskError>().is_some_and(is_locked) => {
@@ -169,9 +191,23 @@ async fn start_nodes(
             }
             Err(error) => return Err(error),
         };
+        let total_bytes = env.disk().total_bytes(&config.pools[0].directory).await;
+        let config = fitted(config, total_bytes.ok().flatten());
         nodes.push(Node::start(env, config).await?);
     }
     Ok(nodes)
+}
+
+/// Caps the pool at the size of its file system, above which a node warns. On a file system too
+/// small for any pool the node is left to report that.
+fn fitted(config: NodeConfig, total_bytes: Option<u64>) -> NodeConfig {
+    let mut capped = config.clone();
+    capped.pools[0].capacity_bytes = POOL_BYTES.min(total_bytes.unwrap_or(POOL_BYTES));
+    if capped.check().is_ok() {
+        capped
+    } else {
+        config
+    }
 }
 
 fn is_locked(error: &DiskError) -> bool {
@@ -264,45 +300,61 @@ pub(crate) async fn run(options: DevOptions, logging: Logging) -> anyhow::Result
         Some(directory) => std::path::absolute(&directory)?,
         None => default_directory()?,
     };
+    let asked = options.nbd.map(NbdAddress::parse).transpose()?;
     let Prepared { file, moved } = prepare(&directory, options.iscsi.as_deref())?;
-    eprintln!("starting {NODES} nodes below {}", directory.display());
-    let nodes = start_nodes(&directory, &file, logging).await?;
-    let portal = nodes[0].portal_address().unwrap_or(file.iscsi.clone());
-    let making = make_disk(&nodes[0], size.0, &portal);
-    let forming = || {
-        nodes[0]
-            .waits_for()
-            .unwrap_or_else(|| "making the disk".into())
-    };
-    let url = tokio::select! {
+    let nbd = NbdAddress::choose(&directory, asked, nbd_address::USUAL, &file.iscsi)?;
+    note(&format!(
+        "starting {NODES} nodes below {}",
+        directory.display()
+    ));
+    if let Some(taken) = &nbd.taken {
+        note(&format!(
+            "{taken} is in use: NBD gets a free port this time"
+        ));
+    }
+    let nodes = tokio::select! {
         biased;
-        url = progress::shown(nodes[0].env(), forming, making) => url?,
-        () = crate::node_command::stop_signal() => String::new(),
+        nodes = start_nodes(&directory, &file, &nbd.listen, logging) => nodes?,
+        () = stop_signal() => return Ok(()),
     };
-    if moved && !url.is_empty() {
-        keep(&directory, &file)?;
-    }
-    if !url.is_empty() {
-        out::offer(&announcement(&url, &directory, options.json));
-        if options.bench_proxy {
-            tokio::select! {
-                biased;
-                served = crate::bench_proxy::serve(&nodes[0], DISK) => served?,
-                () = crate::node_command::stop_signal() => {}
-            }
-        } else {
-            crate::node_command::stop_signal().await;
+    let first = &nodes[0];
+    let serving = async {
+        let forming = || {
+            first
+                .waits_for()
+                .unwrap_or_else(|| "making the disk".into())
+        };
+        let endpoints = progress::shown(first.env(), forming, make_disk(first, size.0)).await?;
+        if moved {
+            keep(&directory, &file)?;
         }
+        nbd.save(&directory, &first.endpoints()["nbd"])?;
+        out::offer(&announcement(&endpoints, &directory, options.json));
+        match options.bench_proxy {
+            true => crate::bench_proxy::serve(first, DISK).await,
+            false => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        biased;
+        served = serving => served?,
+        () = stop_signal() => {}
     }
-    eprintln!("stopping");
+    note("stopping");
     for node in &nodes {
         node.shutdown().await;
     }
     Ok(())
 }
 
-/// What a person, or a script, needs next.
-fn announcement(url: &str, directory: &Path, in_json: bool) -> String {
+/// Writes to standard error. Unlike `eprintln!`, it does not panic once the terminal has closed.
+fn note(line: &str) {
+    drop(writeln!(std::io::stderr(), "{line}"));
+}
+
+/// What a person, or a script, needs next. Scripts take the one `ready` URL to be iSCSI's.
+fn announcement(endpoints: &Endpoints, directory: &Path, in_json: bool) -> String {
+    let (url, nbd) = (&endpoints["iscsi"], &endpoints["nbd"]);
     let own = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("hedgerow"));
     let here = std::env::current_dir().ok();
     let own = as_typed(&own, here.as_deref()).display().to_string();
@@ -310,6 +362,7 @@ fn announcement(url: &str, directory: &Path, in_json: bool) -> String {
     if in_json {
         let line = json!({
             "schema_version": 1, "ready": [url], "program": own, "directory": directory, "pid": stop,
+            "endpoints": endpoints,
         });
         return line.to_string();
     }
@@ -318,7 +371,8 @@ fn announcement(url: &str, directory: &Path, in_json: bool) -> String {
         _ => format!(" --dir {}", directory.display()),
     };
     format!(
-        "ready {url}\n  list disks   {own} disk list{at}\n  status       {own} status{at}\n  \
+        "ready {url}\n  also NBD     {nbd}\n  \
+         list disks   {own} disk list{at}\n  status       {own} status{at}\n  \
          try it       qemu-io -f raw -c 'write -P 0xab 0 1M' -c 'read -P 0xab 0 1M' {url}\n  \
          stop         Ctrl-C, or kill {stop}"
     )
@@ -335,8 +389,20 @@ fn as_typed(program: &Path, here: Option<&Path>) -> PathBuf {
     }
 }
 
-/// Creates the disk if it is not there and waits until it is exported; answers its URL.
-async fn make_disk(node: &Node, size_bytes: u64, portal: &str) -> anyhow::Result<String> {
+/// Each service's URL among `urls`; `None` until all have one.
+fn endpoints(urls: &[String]) -> Option<Endpoints> {
+    let of = |service| {
+        let scheme = format!("{service}://");
+        Some((
+            service,
+            urls.iter().find(|url| url.starts_with(&scheme))?.clone(),
+        ))
+    };
+    SERVICES.into_iter().map(of).collect()
+}
+
+/// Creates the disk if it is not there, and waits until every service exports it.
+async fn make_disk(node: &Node, size_bytes: u64) -> anyhow::Result<Endpoints> {
     let give_up = node.env().now() + READY_TIMEOUT;
     let nonce = node.env().random("dev-disk").bits();
     let mut last = String::from("the cluster is forming");
@@ -348,10 +414,10 @@ async fn make_disk(node: &Node, size_bytes: u64, portal: &str) -> anyhow::Result
             AdminReply::Disk(disk) => {
                 if node.groups().directory().shards().is_empty() {
                     "the shards are being created".clone_into(&mut last);
-                } else if let Some(url) = disk.urls.first() {
-                    return Ok(url.clone());
+                } else if let Some(endpoints) = endpoints(&disk.urls) {
+                    return Ok(endpoints);
                 } else {
-                    last = format!("{DISK} is not exported at {portal} yet");
+                    last = format!("{DISK} is not exported yet");
                 }
             }
             AdminReply::Refused(_) => {
@@ -428,7 +494,8 @@ mod tests {
         let readme = include_str!("../../README.md");
         let url = "iscsi://127.0.0.1:3260/iqn.2026-11.io.hedgerow:demo/0";
         let directory = default_directory().expect("tests have a home");
-        let told = announcement(url, &directory, false);
+        let urls = [url, "nbd://127.0.0.1:10809/demo"].map(String::from);
+        let told = announcement(&endpoints(&urls).unwrap(), &directory, false);
         let own = as_typed(
             &std::env::current_exe().unwrap(),
             std::env::current_dir().ok().as_deref(),
@@ -442,10 +509,13 @@ mod tests {
 
     #[test]
     fn scripts_get_one_line_of_json() {
-        let told = announcement("iscsi://a:1/b/0", Path::new("/data"), true);
+        let urls = ["iscsi://a:1/b/0", "nbd://a:2/b"].map(String::from);
+        assert_eq!(endpoints(&urls[..1]), None);
+        let told = announcement(&endpoints(&urls).unwrap(), Path::new("/data"), true);
         let line: serde_json::Value = serde_json::from_str(&told).unwrap();
         assert_eq!(line["schema_version"], 1);
         assert_eq!(line["ready"], json!(["iscsi://a:1/b/0"]));
+        assert_eq!(line["endpoints"], json!({"iscsi": urls[0], "nbd": urls[1]}));
         assert_eq!(line["directory"], "/data");
         assert!(!told.contains('\n'));
     }

@@ -60,6 +60,9 @@ pub enum RolesError {
     /// The portal cannot listen.
     #[error("iscsi: {0}")]
     Iscsi(String),
+    /// The NBD server cannot listen.
+    #[error("nbd: {0}")]
+    Nbd(#[from] hedgerow_nbd::ServerError),
 }
 
 impl From<ServerError> for RolesError {
@@ -112,7 +115,10 @@ pub(crate) fn of_roles(error: &RolesError) -> HaltReason {
         RolesError::HBlock(HBlockError::Store { fault, .. }) => {
             matches!(fault, StoreFault::Stopped { .. })
         }
-        RolesError::Pages(_) | RolesError::HBlock(_) | RolesError::Iscsi(_) => false,
+        RolesError::Pages(_)
+        | RolesError::HBlock(_)
+        | RolesError::Iscsi(_)
+        | RolesError::Nbd(_) => false,
     };
     named(disk_failed, error.to_string())
 }

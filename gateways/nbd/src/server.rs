@@ -36,7 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const STOP_TIMEOUT: Duration = STOP_DRAIN_TIMEOUT.saturating_mul(2);
 
 /// The server could not start.
-#[derive(Debug, Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ServerError {
     /// Choose another address, or stop what uses it.
     #[error("the NBD server cannot listen: {0}")]

@@ -3,6 +3,7 @@
 //! A gateway is one file here that implements [`Gateway`], and one line in [`start_all`].
 
 pub(crate) mod iscsi;
+pub(crate) mod nbd;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,6 +40,9 @@ pub(crate) async fn start_all(
     let mut all = Vec::new();
     if let Some(portal) = &config.iscsi {
         all.push(iscsi::start(env, config, portal, volumes).await?);
+    }
+    if let Some(server) = &config.nbd {
+        all.push(nbd::start(env, config, server, volumes).await?);
     }
     Ok(all)
 }
