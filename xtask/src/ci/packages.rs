@@ -28,6 +28,9 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("qemu-storage-daemon", QEMU),
     ("iscsi-test-cu", "libiscsi-bin"),
     ("iscsi-inq", "libiscsi-bin"),
+    ("nbdinfo", "libnbd-bin"),
+    ("nbdcopy", "libnbd-bin"),
+    ("fio", "fio"),
     // The step `jepsen` tests it, as a known system beside ours.
     ("etcd", "etcd-server"),
     // Its partitions are cut between network namespaces.

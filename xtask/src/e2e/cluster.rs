@@ -41,6 +41,8 @@ pub(crate) struct DevStart<'a> {
     pub(crate) limit: Duration,
     /// Whether it takes workloads for its proxy.
     pub(crate) bench_proxy: bool,
+    /// Further options of `dev`.
+    pub(crate) arguments: Vec<String>,
 }
 
 impl DevStart<'_> {
@@ -53,6 +55,7 @@ impl DevStart<'_> {
             mutant: None,
             limit: READY_TIMEOUT,
             bench_proxy: false,
+            arguments: Vec::new(),
         }
     }
 
@@ -66,7 +69,10 @@ impl DevStart<'_> {
             "--iscsi",
             &format!("127.0.0.1:{}", self.port),
         ]);
-        command.arg("--dir").arg(self.directory);
+        command
+            .arg("--dir")
+            .arg(self.directory)
+            .args(&self.arguments);
         if let Some(mutant) = self.mutant {
             command.env("HEDGEROW_MUTANT", mutant);
         }

@@ -16,6 +16,15 @@ const FILLER_FILE_BYTES: usize = 8 << 20;
 
 /// Makes the image in `folder`. Another edition has the same tree and other filler.
 pub(crate) fn make(folder: &Path, edition: u64) -> anyhow::Result<PathBuf> {
+    make_with(folder, edition, IMAGE_BYTES, FILLER_FILES)
+}
+
+/// Makes an image of `bytes`, at least 32 MiB, with the tree and one filler file.
+pub(crate) fn make_small(folder: &Path, bytes: u64) -> anyhow::Result<PathBuf> {
+    make_with(folder, 0, bytes, 1)
+}
+
+fn make_with(folder: &Path, edition: u64, bytes: u64, fillers: u64) -> anyhow::Result<PathBuf> {
     let tree = folder.join("tree");
     let root = repository::root();
     for name in repository::files(&root)? {
@@ -26,14 +35,14 @@ pub(crate) fn make(folder: &Path, edition: u64) -> anyhow::Result<PathBuf> {
     }
     let filler = tree.join("filler");
     std::fs::create_dir_all(&filler)?;
-    for number in 0..FILLER_FILES {
+    for number in 0..fillers {
         std::fs::write(
             filler.join(number.to_string()),
             noise(edition * FILLER_FILES + number, FILLER_FILE_BYTES),
         )?;
     }
     let image = folder.join(format!("image-{edition}"));
-    let size = format!("{}M", IMAGE_BYTES >> 20);
+    let size = format!("{}M", bytes >> 20);
     let mut mke2fs = Command::new("mke2fs");
     mke2fs.env("PATH", path_with_sbin());
     expected(

@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 mod dev;
 mod image;
 mod loop_disk;
+mod nbd;
 mod nodes;
 mod power;
 pub(crate) mod qemu;
@@ -36,6 +37,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "dev",
         claim: "a disk of `hedgerow dev` holds a file system through kill -9 and Ctrl-C",
         tell: dev::tell,
+    },
+    Scenario {
+        name: "nbd",
+        claim: "NBD and iSCSI clients see the same disk, at once and after kill -9",
+        tell: nbd::tell,
     },
     Scenario {
         name: "nodes",
