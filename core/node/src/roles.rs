@@ -181,12 +181,11 @@ impl Running {
                     event!(self.env, Info, "node", "initialising the root: {error}");
                 }
             }
-            let command = RootCommand::Initialise {
-                cluster,
-                nodes: nodes.clone(),
-                members: members.clone(),
-            };
-            match self.groups.root_command(command, BOOTSTRAP_TIMEOUT).await {
+            let groups = &self.groups;
+            match groups
+                .initialise_root(cluster, &nodes, &members, BOOTSTRAP_TIMEOUT)
+                .await
+            {
                 Ok(RootOutcome::Done) => return,
                 Ok(other) => event!(self.env, Warn, "node", "initialising: {other:?}"),
                 Err(error) => event!(self.env, Info, "node", "initialising: {error}"),

@@ -8,16 +8,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::try_join_all;
-use hedgerow_env::{GroupId, StoreId};
+use futures_util::future::{join_all, try_join_all};
+use hedgerow_env::{ClusterId, GroupId, StoreId};
 use hedgerow_protocol::{
-    GroupBody, GroupRequest, NodeReply, NodeRequest, ROOT_GROUP, RootAnswer, RootCommand,
-    RootOutcome, RootQuery, RootRequest, SERVICE_GROUP, ShardCommand, ShardOutcome, ShardRequest,
-    encode,
+    GroupBody, GroupMember, GroupRequest, NodeRecord, NodeReply, NodeRequest, ROOT_GROUP,
+    RootAnswer, RootCommand, RootOutcome, RootQuery, RootReply, RootRequest, SERVICE_GROUP,
+    ShardCommand, ShardOutcome, ShardRequest, encode,
 };
 
 use super::{GroupClient, GroupError};
 use crate::{CallError, CallOptions, Message, Peer, ServiceId};
+
+/// A node tells its level from memory.
+const LEVEL_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A request to a group, encoded once for all attempts.
 pub(super) struct Encoded {
@@ -126,6 +129,44 @@ impl GroupClient {
             Ok(NodeReply::FeatureLevel(level)) => Some(level),
             Err(CallError::Older { .. }) => Some(1),
             _ => None,
+        }
+    }
+
+    /// Initialises the root of a new cluster, at the highest level that all `seeds` know. The first
+    /// of them is the caller. One that does not answer holds nothing up: if it is older, it is refused
+    /// until it is upgraded.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub async fn initialise_root(
+        &self,
+        cluster: ClusterId,
+        seeds: &[NodeRecord],
+        members: &[GroupMember],
+        timeout: Duration,
+    ) -> Result<RootOutcome, GroupError> {
+        let asked = seeds.iter().map(|seed| async move {
+            let peer = Peer::new(seed.address.clone(), seed.node);
+            self.node_level(&peer, timeout.min(LEVEL_TIMEOUT)).await
+        });
+        let levels = join_all(asked).await;
+        let Some(Some(own)) = levels.first() else {
+            let (group, reason) = (ROOT_GROUP, "the first seed does not answer".into());
+            return Err(GroupError::Unavailable { group, reason });
+        };
+        let feature_level = *levels.iter().flatten().fold(own, Ord::min);
+        // One log entry, so that no disk is created below the level.
+        let commands = vec![
+            RootCommand::Initialise {
+                cluster,
+                nodes: seeds.to_vec(),
+                members: members.to_vec(),
+            },
+            RootCommand::Finalise { feature_level },
+        ];
+        match self.root(RootRequest::Propose(commands), timeout).await? {
+            RootReply::Outcomes(mut outcomes) if outcomes.len() == 2 => Ok(outcomes.remove(0)),
+            _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
         }
     }
 

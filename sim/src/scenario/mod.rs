@@ -22,6 +22,7 @@ mod deep_damage;
 mod disk_nemesis;
 mod failure;
 mod fault_kinds;
+mod feature_levels;
 mod group_scenarios;
 mod images;
 mod initiators;

@@ -22,6 +22,7 @@ use crate::world::{NodeIndex, World};
 use super::clients::{Agents, DISK, fresh_process};
 use super::cluster::Cluster;
 use super::failure::Failure;
+use super::feature_levels::LevelOperator;
 use super::operations::identity_seed;
 use super::operators::{OperatorAction, OperatorOp, Subject};
 use super::other_disks::name;
@@ -65,6 +66,8 @@ impl Operators {
             let of_subject = subjects.entry(action.subject()).or_default();
             of_subject.push(action.clone());
         }
+        let is_process = |subject: &&Subject| matches!(subject, Subject::Process(_));
+        let restarting = Arc::new(AtomicUsize::new(subjects.keys().filter(is_process).count()));
         let operators = Self(Arc::new(Inner {
             world: world.clone(),
             cluster: cluster.clone(),
@@ -80,10 +83,15 @@ impl Operators {
         let machine = world.env(cluster.machine());
         let machine = machine.expect("the machine of the initiators runs as long as the world");
         for (subject, actions) in subjects {
-            let this = operators.clone();
+            let (this, restarting) = (operators.clone(), Arc::clone(&restarting));
             machine.spawn("operator", async move {
                 for action in actions {
                     this.perform(subject, &action).await;
+                }
+                if is_process(&&subject) && restarting.fetch_sub(1, Ordering::Relaxed) == 1 {
+                    this.note(subject, "finalising the upgrade".into());
+                    this.levels().finalise().await;
+                    this.note(subject, String::new());
                 }
                 this.0.at_work.fetch_sub(1, Ordering::Relaxed);
             });
@@ -156,6 +164,14 @@ impl Operators {
             }
         }
         self.note(subject, String::new());
+    }
+
+    fn levels(&self) -> LevelOperator<'_> {
+        LevelOperator {
+            world: &self.0.world,
+            cluster: &self.0.cluster,
+            plan: &self.0.plan,
+        }
     }
 
     fn note(&self, subject: Subject, text: String) {
@@ -399,6 +415,11 @@ impl Operators {
                 one.stays = false;
             }
         });
+        if let Err(text) = self.levels().try_protection(&record).await {
+            let mut wrong = self.0.wrong.lock().expect("no panic under this lock");
+            wrong.get_or_insert(text);
+            return;
+        }
         let request = AdminRequest::DeleteDiskById { disk: record.disk };
         loop {
             match self.request(request.clone()).await {

@@ -42,14 +42,15 @@ fn overwritten_blocks_are_mapped_once_and_unmapped_ones_not_at_all() {
 fn many_blobs_are_summed_page_by_page() {
     let mut shard = Shard::ready();
     let blobs = u32::try_from(USAGE_PAGE_ROWS).unwrap() + 3;
-    for block in 0..blobs {
+    let commit = |block| {
         let sequence = u64::from(block) + 1;
-        shard.committed(Commit {
+        ShardCommand::Commit(Commit {
             low_water: Sequence(sequence),
             stored_bytes: 100,
             ..write(sequence, block, 1)
-        });
-    }
+        })
+    };
+    shard.entry((0..blobs).map(commit).collect());
     let blobs = u64::from(blobs);
     assert_eq!(usage(&shard, 1), (blobs * 512, blobs * 100, 2));
 }

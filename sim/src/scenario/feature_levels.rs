@@ -1,0 +1,130 @@
+//! Feature level 2 under faults: operators finalise a rolling upgrade, and protect disks before
+//! they delete them.
+//!
+//! Both are functions of the seed, not entries of the plan, so tapes need no new fields.
+//!
+//! Oracles: a cluster of the newest release is at the newest level; a level-2 command is refused
+//! below that level; a protected disk is not deleted; the protection that was set last stands.
+
+use hedgerow_env::VirtualDiskId;
+use hedgerow_net::GroupClient;
+use hedgerow_protocol::{
+    DiskEntries, DiskOptions, DiskRecord, FEATURE_LEVEL, LEVEL_DISK_OPTIONS, RootCommand,
+    RootOutcome, RootRefusal,
+};
+
+use crate::world::World;
+
+use super::cluster::Cluster;
+use super::operations::identity_seed;
+use super::plan::Plan;
+use super::run::{ASK_TIMEOUT, LOOK_PAUSE, on_node};
+use super::upgrades::Release;
+
+/// An operator who asks one node after the other.
+pub(super) struct LevelOperator<'a> {
+    pub(super) world: &'a World,
+    pub(super) cluster: &'a Cluster,
+    pub(super) plan: &'a Plan,
+}
+
+impl LevelOperator<'_> {
+    /// Repeats `ask` at one running node after the other until it has an answer.
+    async fn until<T, F>(&self, ask: impl Fn(GroupClient) -> F) -> T
+    where
+        T: Send + 'static,
+        F: Future<Output = Option<T>> + Send + 'static,
+    {
+        loop {
+            for (_, node) in self.cluster.nodes() {
+                let asked = on_node(self.world, &node, ask(node.groups().clone()));
+                if let Some(answer) = asked.await.flatten() {
+                    return answer;
+                }
+            }
+            self.world.sleep(LOOK_PAUSE).await;
+        }
+    }
+
+    async fn entries(&self, name: &str) -> DiskEntries {
+        self.until(|groups| {
+            let name = name.to_owned();
+            async move { groups.disk_entries(Some(&name), ASK_TIMEOUT).await.ok() }
+        })
+        .await
+    }
+
+    async fn command(&self, command: RootCommand) -> RootOutcome {
+        self.until(|groups| {
+            let command = command.clone();
+            async move { groups.root_command(command, ASK_TIMEOUT).await.ok() }
+        })
+        .await
+    }
+
+    /// Finalises a rolling upgrade whose restarts are over, if it left no node behind.
+    pub(super) async fn finalise(&self) {
+        let is_upgraded = |index| self.cluster.release(index) == Release::Newest;
+        let indexes = self.cluster.indexes();
+        if self.plan.release != Release::Earlier || !indexes.into_iter().all(is_upgraded) {
+            return;
+        }
+        self.until(|groups| async move { groups.finalise(FEATURE_LEVEL, ASK_TIMEOUT).await.ok() })
+            .await;
+    }
+
+    /// In half of all cases protects a disk, tries to delete it, and lifts the protection. The
+    /// caller deletes it next, so that a delayed copy of the attempt does no harm.
+    ///
+    /// # Errors
+    /// What went wrong, for the run's failure.
+    pub(super) async fn try_protection(&self, record: &DiskRecord) -> Result<(), String> {
+        let (disk, name) = (record.disk, &record.name);
+        let level = self.entries(name).await.feature_level;
+        if self.plan.release == Release::Newest && level != FEATURE_LEVEL {
+            return Err(format!("a new cluster is at feature level {level}"));
+        }
+        if identity_seed(self.plan.seed, "protect", [disk.0]).is_multiple_of(2) {
+            return Ok(());
+        }
+        match self.set_protection(disk, 0, false).await {
+            RootOutcome::Refused(RootRefusal::FeatureLevel { .. })
+                if level < LEVEL_DISK_OPTIONS =>
+            {
+                return Ok(());
+            }
+            RootOutcome::Disk(_) => {}
+            other => return Err(format!("setting the options of {name}: {other:?}")),
+        }
+        self.set_protection(disk, 1, true).await;
+        // As a copy of the first request that the network has delayed.
+        self.set_protection(disk, 0, false).await;
+        let outcome = self.command(RootCommand::DeleteDisk { disk }).await;
+        if !matches!(outcome, RootOutcome::Refused(RootRefusal::Protected { .. })) {
+            return Err(format!("deleting the protected disk {name}: {outcome:?}"));
+        }
+        if self.entries(name).await.feature_level < LEVEL_DISK_OPTIONS {
+            return Err(format!("{name} got options below their feature level"));
+        }
+        self.set_protection(disk, 2, false).await;
+        Ok(())
+    }
+
+    async fn set_protection(
+        &self,
+        disk: VirtualDiskId,
+        revision: u64,
+        protected: bool,
+    ) -> RootOutcome {
+        let options = DiskOptions {
+            protected,
+            ..DiskOptions::default()
+        };
+        self.command(RootCommand::SetDiskOptions {
+            disk,
+            revision,
+            options,
+        })
+        .await
+    }
+}
