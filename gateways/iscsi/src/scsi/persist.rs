@@ -120,8 +120,13 @@ pub(crate) fn perform(
         u64::from_be_bytes(bytes)
     };
     let (key, action_key, flags) = (word(0), word(8), list[20]);
-    // SPEC_I_PT, ALL_TG_PT and APTPL were not offered.
-    for bit in [3, 2, 0] {
+    // SPEC_I_PT, ALL_TG_PT and APTPL were not offered; only registrations look at the last two.
+    let refused: &[u8] = if matches!(action, 0 | 6) {
+        &[3, 2, 0]
+    } else {
+        &[3]
+    };
+    for &bit in refused {
         if flags & (1 << bit) != 0 {
             return Err(Sense::invalid_parameter(20, Some(bit)).into());
         }

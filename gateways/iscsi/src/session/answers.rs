@@ -35,16 +35,16 @@ impl FullFeature {
         header: &[u8; HEADER_BYTES],
         effects: &mut Vec<Effect>,
     ) {
-        let continuation = self.exchange.is_continuation(request.transfer);
+        let continuation = self.exchange.transfer == Some(request.transfer);
         if request.transfer != TAG_NONE && !continuation {
             return self.violation("a text request with a foreign tag", header, effects);
         }
-        if !continuation {
+        if !(continuation && self.exchange.has_rest()) {
             if self.exchange.add(&request.data).is_err() {
                 return self.violation("a text that is too long", header, effects);
             }
             if request.continues {
-                return self.send_text(request, Bytes::new(), false, TAG_NONE, effects);
+                return self.send_text(request, Bytes::new(), false, effects);
             }
             let own = self
                 .start
@@ -56,21 +56,21 @@ impl FullFeature {
                 names: self.start.targets.names(),
             };
             let (targets, local) = (&self.start.targets, &self.start.local_address);
-            let answered = self.exchange.answer(&shown, |name| {
-                let portals = targets.describe(name).map(|target| target.portals);
-                portals
-                    .filter(|list| !list.is_empty())
-                    .unwrap_or_else(|| vec![local.clone()])
-            });
+            let answered = self
+                .exchange
+                .answer(&mut self.start.agreed, &shown, |name| {
+                    let portals = targets.describe(name).map(|target| target.portals);
+                    portals
+                        .filter(|list| !list.is_empty())
+                        .unwrap_or_else(|| vec![local.clone()])
+                });
             if answered.is_err() {
                 return self.violation("a malformed text", header, effects);
             }
         }
-        let tag = self.transfer_tag();
         let limit = usize::try_from(self.start.agreed.peer_data_segment).unwrap_or(usize::MAX);
-        let part = self.exchange.next_part(limit, tag);
-        let tag = if part.continues { tag } else { TAG_NONE };
-        self.send_text(request, part.data, part.continues, tag, effects);
+        let part = self.exchange.next_part(limit);
+        self.send_text(request, part.data, part.continues, effects);
     }
 
     pub(super) fn send_text(
@@ -78,12 +78,15 @@ impl FullFeature {
         request: &request::Text,
         data: Bytes,
         continues: bool,
-        transfer: u32,
         effects: &mut Vec<Effect>,
     ) {
+        // F only answers F, and a response has a transfer tag exactly without F (RFC 7143 11.11.1).
+        let last = request.last && !request.continues && !continues;
+        self.exchange.transfer = (!last).then(|| self.transfer_tag());
+        let transfer = self.exchange.transfer.unwrap_or(TAG_NONE);
         let counters = self.numbered();
         effects.push(Effect::Send(Response::Text(response::Text {
-            last: !continues && !request.continues,
+            last,
             continues,
             lun: request.lun,
             task: request.task,

@@ -56,13 +56,13 @@ pub(super) struct Start {
     pub(super) now: Instant,
 }
 
-type Queued = (Request, [u8; HEADER_BYTES]);
+pub(super) type Queued = (Request, [u8; HEADER_BYTES]);
 
 /// The full feature phase of one session.
 pub(super) struct FullFeature {
     pub(super) start: Start,
     status_sn: u32,
-    window: CommandWindow<Queued>,
+    pub(super) window: CommandWindow<Queued>,
     next_transfer: u32,
     next_number: u64,
     /// Tasks in the order of their arrival; the key also names their operation.
@@ -284,12 +284,10 @@ impl FullFeature {
             Request::Logout(logout) => (logout.immediate, logout.command_sn),
         };
         if immediate {
-            return self.perform((request, header), effects);
+            self.perform((request, header), effects);
+        } else if let Some(first) = self.window.take(number, (request, header)) {
+            self.perform(first, effects);
         }
-        let Some(first) = self.window.take(number, (request, header)) else {
-            return;
-        };
-        self.perform(first, effects);
         while let Some(next) = self.window.next_held() {
             self.perform(next, effects);
         }

@@ -60,6 +60,12 @@ impl FullFeature {
             // ABORT TASK
             (1, Some(unit)) => match self.abort_task(request.referenced_task, &unit) {
                 Some(aborted) => self.settlement(vec![(unit, aborted)]),
+                None if self
+                    .window
+                    .skip(request.referenced_command_sn, request.command_sn) =>
+                {
+                    return immediate(self, code::COMPLETE, effects);
+                }
                 None => return immediate(self, code::NO_TASK, effects),
             },
             // ABORT TASK SET and CLEAR TASK SET: each I_T nexus has a task set of its own.

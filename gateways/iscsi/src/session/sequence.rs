@@ -19,7 +19,8 @@ fn before(a: u32, b: u32) -> bool {
 pub(super) struct CommandWindow<T> {
     expected: u32,
     maximum: u32,
-    held: BTreeMap<u32, T>,
+    /// None: the request was aborted, and its number counts as received.
+    held: BTreeMap<u32, Option<T>>,
 }
 
 impl<T> CommandWindow<T> {
@@ -63,7 +64,7 @@ impl<T> CommandWindow<T> {
             return Some(request);
         }
         if before(self.expected, number) && !before(self.maximum, number) {
-            self.held.entry(number).or_insert(request);
+            self.held.entry(number).or_insert(Some(request));
             assert!(
                 self.held.len() <= 2 * COMMAND_WINDOW as usize,
                 "{} requests wait for their turn, more than the window admits",
@@ -73,11 +74,27 @@ impl<T> CommandWindow<T> {
         None
     }
 
+    /// Counts `number` as received and drops its request, if it is in the window and before `own`,
+    /// the number of the ABORT TASK that names it (RFC 7143 11.6.1).
+    pub(super) fn skip(&mut self, number: u32, own: u32) -> bool {
+        let is_inside =
+            number.wrapping_sub(self.expected) < COMMAND_WINDOW && !before(self.maximum, number);
+        let skips = is_inside && before(number, own);
+        if skips {
+            self.held.insert(number, None);
+        }
+        skips
+    }
+
     /// A held request whose turn has come.
     pub(super) fn next_held(&mut self) -> Option<T> {
-        let request = self.held.remove(&self.expected)?;
-        self.expected = self.expected.wrapping_add(1);
-        Some(request)
+        loop {
+            let request = self.held.remove(&self.expected)?;
+            self.expected = self.expected.wrapping_add(1);
+            if request.is_some() {
+                return request;
+            }
+        }
     }
 }
 

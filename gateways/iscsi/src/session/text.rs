@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use super::parameters::Agreed;
 use crate::codec::text::{self, TEXT_BYTES_MAX, TextError};
 
 /// What discovery may show.
@@ -18,8 +19,8 @@ pub(super) struct Shown<'a> {
 pub(super) struct TextExchange {
     asked: Vec<u8>,
     rest: Bytes,
-    /// The transfer tag under which the initiator asks for the rest.
-    transfer: Option<u32>,
+    /// The transfer tag under which the initiator goes on.
+    pub(super) transfer: Option<u32>,
 }
 
 /// One part of an answer.
@@ -33,6 +34,7 @@ pub(super) struct Part {
 impl TextExchange {
     /// Adds the text of a request.
     pub(super) fn add(&mut self, data: &[u8]) -> Result<(), TextError> {
+        self.rest.clear();
         if self.asked.len() + data.len() > TEXT_BYTES_MAX {
             self.asked.clear();
             return Err(TextError::TooLong);
@@ -41,14 +43,15 @@ impl TextExchange {
         Ok(())
     }
 
-    /// Whether `transfer` asks for the rest of an answer.
-    pub(super) fn is_continuation(&self, transfer: u32) -> bool {
-        self.transfer == Some(transfer)
+    /// Whether a part of the answer is still to be sent.
+    pub(super) fn has_rest(&self) -> bool {
+        !self.rest.is_empty()
     }
 
     /// Answers all that was asked; `addresses` gives a target's portals.
     pub(super) fn answer(
         &mut self,
+        agreed: &mut Agreed,
         shown: &Shown<'_>,
         addresses: impl Fn(&str) -> Vec<String>,
     ) -> Result<(), TextError> {
@@ -57,21 +60,22 @@ impl TextExchange {
         for (key, value) in &pairs {
             if key == "SendTargets" {
                 send_targets(value, shown, &addresses, &mut answers);
+            } else if key == "MaxRecvDataSegmentLength" {
+                // The only operational key that may change after login (RFC 7143 13.12).
+                let answer = agreed.negotiate(key, value).into_value();
+                answers.extend(answer.map(|answer| (key.clone(), answer)));
             } else {
                 answers.push((key.clone(), "NotUnderstood".to_owned()));
             }
         }
         self.rest = Bytes::from(text::write(&answers));
-        self.transfer = None;
         Ok(())
     }
 
-    /// The next part of the answer, of at most `limit` bytes; a part that is not the last is asked
-    /// on under `transfer`.
-    pub(super) fn next_part(&mut self, limit: usize, transfer: u32) -> Part {
+    /// The next part of the answer, of at most `limit` bytes.
+    pub(super) fn next_part(&mut self, limit: usize) -> Part {
         let data = self.rest.split_to(self.rest.len().min(limit));
         let continues = !self.rest.is_empty();
-        self.transfer = continues.then_some(transfer);
         Part { data, continues }
     }
 }
@@ -128,13 +132,15 @@ mod tests {
         let mut exchange = TextExchange::default();
         exchange.add(b"SendTargets=All\0").unwrap();
         exchange
-            .answer(&shown, |_| vec!["127.0.0.1:3260".to_owned()])
+            .answer(&mut Agreed::default(), &shown, |_| {
+                vec!["127.0.0.1:3260".to_owned()]
+            })
             .unwrap();
         let mut whole = Vec::new();
         loop {
-            let part = exchange.next_part(512, 9);
+            let part = exchange.next_part(512);
             whole.extend_from_slice(&part.data);
-            assert_eq!(exchange.is_continuation(9), part.continues);
+            assert_eq!(exchange.has_rest(), part.continues);
             if !part.continues {
                 break;
             }
@@ -162,8 +168,10 @@ mod tests {
         let ask = |text: &str| {
             let mut exchange = TextExchange::default();
             exchange.add(text.as_bytes()).unwrap();
-            exchange.answer(&shown, |_| Vec::new()).unwrap();
-            exchange.next_part(8192, 1).data
+            exchange
+                .answer(&mut Agreed::default(), &shown, |_| Vec::new())
+                .unwrap();
+            exchange.next_part(8192).data
         };
         assert_eq!(ask("SendTargets=\0"), "TargetName=iqn.a\0");
         assert_eq!(ask("SendTargets=IQN.A\0"), "TargetName=iqn.a\0");

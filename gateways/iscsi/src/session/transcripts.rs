@@ -8,6 +8,7 @@ use crate::codec::{Lun, Request, TAG_NONE, text};
 use crate::memory::{MemoryCatalog, MemoryDisk};
 use crate::port::{ChapAccount, ChapCredentials, Geometry};
 
+mod conformance;
 mod logins;
 mod ranges;
 mod settling;
