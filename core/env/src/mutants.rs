@@ -345,6 +345,16 @@ catalogue! {
     MoveUnconditional = "move-unconditional",
     /// A relocation makes itself the version of what it moves.
     MoveNewVersion = "move-new-version",
+    /// A relocation copies every range of a blob from the first unit that it fetched.
+    MoveCopiesFirstUnit = "move-copies-first-unit",
+    /// Only a blob's last extent counts as live.
+    OnlyLastExtentLive = "only-last-extent-live",
+    /// A read takes every extent of a blob from the first unit that it fetched.
+    ReadCopiesFirstUnit = "read-copies-first-unit",
+    /// A store finds a unit in its blob as if no earlier unit were compressed.
+    UnitOffsetIgnoresCompression = "unit-offset-ignores-compression",
+    /// A write is cut at container borders only, not at the largest blob.
+    BlobLimitIgnored = "blob-limit-ignored",
     /// A split leaves the marks of writers behind: what was applied may be applied again.
     MarksLeftBehind = "marks-left-behind",
     /// A split leaves the floors of disks behind.

@@ -155,6 +155,7 @@ impl WriteRequest {
 
     fn pieces(&self, container_bytes: u64) -> Vec<Piece> {
         let largest = match self.data {
+            Some(_) if active(Mutant::BlobLimitIgnored) => container_bytes,
             Some(_) => container_bytes.min(u64::from(BLOB_BYTES_MAX)),
             None => container_bytes,
         };

@@ -425,6 +425,7 @@ fn assemble(range: &Range<u32>, extents: &[KnownExtent], units: &Units) -> Bytes
         else {
             continue;
         };
+        let unit = unit_to_copy(units, blob, unit, Mutant::ReadCopiesFirstUnit);
         let plain = match units.get(&(blob, unit)) {
             None if active(Mutant::MissingUnitReadsAsZeros) => continue,
             plain => plain.expect("every unit was fetched"),
@@ -435,6 +436,15 @@ fn assemble(range: &Range<u32>, extents: &[KnownExtent], units: &Units) -> Bytes
         joined[at..at + length].copy_from_slice(&plain[start..start + length]);
     }
     joined.freeze()
+}
+
+/// `unit`; with `mutant`, the first unit of `blob` that was fetched.
+pub(crate) fn unit_to_copy(units: &Units, blob: BlobName, unit: u16, mutant: Mutant) -> u16 {
+    if unit == 0 || !active(mutant) {
+        return unit;
+    }
+    let first = units.range((blob, 0)..(blob, unit)).next();
+    first.map_or(unit, |((_, first), _)| *first)
 }
 
 /// Members in the order to ask: those that have the blob first, the quickest (by `class`) first

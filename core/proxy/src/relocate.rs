@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use hedgerow_env::mutants::Mutant;
 use hedgerow_env::{AbortOnDrop, BLOCK_UNIT_BYTES, BlobName, ContainerIndex, Phase, event};
 use hedgerow_protocol::{
     BlobHeader, MapTarget, Move, MovedRange, ShardReply, ShardRequest, UNIT_BYTES_MAX, UnitRecord,
@@ -24,7 +25,7 @@ use crate::container::{Container, ContainerState, known_extents};
 use crate::disk::{Attachment, IoError};
 use crate::inflight::Operation;
 use crate::metacache::KnownExtent;
-use crate::read::Units;
+use crate::read::{Units, unit_to_copy};
 use crate::unit::encode_units;
 use crate::write::{Attempt, Ended, Frame, MapUpdate};
 
@@ -263,7 +264,8 @@ fn pack(extents: &[KnownExtent], units: &Units, compression: bool) -> Packed {
         };
         let start = bytes_of(from_offset_blocks.into());
         let length = bytes_of(extent.blocks.into());
-        let bytes = &units[&(blob, from_unit)][start..start + length];
+        let copied = unit_to_copy(units, blob, from_unit, Mutant::MoveCopiesFirstUnit);
+        let bytes = &units[&(blob, copied)][start..start + length];
         if plain
             .last()
             .is_none_or(|unit| unit.len() + length > unit_bytes)

@@ -96,6 +96,8 @@ classes! {
     Beyond = "beyond",
     /// Nodes begin as the earlier release, and are restarted as the newest one.
     RollingUpgrade = "rolling-upgrade",
+    /// Clients also read and write up to 2 MiB at a time, partly incompressible.
+    LargeIo = "large-io",
 }
 
 impl Class {
@@ -132,6 +134,7 @@ impl Class {
                 | Self::Lulls
                 | Self::Beyond
                 | Self::RollingUpgrade
+                | Self::LargeIo
         )
     }
 }

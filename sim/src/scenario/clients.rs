@@ -1,5 +1,5 @@
 //! The clients of a run: tasks beside a node's proxy that write, zero and read single blocks and
-//! short ranges with unique contents, and note what they see.
+//! ranges with unique contents, and note what they see.
 //!
 //! One node at a time is *designated* to hold the disk; when the designation moves the former holder
 //! either releases it or goes on reading from what it believes to hold, as a proxy does whose
@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 
 use crate::world::{NodeIndex, World};
 
+use super::contents::{Contents, GARBAGE};
 use super::operations::{ClientId, ClientOperation, Op, Operations, identity_seed};
 use super::other_disks::{self, OtherDisk};
 use super::plan::{Move, Plan};
@@ -39,8 +40,8 @@ const RECOVERY_MS_MAX: u64 = 1_500;
 
 /// The disk of a run.
 pub(crate) const DISK: &str = "d0";
-/// What a block reads as when its bytes are no content that was ever written.
-pub(super) const GARBAGE: u64 = u64::MAX;
+/// Blocks are read back in pieces of this size where a plan has large operations: it has thousands.
+const READ_BACK_BYTES: u64 = 256 << 10;
 
 /// What the clients of all nodes share.
 pub struct Agents {
@@ -278,13 +279,26 @@ impl Agents {
         (self.plan.offset(operation.block), operation.count * size)
     }
 
+    fn filling(&self) -> Contents {
+        match self.plan.large_io {
+            true => Contents::Mixed,
+            false => Contents::Compressible,
+        }
+    }
+
+    /// The least that an initiator offers as its MaxBurstLength.
+    pub(super) fn burst_bytes_min(&self) -> u32 {
+        // Bursts of 512 bytes would take a large write thousands of round trips.
+        if self.plan.large_io { 48 << 10 } else { 0 }
+    }
+
     /// The bytes that the operation writes.
     pub(super) fn contents(&self, operation: &ClientOperation) -> Bytes {
         let size = usize::try_from(self.plan.policy.block_size).expect("a small size");
         let blocks = operation.block..operation.block + operation.count;
         let mut bytes = Vec::with_capacity(size * blocks.clone().count());
         for block in blocks {
-            bytes.extend(content(operation.tag(), block, size));
+            bytes.extend(self.filling().block(operation.tag(), block, size));
         }
         bytes.into()
     }
@@ -293,7 +307,7 @@ impl Agents {
     pub(super) fn tags(&self, env: &Env, operation: &ClientOperation, bytes: &Bytes) -> Vec<u64> {
         let size = usize::try_from(self.plan.policy.block_size).expect("a small size");
         let tag = |(block, bytes): (u64, &[u8])| {
-            let tag = tag_of(bytes, block);
+            let tag = self.filling().tag_of(bytes, block);
             if tag == GARBAGE {
                 describe_garbage(env, block, bytes);
             }
@@ -452,11 +466,11 @@ async fn recover(agents: &Arc<Agents>, env: &Env, index: NodeIndex, disk: &Virtu
     let until = env.now() + Duration::from_nanos(length_ns);
     let process = fresh_process(agents);
     loop {
-        for block in 0..agents.plan.hot_blocks {
+        for operation in reads_of_all(&agents.plan) {
             if disk.is_lost() || !agents.holds(index) {
                 return;
             }
-            read(agents, env, disk, &reading_of(block), process).await;
+            read(agents, env, disk, &operation, process).await;
         }
         if env.now() >= until {
             return;
@@ -564,28 +578,6 @@ pub(super) async fn operate(
             let after = Duration::from_micros(after_us);
             write(agents, env, disk, operation, process, Some(after)).await
         }
-    }
-}
-
-/// What a block repeats: the tag and the block, so that misplaced and torn blocks show.
-fn pattern(tag: u64, block: u64) -> [u8; 16] {
-    (u128::from(tag) | u128::from(block) << 64).to_le_bytes()
-}
-
-/// A block's bytes; sizes of blocks are multiples of a pattern's.
-pub(super) fn content(tag: u64, block: u64, size: usize) -> Vec<u8> {
-    pattern(tag, block).repeat(size / 16)
-}
-
-/// The tag of a block's bytes: 0 for zeros, [`GARBAGE`] for anything that was never written there.
-pub(super) fn tag_of(bytes: &[u8], block: u64) -> u64 {
-    // Equal to itself moved by a pattern: as quick as memory is compared.
-    let repeats = bytes[16..] == bytes[..bytes.len() - 16];
-    let tag = u64::from_le_bytes(bytes[..8].try_into().expect("eight bytes"));
-    match repeats {
-        true if bytes.starts_with(&[0; 16]) => 0,
-        true if tag != 0 && bytes.starts_with(&pattern(tag, block)) => tag,
-        _ => GARBAGE,
     }
 }
 
@@ -717,17 +709,23 @@ async fn patiently<T>(
     ended.unwrap_or_else(|_| Err(given_up()))
 }
 
-/// A read of one block that belongs to nobody's list.
-fn reading_of(block: u64) -> ClientOperation {
-    ClientOperation {
+/// Reads that cover every block in use once, and belong to no client's list.
+fn reads_of_all(plan: &Plan) -> impl Iterator<Item = ClientOperation> + use<> {
+    let step = match plan.large_io {
+        true => READ_BACK_BYTES / u64::from(plan.policy.block_size),
+        false => 1,
+    };
+    let (blocks, window) = (plan.hot_blocks, plan.window_blocks());
+    let firsts = (0..blocks).filter(move |block| (block % window).is_multiple_of(step));
+    firsts.map(move |block| ClientOperation {
         at_ns: 0,
         node: NodeIndex(0),
         client: ClientId::FIRST_INITIATOR - 1,
         number: 0,
         block,
-        count: 1,
+        count: step.min(window - block % window).min(blocks - block),
         deed: Op::Read,
-    }
+    })
 }
 
 /// Reads every hot block once; false when some could not be read, where it ends unless it is to go on.
@@ -739,8 +737,7 @@ pub(super) async fn read_all(
 ) -> bool {
     let process = fresh_process(agents);
     let mut complete = true;
-    for block in 0..agents.plan.hot_blocks {
-        let operation = reading_of(block);
+    for operation in reads_of_all(&agents.plan) {
         let id = agents.begin(process, operation.recorded());
         let (offset, length) = agents.range(&operation);
         match disk.read(offset, length).await {

@@ -309,6 +309,7 @@ impl Draw<'_> {
             | Class::Outage
             | Class::Lulls
             | Class::Beyond
+            | Class::LargeIo
             | Class::RollingUpgrade => {
                 assert!(!class.is_damage(), "only damage is drawn here");
             }

@@ -42,6 +42,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 const OUTSTANDING_R2T: u32 = 4;
 /// The shortest burst that can be agreed on (RFC 7143 13.13).
 const BURST_BYTES_MIN: u32 = 512;
+/// Descriptors of one UNMAP at most; the target takes 256.
+const UNMAP_RANGES_MAX: u32 = 16;
 
 /// Of so many operations one brings less data than its CDB says, and another comes as an ordered task, if they
 /// are plain writes.
@@ -102,7 +104,9 @@ fn solicited(agents: &Agents, number: u32) -> Option<Solicited> {
     let asks = (agents.seed() ^ u64::from(number)).is_multiple_of(2);
     asks.then(|| Solicited {
         outstanding_r2t: OUTSTANDING_R2T,
-        max_burst_bytes: (agents.block_bytes() / OUTSTANDING_R2T).max(BURST_BYTES_MIN),
+        max_burst_bytes: (agents.block_bytes() / OUTSTANDING_R2T)
+            .max(BURST_BYTES_MIN)
+            .max(agents.burst_bytes_min()),
     })
 }
 
@@ -180,12 +184,20 @@ fn command(agents: &Agents, operation: &ClientOperation) -> Command {
             block_count,
             block_size_bytes,
         },
-        // A range for each block: none may be forgotten.
-        Op::Zero if operation.number.is_multiple_of(2) => Command::Unmap {
-            ranges: (0..block_count)
-                .map(|block| (first_block + u64::from(block), 1))
-                .collect(),
-        },
+        // Many ranges, as a rule one for each block: none may be forgotten.
+        Op::Zero if operation.number.is_multiple_of(2) => {
+            let step = block_count.div_ceil(UNMAP_RANGES_MAX);
+            let starts = (0..block_count).filter(|block| block.is_multiple_of(step));
+            let range = |block| {
+                (
+                    first_block + u64::from(block),
+                    step.min(block_count - block),
+                )
+            };
+            Command::Unmap {
+                ranges: starts.map(range).collect(),
+            }
+        }
         Op::Zero => Command::WriteZeroes {
             first_block,
             block_count,

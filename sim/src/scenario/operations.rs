@@ -21,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::world::NodeIndex;
 
+use super::large_io;
 use super::plan::Plan;
 
 /// The longest pause of a former holder between two of its operations.
@@ -147,7 +148,9 @@ pub struct Operations {
     seed: u64,
     hot_blocks: u64,
     window_blocks: u64,
-    most_blocks: u64,
+    small_blocks: u64,
+    /// Blocks of the largest operation, in a plan that has large ones.
+    large_blocks: Option<u64>,
     pause_ms: u64,
     /// Of so many changes one is no write but zeroes; in some seeds every other.
     one_zeroes_of: u64,
@@ -182,7 +185,8 @@ impl Operations {
             one_cancels_of: plan.one_cancels_of.map_or(one_cancels_of, NonZeroU64::get),
             hot_blocks: plan.hot_blocks,
             window_blocks: plan.window_blocks(),
-            most_blocks: plan.most_blocks(),
+            small_blocks: plan.small_blocks(),
+            large_blocks: plan.large_io.then(|| plan.most_blocks()),
             pause_ms: u64::try_from(plan.pause.as_millis()).expect("a pause is short"),
             listed,
             list: list.unwrap_or_default().to_vec(),
@@ -262,11 +266,15 @@ impl Operations {
 
     /// Most operations concern one block; the others end with their window at the latest.
     fn draw_count(&self, random: &mut Random, block: u64) -> u64 {
+        let left = (self.window_blocks - block % self.window_blocks).min(self.hot_blocks - block);
+        let large = self.large_blocks;
+        if let Some(count) = large.and_then(|most| large_io::draw_count(random, most)) {
+            return count.min(left);
+        }
         if !random.chance(1, 4) {
             return 1;
         }
-        let left = (self.window_blocks - block % self.window_blocks).min(self.hot_blocks - block);
-        1 + random.below(left.min(self.most_blocks))
+        1 + random.below(left.min(self.small_blocks))
     }
 
     /// Notes that an operation began.

@@ -20,8 +20,9 @@ use hedgerow_proxy::{IoError, OperationTag, VirtualDisk};
 
 use crate::world::{NodeIndex, World};
 
-use super::clients::{Agents, all_of, content, fresh_process, tag_of};
+use super::clients::{Agents, all_of, fresh_process};
 use super::cluster::Cluster;
+use super::contents::Contents;
 use super::failure::Failure;
 use super::operations::{ClientId, identity_seed};
 use super::operators::{OperatorAction, OperatorOp};
@@ -219,7 +220,7 @@ async fn operate(
             };
             let op = agents.begin(process, write);
             let size = usize::try_from(one.block_bytes()).expect("a small size");
-            let data = Bytes::from(content(tag, first_block, size));
+            let data = Bytes::from(Contents::Compressible.block(tag, first_block, size));
             (op, held.write(offset, data, OperationTag(tag)).await)
         }
     };
@@ -255,7 +256,12 @@ async fn read(
     let op = agents.begin(process, BlockOp::Read { first_block, count });
     let offset = block * one.block_bytes();
     let (outcome, was_read) = match held.read(offset, one.block_bytes()).await {
-        Ok(bytes) => (Outcome::Ok(Some(vec![tag_of(&bytes, first_block)])), true),
+        Ok(bytes) => (
+            Outcome::Ok(Some(vec![
+                Contents::Compressible.tag_of(&bytes, first_block),
+            ])),
+            true,
+        ),
         Err(_) => (Outcome::Fail, false),
     };
     agents.finish_aside(op, outcome);

@@ -13,6 +13,7 @@ use crate::world::{DiskIndex, FaultAction, LatencyMatrix, NodeIndex, TimedFault}
 
 use super::additions::{self, Addition};
 use super::classes::Class;
+use super::large_io;
 use super::last_disk::{self, LastDisk};
 use super::mix_up::MixUp;
 use super::operators::{self, OperatorAction};
@@ -89,9 +90,9 @@ pub struct Restoration {
     pub image_at_ns: u64,
 }
 
-/// Bytes of one operation at most.
+/// Bytes of a small operation at most.
 const OPERATION_BYTES: u64 = 65_536;
-/// Blocks of one operation at most.
+/// Blocks of a small operation at most.
 const OPERATION_BLOCKS: u64 = 5;
 
 /// A run's plan. Written to and read from a tape, it needs no seed to be drawn from.
@@ -188,6 +189,9 @@ pub struct Plan {
     /// A disk that is made when all is quiet.
     #[serde(default)]
     pub last_disk: Option<LastDisk>,
+    /// Whether some operations are up to 2 MiB long, and some contents incompressible.
+    #[serde(default)]
+    pub large_io: bool,
 }
 
 fn one() -> u16 {
@@ -239,6 +243,7 @@ impl Plan {
             specialists: Vec::new(),
             other_operations: None,
             last_disk: None,
+            large_io: false,
         }
     }
 
@@ -307,6 +312,14 @@ impl Plan {
     /// Blocks of one operation at most.
     #[must_use]
     pub fn most_blocks(&self) -> u64 {
+        match self.large_io {
+            true => large_io::OPERATION_BYTES_MAX / u64::from(self.policy.block_size),
+            false => self.small_blocks(),
+        }
+    }
+
+    /// Blocks of a small operation at most.
+    pub(super) fn small_blocks(&self) -> u64 {
         (OPERATION_BYTES / u64::from(self.policy.block_size)).clamp(1, OPERATION_BLOCKS)
     }
 
@@ -407,6 +420,7 @@ impl Plan {
 
     /// In a seed that tells no scenario operators, splits and additions change the cluster, too.
     fn change_too(&mut self, operators: Vec<OperatorAction>, splits: Vec<Split>, wanted: &[Class]) {
+        large_io::draw(&mut stream(self.seed, 141), self, wanted);
         self.latency = place_nemesis::draw_latency(&mut stream(self.seed, 102));
         self.outage = outage::draw(&mut stream(self.seed, 103), self.ground(), wanted);
         self.operators = draw_operators(self, wanted);

@@ -176,6 +176,8 @@ pub enum Feature {
     Release,
     /// Clients have the lowest numbers, blocks too.
     Numbers,
+    /// Operations are small and contents compressible.
+    LargeIo,
 }
 
 impl Edit {
@@ -278,6 +280,7 @@ impl Feature {
             Self::Restoration => plan.restoration = None,
             Self::Outage => plan.outage = None,
             Self::MixUp => plan.mix_up = None,
+            Self::LargeIo => plan.large_io = false,
             Self::Flash => {
                 plan.flash = Flash::Nowhere;
                 for policy in plan.policies_mut() {

@@ -45,6 +45,9 @@ const PATIENT_ROUND: u64 = 3;
 /// Clusters of up to so many nodes are tried at first: runs still are long then.
 const FEW_NODES: u16 = 5;
 
+/// Large operations cover thousands of blocks; only the likeliest are tried alone.
+const LARGE_IO_BLOCKS_TRIED: usize = 4;
+
 /// What a count is cut to, at first and if that fails.
 const COUNTS: [u16; 12] = [0, 1, 2, 3, 5, 8, 13, 21, 55, 144, 610, 4_181];
 /// Of more crashes than this none is made to come sooner: most will go.
@@ -325,6 +328,9 @@ fn kinds(script: &Script, outcome: &Outcome) -> Vec<Edit> {
                 .position(|number| *number == block)
                 .unwrap_or(usize::MAX)
         });
+        if script.plan.large_io {
+            blocks.truncate(LARGE_IO_BLOCKS_TRIED);
+        }
         edits.extend(blocks.into_iter().map(Edit::OnlyBlock));
     }
     edits.extend([
@@ -371,6 +377,7 @@ fn features(script: &Script) -> Vec<Edit> {
         Feature::Placement,
         Feature::Compression,
         Feature::Numbers,
+        Feature::LargeIo,
         Feature::Containers(1),
         Feature::Containers(2),
         Feature::Drift,

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use hedgerow_env::Phase;
 
 use crate::scenario::{
-    ClientId, ClientOperation, HALVES_MAX, OTHER_DISKS_MAX, OperatorOp, Plan, Script,
+    ClientId, ClientOperation, HALVES_MAX, JOURNAL_SEGMENT_PAGES, OTHER_DISKS_MAX, OperatorOp,
+    Plan, Script,
 };
 use crate::world::{FaultAction, NodeIndex, Strike};
 
@@ -285,6 +286,11 @@ fn check_shape(script: &Script) -> Result<(), TapeError> {
     {
         return Err(TapeError::field("plan.tunables", problem));
     }
+    let pages = plan.tunables.map(|one| one.paces.journal_segment_pages);
+    if plan.large_io && pages < Some(JOURNAL_SEGMENT_PAGES) {
+        let reason = format!("needs tunables.paces.journal_segment_pages {JOURNAL_SEGMENT_PAGES}");
+        return Err(TapeError::field("plan.large_io", reason));
+    }
     within("service", script.service, 0, 10_000_u64)?;
     let block_size = u64::from(plan.policy.block_size);
     if ![512, 4_096, 65_536].contains(&block_size) {
@@ -317,7 +323,7 @@ fn check_shape(script: &Script) -> Result<(), TapeError> {
 
 /// A client beside the proxy may do more at once than any seed draws.
 fn most_blocks(plan: &Plan, operation: &ClientOperation) -> u64 {
-    if operation.client >= ClientId::FIRST_INITIATOR {
+    if plan.large_io || operation.client >= ClientId::FIRST_INITIATOR {
         return plan.most_blocks();
     }
     let size = u64::from(plan.policy.block_size);

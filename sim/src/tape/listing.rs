@@ -165,6 +165,11 @@ fn shape(plan: &Plan) -> String {
         plural(drifting, "drifting clock"),
     ) + &tunables(plan)
         + release(plan)
+        + if plan.large_io {
+            "operations of up to 2 MiB, partly incompressible\n"
+        } else {
+            ""
+        }
         + plan.flash.text()
         + &plan
             .specialists

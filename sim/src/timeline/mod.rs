@@ -13,6 +13,7 @@ mod messages;
 mod spans;
 #[cfg(test)]
 mod tests;
+mod wide;
 
 use std::collections::BTreeSet;
 
@@ -125,7 +126,11 @@ fn render(
     let mut pack = Pack::default();
     let marked: BTreeSet<u64> =
         witness.map_or_else(BTreeSet::new, |w| w.operations.iter().copied().collect());
-    let shape = operations::pack(&report.history.to_history(), &marked, &mut pack);
+    let shape = operations::pack(
+        &wide::narrowed(report.history.to_history(), witness),
+        &marked,
+        &mut pack,
+    );
     let kept = recorded.pack(budget, &mut pack);
     let faults = spans::spans(&report.applied, &report.stages, end_ns(report));
     let faults_left_out = faults.len().saturating_sub(FAULTS_MAX);
@@ -214,6 +219,7 @@ fn plan_facts(plan: &Plan) -> Value {
         "compression": plan.policy.compression,
         "containers": plan.containers,
         "hot blocks": plan.hot_blocks,
+        "large operations": plan.large_io,
         "clients": plan.clients,
         "initiators": plan.initiators,
         "pause": format!("{:?}", plan.pause),

@@ -149,7 +149,7 @@ impl Device {
         self.state.lock().expect("no panic while a disk is held")
     }
 
-    /// The dice and the fault of the next call of a kind on a path.
+    /// The generator and the fault of the next call of a kind on a path.
     fn draw(
         &self,
         world: &World,

@@ -22,12 +22,12 @@ pub const PPM: u32 = 1_000_000;
 pub(super) struct Rng(u64);
 
 impl Rng {
-    /// The dice of the things called `label`, under `seed`.
+    /// The generator of the things called `label`, under `seed`.
     pub(super) fn new(seed: u64, label: &str) -> Self {
         Self(xxh3_64_with_seed(label.as_bytes(), seed))
     }
 
-    /// The dice of one member: number `id` of these things.
+    /// The generator of one member: number `id` of these things.
     pub(super) fn of(self, id: u64) -> Self {
         Self(scramble(
             self.0 ^ scramble(id.wrapping_add(0x9e37_79b9_7f4a_7c15)),

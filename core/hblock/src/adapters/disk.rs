@@ -440,6 +440,9 @@ async fn read_units(
     for unit in units {
         // A unit that the blob does not have: whoever asks means another blob.
         let (offset, length) = header.unit_range(*unit).ok_or(StoreFault::Missing)?;
+        let plain_offset = u64::from(*unit) * u64::from(hedgerow_protocol::UNIT_BYTES_MAX);
+        let is_planted = offset != plain_offset && active(Mutant::UnitOffsetIgnoresCompression);
+        let offset = if is_planted { plain_offset } else { offset };
         records.push(header.units[usize::from(*unit)]);
         match runs.last_mut() {
             Some((start, bytes)) if *start + *bytes == offset => *bytes += u64::from(length),

@@ -30,8 +30,9 @@ knobs! {
     append_ms: u64 = [250, 500, 1_500];
     /// Percent of a segment that is dead when it is compacted while space is short.
     dead_percent_when_full: u64 = [1, 5, 50];
-    /// Pages of 4 KiB that the journal frees at a time: a segment. Half of the least holds the largest simulated blob.
-    journal_segment_pages: u64 = [128, 128, 512];
+    /// Pages of 4 KiB that the journal frees at a time: a segment. A blob must fit half of one;
+    /// the greatest holds a blob of 1 MiB.
+    journal_segment_pages: u64 = [128, 128, 640];
     /// Segments of the journal that blobs leave free.
     journal_reserve_segments: u64 = [3, 4, 5];
 }

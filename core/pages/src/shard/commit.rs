@@ -146,6 +146,9 @@ fn change_map(apply: &mut Apply<'_>, commit: &Commit) -> Result<u32, Stop> {
         };
         let done = overwrite(apply, commit.container, at, &entry)?;
         if target != MapTarget::Hole {
+            if live_blocks > 0 && mutants::active(mutants::Mutant::OnlyLastExtentLive) {
+                live_blocks = 0;
+            }
             live_blocks += done.taken;
         }
         for (blob, blocks) in done.released {

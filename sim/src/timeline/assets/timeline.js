@@ -4,6 +4,8 @@
 const ENDINGS = ["ok", "fail", "info", "open"];
 const LEVELS = ["debug", "info", "warn", "error", "fault", "life", "link"];
 const SERVICES = ["raft", "hblock", "group", "node", "admin", "rpc", "stream"];
+// Operations of more blocks are drawn in one row, which their text names (wide.rs).
+const NARROW_BLOCKS_MAX = 8;
 const serviceColor = (service) => H.series(Math.max(0, SERVICES.indexOf(service)));
 // The colours of a run's stages; others are told apart by their edges and words.
 const STAGES = new Map([["formation", "c0"], ["faults", "c3"], ["nodes away", "c4"], ["healed", "ok"]]);
@@ -117,10 +119,13 @@ class Sim {
     ops.block = new Float64Array(count).fill(-1);
     ops.blocks = new Uint32Array(count).fill(1);
     ops.tags = new Array(count);
+    ops.range = new Array(count);
     for (let at = 0; at < count; at++) {
       const [first, blocks, ...tags] = texts[numbers[at]].match(/\d+/g) || [];
       if (first !== undefined) ops.block[at] = +first;
       if (blocks !== undefined) ops.blocks[at] = +blocks;
+      ops.range[at] = [ops.block[at], ops.block[at] + ops.blocks[at] - 1];
+      if (ops.blocks[at] > NARROW_BLOCKS_MAX) [ops.block[at], ops.blocks[at]] = [+tags.shift(), 1];
       ops.tags[at] = tags;
     }
     this.witness = new Set(this.meta.witness);
@@ -210,9 +215,9 @@ class Sim {
   operationTip(at) {
     const { ops } = this;
     const took = ops.ended[at] ? H.length(ops.end[at] - ops.start[at]) : "never ended";
-    const last = ops.block[at] + ops.blocks[at] - 1;
+    const [first, last] = ops.range[at];
     return [H.el("b", {}, `block ${this.spoken(at)}: ${this.operation(at)}`),
-      last > ops.block[at] ? ` (of blocks ${ops.block[at]} to ${last})` : "",
+      last > first ? ` (of blocks ${first} to ${last})` : "",
       `\n${ENDINGS[ops.ending[at]]} \u00b7 process ${ops.process[at]} \u00b7 operation ${at}\n`,
       this.witness.has(at) ? H.el("span.tag.bad", {}, "no order explains this one") : "",
       H.el("span.dim", {}, `\n${H.moment(ops.start[at])}, ${took}`)];
