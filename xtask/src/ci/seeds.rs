@@ -11,7 +11,7 @@ use super::{PROFILE, Tally};
 use crate::repository;
 
 /// The seeds that every change has to pass, and within which each sampled mutant has to die. One
-/// that a fifth of all seeds kill survives them with a probability of 0.8^100, about 2e-10.
+/// that one seed in eight kills survives them with a probability of (7/8)^100, about 2e-6.
 pub(crate) const SEEDS: Range<u64> = 0..100;
 /// The seeds of `--quick`.
 const FEW_SEEDS: Range<u64> = 0..20;

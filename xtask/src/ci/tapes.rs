@@ -17,8 +17,8 @@ use crate::repository;
 /// Other seeds tried before a tape counts as stale. A tape that one seed in 25 makes fail is found
 /// within these 98 times in 100.
 const OTHER_SEEDS: &str = "100";
-/// Stale tapes that are tolerated: enough for bad luck with traces, too few to hide a broken oracle
-/// or years of decay.
+/// Stale tapes that are tolerated: enough for bad luck with traces, and few enough that they
+/// cannot pile up unnoticed.
 const STALE_MAX: usize = 3;
 
 /// The simulator's exit code for a tape that passes with its mutant.
