@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use hedgerow_env::{DiskError, parse_byte_count};
+use hedgerow_env::{DiskError, parse_disk_size};
 use hedgerow_net::VersionRange;
 use hedgerow_node::{
     Exports, GroupTiming, IscsiConfig, NbdConfig, Node, NodeConfig, PoolConfig, StoreScale,
@@ -291,7 +291,7 @@ fn node_config(file: &DevFile, number: usize) -> NodeConfig {
 
 /// Runs `hedgerow dev` until Ctrl-C or SIGTERM.
 pub(crate) async fn run(options: DevOptions, logging: Logging) -> anyhow::Result<()> {
-    let size = parse_byte_count(&options.disk_size)
+    let size = parse_disk_size(&options.disk_size, BLOCK_SIZE)
         .map_err(|error| anyhow::anyhow!("--disk-size: {error}"))?;
     if size.0 == 0 || !size.0.is_multiple_of(u64::from(BLOCK_SIZE)) {
         bail!("--disk-size: more than 0, and a multiple of {BLOCK_SIZE} bytes");

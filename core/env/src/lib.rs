@@ -36,7 +36,7 @@ pub use stream_io::StreamIo;
 pub use tasks::{
     AbortHandle, AbortOnDrop, HaltReason, TaskHandle, Tasks, current_env, with_current_env,
 };
-pub use units::{BLOCK_UNIT_BYTES, ByteCount, parse_byte_count};
+pub use units::{BLOCK_UNIT_BYTES, ByteCount, parse_byte_count, parse_disk_size};
 
 /// A boxed future that may cross tasks; the form in which every seam returns its work.
 pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;

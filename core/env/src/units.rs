@@ -35,49 +35,91 @@ impl std::fmt::Display for ByteCount {
     }
 }
 
-/// Reads `10GiB`, `10G`, `512`, `64k`, `1.5TiB`... (units are binary, case does not matter).
+/// Parses `10GiB`, `10Gi`, `10G`, `512`, `64k` or `1.5TiB`. Units are binary and case does not
+/// matter; a fraction is rounded down to a whole byte.
 ///
 /// # Errors
 /// A sentence that says what is wrong.
 pub fn parse_byte_count(text: &str) -> Result<ByteCount, String> {
-    let trimmed = text.trim();
-    let split = trimmed
-        .find(|c: char| !(c.is_ascii_digit() || c == '.'))
-        .unwrap_or(trimmed.len());
-    let (digits, unit) = trimmed.split_at(split);
-    let shift = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" | "kib" => 10,
-        "m" | "mb" | "mib" => 20,
-        "g" | "gb" | "gib" => 30,
-        "t" | "tb" | "tib" => 40,
-        "p" | "pb" | "pib" => 50,
-        "e" | "eb" | "eib" => 60,
-        other => {
-            return Err(format!(
-                "unknown unit {other:?} in {text:?}: use KiB, MiB, GiB, TiB, PiB or EiB"
-            ));
+    let size = TypedSize::parse(text)?;
+    fitted(size.numerator / size.denominator, text)
+}
+
+/// Parses the size of a disk as [`parse_byte_count`] does, but rounds a fraction with a unit, such
+/// as `1.1G`, up to a multiple of `block_size`. A whole number is taken exactly, aligned or not.
+///
+/// # Errors
+/// A sentence that says what is wrong.
+pub fn parse_disk_size(text: &str, block_size: u32) -> Result<ByteCount, String> {
+    let size = TypedSize::parse(text)?;
+    if !size.is_approximate {
+        return fitted(size.numerator / size.denominator, text);
+    }
+    let bytes = size.numerator.div_ceil(size.denominator);
+    fitted(bytes.next_multiple_of(block_size.max(1).into()), text)
+}
+
+/// A size in bytes, as an exact fraction.
+struct TypedSize {
+    numerator: u128,
+    denominator: u128,
+    /// It has both decimals and a unit above the byte.
+    is_approximate: bool,
+}
+
+/// Keeps the numerator within 128 bits.
+const DECIMALS_MAX: usize = 9;
+
+impl TypedSize {
+    fn parse(text: &str) -> Result<Self, String> {
+        let trimmed = text.trim();
+        let split = trimmed
+            .find(|c: char| !(c.is_ascii_digit() || c == '.'))
+            .unwrap_or(trimmed.len());
+        let (digits, unit) = trimmed.split_at(split);
+        let (whole, decimals) = digits.split_once('.').unwrap_or((digits, ""));
+        if whole.is_empty() {
+            return Err(format!("{text:?} is not a size such as 10GiB"));
         }
-    };
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let overflow = || format!("{text:?} is too large: nothing here is larger than 1 EiB");
-    let whole: u64 = whole
-        .parse()
-        .map_err(|_| format!("{text:?} is not a size such as 10GiB"))?;
-    let mut bytes = whole.checked_mul(1_u64 << shift).ok_or_else(overflow)?;
-    if !fraction.is_empty() {
-        if fraction.len() > 9 || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+        if decimals.len() > DECIMALS_MAX || decimals.contains('.') || unit.starts_with(',') {
             return Err(format!("{text:?} is not a size such as 1.5GiB"));
         }
-        let numerator: u64 = fraction
-            .parse()
-            .map_err(|_| format!("{text:?} is not a size"))?;
-        let denominator = 10_u64.pow(u32::try_from(fraction.len()).unwrap_or(9));
-        let part = u128::from(numerator) * (1_u128 << shift) / u128::from(denominator);
-        let part = u64::try_from(part).map_err(|_| overflow())?;
-        bytes = bytes.checked_add(part).ok_or_else(overflow)?;
+        let shift = match unit.trim().to_ascii_lowercase().as_str() {
+            "" | "b" => 0,
+            "k" | "ki" | "kb" | "kib" => 10,
+            "m" | "mi" | "mb" | "mib" => 20,
+            "g" | "gi" | "gb" | "gib" => 30,
+            "t" | "ti" | "tb" | "tib" => 40,
+            "p" | "pi" | "pb" | "pib" => 50,
+            "e" | "ei" | "eb" | "eib" => 60,
+            other => {
+                return Err(format!(
+                    "unknown unit {other:?} in {text:?}: use KiB, MiB, GiB, TiB, PiB or EiB"
+                ));
+            }
+        };
+        let whole: u64 = whole.parse().map_err(|_| too_large(text))?;
+        let mut numerator = u128::from(fitted(u128::from(whole) << shift, text)?.0);
+        let mut denominator = 1;
+        for digit in decimals.bytes() {
+            numerator = numerator * 10 + (u128::from(digit - b'0') << shift);
+            denominator *= 10;
+        }
+        Ok(Self {
+            numerator,
+            denominator,
+            is_approximate: shift > 0 && !decimals.is_empty(),
+        })
     }
+}
+
+fn fitted(bytes: u128, text: &str) -> Result<ByteCount, String> {
+    let bytes = u64::try_from(bytes).map_err(|_| too_large(text))?;
     Ok(ByteCount(bytes))
+}
+
+fn too_large(text: &str) -> String {
+    format!("{text:?} is too large: nothing here is larger than 1 EiB")
 }
 
 #[cfg(test)]
@@ -90,6 +132,9 @@ mod tests {
             ("512", 512),
             ("64k", 65_536),
             ("10GiB", 10 << 30),
+            ("10Gi", 10 << 30),
+            ("10 gb", 10 << 30),
+            ("1.1k", 1126),
             ("1.5m", 3 << 19),
             ("1EiB", 1 << 60),
         ] {
@@ -110,8 +155,32 @@ mod tests {
             "1.2.3M",
             "-1",
             "16E",
+            "1,5G",
+            "10i",
+            "99999999999999999999999",
+            "1.0000000001G",
         ] {
             assert!(parse_byte_count(text).is_err(), "{text}");
+            assert!(parse_disk_size(text, 512).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_fraction_with_a_unit_is_rounded_up_to_the_block() {
+        for (text, block_size, bytes) in [
+            ("1.1G", 512, 1_181_116_416),
+            ("1.1G", 65_536, 1_181_155_328),
+            ("0.1TiB", 4096, 109_951_164_416),
+            ("1.5T", 512, 3 << 39),
+            ("1.0001k", 512, 1536),
+            ("15.999999999E", 1, 18_446_744_072_556_630_112),
+            ("0.0G", 512, 0),
+            ("1000001", 512, 1_000_001),
+            ("1000.5", 512, 1000),
+            ("1k", 4096, 1024),
+        ] {
+            let size = parse_disk_size(text, block_size);
+            assert_eq!(size, Ok(ByteCount(bytes)), "{text}");
         }
     }
 }
