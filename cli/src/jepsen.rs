@@ -21,9 +21,9 @@ const EXIT_UNUSABLE: u8 = 2;
 pub(crate) enum JepsenCommand {
     /// Check a history: exit 0 valid, 1 invalid, 2 unusable input, 3 unknown
     Check(Check),
-    /// Write a history in another form, to standard output
+    /// Convert a history to another format, on standard output
     Convert(Convert),
-    /// Write the page of a history or of a run: one HTML file that needs nothing else
+    /// Render a history or a run as one self-contained HTML file
     Page(pages::Page),
     /// Browse a store of runs
     Serve(pages::Serve),
@@ -34,19 +34,19 @@ pub(crate) enum JepsenCommand {
 /// `hedgerow jepsen check`
 #[derive(Args, Debug)]
 pub(crate) struct Check {
-    /// What the history is of
+    /// The model to check the history against
     #[arg(long)]
     model: String,
     /// The initial value
     #[arg(long, allow_hyphen_values = true)]
     initial: Option<String>,
-    /// Values are values even if all look like [key value]
+    /// Treat the history as one object, even if every value looks like [key value]
     #[arg(long)]
     one_object: bool,
-    /// Of fewer successful operations the verdict is unknown
+    /// With fewer successful operations than this, the verdict is unknown
     #[arg(long, default_value_t = 0, value_name = "COUNT")]
     at_least: usize,
-    /// Answer in JSON
+    /// Print the verdict as JSON
     #[arg(long)]
     json: bool,
     /// The history: Jepsen's EDN, its log lines, or our binary form
@@ -56,10 +56,10 @@ pub(crate) struct Check {
 /// `hedgerow jepsen convert`
 #[derive(Args, Debug)]
 pub(crate) struct Convert {
-    /// The form: EDN, one map a line; lines of jepsen.log, without times; our binary form
+    /// The output format: EDN with one map a line, jepsen.log lines without times, or binary
     #[arg(long, value_enum)]
     to: Form,
-    /// The history, in any form
+    /// The history, in any supported format
     file: PathBuf,
 }
 

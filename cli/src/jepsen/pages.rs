@@ -16,7 +16,7 @@ const EXIT_UNUSABLE: u8 = 2;
 /// `hedgerow jepsen page`
 #[derive(Args, Debug)]
 pub(crate) struct Page {
-    /// What the history is of; not needed for a run's directory, which has its verdict
+    /// The model to check the history against; not needed for a run's directory
     #[arg(long)]
     model: Option<String>,
     /// The initial value
@@ -32,10 +32,10 @@ pub(crate) struct Page {
 /// `hedgerow jepsen serve`
 #[derive(Args, Debug)]
 pub(crate) struct Serve {
-    /// The store: <DIR>/<test>/<time>/ for each run
+    /// The directory of runs, with one `DIR/TEST/TIME/` for each
     #[arg(long, value_name = "DIR", default_value = "store")]
     store: PathBuf,
-    /// Where to listen. Whoever reaches it can read the store
+    /// The address to listen on. Anyone who can reach it can read the store
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8917")]
     listen: String,
 }
