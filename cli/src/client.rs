@@ -1,22 +1,17 @@
-//! Commands on virtual disks: `disk ...`.
+//! What the commands that talk to a cluster share: where to connect, and how to print a result.
 
 use std::path::PathBuf;
 
-use anyhow::bail;
-use clap::{Args, Subcommand, ValueEnum};
-use hedgerow_env::{ByteCount, Env, parse_byte_count};
-use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskRecord, DiskState, DiskView, PlacementRule, Policy, Residence,
-};
-use serde_json::{Value, json};
+use clap::Args;
+use hedgerow_admin::AdminClient;
+use hedgerow_env::Env;
 
-use crate::admin_client::ask;
-use crate::out::say;
+use crate::{dev, progress};
 
-/// Where to ask, and how to answer.
+/// Where to connect, and the output format.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ClientOptions {
-    /// A node to ask, HOST:PORT [default: the cluster of `hedgerow dev`]
+    /// RPC address of any node, HOST:PORT [default: the cluster of `hedgerow dev`]
     #[arg(
         long,
         global = true,
@@ -25,10 +20,10 @@ pub(crate) struct ClientOptions {
         value_parser = node_address
     )]
     pub(crate) connect: Option<String>,
-    /// The directory of the `hedgerow dev` cluster to ask
+    /// Connect to the `hedgerow dev` cluster in this directory
     #[arg(long, global = true, value_name = "DIR", conflicts_with = "connect")]
     pub(crate) dir: Option<PathBuf>,
-    /// Answer in JSON
+    /// Print results and errors as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
 }
@@ -37,223 +32,72 @@ fn node_address(text: &str) -> Result<String, String> {
     hedgerow_node::check_address(text, false).map(|()| text.to_owned())
 }
 
-/// `hedgerow disk ...`
-#[derive(Subcommand, Debug)]
-pub(crate) enum DiskCommand {
-    /// Create a thin virtual disk
-    Create(CreateDisk),
-    /// List the virtual disks
-    List,
-    /// Show one virtual disk
-    Show {
-        /// Its name
-        name: String,
-    },
-    /// Change the size of a virtual disk
-    Resize {
-        /// Its name
-        name: String,
-        /// The new size, such as 20GiB
-        size: String,
-    },
-    /// Delete a virtual disk and all of its data
-    Delete {
-        /// Its name
-        name: String,
-    },
-}
-
-/// `hedgerow disk create`
-#[derive(Args, Debug)]
-pub(crate) struct CreateDisk {
-    /// Its name: 1 to 128 of a-z, 0-9, '-' and '.'
-    name: String,
-    /// Its size, such as 10GiB
-    size: String,
-    /// Copies of each piece of data, 1 to 6
-    #[arg(long, default_value_t = 3)]
-    replication_factor: u8,
-    /// What copies are spread over
-    #[arg(long, value_enum, default_value = "agnostic")]
-    placement: Placement,
-    /// Block size in bytes: 512, 4096 or 65536. Every initiator takes 512; that of qemu 10 aborts
-    /// at reads of 64 KiB and more from a disk of larger blocks
-    #[arg(long, default_value_t = 512)]
-    block_size: u32,
-    /// Kind of device
-    #[arg(long, value_enum, default_value = "hdd")]
-    residence: ResidenceName,
-    /// Compress inline (Snappy)
-    #[arg(long)]
-    compression: bool,
-    /// For people
-    #[arg(long, default_value = "")]
-    description: String,
-}
-
-#[derive(ValueEnum, Debug, Clone, Copy)]
-enum Placement {
-    Agnostic,
-    RackAware,
-    DataCentreAware,
-}
-
-#[derive(ValueEnum, Debug, Clone, Copy)]
-enum ResidenceName {
-    Hdd,
-    Flash,
-}
-
-/// Runs a disk command.
-pub(crate) async fn disk(
+/// One command's connection to a cluster.
+pub(crate) struct Session {
     env: Env,
-    options: &ClientOptions,
-    command: DiskCommand,
-) -> anyhow::Result<()> {
-    let size = |text: &str| parse_byte_count(text).map_err(|error| anyhow::anyhow!(error));
-    let request = match command {
-        DiskCommand::Create(create) => AdminRequest::CreateDisk {
-            nonce: env.random("disk-nonce").bits(),
-            size_bytes: size(&create.size)?.0,
-            policy: create.policy(),
-            name: create.name,
-            description: create.description,
-        },
-        DiskCommand::List => AdminRequest::ListDisks,
-        DiskCommand::Show { name } => AdminRequest::ShowDisk { name },
-        // Once by its name, then by what that told: a repeat is then never about another disk of that
-        // name, and what has taken effect is not taken for a disk that never was.
-        DiskCommand::Resize { name, size: text } => {
-            let size_bytes = size(&text)?.0;
-            let seen = look_up(&env, options, name).await?;
-            AdminRequest::ResizeSeenDisk {
-                disk: seen.disk,
-                from_bytes: seen.size_bytes,
-                generation: seen.generation,
-                size_bytes,
-            }
-        }
-        DiskCommand::Delete { name } => AdminRequest::DeleteDiskById {
-            disk: look_up(&env, options, name).await?.disk,
-        },
-    };
-    match ask(&env, options, &request).await? {
-        AdminReply::Disks(disks) if options.json => {
-            let disks: Vec<Value> = disks.iter().map(disk_json).collect();
-            print_json(&json!({ "schema_version": 1, "disks": disks }));
-        }
-        AdminReply::Disks(disks) => print_disks(&disks),
-        AdminReply::Disk(disk) if options.json => {
-            print_json(&json!({ "schema_version": 1, "disk": disk_json(&disk) }));
-        }
-        AdminReply::Disk(disk) => print_disks(std::slice::from_ref(&disk)),
-        AdminReply::Done if options.json => print_json(&json!({ "schema_version": 1 })),
-        AdminReply::Done => say!("done"),
-        other => bail!("unexpected answer: {other:?}"),
-    }
-    Ok(())
+    pub(crate) client: AdminClient,
+    pub(crate) options: ClientOptions,
 }
 
-/// Has a node drained, or takes that back.
-pub(crate) async fn drain(
-    env: Env,
-    options: &ClientOptions,
-    node: String,
-    draining: bool,
-) -> anyhow::Result<()> {
-    match ask(&env, options, &AdminRequest::SetDraining { node, draining }).await? {
-        AdminReply::Done if options.json => print_json(&json!({ "schema_version": 1 })),
-        AdminReply::Done if draining => say!("draining; `hedgerow status` tells what is left"),
-        AdminReply::Done => say!("done"),
-        other => bail!("unexpected answer: {other:?}"),
+impl Session {
+    /// For the node that `options` name, or for the nodes of the development cluster.
+    pub(crate) fn open(env: Env, options: ClientOptions) -> anyhow::Result<Self> {
+        let addresses = match &options.connect {
+            Some(address) => vec![address.clone()],
+            None => dev::addresses(options.dir.as_deref())?,
+        };
+        Ok(Self {
+            client: AdminClient::new(env.clone(), addresses)?,
+            env,
+            options,
+        })
     }
-    Ok(())
-}
 
-/// What the root knows of the disk that has this name now.
-async fn look_up(env: &Env, options: &ClientOptions, name: String) -> anyhow::Result<DiskRecord> {
-    match ask(env, options, &AdminRequest::ShowDisk { name }).await? {
-        AdminReply::Disk(disk) => Ok(disk.record),
-        other => bail!("unexpected answer: {other:?}"),
+    /// Awaits a request. If it is slow, a terminal shows `activity` and the node being asked.
+    pub(crate) async fn wait<T>(&self, activity: &str, request: impl Future<Output = T>) -> T {
+        let what = || format!("{activity} through {}", self.client.current_address());
+        progress::shown(&self.env, what, request).await
     }
 }
 
-impl CreateDisk {
-    fn policy(&self) -> Policy {
-        Policy {
-            replication_factor: self.replication_factor,
-            placement: match self.placement {
-                Placement::Agnostic => PlacementRule::Agnostic,
-                Placement::RackAware => PlacementRule::RackAware,
-                Placement::DataCentreAware => PlacementRule::DataCentreAware,
-            },
-            block_size: self.block_size,
-            residence: match self.residence {
-                ResidenceName::Hdd => Residence::Hdd,
-                ResidenceName::Flash => Residence::Flash,
-            },
-            compression: self.compression,
-            ..Policy::default()
-        }
+impl ClientOptions {
+    /// A command line for the same cluster, to be pasted into a shell.
+    pub(crate) fn command_line(&self, arguments: &str) -> String {
+        let (flag, value) = match (&self.connect, &self.dir) {
+            (Some(address), _) => ("--connect", address.clone()),
+            (None, Some(directory)) => ("--dir", directory.display().to_string()),
+            (None, None) => return format!("hedgerow {arguments}"),
+        };
+        format!("hedgerow {arguments} {flag} {}", shell_word(&value))
     }
 }
 
-/// One line of JSON, on standard output.
-pub(crate) fn print_json(value: &Value) {
-    say!("{value}");
-}
-
-fn state_name(state: DiskState) -> &'static str {
-    match state {
-        DiskState::Ready => "ready",
-        DiskState::Deleting => "deleting",
+/// `text` as one word of a POSIX shell.
+fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:/".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
     }
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-fn placement_name(rule: PlacementRule) -> &'static str {
-    match rule {
-        PlacementRule::Agnostic => "agnostic",
-        PlacementRule::RackAware => "rack-aware",
-        PlacementRule::DataCentreAware => "data-centre-aware",
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn disk_json(disk: &DiskView) -> Value {
-    let record = &disk.record;
-    json!({
-        "name": record.name,
-        "id": record.disk.0,
-        "size_bytes": record.size_bytes,
-        "replication_factor": record.policy.replication_factor,
-        "policy": serde_json::to_value(&record.policy).unwrap_or(Value::Null),
-        "block_size": record.policy.block_size,
-        "state": state_name(record.state),
-        "urls": disk.urls,
-        "description": record.description,
-    })
-}
-
-fn print_disks(disks: &[DiskView]) {
-    say!(
-        "{:<20} {:>10} {:>3} {:<18} {:>6} {:<9} URL",
-        "NAME",
-        "SIZE",
-        "RF",
-        "PLACEMENT",
-        "BLOCK",
-        "STATE"
-    );
-    for disk in disks {
-        let record = &disk.record;
-        say!(
-            "{:<20} {:>10} {:>3} {:<18} {:>6} {:<9} {}",
-            record.name,
-            ByteCount(record.size_bytes).to_string(),
-            record.policy.replication_factor,
-            placement_name(record.policy.placement),
-            record.policy.block_size,
-            state_name(record.state),
-            disk.urls.join(" "),
-        );
+    #[test]
+    fn a_suggested_command_reaches_the_same_cluster() {
+        let line = |connect: Option<&str>, dir: Option<&str>| {
+            let options = ClientOptions {
+                connect: connect.map(Into::into),
+                dir: dir.map(Into::into),
+                json: false,
+            };
+            options.command_line("status")
+        };
+        assert_eq!(line(None, None), "hedgerow status");
+        assert_eq!(line(Some("a:1"), None), "hedgerow status --connect a:1");
+        let quoted = r"hedgerow status --dir '/it'\''s $x'";
+        assert_eq!(line(None, Some("/it's $x")), quoted);
     }
 }

@@ -1,118 +1,124 @@
-//! How a command ends that did not do what was asked: a message, what to do, and an exit code.
+//! Reports a failed command: a message, what to do about it, and an exit code.
 //!
-//! Invariants: an outcome that is not known is never told as a failure; every kind has an exit code of
-//! its own (docs/operations/configuration.md).
+//! Invariants: an unknown outcome is never reported as a failure; refused, unreachable, unavailable
+//! and unknown each have their own exit code.
 
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
+use hedgerow_admin::{AdminError, ErrorCode};
+use serde_json::json;
 
-/// What became of a request to the cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Failure {
-    /// Nothing was changed; the message says what to do.
-    Refused(String),
-    /// Nobody got the request.
-    Unreachable(String),
-    /// Not at present; what was begun goes on when it is repeated.
-    TryAgain(String),
-    /// It may have taken effect, or may yet.
-    Unknown(String),
-}
+use crate::render::{self, printable};
 
-/// An error of any other kind.
-const OTHER: u8 = 1;
+/// A refusal, or an error of any other kind.
+const EXIT_OTHER: u8 = 1;
 
-impl Failure {
-    pub(crate) fn exit_code(&self) -> u8 {
-        match self {
-            Self::Refused(_) => OTHER,
-            // As sysexits.h has them: unavailable, temporary failure; the next is free for its use.
-            Self::Unreachable(_) => 69,
-            Self::TryAgain(_) => 75,
-            Self::Unknown(_) => 76,
-        }
-    }
-
-    fn remedy(&self) -> Option<&'static str> {
-        match self {
-            Self::Refused(_) => None,
-            Self::Unreachable(_) => {
-                Some("is the cluster running? Name one of its nodes with --connect HOST:PORT")
-            }
-            Self::TryAgain(_) => Some("repeat the command in a while"),
-            Self::Unknown(_) => Some(
-                "look with `hedgerow disk list` before you repeat it: it may have taken effect, or \
-                 may yet",
-            ),
-        }
+fn exit_code(code: ErrorCode) -> u8 {
+    match code {
+        // EX_UNAVAILABLE and EX_TEMPFAIL of sysexits.h, and the number after them.
+        ErrorCode::Unreachable => 69,
+        ErrorCode::Unavailable => 75,
+        ErrorCode::UnknownOutcome => 76,
+        _ => EXIT_OTHER,
     }
 }
 
-impl std::fmt::Display for Failure {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Refused(text) => write!(formatter, "{text}"),
-            Self::Unreachable(text) => write!(formatter, "no node answered: {text}"),
-            Self::TryAgain(text) => write!(formatter, "not possible at present: {text}"),
-            Self::Unknown(text) => write!(formatter, "the outcome is unknown: {text}"),
+fn remedy(code: ErrorCode) -> Option<&'static str> {
+    match code {
+        ErrorCode::Unreachable => {
+            Some("is the cluster running? Name one of its nodes with --connect HOST:PORT")
         }
+        ErrorCode::Unavailable => Some("repeat the command in a while"),
+        ErrorCode::UnknownOutcome => Some(
+            "look with `hedgerow disk list` before you repeat it: it may have taken effect, or \
+             may yet",
+        ),
+        _ => None,
     }
 }
 
-impl std::error::Error for Failure {}
-
-/// Tells `error` on standard error, and with which code the process ends.
+/// Prints `error` to standard error, and returns the process's exit code.
 pub(crate) fn tell(error: &anyhow::Error, in_json: bool) -> ExitCode {
-    let failure = error.downcast_ref::<Failure>();
-    let code = failure.map_or(OTHER, Failure::exit_code);
-    let remedy = failure.and_then(Failure::remedy);
+    let (report, exit) = report(error, in_json);
+    eprintln!("{report}");
+    ExitCode::from(exit)
+}
+
+fn report(error: &anyhow::Error, in_json: bool) -> (String, u8) {
+    let code = error.downcast_ref::<AdminError>().map(|error| error.code);
+    let exit = code.map_or(EXIT_OTHER, exit_code);
+    let remedy = code.and_then(remedy);
     let message = format!("{error:#}");
     if in_json {
-        eprintln!("{}", in_one_line(&message, remedy, code));
-    } else {
-        eprintln!("hedgerow: {message}");
-        if let Some(remedy) = remedy {
-            eprintln!("  {remedy}");
-        }
+        return (json_line(&message, remedy, code, exit), exit);
     }
-    ExitCode::from(code)
+    // Our own errors may have several lines; one from the cluster has one, and may quote users.
+    let lines: Vec<String> = match code {
+        Some(_) => vec![printable(&message)],
+        None => message.lines().map(printable).collect(),
+    };
+    let remedy = remedy.map(|remedy| format!("\n  {remedy}"));
+    let text = format!(
+        "hedgerow: {}{}",
+        lines.join("\n"),
+        remedy.unwrap_or_default()
+    );
+    (text, exit)
 }
 
-/// The error as scripts read it.
-pub(crate) fn in_one_line(message: &str, remedy: Option<&str>, code: u8) -> Value {
-    let mut error = json!({ "message": message, "exit_code": code });
+/// An error as one line of JSON.
+pub(crate) fn json_line(
+    message: &str,
+    remedy: Option<&str>,
+    code: Option<ErrorCode>,
+    exit: u8,
+) -> String {
+    let mut error = json!({ "message": message, "exit_code": exit });
     if let Some(remedy) = remedy {
         error["remedy"] = remedy.into();
     }
-    json!({ "schema_version": 1, "error": error })
+    if let Some(code) = code {
+        error["code"] = json!(code);
+    }
+    render::json(&json!({ "error": error }))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use serde_json::Value;
 
     use super::*;
 
+    fn in_json(error: &anyhow::Error) -> Value {
+        serde_json::from_str(&report(error, true).0).unwrap()
+    }
+
     #[test]
-    fn every_kind_has_a_code_of_its_own_and_scripts_can_read_it() {
-        let text = || String::from("why");
-        let kinds = [
-            Failure::Refused(text()),
-            Failure::Unreachable(text()),
-            Failure::TryAgain(text()),
-            Failure::Unknown(text()),
-        ];
-        let codes: BTreeSet<u8> = kinds.iter().map(Failure::exit_code).collect();
-        assert_eq!(codes, [1, 69, 75, 76].into());
-        let unknown = &kinds[3];
-        let line = in_one_line(&unknown.to_string(), unknown.remedy(), unknown.exit_code());
-        assert_eq!(line["schema_version"], 1);
-        assert_eq!(line["error"]["exit_code"], 76);
+    fn scripts_can_tell_the_kinds_of_failure_apart() {
+        for (code, name, exit) in [
+            (ErrorCode::NotFound, "not_found", 1),
+            (ErrorCode::Unreachable, "unreachable", 69),
+            (ErrorCode::Unavailable, "unavailable", 75),
+            (ErrorCode::UnknownOutcome, "unknown_outcome", 76),
+        ] {
+            let error = AdminError::new(code, "why").into();
+            assert_eq!(report(&error, false).1, exit);
+            let line = in_json(&error);
+            assert_eq!(line["schema_version"], 1);
+            assert_eq!(line["error"]["code"], name);
+            assert_eq!(line["error"]["exit_code"], exit);
+        }
+        let line = in_json(&AdminError::new(ErrorCode::UnknownOutcome, "why").into());
         assert_eq!(line["error"]["message"], "the outcome is unknown: why");
         let remedy = line["error"]["remedy"].as_str().unwrap();
         assert!(remedy.contains("disk list"), "{remedy}");
-        let plain = in_one_line("x", None, 1);
-        assert!(plain["error"].get("remedy").is_none());
+        let other = in_json(&anyhow::anyhow!("x"));
+        assert_eq!(other["error"], json!({ "message": "x", "exit_code": 1 }));
+    }
+
+    #[test]
+    fn a_message_from_the_cluster_stays_one_line() {
+        let error = AdminError::new(ErrorCode::Invalid, "a\n\u{1b}b").into();
+        assert_eq!(report(&error, false).0, r"hedgerow: a\n\u{1b}b");
     }
 }

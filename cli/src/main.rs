@@ -5,17 +5,22 @@
     reason = "this crate is not simulated, and every `select` of it is `biased`"
 )]
 
-mod admin_client;
 mod bench_proxy;
 mod client;
+mod cluster;
 mod config_file;
+mod confirm;
 mod dev;
+mod disk;
 mod failure;
 mod jepsen;
 mod node_command;
 mod out;
 mod production;
 mod progress;
+#[cfg(test)]
+mod reference;
+mod render;
 mod shard;
 mod status;
 #[cfg(feature = "testing")]
@@ -27,14 +32,14 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand, ValueEnum};
 use hedgerow_env::Level;
 
-use crate::client::{ClientOptions, DiskCommand};
+use crate::client::{ClientOptions, Session};
 use crate::production::{Logging, abort_on_panic, client_env};
 
 /// A storage cluster that lives in its own simulator.
 #[derive(Parser, Debug)]
 #[command(name = "hedgerow", version, propagate_version = true)]
 struct CommandLine {
-    /// How much to log to standard error
+    /// The lowest level that is logged to standard error
     #[arg(
         long,
         global = true,
@@ -57,47 +62,54 @@ enum LogLevel {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Start a three-node cluster on this machine and export a disk over iSCSI
+    /// Start a three-node cluster on this machine and export a disk over iSCSI and NBD
     Dev(dev::DevOptions),
     /// Run one node
     Node {
-        /// Its configuration (docs/operations/configuration.md)
+        /// The configuration file (docs/operations/configuration.md)
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// Tell in JSON what can be used, and errors
+        /// Print endpoints and errors as JSON
         #[arg(long)]
         json: bool,
     },
-    /// Create, list, show, resize and delete virtual disks
+    /// Create, inspect, change and delete virtual disks
     Disk {
         #[command(flatten)]
         options: ClientOptions,
         #[command(subcommand)]
-        command: DiskCommand,
+        command: disk::DiskCommand,
     },
-    /// Show the state of the cluster
+    /// Show the cluster's health, nodes and space
     Status {
         #[command(flatten)]
         options: ClientOptions,
     },
-    /// Move the data off a node, or take that back
+    /// Move all data off a node
     Drain {
         #[command(flatten)]
         options: ClientOptions,
-        /// The node's name, or its id
+        /// The node's name or id
         node: String,
-        /// It takes data again
+        /// Stop draining, so that the node takes data again
         #[arg(long)]
         undo: bool,
     },
-    /// List shards, or split one
+    /// Upgrade the cluster's feature level
+    Cluster {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: cluster::ClusterCommand,
+    },
+    /// List or split metadata shards
     Shard {
         #[command(flatten)]
         options: ClientOptions,
         #[command(subcommand)]
         command: shard::ShardCommand,
     },
-    /// Check histories of concurrent operations
+    /// Test a cluster under faults, and check histories of concurrent operations
     Jepsen {
         #[command(subcommand)]
         command: jepsen::JepsenCommand,
@@ -105,7 +117,7 @@ enum Command {
 }
 
 impl Command {
-    /// Whether a script reads what is said.
+    /// Whether errors are printed as JSON.
     fn is_for_scripts(&self) -> bool {
         match self {
             Self::Dev(options) => options.json,
@@ -113,6 +125,7 @@ impl Command {
             Self::Disk { options, .. }
             | Self::Status { options }
             | Self::Drain { options, .. }
+            | Self::Cluster { options, .. }
             | Self::Shard { options, .. } => options.json,
             Self::Jepsen { .. } => false,
         }
@@ -122,7 +135,7 @@ impl Command {
 /// The command line is wrong.
 const EXIT_USAGE: u8 = 2;
 
-/// Reads the command line. What is wrong with it is told as everything else is.
+/// Parses the command line. With `--json`, a usage error is JSON like any other error.
 fn parsed() -> Result<CommandLine, ExitCode> {
     let error = match CommandLine::try_parse() {
         Ok(line) => return Ok(line),
@@ -137,7 +150,7 @@ fn parsed() -> Result<CommandLine, ExitCode> {
         let remedy = Some(rest.join(" ")).filter(|rest| !rest.is_empty());
         eprintln!(
             "{}",
-            failure::in_one_line(message, remedy.as_deref(), EXIT_USAGE)
+            failure::json_line(message, remedy.as_deref(), None, EXIT_USAGE)
         );
         return Err(ExitCode::from(EXIT_USAGE));
     }
@@ -182,21 +195,19 @@ fn main() -> ExitCode {
 }
 
 async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
+    let open = |options| Session::open(client_env(logging), options);
     match command {
         Command::Dev(options) => dev::run(options, logging).await,
         Command::Node { config, json } => node_command::run(&config, json, logging).await,
-        Command::Disk { options, command } => {
-            client::disk(client_env(logging), &options, command).await
-        }
+        Command::Disk { options, command } => disk::run(&open(options)?, command).await,
+        Command::Status { options } => status::run(&open(options)?).await,
         Command::Drain {
             options,
             node,
             undo,
-        } => client::drain(client_env(logging), &options, node, !undo).await,
-        Command::Shard { options, command } => {
-            shard::shard(client_env(logging), &options, command).await
-        }
-        Command::Status { options } => status::status(client_env(logging), &options).await,
+        } => status::drain(&open(options)?, &node, !undo).await,
+        Command::Cluster { options, command } => cluster::run(&open(options)?, command).await,
+        Command::Shard { options, command } => shard::run(&open(options)?, command).await,
         Command::Jepsen { .. } => unreachable!("answered before the runtime was built"),
     }
 }

@@ -1,8 +1,8 @@
-//! Standard output of every command, for readers that may leave early (`hedgerow status | head`).
+//! Standard output of every command, for readers that may exit early (`hedgerow status | head`).
 //!
-//! Invariants: a closed pipe ends a command quietly with the code of SIGPIPE, which is no success:
-//! what was to be said was not all said; no other failure to write is hidden.
-//! Does not: buffer beyond a call.
+//! Invariants: a closed pipe ends a command quietly with the exit code of SIGPIPE, since its output
+//! is incomplete; every other write error is reported.
+//! Does not: buffer across calls.
 
 use std::io::Write as _;
 use std::process;

@@ -1,84 +1,117 @@
-//! A line on standard error while something takes longer than a second, for people at a terminal.
+//! A progress line on standard error, for work that takes longer than a second.
 //!
-//! Invariants: nothing is written unless standard error is a terminal; the line is wiped before
-//! anything else is said; failing to write it changes nothing.
-//! Does not: know how long something will take.
+//! Invariants: nothing is written unless standard error is a terminal; the line is cleared when the
+//! work ends or is dropped.
+//! Does not: estimate how long the work will take.
 
-use std::io::{IsTerminal as _, Write};
 use std::pin::pin;
 use std::time::Duration;
 
 use hedgerow_env::Env;
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 
-/// What is quicker needs no line; the line's seconds are renewed as often.
-const PAUSE: Duration = Duration::from_secs(1);
-/// Back to the line's start, and wipes it.
-const WIPE: &str = "\r\u{1b}[K";
+use crate::render::printable;
 
-/// Awaits `work`, saying on a terminal what is being done and for how long.
+/// Quicker work gets no line, and the line is redrawn this often.
+const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Awaits `work`. A terminal shows what is being done, and for how long.
 pub(crate) async fn shown<T>(
     env: &Env,
     what: impl Fn() -> String,
     work: impl Future<Output = T>,
 ) -> T {
-    let mut stderr = std::io::stderr();
-    if stderr.is_terminal() {
-        said(env, what, work, &mut stderr).await
-    } else {
-        work.await
-    }
+    // This target draws nothing unless it is a terminal.
+    drawn(env, what, work, ProgressDrawTarget::stderr()).await
 }
 
-async fn said<T>(
+async fn drawn<T>(
     env: &Env,
     what: impl Fn() -> String,
     work: impl Future<Output = T>,
-    out: &mut impl Write,
+    target: ProgressDrawTarget,
 ) -> T {
     let mut work = pin!(work);
     let began = env.now();
-    let mut is_shown = false;
+    if let Ok(value) = env.timeout(REDRAW_INTERVAL, work.as_mut()).await {
+        return value;
+    }
+    let style = ProgressStyle::with_template("{msg}").expect("the template is valid");
+    let line = ProgressBar::with_draw_target(None, target)
+        .with_style(style)
+        .with_finish(ProgressFinish::AndClear);
     loop {
-        if let Ok(value) = env.timeout(PAUSE, work.as_mut()).await {
-            if is_shown {
-                drop(write!(out, "{WIPE}").and_then(|()| out.flush()));
-            }
+        let seconds = env.now().since(began).as_secs();
+        line.set_message(format!("{} ({seconds} s)", printable(&what())));
+        if let Ok(value) = env.timeout(REDRAW_INTERVAL, work.as_mut()).await {
             return value;
         }
-        let seconds = env.now().since(began).as_secs();
-        let line = write!(out, "{WIPE}{} ({seconds} s)", what());
-        drop(line.and_then(|()| out.flush()));
-        is_shown = true;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io;
     use std::sync::{Arc, Mutex};
     use std::task::Poll;
 
     use hedgerow_env::Level;
+    use indicatif::TermLike;
 
     use super::*;
     use crate::production::{Logging, client_env};
 
-    /// What was written, seen by the work that is being waited for.
-    #[derive(Clone, Default)]
-    struct Screen(Arc<Mutex<Vec<u8>>>);
+    /// A terminal of one line; `None` until something is drawn.
+    #[derive(Debug, Clone, Default)]
+    struct Screen(Arc<Mutex<Option<String>>>);
 
     impl Screen {
-        fn text(&self) -> String {
-            String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
+        fn text(&self) -> Option<String> {
+            self.0.lock().unwrap().clone()
+        }
+
+        fn target(&self) -> ProgressDrawTarget {
+            ProgressDrawTarget::term_like(Box::new(self.clone()))
         }
     }
 
-    impl Write for Screen {
-        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            self.0.lock().unwrap().extend_from_slice(bytes);
-            Ok(bytes.len())
+    impl TermLike for Screen {
+        fn width(&self) -> u16 {
+            80
         }
 
-        fn flush(&mut self) -> std::io::Result<()> {
+        fn move_cursor_up(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn move_cursor_down(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn move_cursor_right(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn move_cursor_left(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn write_line(&self, text: &str) -> io::Result<()> {
+            self.write_str(text)
+        }
+
+        fn write_str(&self, text: &str) -> io::Result<()> {
+            let mut line = self.0.lock().unwrap();
+            line.get_or_insert_default().push_str(text);
+            Ok(())
+        }
+
+        fn clear_line(&self) -> io::Result<()> {
+            *self.0.lock().unwrap() = Some(String::new());
+            Ok(())
+        }
+
+        fn flush(&self) -> io::Result<()> {
             Ok(())
         }
     }
@@ -90,28 +123,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_takes_its_time_is_said_and_wiped() {
+    async fn slow_work_gets_a_line_that_is_cleared_afterwards() {
         let screen = Screen::default();
-        let seen = screen.clone();
-        // Done once the line is there: however slow the machine is, it is seen.
-        let work = std::future::poll_fn(move |_| {
-            if seen.text().contains("deleting the disk (") {
-                Poll::Ready(7)
-            } else {
-                Poll::Pending
-            }
+        // Done once the line is there, however slow the machine is.
+        let work = std::future::poll_fn(|_| match screen.text() {
+            Some(text) if text.contains("deleting the disk (") => Poll::Ready(7),
+            _ => Poll::Pending,
         });
         let what = || String::from("deleting the disk");
-        let answer = said(&env(), what, work, &mut screen.clone()).await;
-        assert_eq!(answer, 7);
-        assert!(screen.text().ends_with(WIPE), "{:?}", screen.text());
+        let answer = drawn(&env(), what, work, screen.target()).await;
+        assert_eq!((answer, screen.text()), (7, Some(String::new())));
     }
 
     #[tokio::test]
-    async fn what_is_quick_says_nothing() {
+    async fn quick_work_draws_nothing() {
         let screen = Screen::default();
-        let work = std::future::ready(7);
-        let answer = said(&env(), String::new, work, &mut screen.clone()).await;
-        assert_eq!((answer, screen.text()), (7, String::new()));
+        let answer = drawn(&env(), String::new, async { 7 }, screen.target()).await;
+        assert_eq!((answer, screen.text()), (7, None));
     }
 }

@@ -1,203 +1,192 @@
-//! The command `status`.
+//! The commands `hedgerow status` and `hedgerow drain`.
 //!
-//! Invariant: a sum from which somebody is missing says who.
+//! Invariant: a total that lacks some node or shard names it.
 
-use anyhow::bail;
-use hedgerow_env::{ByteCount, Env, NodeId};
-use hedgerow_protocol::{AdminReply, AdminRequest, FullStatus, NodeState};
-use serde_json::{Value, json};
+use hedgerow_admin::{ClusterStatus, Node, Pool};
+use hedgerow_env::ByteCount;
+use serde_json::json;
 
-use crate::admin_client::ask;
-use crate::client::{ClientOptions, print_json};
+use crate::client::Session;
 use crate::out::say;
-use crate::shard::{split_json, split_text};
+use crate::render::Column::{Left, Right};
+use crate::render::{self, printable, size, word};
+use crate::shard::split_text;
 
 /// Runs `hedgerow status`.
-pub(crate) async fn status(env: Env, options: &ClientOptions) -> anyhow::Result<()> {
-    let request = AdminRequest::StatusInFull;
-    let AdminReply::StatusInFull(status) = ask(&env, options, &request).await? else {
-        bail!("unexpected answer");
-    };
-    let AdminReply::Split(split) = ask(&env, options, &AdminRequest::ShowSplit).await? else {
-        bail!("unexpected answer");
-    };
-    if options.json {
-        let mut told = status_json(&status);
-        told["split"] = split_json(split.as_ref());
-        print_json(&told);
+pub(crate) async fn run(session: &Session) -> anyhow::Result<()> {
+    let status = session.client.status();
+    let status = session.wait("reading the status", status).await?;
+    if session.options.json {
+        say!("{}", render::json(&status));
     } else {
-        print_status(&status);
-        if let Some(split) = split {
-            say!("{}", split_text(&split));
-        }
+        say!("{}", text(&status));
     }
     Ok(())
 }
 
-fn node_state(state: NodeState) -> &'static str {
-    match state {
-        NodeState::Up => "up",
-        NodeState::Down => "down",
-        NodeState::Draining => "draining",
+/// Runs `hedgerow drain`.
+pub(crate) async fn drain(session: &Session, node: &str, draining: bool) -> anyhow::Result<()> {
+    let request = session.client.set_draining(node, draining);
+    session.wait("changing the node's state", request).await?;
+    if session.options.json {
+        say!("{}", render::json(&json!({})));
+    } else if draining {
+        say!("draining; `hedgerow status` tells what is left");
+    } else {
+        say!("done");
     }
+    Ok(())
 }
 
-/// A node's name; its number when it is not listed.
-fn name_of(status: &FullStatus, node: NodeId) -> String {
-    let mut nodes = status.view.nodes.iter();
-    let listed = nodes.find(|listed| listed.node == node);
-    listed.map_or_else(|| format!("{:016x}", node.0), |listed| listed.name.clone())
-}
-
-fn status_json(status: &FullStatus) -> Value {
-    let view = &status.view;
-    let nodes: Vec<Value> = view
-        .nodes
-        .iter()
-        .map(|node| {
-            json!({
-                "id": format!("{:016x}", node.node.0),
-                "name": node.name,
-                "state": node_state(node.state),
-                "reason": node.reason,
-                "roles": node.roles.names(),
-                "address": node.address,
-                "data_centre": node.location.data_centre,
-                "rack": node.location.rack,
-            })
-        })
-        .collect();
-    let name = |node: &NodeId| name_of(status, *node);
-    let shards: Vec<Value> = status
-        .shards
-        .iter()
-        .map(|shard| {
-            json!({
-                "shard": shard.shard.0,
-                "leader": shard.leader.as_ref().map(name),
-                "members": shard.members.iter().map(name).collect::<Vec<_>>(),
-                "containers": shard.containers,
-            })
-        })
-        .collect();
-    json!({
-        "schema_version": 1,
-        "cluster": view.cluster,
-        "nodes": nodes,
-        "disks": view.disks,
-        "under_replicated_bytes": view.under_replicated_bytes,
-        "damaged": view.damaged,
-        "silent_nodes": status.silent_nodes,
-        "silent_groups": view.silent_groups,
-        "shards": shards,
-    })
-}
-
-fn print_status(status: &FullStatus) {
-    say!("{}", sums(status));
-    say!(
-        "{:<16} {:<9} {:<22} {:<22} LOCATION",
-        "NODE",
-        "STATE",
-        "ADDRESS",
-        "ROLES"
-    );
-    for node in &status.view.nodes {
-        say!(
-            "{:<16} {:<9} {:<22} {:<22} {}/{}{}",
-            node.name,
-            node_state(node.state),
-            node.address,
-            node.roles.names().join("+"),
-            node.location.data_centre,
-            node.location.rack,
-            if node.reason.is_empty() {
-                String::new()
-            } else {
-                format!("  ({})", node.reason)
-            },
-        );
+fn text(status: &ClusterStatus) -> String {
+    let (nodes, pools) = (nodes(&status.nodes), pools(&status.pools));
+    let mut text = format!("{}\n\n{nodes}\n\n{pools}", totals(status));
+    if let Some(split) = status.split {
+        text.push_str(&format!("\n\n{}", split_text(split)));
     }
+    if !status.warnings.is_empty() {
+        text.push_str(&format!("\n{}", render::warnings(&status.warnings)));
+    }
+    text
 }
 
-/// The sums, and who is missing from them.
-fn sums(status: &FullStatus) -> String {
-    let view = &status.view;
-    let mut text = format!(
-        "cluster           {}\ndisks             {}\nunder-replicated  {}\ndamaged copies    {}\n",
-        view.cluster,
-        view.disks,
-        ByteCount(view.under_replicated_bytes),
-        view.damaged
-    );
-    if !view.silent_groups.is_empty() {
+fn percent(percent: Option<u8>) -> String {
+    percent.map_or_else(|| "-".into(), |percent| format!("{percent}%"))
+}
+
+/// The totals, and who is missing from them.
+fn totals(status: &ClusterStatus) -> String {
+    let mut used = size(status.used_bytes);
+    if let Some(share) = status.used_percent {
+        used.push_str(&format!(" ({share}%)"));
+    }
+    let mut text = render::fields([
+        ("cluster", status.cluster.clone()),
+        ("disks", status.disks.to_string()),
+        (
+            "under-replicated",
+            size(Some(status.under_replicated_bytes)),
+        ),
+        ("damaged copies", status.damaged.to_string()),
+        ("health", word(status.health)),
+        ("capacity", ByteCount(status.capacity_bytes).to_string()),
+        ("used", used),
+        ("available", size(status.available_bytes)),
+    ]);
+    if !status.silent_groups.is_empty() {
         text.push_str(&format!(
-            "no leader answered for shards {:?}: the bytes above lack theirs\n",
-            view.silent_groups
+            "\nno leader answered for shards {:?}: the bytes above lack theirs",
+            status.silent_groups
         ));
     }
     if !status.silent_nodes.is_empty() {
         text.push_str(&format!(
-            "no answer from {}: the damaged copies above lack theirs\n",
-            status.silent_nodes.join(", ")
+            "\nno answer from {}: the damaged copies above lack theirs",
+            printable(&status.silent_nodes.join(", "))
         ));
     }
     text
 }
 
+fn nodes(nodes: &[Node]) -> String {
+    let columns = [
+        Left("NODE", 16),
+        Left("STATE", 9),
+        Left("ADDRESS", 22),
+        Left("ROLES", 22),
+        Left("LOCATION", 0),
+    ];
+    let row = |node: &Node| {
+        let mut location = format!("{}/{}", node.data_centre, node.rack);
+        if !node.reason.is_empty() {
+            location.push_str(&format!("  ({})", node.reason));
+        }
+        [
+            node.name.clone(),
+            word(node.state),
+            node.address.clone(),
+            node.roles.join("+"),
+            location,
+        ]
+    };
+    render::table(columns, nodes.iter().map(row))
+}
+
+/// A row starts with the pool, so that a script which looks for a node's row finds only one.
+fn pools(pools: &[Pool]) -> String {
+    let columns = [
+        Left("POOL", 16),
+        Left("NODE", 9),
+        Left("STATE", 7),
+        Right("CAPACITY", 10),
+        Right("USED", 10),
+        Right("AVAILABLE", 10),
+        Right("USE%", 5),
+    ];
+    let row = |pool: &Pool| {
+        [
+            pool.label().to_owned(),
+            pool.node.clone(),
+            word(pool.state),
+            ByteCount(pool.capacity_bytes).to_string(),
+            size(pool.used_bytes),
+            size(pool.available_bytes),
+            percent(pool.used_percent),
+        ]
+    };
+    render::table(columns, pools.iter().map(row))
+}
+
 #[cfg(test)]
 mod tests {
-    use hedgerow_env::GroupId;
-    use hedgerow_protocol::{Location, NodeRecord, Roles, ShardView, StatusView};
+    use hedgerow_env::{NodeId, StoreId};
+    use hedgerow_protocol::{
+        ClusterReport, FullStatus, Location, NodeRecord, NodeState, Residence, Roles, StatusView,
+        StoreRecord,
+    };
 
     use super::*;
 
-    fn status() -> FullStatus {
-        let node = |number: u64| NodeRecord {
-            node: NodeId(number),
-            name: format!("node-{number}"),
-            address: String::new(),
+    #[test]
+    fn what_a_silent_node_leaves_unknown_is_named_and_never_zero() {
+        let node = NodeRecord {
+            node: NodeId(2),
+            name: "node-2".into(),
+            address: "10.0.0.2:7100".into(),
             roles: Roles::ALL,
             location: Location::default(),
-            stores: Vec::new(),
-            state: NodeState::Up,
-            reason: String::new(),
-        };
-        FullStatus {
-            view: StatusView {
-                cluster: "c1".into(),
-                nodes: vec![node(1), node(2)],
-                disks: 1,
-                under_replicated_bytes: 0,
-                damaged: 0,
-                silent_groups: Vec::new(),
-            },
-            silent_nodes: Vec::new(),
-            shards: vec![ShardView {
-                shard: GroupId(3),
-                leader: Some(NodeId(2)),
-                members: vec![NodeId(1), NodeId(2), NodeId(9)],
-                containers: Some(4),
+            stores: vec![StoreRecord {
+                store: StoreId(20),
+                capacity_bytes: 1 << 30,
+                residence: Residence::Hdd,
+                system: true,
             }],
+            state: NodeState::Down,
+            reason: "no heartbeat".into(),
+        };
+        let status = FullStatus {
+            view: StatusView {
+                nodes: vec![node],
+                ..StatusView::default()
+            },
+            silent_nodes: vec!["node-2".into()],
+            shards: Vec::new(),
+        };
+        let report = ClusterReport {
+            status,
+            pools: Vec::new(),
+            replication_factors: Vec::new(),
+            extensions: Default::default(),
+        };
+        let text = text(&report.into());
+        for line in [
+            "used              unknown",
+            "no answer from node-2: the damaged copies above lack theirs",
+            "node-2           down      10.0.0.2:7100          pages+hblock+proxy     /  (no heartbeat)",
+            "0000000000000014 node-2    unknown      1 GiB    unknown    unknown     -",
+            "warning: node node-2 is down",
+        ] {
+            assert!(text.lines().any(|shown| shown == line), "{line}\n{text}");
         }
-    }
-
-    #[test]
-    fn a_sum_that_lacks_a_node_says_so() {
-        let mut status = status();
-        assert!(!sums(&status).contains("no answer"));
-        assert_eq!(status_json(&status)["silent_nodes"], json!([]));
-        status.silent_nodes = vec!["node-2".into()];
-        let text = sums(&status);
-        assert!(text.contains("no answer from node-2"), "{text}");
-        assert_eq!(status_json(&status)["silent_nodes"], json!(["node-2"]));
-    }
-
-    #[test]
-    fn shards_name_their_leader_and_members() {
-        let shards = status_json(&status())["shards"].take();
-        let members = ["node-1", "node-2", "0000000000000009"];
-        let shard = json!({"shard": 3, "leader": "node-2", "members": members, "containers": 4});
-        assert_eq!(shards, json!([shard]));
     }
 }

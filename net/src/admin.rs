@@ -1,6 +1,7 @@
-//! Asking a node as an administrator does, from outside the cluster: the command line and tests.
+//! Sends one admin request to one node, from outside the cluster.
 //!
-//! Does not: try again, or choose a node; the caller knows whether asking twice is harmless.
+//! Invariant: a request goes only over a connection whose protocol version knows it.
+//! Does not: retry or choose a node. `hedgerow_admin::AdminClient` does both on top of this.
 
 use std::time::Duration;
 
@@ -8,10 +9,12 @@ use bytes::Bytes;
 use hedgerow_env::{Env, NodeId};
 use hedgerow_protocol::{AdminReply, AdminRequest, CodecError, SERVICE_ADMIN, decode, encode};
 
-use crate::{CallError, Identity, Message, NetError, Peer, RoleSet, Rpc, RpcConfig, ServiceId};
+use crate::{
+    CallError, CallOptions, Identity, Message, NetError, Peer, RoleSet, Rpc, RpcConfig, ServiceId,
+};
 
-/// A node answers sooner, if only that it is still at work: it asks groups for 5 s at a time, and a
-/// work for 8 s.
+/// A node answers sooner, if only to say that it is still working: it waits 5 s for a group, and 8 s
+/// for a long operation.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// There was no answer; unless the node was unreachable, the outcome is unknown.
@@ -48,6 +51,10 @@ pub async fn ask(rpc: &Rpc, address: &str, request: &AdminRequest) -> Result<Adm
     let message = Message::new(encode(request), Bytes::new());
     let peer = Peer::anyone_at(address.to_owned());
     let service = ServiceId(SERVICE_ADMIN);
-    let message = rpc.call(&peer, service, message, REQUEST_TIMEOUT).await?;
+    let options = CallOptions {
+        least_version: request.since_version(),
+        ..CallOptions::within(REQUEST_TIMEOUT)
+    };
+    let message = rpc.call_with(&peer, service, message, options).await?;
     Ok(decode::<AdminReply>(&message.head)?)
 }

@@ -1,1 +1,36 @@
 //! The typed admin client that the CLI and other front ends share.
+//!
+//! [`AdminClient`] sends an operator's requests to any node of a cluster and fails over between
+//! nodes. Its results are structs whose serde form is the JSON of `hedgerow --json`, and its errors
+//! carry an [`ErrorCode`].
+//!
+//! Invariants: JSON keys are added, never renamed or removed; a figure that is not known is `None`,
+//! never 0; a time-out is never reported as "did not happen".
+//! Does not: print, prompt, or parse what people type.
+
+mod client;
+mod disk;
+mod error;
+mod failover;
+mod health;
+mod shard;
+mod status;
+#[cfg(test)]
+mod tests;
+mod upgrade;
+
+pub use client::AdminClient;
+pub use disk::{ConnectedClient, Disk, DiskDetails, NewDisk};
+pub use error::{AdminError, ErrorCode};
+pub use health::{Health, USED_PERCENT_WARNING};
+pub use shard::{Shard, ShardSummary, Shards, Split, SplitStage};
+pub use status::{ClusterStatus, Node, Pool, PoolState};
+pub use upgrade::{FeatureLevels, NodeLevel};
+
+/// The `schema_version` of every JSON document.
+pub const SCHEMA_VERSION: u32 = 1;
+
+/// A node's id as JSON shows it, and as `hedgerow drain` takes it.
+fn node_id(node: hedgerow_env::NodeId) -> String {
+    format!("{:016x}", node.0)
+}

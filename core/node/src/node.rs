@@ -19,6 +19,7 @@ use hedgerow_proxy::Proxy;
 use tokio::sync::Notify;
 
 use crate::admin::endpoint::{AdminEndpoint, AdminState};
+use crate::admin::pools;
 use crate::bootstrap;
 use crate::config::NodeConfig;
 use crate::error::{self, NodeError, RolesError};
@@ -118,6 +119,7 @@ impl Node {
             env: inner.env.clone(),
             record: inner.own.clone(),
             stores: Arc::clone(&inner.stores),
+            pools: inner.config.pools.clone(),
             directory: Arc::clone(inner.groups.directory()),
             groups: inner.groups.clone(),
             running: Arc::clone(&inner.running),
@@ -132,6 +134,8 @@ impl Node {
             .serve(ServiceId(SERVICE_ADMIN), Arc::new(admin_state));
         let waiting = Arc::clone(&inner.admin_state).warn_while_closed();
         inner.env.spawn("waiting", waiting);
+        let check = pools::warn_if_oversized(inner.env.clone(), inner.config.pools.clone());
+        inner.env.spawn("pool-sizes", check);
     }
 
     fn spawn_main(&self, recoveries: Vec<Recovery>) {

@@ -8,7 +8,9 @@ use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode
 use hedgerow_protocol::{NodeRecord, NodeReply, NodeRequest, ShardTable, decode, encode};
 use tokio::sync::Notify;
 
+use crate::admin::pools;
 use crate::bootstrap::accept_claim;
+use crate::config::PoolConfig;
 use crate::error;
 use crate::roles::Running;
 use crate::stores::Stores;
@@ -18,6 +20,8 @@ pub(crate) struct NodeService {
     pub(crate) env: Env,
     pub(crate) record: NodeRecord,
     pub(crate) stores: Arc<Stores>,
+    /// The configured pools, including any that could not be opened.
+    pub(crate) pools: Vec<PoolConfig>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) groups: GroupClient,
     pub(crate) running: Arc<Running>,
@@ -105,6 +109,10 @@ impl NodeService {
                 self.running.refresh_exports().await;
                 NodeReply::Exports(self.running.exports())
             }
+            NodeRequest::Pools => {
+                NodeReply::Pools(pools::report(&self.env, &self.pools, &self.stores.all).await)
+            }
+            NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
         }
     }

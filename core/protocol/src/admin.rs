@@ -4,7 +4,10 @@ use hedgerow_env::{Generation, GroupId, MapEpoch, NodeId, VirtualDiskId};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
-use crate::{DiskRecord, NodeRecord, Policy, ShardRange};
+use crate::{
+    ClusterReport, DiskRecord, DiskReport, Extensions, LevelReport, NodeRecord, Policy,
+    RefusalKind, ShardRange, encode,
+};
 
 /// A request of an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +84,121 @@ pub enum AdminRequest {
         /// The epoch of the table that the requester saw.
         epoch: MapEpoch,
     },
+    /// Any other request, to be refused with [`AdminReply::RefusedWithCode`] instead of
+    /// [`AdminReply::Refused`]. This and all later requests need protocol version 4.
+    WithErrorCodes {
+        /// The request, encoded: a recursive type would let a peer overflow the decoder's stack.
+        request: Vec<u8>,
+    },
+    /// As [`AdminRequest::CreateDisk`], with options; answered [`AdminReply::DiskReport`].
+    CreateDiskWithOptions {
+        /// Drawn by the requester; makes a retry idempotent.
+        nonce: u64,
+        /// Its name.
+        name: String,
+        /// Its size in bytes.
+        size_bytes: u64,
+        /// Its policy.
+        policy: Policy,
+        /// For people.
+        description: String,
+        /// Whether it refuses deletion and shrinking. Needs feature level 2.
+        protected: bool,
+        /// Later fields; none is defined.
+        extensions: Extensions,
+    },
+    /// One disk with its options, usage and clients.
+    ReportDisk {
+        /// Its name.
+        name: String,
+    },
+    /// Every disk with its options, usage and clients.
+    ReportDisks,
+    /// The state of the cluster, with the space of every pool.
+    ReportCluster,
+    /// Change a disk's options, unless they have changed since the requester read them.
+    SetDiskOptions {
+        /// The disk.
+        disk: VirtualDiskId,
+        /// The revision that the requester saw in a [`DiskReport`].
+        revision: u64,
+        /// Whether it refuses deletion and shrinking; `None` keeps the setting.
+        protected: Option<bool>,
+        /// Later fields; none is defined.
+        extensions: Extensions,
+    },
+    /// Let clients of a deleted disk use the disk that has its name now.
+    AdmitClients {
+        /// The present disk.
+        disk: VirtualDiskId,
+        /// The clients; `None` for all that it refuses.
+        clients: Option<Vec<String>>,
+    },
+    /// The feature levels of the cluster and of each node.
+    ReportLevels,
+    /// Commit the cluster to a feature level, if every node supports it. Idempotent.
+    Finalise {
+        /// The level.
+        level: u16,
+        /// Do not wait for nodes that are marked down.
+        ignore_down: bool,
+    },
+}
+
+impl AdminRequest {
+    /// The protocol version that brought this request: older nodes cannot decode it.
+    #[must_use]
+    pub const fn since_version(&self) -> u16 {
+        match self {
+            Self::CreateDisk { .. }
+            | Self::ListDisks
+            | Self::ShowDisk { .. }
+            | Self::ResizeDisk { .. }
+            | Self::DeleteDisk { .. }
+            | Self::Status
+            | Self::ResizeSeenDisk { .. }
+            | Self::DeleteDiskById { .. }
+            | Self::StatusInFull
+            | Self::SetDraining { .. }
+            | Self::ListShards
+            | Self::ShowSplit
+            | Self::SplitShard { .. } => 1,
+            Self::WithErrorCodes { .. }
+            | Self::CreateDiskWithOptions { .. }
+            | Self::ReportDisk { .. }
+            | Self::ReportDisks
+            | Self::ReportCluster
+            | Self::SetDiskOptions { .. }
+            | Self::AdmitClients { .. }
+            | Self::ReportLevels
+            | Self::Finalise { .. } => 4,
+        }
+    }
+
+    /// Whether it certainly changes nothing.
+    #[must_use]
+    pub const fn is_read_only(&self) -> bool {
+        matches!(
+            self,
+            Self::ListDisks
+                | Self::ShowDisk { .. }
+                | Self::Status
+                | Self::StatusInFull
+                | Self::ListShards
+                | Self::ShowSplit
+                | Self::ReportDisk { .. }
+                | Self::ReportDisks
+                | Self::ReportCluster
+                | Self::ReportLevels
+        )
+    }
+
+    /// This request inside [`AdminRequest::WithErrorCodes`].
+    #[must_use]
+    pub fn with_error_codes(&self) -> Self {
+        let request = encode(self).to_vec();
+        Self::WithErrorCodes { request }
+    }
 }
 
 /// A disk with what this cluster exports of it.
@@ -194,6 +312,21 @@ pub enum AdminReply {
     Splitting(SplitView),
     /// To `ShowSplit`.
     Split(Option<SplitView>),
+    /// To `WithErrorCodes`, in place of `Refused`: nothing was changed.
+    RefusedWithCode {
+        /// Why, for programs.
+        kind: RefusalKind,
+        /// Why, for people.
+        message: String,
+    },
+    /// To `ReportDisk`, `CreateDiskWithOptions`, `SetDiskOptions` and `AdmitClients`.
+    DiskReport(Box<DiskReport>),
+    /// To `ReportDisks`, by name.
+    DiskReports(Vec<DiskReport>),
+    /// To `ReportCluster`.
+    ClusterReport(ClusterReport),
+    /// To `ReportLevels` and `Finalise`.
+    LevelReport(LevelReport),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

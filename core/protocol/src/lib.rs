@@ -5,6 +5,7 @@
 //! Does not: decide anything, or perform I/O.
 
 mod admin;
+mod admin_reports;
 mod blob;
 mod codec;
 mod digest;
@@ -25,6 +26,7 @@ mod shard;
 mod topology;
 
 pub use admin::*;
+pub use admin_reports::*;
 pub use blob::*;
 pub use codec::{CodecError, ENCODED_BYTES_MAX, Envelope, FEATURE_LEVEL, decode, encode};
 pub use digest::{Digest, digest};

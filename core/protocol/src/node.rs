@@ -4,7 +4,7 @@ use hedgerow_env::{ClusterId, GroupId, MapEpoch, NodeId, VirtualDiskId};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
-use crate::{GroupMember, MemberId, NodeRecord, ShardTable, SplitRecord, Topology};
+use crate::{GroupMember, MemberId, NodeRecord, PoolReport, ShardTable, SplitRecord, Topology};
 
 /// A request to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +68,10 @@ pub enum NodeRequest {
     },
     /// The highest feature level that this node's build knows. Since protocol version 4.
     FeatureLevel,
+    /// The space of this node's pools. Since protocol version 4.
+    Pools,
+    /// The open sessions of this node's gateways. Since protocol version 4.
+    Clients,
 }
 
 impl NodeRequest {
@@ -77,7 +81,7 @@ impl NodeRequest {
         match self {
             Self::News { .. } => 2,
             Self::Relay { .. } => 3,
-            Self::FeatureLevel => 4,
+            Self::FeatureLevel | Self::Pools | Self::Clients => 4,
             _ => 1,
         }
     }
@@ -148,6 +152,10 @@ pub enum NodeReply {
     },
     /// The highest feature level that this node's build knows.
     FeatureLevel(u16),
+    /// Every configured pool, the system pool first.
+    Pools(Vec<PoolReport>),
+    /// The disk and the client's name of each open session.
+    Clients(Vec<(VirtualDiskId, String)>),
 }
 
 envelope! {

@@ -5,11 +5,11 @@
 //! a copy of it which comes late undoes no later decision.
 
 use hedgerow_protocol::{
-    AdminReply, Drain, NodeRecord, NodeState, RootAnswer, RootCommand, RootOutcome, RootQuery,
-    RootRefusal, Topology,
+    AdminReply, Drain, NodeRecord, NodeState, RefusalKind, RootCommand, RootOutcome, RootRefusal,
+    Topology,
 };
 
-use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected};
+use crate::admin::{AdminError, AdminService, unexpected};
 
 impl AdminService {
     /// Answers `SetDraining`.
@@ -18,18 +18,14 @@ impl AdminService {
         named: &str,
         draining: bool,
     ) -> Result<AdminReply, AdminError> {
-        let query = RootQuery::Topology;
-        let RootAnswer::Topology(topology) = self.groups.root_query(query, GROUP_TIMEOUT).await?
-        else {
-            return Err(AdminError::TryAgain("unexpected answer of the root".into()));
-        };
+        let topology = self.topology().await?;
         match self.command(decide(&topology, named, draining)?).await? {
             RootOutcome::Done => Ok(AdminReply::Done),
-            // Whoever asks may have asked for the contrary since, elsewhere: only he can say it again.
+            // The operator may have asked another node for the opposite since, so this is not retried.
             RootOutcome::Refused(refusal @ RootRefusal::NodesChanged { .. }) => {
                 Err(AdminError::TryAgain(refusal.to_string()))
             }
-            RootOutcome::Refused(refusal) => Err(AdminError::Refused(refusal.to_string())),
+            RootOutcome::Refused(refusal) => Err(refusal.into()),
             other => Err(unexpected(&other)),
         }
     }
@@ -38,7 +34,8 @@ impl AdminService {
 /// What to ask of the root, also when the node is as wanted: an earlier wish for the contrary, of which nobody knows
 /// what became, may be on its way yet, and is void once the root has decided anew.
 fn decide(topology: &Topology, named: &str, draining: bool) -> Result<RootCommand, AdminError> {
-    let node = the_one(&topology.nodes, named).map_err(AdminError::Refused)?;
+    let node =
+        the_one(&topology.nodes, named).map_err(|(kind, text)| AdminError::Refused(kind, text))?;
     let reason = match (node.state, draining) {
         // It says how far it is.
         (NodeState::Draining, true) => node.reason.clone(),
@@ -46,7 +43,7 @@ fn decide(topology: &Topology, named: &str, draining: bool) -> Result<RootComman
         (NodeState::Up | NodeState::Draining, false) => String::new(),
         (NodeState::Down, _) => {
             let text = format!("{} is down: start it first", node.name);
-            return Err(AdminError::Refused(text));
+            return Err(AdminError::invalid(text));
         }
     };
     Ok(RootCommand::Drain(Drain {
@@ -58,7 +55,10 @@ fn decide(topology: &Topology, named: &str, draining: bool) -> Result<RootComman
 }
 
 /// The node of that name or number. Of several with one name, the one that is not down.
-fn the_one<'a>(nodes: &'a [NodeRecord], named: &str) -> Result<&'a NodeRecord, String> {
+fn the_one<'a>(
+    nodes: &'a [NodeRecord],
+    named: &str,
+) -> Result<&'a NodeRecord, (RefusalKind, String)> {
     let number = |node: &NodeRecord| format!("{:016x}", node.node.0);
     if let Some(node) = nodes.iter().find(|node| number(node) == named) {
         return Ok(node);
@@ -71,15 +71,15 @@ fn the_one<'a>(nodes: &'a [NodeRecord], named: &str) -> Result<&'a NodeRecord, S
     ) {
         ([one], _) => Ok(one),
         ([], [one]) => Ok(one),
-        ([], []) => Err(format!(
-            "no node is called {named:?}; `hedgerow status` shows them"
+        ([], []) => Err((
+            RefusalKind::NOT_FOUND,
+            format!("no node is called {named:?}; `hedgerow status` shows them"),
         )),
         _ => {
             let numbers: Vec<String> = of_name.iter().map(|node| number(node)).collect();
-            Err(format!(
-                "several nodes are called {named:?}; name one by its id: {}",
-                numbers.join(", ")
-            ))
+            let ids = numbers.join(", ");
+            let text = format!("several nodes are called {named:?}; name one by its id: {ids}");
+            Err((RefusalKind::INVALID, text))
         }
     }
 }
@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(found("a"), Ok(1));
         assert_eq!(found("b"), Ok(3), "the one that is there");
         assert_eq!(found("0000000000000002"), Ok(2));
-        assert!(found("c").unwrap_err().contains("0000000000000005"));
-        assert!(found("d").unwrap_err().contains("hedgerow status"));
+        assert!(found("c").unwrap_err().1.contains("0000000000000005"));
+        assert!(found("d").unwrap_err().1.contains("hedgerow status"));
     }
 }

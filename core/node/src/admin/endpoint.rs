@@ -1,8 +1,8 @@
-//! The desk at which operators' requests arrive, from the node's first moment on: as long as the
-//! node cannot serve it says what it waits for, to whoever asks and to the log.
+//! The RPC endpoint for operators' requests. It is open from the node's start, and until the node
+//! serves it tells callers and the log what the node is waiting for.
 //!
-//! Invariants: a request that finds no service yet changes nothing, and its answer says so.
-//! Does not: answer requests (`admin` does).
+//! Invariant: a request that arrives before then changes nothing, and its answer says so.
+//! Does not: answer requests itself (`AdminService` does).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -94,13 +94,13 @@ impl AdminState {
     }
 }
 
-/// The RPC service of the desk.
+/// The RPC service around [`AdminState`].
 pub(crate) struct AdminEndpoint(pub(crate) Arc<AdminState>);
 
 impl Service for AdminEndpoint {
     fn call(
         &self,
-        _caller: Caller,
+        caller: Caller,
         request: Message,
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
@@ -108,6 +108,11 @@ impl Service for AdminEndpoint {
         Box::pin(async move {
             let request = decode::<AdminRequest>(&request.head)
                 .map_err(|error| Refusal::new(RefusalCode::Malformed, error.to_string()))?;
+            if request.since_version() > caller.version {
+                // As a node of that version refuses it, which cannot decode the request.
+                let text = format!("not a request of protocol version {}", caller.version);
+                return Err(Refusal::new(RefusalCode::Malformed, text));
+            }
             let (answer, answered) = oneshot::channel();
             let env = admin_state.env.clone();
             // In a task of its own: whoever does not wait any more leaves nothing half-way, such as

@@ -1,32 +1,38 @@
-//! Operators' requests: any node answers, by asking the groups.
+//! Operators' requests: any node answers them, by asking the groups and the other nodes.
+//!
+//! Invariants: a refused request has changed nothing; a reply of protocol version 4 goes only to a
+//! request of that version.
 
+mod disks;
 pub(crate) mod drain;
 pub(crate) mod endpoint;
+pub(crate) mod pools;
+mod report;
 pub(crate) mod resize;
 pub(crate) mod split;
 pub(crate) mod status;
+mod upgrade;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_env::{Env, VirtualDiskId};
+use hedgerow_env::Env;
 use hedgerow_net::{GroupClient, GroupError, Peer};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DEFAULT_CONTAINER_BYTES, DiskRecord, DiskView, Export, NodeRecord,
-    NodeReply, NodeRequest, NodeState, Roles, RootAnswer, RootCommand, RootOutcome, RootQuery,
-    RootRefusal, check_disk_name,
+    AdminReply, AdminRequest, DiskRecord, DiskView, Export, Extensions, NodeRecord, NodeReply,
+    NodeRequest, NodeState, RefusalKind, Roles, RootAnswer, RootCommand, RootOutcome, RootQuery,
+    RootRefusal, Topology, decode,
 };
 use hedgerow_proxy::{Proxy, Volumes};
 
+use crate::admin::disks::{check_size, new_disk};
 use crate::admin::resize::Clearing;
 
-/// One question to a group on behalf of an operator.
+/// One request to a group on behalf of an operator.
 pub(crate) const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// A node that does not tell its counters or exports in time is left out, and is named.
+/// A node that does not report its counters or exports in time is left out, and is named.
 pub(crate) const HEALTH_TIMEOUT: Duration = Duration::from_millis(500);
-/// Largest size of a disk: container indices have 32 bits; 1 EiB leaves room.
-const DISK_BYTES_MAX: u64 = 1 << 60;
 
 /// Serves [`AdminRequest`].
 pub(crate) struct AdminService {
@@ -46,16 +52,27 @@ pub(crate) struct AdminService {
 #[derive(Debug)]
 pub(crate) enum AdminError {
     /// Nothing was changed.
-    Refused(String),
-    /// Not at present.
+    Refused(RefusalKind, String),
+    /// Not possible now.
     TryAgain(String),
-    /// It may have been done, or be done yet.
+    /// It may have taken effect, or may yet.
     Unknown(String),
 }
 
-/// An answer of the root that does not fit the command.
+impl AdminError {
+    fn invalid(text: impl ToString) -> Self {
+        Self::Refused(RefusalKind::INVALID, text.to_string())
+    }
+}
+
+/// An outcome that does not fit the command.
 pub(crate) fn unexpected(outcome: &RootOutcome) -> AdminError {
     AdminError::Unknown(format!("unexpected answer of the root: {outcome:?}"))
+}
+
+/// An answer that does not fit the query.
+fn unexpected_answer() -> AdminError {
+    AdminError::TryAgain("unexpected answer of the root".into())
 }
 
 impl From<GroupError> for AdminError {
@@ -64,12 +81,40 @@ impl From<GroupError> for AdminError {
     }
 }
 
+impl From<RootRefusal> for AdminError {
+    fn from(refusal: RootRefusal) -> Self {
+        let text = match refusal {
+            RootRefusal::FeatureLevel { needed, committed } => format!(
+                "this needs feature level {needed} and the cluster is at level {committed}: \
+                 install the new version on every node, then run `hedgerow cluster upgrade`"
+            ),
+            _ => refusal.to_string(),
+        };
+        Self::Refused(RefusalKind::from(&refusal), text)
+    }
+}
+
+/// Refuses a request with a critical field that this release does not know.
+fn check_extensions(extensions: &Extensions) -> Result<(), AdminError> {
+    let checked = extensions.check(&[]);
+    checked.map_err(|error| AdminError::Refused(RefusalKind::NEEDS_UPGRADE, error.to_string()))
+}
+
 impl AdminService {
     /// Answers `request`.
     pub(crate) async fn reply(self: &Arc<Self>, request: AdminRequest) -> AdminReply {
-        match self.answer(request).await {
+        let (request, with_codes) = match request {
+            AdminRequest::WithErrorCodes { request } => {
+                (decode(&request).map_err(AdminError::invalid), true)
+            }
+            request => (Ok(request), false),
+        };
+        match async { self.answer(request?).await }.await {
             Ok(reply) => reply,
-            Err(AdminError::Refused(text)) => AdminReply::Refused(text),
+            Err(AdminError::Refused(kind, message)) if with_codes => {
+                AdminReply::RefusedWithCode { kind, message }
+            }
+            Err(AdminError::Refused(_, text)) => AdminReply::Refused(text),
             Err(AdminError::TryAgain(text)) => AdminReply::TryAgain(text),
             Err(AdminError::Unknown(text)) => AdminReply::Unknown(text),
         }
@@ -84,20 +129,9 @@ impl AdminService {
                 policy,
                 description,
             } => {
-                check_disk_name(&name).map_err(AdminError::Refused)?;
-                policy.check().map_err(AdminError::Refused)?;
-                check_size(size_bytes, policy.block_size)?;
-                self.check_copies(policy.replication_factor)?;
-                let container_bytes = DEFAULT_CONTAINER_BYTES;
-                let command = RootCommand::CreateDisk {
-                    nonce,
-                    name,
-                    size_bytes,
-                    container_bytes,
-                    policy,
-                    description,
-                };
-                self.disk_command(command).await
+                let new = new_disk(nonce, name, size_bytes, policy, description);
+                let record = self.create(new).await?;
+                Ok(AdminReply::Disk(view(record, &self.exports().await)))
             }
             AdminRequest::ListDisks => {
                 let records = self.disks().await?;
@@ -121,57 +155,65 @@ impl AdminService {
                 generation,
                 size_bytes,
             } => {
-                // The root knows its block size, and looks.
+                // The root checks the size against the disk's block size.
                 check_size(size_bytes, 1)?;
                 let seen = (from_bytes, generation);
                 self.resize(disk, seen, size_bytes).await
             }
             AdminRequest::DeleteDisk { name } => self.delete(self.find(&name).await?.disk).await,
             AdminRequest::DeleteDiskById { disk } => self.delete(disk).await,
-            AdminRequest::Status => Ok(AdminReply::Status(self.status().await?.view)),
+            AdminRequest::Status => Ok(AdminReply::Status(self.status().await?.0.view)),
             AdminRequest::SetDraining { node, draining } => {
                 self.set_draining(&node, draining).await
             }
             AdminRequest::ShowSplit => Ok(AdminReply::Split(self.split_under_way().await?)),
             AdminRequest::ListShards => self.list_shards().await,
             AdminRequest::SplitShard { group, epoch } => self.split_shard(group, epoch).await,
-            AdminRequest::StatusInFull => Ok(AdminReply::StatusInFull(self.status().await?)),
+            AdminRequest::StatusInFull => Ok(AdminReply::StatusInFull(self.status().await?.0)),
+            newer => self.answer_version_4(newer).await,
         }
     }
 
-    /// A disk of more copies than there are nodes for would be created, and its writes would wait
-    /// for nodes that nobody knows are wanted.
-    fn check_copies(&self, copies: u8) -> Result<(), AdminError> {
-        let topology = self.groups.directory().topology();
-        let keepers = topology.nodes.iter().filter(|node| node.keeps_data());
-        let (draining, nodes): (Vec<&NodeRecord>, Vec<_>) =
-            keepers.partition(|node| node.state == NodeState::Draining);
-        if nodes.len() >= usize::from(copies) {
-            return Ok(());
+    async fn answer_version_4(&self, request: AdminRequest) -> Result<AdminReply, AdminError> {
+        match request {
+            AdminRequest::CreateDiskWithOptions {
+                nonce,
+                name,
+                size_bytes,
+                policy,
+                description,
+                protected,
+                extensions,
+            } => {
+                check_extensions(&extensions)?;
+                let mut new = new_disk(nonce, name, size_bytes, policy, description);
+                new.options.protected = protected;
+                let record = self.create(new).await?;
+                self.wait_for_old_portals().await;
+                Ok(self.report_changed(record, protected).await)
+            }
+            AdminRequest::ReportDisk { name } => self.report_disk(&name).await,
+            AdminRequest::ReportDisks => self.report_disks().await,
+            AdminRequest::ReportCluster => self.report_cluster().await,
+            AdminRequest::SetDiskOptions {
+                disk,
+                revision,
+                protected,
+                extensions,
+            } => {
+                check_extensions(&extensions)?;
+                self.set_options(disk, revision, protected).await
+            }
+            AdminRequest::AdmitClients { disk, clients } => self.admit(disk, clients).await,
+            AdminRequest::ReportLevels => Ok(AdminReply::LevelReport(self.levels().await?)),
+            AdminRequest::Finalise { level, ignore_down } => {
+                self.finalise(level, ignore_down).await
+            }
+            _ => Err(AdminError::invalid("WithErrorCodes cannot be nested")),
         }
-        let mut has = nodes.len().to_string();
-        if !draining.is_empty() {
-            let names: Vec<&str> = draining.iter().map(|node| node.name.as_str()).collect();
-            has.push_str(&format!(" beside those that drain ({})", names.join(", ")));
-        }
-        Err(AdminError::TryAgain(format!(
-            "replication factor {copies} needs {copies} nodes that keep data (role hblock), the \
-             cluster has {has}: add nodes, or choose a smaller --replication-factor"
-        )))
     }
 
-    async fn delete(&self, disk: VirtualDiskId) -> Result<AdminReply, AdminError> {
-        match self.command(RootCommand::DeleteDisk { disk }).await? {
-            RootOutcome::Disk(record) => Ok(AdminReply::Disk(view(record, &self.exports().await))),
-            // It was there when its identity was learnt, and identities are never used again: an
-            // earlier request, of which no answer was seen, has deleted it, or somebody else has.
-            RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => Ok(AdminReply::Done),
-            RootOutcome::Refused(refusal) => Err(AdminError::Refused(refusal.to_string())),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// Has the root's leader apply `command`. Its outcome may be unknown, unlike a question's.
+    /// Proposes `command` to the root. Unlike that of a query, its outcome may be unknown.
     pub(crate) async fn command(&self, command: RootCommand) -> Result<RootOutcome, AdminError> {
         let outcome = self.groups.root_command(command, GROUP_TIMEOUT).await;
         outcome.map_err(|error| match error {
@@ -182,50 +224,40 @@ impl AdminService {
         })
     }
 
-    pub(crate) async fn disk_command(
-        &self,
-        command: RootCommand,
-    ) -> Result<AdminReply, AdminError> {
-        match self.command(command).await? {
-            RootOutcome::Disk(record) => Ok(AdminReply::Disk(view(record, &self.exports().await))),
-            RootOutcome::Refused(refusal) => Err(AdminError::Refused(refusal.to_string())),
-            _ => Ok(AdminReply::Done),
-        }
-    }
-
-    pub(crate) async fn disks(&self) -> Result<Vec<DiskRecord>, AdminError> {
-        match self
-            .groups
-            .root_query(RootQuery::Disks, GROUP_TIMEOUT)
-            .await?
-        {
-            RootAnswer::Disks(records) => Ok(records),
-            _ => Err(AdminError::TryAgain("unexpected answer of the root".into())),
-        }
-    }
-
-    async fn find(&self, name: &str) -> Result<DiskRecord, AdminError> {
-        let query = RootQuery::DiskByName(name.to_owned());
+    /// The nodes, as the root lists them now.
+    async fn topology(&self) -> Result<Topology, AdminError> {
+        let query = RootQuery::Topology;
         match self.groups.root_query(query, GROUP_TIMEOUT).await? {
-            RootAnswer::Disk(Some(record)) => Ok(record),
-            RootAnswer::Disk(None) => Err(AdminError::Refused(format!(
-                "no virtual disk is called {name:?}; `hedgerow disk list` shows them"
-            ))),
-            _ => Err(AdminError::TryAgain("unexpected answer of the root".into())),
+            RootAnswer::Topology(topology) => Ok(topology),
+            _ => Err(unexpected_answer()),
         }
     }
 
-    /// What every node with a proxy exports, as far as they tell in time.
+    /// The nodes as this node knows them. Just after its start it knows none, and asks the root.
+    async fn known_topology(&self) -> Arc<Topology> {
+        let cached = self.groups.directory().topology();
+        if cached.nodes.is_empty() {
+            return self.topology().await.map_or(cached, Arc::new);
+        }
+        cached
+    }
+
+    /// `None` if the node does not answer in time, or is too old for the request.
+    async fn ask_node(&self, node: &NodeRecord, request: &NodeRequest) -> Option<NodeReply> {
+        let peer = Peer::new(node.address.clone(), node.node);
+        self.groups
+            .node_request(&peer, request, HEALTH_TIMEOUT)
+            .await
+    }
+
+    /// What the nodes with a proxy export, as far as they answer in time.
     pub(crate) async fn exports(&self) -> Vec<Export> {
-        let topology = self.groups.directory().topology();
+        let topology = self.known_topology().await;
         let nodes = topology.nodes.iter();
         let asked = nodes
             .filter(|node| node.state == NodeState::Up && node.roles.contains(Roles::PROXY))
             .map(|node| async {
-                let peer = Peer::new(node.address.clone(), node.node);
-                let request = NodeRequest::Exports;
-                let reply = self.groups.node_request(&peer, &request, HEALTH_TIMEOUT);
-                match reply.await {
+                match self.ask_node(node, &NodeRequest::Exports).await {
                     Some(NodeReply::Exports(exports)) => exports,
                     _ => Vec::new(),
                 }
@@ -236,24 +268,12 @@ impl AdminService {
 
 /// A disk with the URLs at which nodes export it.
 pub(crate) fn view(record: DiskRecord, exports: &[Export]) -> DiskView {
-    let urls = exports
+    let mut urls: Vec<String> = exports
         .iter()
         .filter(|export| export.disk == record.disk)
         .map(|export| export.url.clone())
         .collect();
+    // Scripts pick iSCSI URLs by position, so those of other gateways come after all of them.
+    urls.sort_by_key(|url| !url.starts_with("iscsi://"));
     DiskView { record, urls }
-}
-
-fn check_size(size_bytes: u64, block_size: u32) -> Result<(), AdminError> {
-    if size_bytes == 0 || size_bytes > DISK_BYTES_MAX {
-        return Err(AdminError::Refused(
-            "size: more than 0 and at most 1 EiB".into(),
-        ));
-    }
-    if !size_bytes.is_multiple_of(u64::from(block_size)) {
-        return Err(AdminError::Refused(format!(
-            "size: {size_bytes} bytes is not a multiple of the block size, {block_size}"
-        )));
-    }
-    Ok(())
 }

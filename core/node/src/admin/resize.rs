@@ -11,7 +11,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hedgerow_env::{Generation, VirtualDiskId};
-use hedgerow_protocol::{AdminReply, DiskRecord, RootCommand, RootOutcome, RootRefusal};
+use hedgerow_protocol::{
+    AdminReply, DiskRecord, RefusalKind, RootCommand, RootOutcome, RootRefusal,
+};
 use hedgerow_proxy::{AttachError, OperationTag, Proxy, VirtualDisk};
 use tokio::sync::oneshot;
 
@@ -69,8 +71,8 @@ impl AdminService {
         size_bytes: u64,
     ) -> Result<AdminReply, AdminError> {
         if size_bytes < from_bytes && self.proxy.is_none() {
-            return Err(AdminError::Refused(
-                "to shrink a disk, ask a node with the role proxy".into(),
+            return Err(AdminError::invalid(
+                "to shrink a disk, ask a node with the role proxy",
             ));
         }
         let answer_by = self.env.now() + ANSWER_TIMEOUT;
@@ -168,12 +170,13 @@ impl AdminService {
             generation: disk.record().generation,
             end_bytes: end,
         };
-        match self.disk_command(done).await {
+        match self.command(done).await? {
+            RootOutcome::Disk(record) => Ok(AdminReply::Disk(view(record, &self.exports().await))),
             // The disk has its new size all the same.
-            Err(AdminError::Refused(text)) => {
-                Err(AdminError::TryAgain(format!("{text}; repeat this")))
+            RootOutcome::Refused(refusal) => {
+                Err(AdminError::TryAgain(format!("{refusal}; repeat this")))
             }
-            other => other,
+            other => Err(unexpected(&other)),
         }
     }
 
@@ -204,6 +207,7 @@ fn still_clearing() -> AdminReply {
 fn refused(refusal: RootRefusal) -> AdminError {
     match refusal {
         RootRefusal::Held { .. } => AdminError::Refused(
+            RefusalKind::IN_USE,
             "the disk is in use: stop its initiators before it is made smaller".into(),
         ),
         // An answer that was lost may have been another: the command could have been applied
@@ -213,7 +217,7 @@ fn refused(refusal: RootRefusal) -> AdminError {
              `hedgerow disk show`, and repeat this if it is still to be done"
                 .into(),
         ),
-        refusal => AdminError::Refused(refusal.to_string()),
+        refusal => refusal.into(),
     }
 }
 
@@ -240,6 +244,9 @@ mod tests {
         };
         assert!(matches!(refused(changed), AdminError::TryAgain(text) if text.contains("repeat")));
         let cutting = RootRefusal::Cutting { size_bytes: 1 };
-        assert!(matches!(refused(cutting), AdminError::Refused(_)));
+        assert!(matches!(
+            refused(cutting),
+            AdminError::Refused(RefusalKind::IN_USE, _)
+        ));
     }
 }

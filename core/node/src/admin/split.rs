@@ -4,11 +4,11 @@
 
 use hedgerow_env::{GroupId, MapEpoch};
 use hedgerow_protocol::{
-    AdminReply, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, ShardList,
-    ShardSlots, ShardTable, SplitRecord, SplitView, StatusView,
+    AdminReply, RefusalKind, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal,
+    ShardList, ShardSlots, ShardTable, SplitRecord, SplitView, StatusView,
 };
 
-use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected};
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected, unexpected_answer};
 
 fn view(split: &SplitRecord) -> SplitView {
     SplitView {
@@ -26,7 +26,7 @@ impl AdminService {
             .root_query(RootQuery::Split, GROUP_TIMEOUT)
             .await?;
         let RootAnswer::Split(split) = answer else {
-            return Err(AdminError::TryAgain("unexpected answer of the root".into()));
+            return Err(unexpected_answer());
         };
         Ok(split.as_ref().map(view))
     }
@@ -37,7 +37,7 @@ impl AdminService {
             .root_query(RootQuery::Table, GROUP_TIMEOUT)
             .await?;
         let RootAnswer::Table(table) = answer else {
-            return Err(AdminError::TryAgain("unexpected answer of the root".into()));
+            return Err(unexpected_answer());
         };
         self.groups.directory().learn_table(table.clone());
         Ok(table)
@@ -66,6 +66,14 @@ impl AdminService {
         group: GroupId,
         epoch: MapEpoch,
     ) -> Result<AdminReply, AdminError> {
+        // Shards are never removed, so one that a current table lacks has never existed.
+        if self.newest_table().await?.range_of(group).is_none() {
+            let text = format!(
+                "there is no shard {}; `hedgerow shard list` shows them",
+                group.0
+            );
+            return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
+        }
         match self
             .command(RootCommand::SplitShard { group, epoch })
             .await?
@@ -74,7 +82,7 @@ impl AdminService {
             RootOutcome::Refused(refusal @ RootRefusal::TableChanged { .. }) => {
                 Err(AdminError::TryAgain(refusal.to_string()))
             }
-            RootOutcome::Refused(refusal) => Err(AdminError::Refused(refusal.to_string())),
+            RootOutcome::Refused(refusal) => Err(refusal.into()),
             other => Err(unexpected(&other)),
         }
     }

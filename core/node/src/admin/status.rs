@@ -1,82 +1,120 @@
-//! The state of the cluster, as far as those who know it answer.
+//! The state of the cluster, collected from the root, the shards and the nodes.
 //!
-//! Invariant: who did not answer is named: no sum passes for whole that is not.
+//! Invariant: whoever did not answer is named, so that no partial sum passes for a total.
+
+use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use hedgerow_net::Peer;
 use hedgerow_protocol::{
-    FullStatus, NodeRecord, NodeReply, NodeRequest, NodeState, RootAnswer, RootQuery, ShardReply,
-    ShardRequest, ShardView, StatusView,
+    AdminReply, ClusterReport, DiskRecord, Extensions, FullStatus, NodeRecord, NodeReply,
+    NodeRequest, NodeState, RootAnswer, RootQuery, ShardReply, ShardRequest, ShardView, StatusView,
 };
 
-use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, HEALTH_TIMEOUT};
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected_answer};
 
 impl AdminService {
-    /// Asks everybody.
-    pub(crate) async fn status(&self) -> Result<FullStatus, AdminError> {
-        let odd = || AdminError::TryAgain("unexpected answer of the root".into());
-        let query = |query| self.groups.root_query(query, GROUP_TIMEOUT);
-        let cluster = match query(RootQuery::Cluster).await {
+    /// The state of the cluster, and the disks that it counts.
+    pub(crate) async fn status(&self) -> Result<(FullStatus, Vec<DiskRecord>), AdminError> {
+        let cluster = match self
+            .groups
+            .root_query(RootQuery::Cluster, GROUP_TIMEOUT)
+            .await
+        {
             Ok(RootAnswer::Cluster(cluster)) => cluster,
-            Ok(_) => return Err(odd()),
+            Ok(_) => return Err(unexpected_answer()),
             Err(error) => {
                 let who = self.who_answers().await;
                 return Err(AdminError::TryAgain(format!("{error}; {who}")));
             }
         };
-        let RootAnswer::Topology(topology) = query(RootQuery::Topology).await? else {
-            return Err(odd());
-        };
-        let disks = self.disks().await?.len();
+        let topology = self.topology().await?;
+        let disks = self.disks().await?;
         let mut view = StatusView {
             cluster: cluster
                 .map(|cluster| cluster.to_string())
                 .unwrap_or_default(),
             nodes: topology.nodes,
-            disks: u64::try_from(disks).expect("usize fits 64 bits"),
+            disks: u64::try_from(disks.len()).expect("usize fits 64 bits"),
             under_replicated_bytes: 0,
             damaged: 0,
             silent_groups: Vec::new(),
         };
         let shards = self.shards(&mut view).await;
-        let asked = view.nodes.iter().map(|node| async {
-            match node.state {
-                NodeState::Down => None,
-                NodeState::Up | NodeState::Draining => self.health(node).await,
-            }
-        });
-        let replies = join_all(asked).await;
+        let replies = self
+            .ask_unless_down(&view.nodes, &NodeRequest::Health)
+            .await;
         let silent_nodes;
         (view.damaged, silent_nodes) = damage(view.nodes.iter().zip(&replies));
-        Ok(FullStatus {
+        let status = FullStatus {
             view,
             silent_nodes,
             shards,
-        })
+        };
+        Ok((status, disks))
     }
 
-    async fn health(&self, node: &NodeRecord) -> Option<NodeReply> {
-        let peer = Peer::new(node.address.clone(), node.node);
-        self.groups
-            .node_request(&peer, &NodeRequest::Health, HEALTH_TIMEOUT)
-            .await
+    pub(super) async fn report_cluster(&self) -> Result<AdminReply, AdminError> {
+        let (status, disks) = self.status().await?;
+        let nodes = &status.view.nodes;
+        let replies = self.ask_unless_down(nodes, &NodeRequest::Pools).await;
+        let pools = nodes
+            .iter()
+            .zip(replies)
+            .filter_map(|(node, reply)| match reply {
+                Some(NodeReply::Pools(pools)) => Some((node.node, pools)),
+                _ => None,
+            });
+        let factors = disks.iter().map(|disk| disk.policy.replication_factor);
+        Ok(AdminReply::ClusterReport(ClusterReport {
+            pools: pools.collect(),
+            replication_factors: factors.collect::<BTreeSet<_>>().into_iter().collect(),
+            status,
+            extensions: Extensions::default(),
+        }))
+    }
+
+    /// One reply for each node, in order.
+    async fn ask_unless_down(
+        &self,
+        nodes: &[NodeRecord],
+        request: &NodeRequest,
+    ) -> Vec<Option<NodeReply>> {
+        let asked = nodes.iter().map(|node| async {
+            match node.state {
+                NodeState::Down => None,
+                NodeState::Up | NodeState::Draining => self.ask_node(node, request).await,
+            }
+        });
+        join_all(asked).await
     }
 
     /// When the root does not answer: which nodes do, of those that were known last.
     async fn who_answers(&self) -> String {
         let topology = self.groups.directory().topology();
-        let replies = join_all(topology.nodes.iter().map(|node| self.health(node))).await;
+        let replies = join_all(
+            topology
+                .nodes
+                .iter()
+                .map(|node| self.ask_node(node, &NodeRequest::Health)),
+        )
+        .await;
         roll_call(topology.nodes.iter().zip(&replies))
     }
 
     /// Asks every shard, and adds to the sums of `view`.
     pub(crate) async fn shards(&self, view: &mut StatusView) -> Vec<ShardView> {
         let directory = self.groups.directory();
+        let table = directory.table();
+        let records = table.distinct();
+        // All at once: each shard without a leader takes the whole time-out.
+        let ask = |group| {
+            self.groups
+                .shard(group, ShardRequest::Statistics, GROUP_TIMEOUT)
+        };
+        let replies = join_all(records.iter().map(|record| ask(record.group))).await;
         let mut shards = Vec::new();
-        for record in directory.table().distinct() {
+        for (record, reply) in records.iter().zip(replies) {
             let shard = record.group;
-            let request = ShardRequest::Statistics;
-            let reply = self.groups.shard(shard, request, GROUP_TIMEOUT).await;
             let containers = match reply {
                 Ok(ShardReply::Statistics(statistics)) => {
                     view.under_replicated_bytes += statistics.under_replicated_bytes;

@@ -1,0 +1,89 @@
+//! The commands `hedgerow cluster ...`.
+
+use clap::Subcommand;
+use hedgerow_admin::{FeatureLevels, NodeLevel};
+
+use crate::client::Session;
+use crate::out::say;
+use crate::render::Column::Left;
+use crate::{confirm, render};
+
+/// `hedgerow cluster ...`
+#[derive(Subcommand, Debug)]
+pub(crate) enum ClusterCommand {
+    /// Show each node's feature level, and raise the cluster's once every node supports a higher
+    /// one. After that, nodes cannot be downgraded
+    Upgrade {
+        /// Only show the levels; change nothing
+        #[arg(long)]
+        check: bool,
+        /// Do not wait for nodes that are marked down. Upgrade them before they start again
+        #[arg(long, conflicts_with = "check")]
+        ignore_down: bool,
+        /// Do not ask for confirmation (only a terminal is asked)
+        #[arg(long, short, conflicts_with = "check")]
+        yes: bool,
+    },
+}
+
+/// Runs a cluster command.
+pub(crate) async fn run(session: &Session, command: ClusterCommand) -> anyhow::Result<()> {
+    let ClusterCommand::Upgrade {
+        check,
+        ignore_down,
+        yes,
+    } = command;
+    let (client, in_json) = (&session.client, session.options.json);
+    let reading = client.feature_levels();
+    let mut levels = session.wait("reading feature levels", reading).await?;
+    if !in_json {
+        say!("{}\n", table(&levels));
+    }
+    if !check && !levels.is_current() {
+        let level = levels.newest_level;
+        levels.check_ready(ignore_down)?;
+        if !yes && confirm::is_interactive() {
+            let consequence = format!(
+                "At feature level {level}, no node can go back to a version that lacks that level."
+            );
+            confirm::ask(&consequence, "Upgrade the cluster?")?;
+        }
+        levels = session
+            .wait("upgrading", client.finalise(level, ignore_down))
+            .await?;
+    }
+    if in_json {
+        say!("{}", render::json(&levels));
+    } else {
+        say!("{}", render::printable(&verdict(&levels)));
+    }
+    Ok(())
+}
+
+fn table(levels: &FeatureLevels) -> String {
+    let row = |node: &NodeLevel| {
+        let level = node.feature_level.map(|level| level.to_string());
+        [
+            node.name.clone(),
+            render::word(node.state),
+            level.unwrap_or("no answer".into()),
+        ]
+    };
+    let columns = [Left("NODE", 16), Left("STATE", 9), Left("LEVEL", 0)];
+    render::table(columns, levels.nodes.iter().map(row))
+}
+
+fn verdict(levels: &FeatureLevels) -> String {
+    let (level, newest) = (levels.feature_level, levels.newest_level);
+    let next = if levels.is_current() {
+        "the newest that its nodes support".into()
+    } else if levels.waiting_for.is_empty() {
+        format!("and every node supports level {newest}: run `hedgerow cluster upgrade`")
+    } else {
+        format!(
+            "and level {newest} waits for {}",
+            levels.waiting_for.join(", ")
+        )
+    };
+    format!("the cluster is at feature level {level}, {next}")
+}

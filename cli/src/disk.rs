@@ -1,0 +1,268 @@
+//! The commands `hedgerow disk ...`.
+//!
+//! Invariant: a disk is looked up by name once, and the change names that disk by its id. What a
+//! person confirms is therefore the disk that is changed.
+
+mod text;
+
+use clap::{ArgAction, Args, Subcommand, ValueEnum};
+use hedgerow_admin::{AdminError, Disk, DiskDetails, ErrorCode, NewDisk};
+use hedgerow_env::parse_disk_size;
+use hedgerow_protocol::{PlacementRule, Policy, Residence, RootRefusal};
+use serde_json::json;
+
+use crate::client::Session;
+use crate::out::say;
+use crate::{confirm, render};
+
+/// `hedgerow disk ...`
+#[derive(Subcommand, Debug)]
+pub(crate) enum DiskCommand {
+    /// Create a thin virtual disk, and wait until clients can log in to it
+    Create(CreateDisk),
+    /// List the virtual disks
+    List,
+    /// Show a disk's policy, its usage and who is attached
+    Show {
+        /// The disk's name
+        name: String,
+    },
+    /// Grow or shrink a disk. Shrinking discards the data beyond the new size
+    Resize {
+        /// The disk's name
+        name: String,
+        /// The new size, such as 20GiB
+        size: String,
+        /// Do not ask for confirmation before shrinking (only a terminal is asked)
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Delete a disk and all of its data
+    Delete {
+        /// The disk's name
+        name: String,
+        /// Do not ask for confirmation (only a terminal is asked)
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Change a disk's options
+    Set {
+        /// The disk's name
+        name: String,
+        /// Whether the disk refuses to be deleted or shrunk
+        #[arg(long, required = true, action = ArgAction::Set, value_name = "BOOL")]
+        protect: bool,
+    },
+    /// Let clients of a deleted disk use the new disk of the same name
+    Admit {
+        /// The disk's name
+        name: String,
+        /// The clients to admit, as `disk show` lists them
+        #[arg(value_name = "CLIENT", required_unless_present = "all")]
+        clients: Vec<String>,
+        /// Admit every client that the disk refuses
+        #[arg(long, conflicts_with = "clients")]
+        all: bool,
+    },
+}
+
+/// `hedgerow disk create`
+#[derive(Args, Debug)]
+pub(crate) struct CreateDisk {
+    /// The disk's name: 1 to 128 lower-case letters, digits, hyphens and dots
+    name: String,
+    /// Its size, such as 10GiB, 10Gi or 10G (all units are binary). A fraction such as 1.1G is
+    /// rounded up to a whole block
+    size: String,
+    /// Number of copies of the data, 1 to 6
+    #[arg(long, default_value_t = 3)]
+    replication_factor: u8,
+    /// Spread the copies over nodes, racks or data centres
+    #[arg(long, value_enum, default_value = "agnostic")]
+    placement: Placement,
+    /// Block size in bytes: 512, 4096 or 65536. Every initiator supports 512; with larger blocks,
+    /// qemu 10 aborts on reads of 64 KiB or more
+    #[arg(long, default_value_t = 512)]
+    block_size: u32,
+    /// The kind of device that stores the data
+    #[arg(long, value_enum, default_value = "hdd")]
+    residence: ResidenceName,
+    /// Compress data inline (Snappy)
+    #[arg(long)]
+    compression: bool,
+    /// Free text that `disk show` prints
+    #[arg(long, default_value = "")]
+    description: String,
+    /// Refuse to delete or shrink the disk until `disk set NAME --protect false`
+    #[arg(long)]
+    protect: bool,
+}
+
+#[derive(ValueEnum, Debug, Clone, Copy)]
+enum Placement {
+    Agnostic,
+    RackAware,
+    DataCentreAware,
+}
+
+#[derive(ValueEnum, Debug, Clone, Copy)]
+enum ResidenceName {
+    Hdd,
+    Flash,
+}
+
+impl CreateDisk {
+    fn into_new_disk(self) -> Result<NewDisk, AdminError> {
+        let policy = Policy {
+            replication_factor: self.replication_factor,
+            placement: match self.placement {
+                Placement::Agnostic => PlacementRule::Agnostic,
+                Placement::RackAware => PlacementRule::RackAware,
+                Placement::DataCentreAware => PlacementRule::DataCentreAware,
+            },
+            block_size: self.block_size,
+            residence: match self.residence {
+                ResidenceName::Hdd => Residence::Hdd,
+                ResidenceName::Flash => Residence::Flash,
+            },
+            compression: self.compression,
+            ..Policy::default()
+        };
+        Ok(NewDisk {
+            name: self.name,
+            size_bytes: size_bytes(&self.size, self.block_size)?,
+            policy,
+            description: self.description,
+            protected: self.protect,
+        })
+    }
+}
+
+fn size_bytes(text: &str, block_size: u32) -> Result<u64, AdminError> {
+    let size = parse_disk_size(text, block_size);
+    Ok(size
+        .map_err(|why| AdminError::new(ErrorCode::Invalid, why))?
+        .0)
+}
+
+/// Runs a disk command.
+pub(crate) async fn run(session: &Session, command: DiskCommand) -> anyhow::Result<()> {
+    let client = &session.client;
+    match command {
+        DiskCommand::Create(options) => create(session, options).await?,
+        DiskCommand::List if session.options.json => {
+            let disks = session.wait("listing disks", client.show_disks()).await?;
+            say!("{}", render::json(&json!({ "disks": disks })));
+        }
+        DiskCommand::List => {
+            let disks = session.wait("listing disks", client.list_disks()).await?;
+            say!("{}", text::table(&disks));
+        }
+        DiskCommand::Show { name } => print_details(session, &show(session, &name).await?),
+        DiskCommand::Resize { name, size, yes } => resize(session, &name, &size, yes).await?,
+        DiskCommand::Delete { name, yes } => delete(session, &name, yes).await?,
+        DiskCommand::Set { name, protect } => {
+            let disk = show(session, &name).await?;
+            let setting = client.protect_disk(&disk, protect);
+            print_details(session, &session.wait("changing the disk", setting).await?);
+        }
+        DiskCommand::Admit { name, clients, all } => {
+            let disk = find(session, &name).await?;
+            let admitting = client.admit_clients(&disk, (!all).then_some(clients));
+            print_details(session, &session.wait("admitting", admitting).await?);
+        }
+    }
+    Ok(())
+}
+
+async fn create(session: &Session, options: CreateDisk) -> anyhow::Result<()> {
+    let creating = session.client.create_disk(options.into_new_disk()?);
+    let created = session.wait("creating the disk", creating).await?;
+    if session.options.json {
+        print_details(session, &created);
+        return Ok(());
+    }
+    print_disk(session, &created.disk);
+    // On standard error: scripts take the URL from the last line of standard output.
+    if let Some(notice) = text::refusal_notice(&created, &session.options) {
+        eprintln!("{notice}");
+    }
+    Ok(())
+}
+
+async fn resize(session: &Session, name: &str, size: &str, yes: bool) -> anyhow::Result<()> {
+    // A mistyped size is reported without asking the cluster.
+    size_bytes(size, 1)?;
+    let disk = find(session, name).await?;
+    let size = size_bytes(size, disk.block_size)?;
+    let shrinks = size < disk.size_bytes;
+    // The node refuses any other size, so there is nothing to confirm.
+    let is_valid = size > 0 && size.is_multiple_of(disk.block_size.into());
+    if shrinks && is_valid && !yes && confirm::is_interactive() {
+        refuse_if_protected(&show(session, name).await?)?;
+        let question = format!("Shrink {name}?");
+        confirm::ask(&text::shrink_consequence(&disk, size), &question)?;
+    }
+    let activity = match shrinks {
+        true => "shrinking the disk and clearing what is cut off",
+        false => "resizing the disk",
+    };
+    let resizing = session.client.resize_disk(&disk, size);
+    print_disk(session, &session.wait(activity, resizing).await?);
+    Ok(())
+}
+
+async fn delete(session: &Session, name: &str, yes: bool) -> anyhow::Result<()> {
+    let disk = if !yes && confirm::is_interactive() {
+        let details = show(session, name).await?;
+        refuse_if_protected(&details)?;
+        let question = format!("Delete {name}?");
+        confirm::ask(&text::delete_consequence(&details), &question)?;
+        details.disk
+    } else {
+        find(session, name).await?
+    };
+    let deleting = session.client.delete_disk(&disk);
+    match session.wait("deleting the disk", deleting).await? {
+        Some(disk) => print_disk(session, &disk),
+        None if session.options.json => say!("{}", render::json(&json!({}))),
+        None => say!("done"),
+    }
+    Ok(())
+}
+
+/// Spares a person a question whose answer cannot matter. The root enforces the protection.
+fn refuse_if_protected(details: &DiskDetails) -> Result<(), AdminError> {
+    if details.protected {
+        let name = details.disk.name.clone();
+        let message = RootRefusal::Protected { name }.to_string();
+        return Err(AdminError::new(ErrorCode::Protected, message));
+    }
+    Ok(())
+}
+
+async fn find(session: &Session, name: &str) -> Result<Disk, AdminError> {
+    let finding = session.client.find_disk(name);
+    session.wait("looking up the disk", finding).await
+}
+
+async fn show(session: &Session, name: &str) -> Result<DiskDetails, AdminError> {
+    let showing = session.client.show_disk(name);
+    session.wait("looking up the disk", showing).await
+}
+
+fn print_disk(session: &Session, disk: &Disk) {
+    if session.options.json {
+        say!("{}", render::json(&json!({ "disk": disk })));
+    } else {
+        say!("{}", text::table([disk]));
+    }
+}
+
+fn print_details(session: &Session, details: &DiskDetails) {
+    if session.options.json {
+        say!("{}", render::json(&json!({ "disk": details })));
+    } else {
+        say!("{}", text::details(details, &session.options));
+    }
+}

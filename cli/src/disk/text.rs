@@ -1,0 +1,145 @@
+//! Disks as text for people.
+//!
+//! Invariant: the table's columns and their order stay as they are, since scripts parse them.
+
+use hedgerow_admin::{Disk, DiskDetails};
+use hedgerow_env::ByteCount;
+
+use crate::client::ClientOptions;
+use crate::render::Column::{Left, Right};
+use crate::render::{self, printable, size, word};
+
+/// One row for each disk.
+pub(super) fn table<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> String {
+    let columns = [
+        Left("NAME", 20),
+        Right("SIZE", 10),
+        Right("RF", 3),
+        Left("PLACEMENT", 18),
+        Right("BLOCK", 6),
+        Left("STATE", 9),
+        Left("URL", 0),
+    ];
+    let row = |disk: &Disk| {
+        [
+            disk.name.clone(),
+            ByteCount(disk.size_bytes).to_string(),
+            disk.replication_factor.to_string(),
+            word(disk.policy.placement),
+            disk.block_size.to_string(),
+            word(disk.state),
+            disk.urls.join(" "),
+        ]
+    };
+    render::table(columns, disks.into_iter().map(row))
+}
+
+/// The disk's row, and below it everything that is known of the disk.
+pub(super) fn details(details: &DiskDetails, options: &ClientOptions) -> String {
+    let (disk, policy) = (&details.disk, &details.disk.policy);
+    let yes_no = |flag: bool| String::from(if flag { "yes" } else { "no" });
+    let (copies, quorum) = (policy.replication_factor, policy.write_quorum());
+    let mut fields = vec![
+        ("id", disk.id.to_string()),
+        ("size", exact(disk.size_bytes)),
+        ("used", size(details.used_bytes)),
+        ("stored (one copy)", size(details.stored_bytes)),
+        ("copies", format!("{copies} (write quorum {quorum})")),
+        ("placement", word(policy.placement)),
+        ("residence", word(policy.residence)),
+        ("block size", policy.block_size.to_string()),
+        ("compression", yes_no(policy.compression)),
+        ("encryption", word(policy.encryption)),
+        ("deduplication", yes_no(policy.deduplication)),
+        ("client cache", yes_no(policy.client_cache)),
+        ("clustered", yes_no(policy.clustered)),
+        ("protected", yes_no(details.protected)),
+        ("attached to", list(&details.attached_to)),
+        (
+            "clients",
+            clients(details).map_or("unknown".into(), |all| list(&all)),
+        ),
+    ];
+    if !disk.description.is_empty() {
+        fields.push(("description", disk.description.clone()));
+    }
+    let mut text = format!("{}\n\n{}", table([disk]), render::fields(fields));
+    text.push_str(&render::warnings(&details.warnings));
+    if let Some(notice) = refusal_notice(details, options) {
+        text.push_str(&format!("\n\n{notice}"));
+    }
+    text
+}
+
+fn exact(bytes: u64) -> String {
+    format!("{} ({bytes} bytes)", ByteCount(bytes))
+}
+
+fn list(items: &[String]) -> String {
+    match items {
+        [] => "none".into(),
+        _ => items.join(", "),
+    }
+}
+
+fn clients(details: &DiskDetails) -> Option<Vec<String>> {
+    let clients = details.clients.as_ref()?.iter();
+    Some(
+        clients
+            .map(|c| format!("{} at {}", c.name, c.node))
+            .collect(),
+    )
+}
+
+/// Which clients the disk refuses, and how to admit them.
+pub(super) fn refusal_notice(details: &DiskDetails, options: &ClientOptions) -> Option<String> {
+    if details.refused_clients.is_empty() {
+        return None;
+    }
+    let name = &details.disk.name;
+    let mut lines = vec![format!(
+        "These clients were using a deleted disk called {name}, and this disk refuses them:"
+    )];
+    let clients = details.refused_clients.iter();
+    lines.extend(clients.map(|client| format!("  {client}")));
+    lines.push("Once they have disconnected from the old disk, admit them by name, or all:".into());
+    let command = options.command_line(&format!("disk admit {name} --all"));
+    lines.push(format!("  {command}"));
+    let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();
+    Some(lines.join("\n"))
+}
+
+/// What a person should know before deleting a disk.
+pub(super) fn delete_consequence(details: &DiskDetails) -> String {
+    let disk = &details.disk;
+    let mut text = format!(
+        "This destroys {} ({}",
+        disk.name,
+        ByteCount(disk.size_bytes)
+    );
+    if let Some(used) = details.used_bytes {
+        text.push_str(&format!(", {} used", ByteCount(used)));
+    }
+    text.push_str(") and cannot be undone.");
+    let clients = clients(details).unwrap_or_default();
+    if !clients.is_empty() {
+        text.push_str(&format!(" It is in use by {}.", list(&clients)));
+    } else if !details.attached_to.is_empty() {
+        text.push_str(&format!(
+            " It is attached to {}.",
+            list(&details.attached_to)
+        ));
+    }
+    text
+}
+
+/// What a person should know before shrinking a disk.
+pub(super) fn shrink_consequence(disk: &Disk, size_bytes: u64) -> String {
+    format!(
+        "This shrinks {} from {} to {} and destroys the data in its last {}.",
+        disk.name,
+        ByteCount(disk.size_bytes),
+        ByteCount(size_bytes),
+        ByteCount(disk.size_bytes - size_bytes)
+    )
+}

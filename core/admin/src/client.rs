@@ -1,0 +1,80 @@
+//! [`AdminClient`]: sends a request to one node after another until one has an answer.
+//!
+//! Invariant: a request goes only over a connection whose protocol version knows it; an older node
+//! gets the request's fallback, or nothing.
+//! Does not: decide what a response means (`failover` does), or build requests.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use hedgerow_env::Env;
+use hedgerow_net::{NetError, Rpc, admin};
+use hedgerow_protocol::{AdminReply, AdminRequest};
+
+use crate::AdminError;
+use crate::failover::{Failover, Response, Step};
+
+/// A client of one cluster. Its methods may run concurrently.
+pub struct AdminClient {
+    pub(crate) env: Env,
+    rpc: Rpc,
+    addresses: Vec<String>,
+    /// The index of the node that was asked last. The next request starts there, so a dead node
+    /// costs one time-out and not one for each request.
+    current: AtomicUsize,
+}
+
+impl AdminClient {
+    /// A client of the cluster that has nodes at these RPC addresses (`HOST:PORT`). It connects at
+    /// the first request.
+    ///
+    /// # Errors
+    /// The RPC client could not be set up.
+    pub fn new(env: Env, addresses: Vec<String>) -> Result<Self, NetError> {
+        Ok(Self {
+            rpc: admin::client(env.clone())?,
+            env,
+            addresses,
+            current: AtomicUsize::new(0),
+        })
+    }
+
+    /// The address of the node that is being asked, or was asked last.
+    #[must_use]
+    pub fn current_address(&self) -> &str {
+        let address = self.addresses.get(self.current.load(Ordering::Relaxed));
+        address.map_or("", String::as_str)
+    }
+
+    /// Sends `request`. Nodes that do not know it are skipped.
+    pub(crate) async fn call(&self, request: AdminRequest) -> Result<AdminReply, AdminError> {
+        let fallback = (request.since_version() == 1).then(|| request.clone());
+        self.call_or(request, fallback).await
+    }
+
+    /// Sends `request`, or `fallback` to a node that is too old for it or for error codes.
+    pub(crate) async fn call_or(
+        &self,
+        request: AdminRequest,
+        fallback: Option<AdminRequest>,
+    ) -> Result<AdminReply, AdminError> {
+        let mut failover = Failover::new(&request);
+        let request = request.with_error_codes();
+        let first = self.current.load(Ordering::Relaxed);
+        for index in (first..self.addresses.len()).chain(0..first) {
+            self.current.store(index, Ordering::Relaxed);
+            let address = &self.addresses[index];
+            loop {
+                let mut response = Response::of(admin::ask(&self.rpc, address, &request).await);
+                if let (Response::TooOld(_), Some(fallback)) = (&response, &fallback) {
+                    response = Response::of(admin::ask(&self.rpc, address, fallback).await);
+                }
+                match failover.step(response) {
+                    Step::Again => {}
+                    Step::Next => break,
+                    Step::End(result) => return *result,
+                }
+            }
+        }
+        Err(failover.into_error())
+    }
+}

@@ -1,0 +1,317 @@
+//! Virtual disks: their JSON forms, and the requests that create, show and change them.
+//!
+//! Invariant: a change names the disk by its id, never by its name. A retry therefore cannot hit
+//! another disk that has taken the name meanwhile.
+
+use std::time::Duration;
+
+use hedgerow_env::{Generation, VirtualDiskId};
+use hedgerow_protocol::{AdminReply, AdminRequest, DiskReport, DiskState, DiskView, Policy};
+use serde::Serialize;
+
+use crate::{AdminClient, AdminError, ErrorCode, node_id};
+
+/// A node before protocol version 4 exports a new disk at its next refresh, once a second.
+const OLD_NODE_EXPORT_DELAY: Duration = Duration::from_millis(1200);
+
+/// A disk to be created.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewDisk {
+    /// Its name.
+    pub name: String,
+    /// Its size: a multiple of the policy's block size.
+    pub size_bytes: u64,
+    /// Its policy.
+    pub policy: Policy,
+    /// Free text for people.
+    pub description: String,
+    /// Whether it refuses deletion and shrinking. Needs feature level 2.
+    pub protected: bool,
+}
+
+/// A virtual disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Disk {
+    /// Its name.
+    pub name: String,
+    /// Its id, which is never used again.
+    pub id: u64,
+    /// Its size.
+    pub size_bytes: u64,
+    /// As in `policy`.
+    pub replication_factor: u8,
+    /// Its whole policy.
+    pub policy: Policy,
+    /// As in `policy`.
+    pub block_size: u32,
+    /// Whether it can be attached.
+    pub state: DiskState,
+    /// Where nodes export it.
+    pub urls: Vec<String>,
+    /// Free text for people.
+    pub description: String,
+    /// A resize is conditional on this.
+    #[serde(skip)]
+    generation: Generation,
+}
+
+impl From<DiskView> for Disk {
+    fn from(DiskView { record, urls }: DiskView) -> Self {
+        Self {
+            name: record.name,
+            id: record.disk.0,
+            size_bytes: record.size_bytes,
+            replication_factor: record.policy.replication_factor,
+            block_size: record.policy.block_size,
+            policy: record.policy,
+            state: record.state,
+            urls,
+            description: record.description,
+            generation: record.generation,
+        }
+    }
+}
+
+/// A client with an open session to a disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ConnectedClient {
+    /// Its name, such as an iSCSI initiator name.
+    pub name: String,
+    /// The node that it is connected to.
+    pub node: String,
+}
+
+/// A disk with its options, its usage and its users.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct DiskDetails {
+    /// The disk.
+    #[serde(flatten)]
+    pub disk: Disk,
+    /// Whether it refuses deletion and shrinking.
+    pub protected: bool,
+    /// Bytes that are mapped: written, and not trimmed since.
+    pub used_bytes: Option<u64>,
+    /// Bytes that one copy takes, after compression.
+    pub stored_bytes: Option<u64>,
+    /// The nodes that have it attached.
+    pub attached_to: Vec<String>,
+    /// The clients of the nodes that answered; `None` when the node that was asked cannot know.
+    pub clients: Option<Vec<ConnectedClient>>,
+    /// Clients of a deleted disk of the same name, which are refused until they are admitted.
+    pub refused_clients: Vec<String>,
+    /// What is missing from the fields above, and why.
+    pub warnings: Vec<String>,
+    /// A change of options is conditional on this.
+    #[serde(skip)]
+    revision: u64,
+}
+
+impl From<DiskReport> for DiskDetails {
+    fn from(report: DiskReport) -> Self {
+        let clients = report.clients.into_iter();
+        let clients = clients.map(|(node, name)| ConnectedClient { name, node });
+        Self {
+            disk: report.view.into(),
+            protected: report.protected,
+            used_bytes: report.used_bytes,
+            stored_bytes: report.stored_bytes,
+            attached_to: report.attached_to,
+            clients: Some(clients.collect()),
+            refused_clients: report.refused_clients,
+            warnings: report.warnings,
+            revision: report.revision,
+        }
+    }
+}
+
+impl DiskDetails {
+    /// From a node before protocol version 4. Its cluster is at feature level 1, where disks have
+    /// no options.
+    fn of_old_node(view: DiskView) -> Self {
+        let attachments = view.record.attachments.iter();
+        let attached_to = attachments.map(|held| node_id(held.session.node)).collect();
+        let warning = "usage and clients are unknown: the node that answered runs an older version";
+        Self {
+            disk: view.into(),
+            protected: false,
+            used_bytes: None,
+            stored_bytes: None,
+            attached_to,
+            clients: None,
+            refused_clients: Vec::new(),
+            warnings: vec![warning.into()],
+            revision: 0,
+        }
+    }
+
+    fn of(reply: AdminReply) -> Result<Self, AdminError> {
+        match reply {
+            AdminReply::DiskReport(report) => Ok((*report).into()),
+            AdminReply::Disk(view) => Ok(Self::of_old_node(view)),
+            other => Err(AdminError::unexpected(&other)),
+        }
+    }
+}
+
+/// An old node sends no codes, but it refuses a look-up by name for one reason only.
+fn not_found(mut error: AdminError) -> AdminError {
+    if error.code == ErrorCode::Refused {
+        error.code = ErrorCode::NotFound;
+    }
+    error
+}
+
+impl AdminClient {
+    /// Creates a disk, and returns once clients can log in to it.
+    ///
+    /// # Errors
+    /// [`ErrorCode::Exists`], [`ErrorCode::Invalid`], [`ErrorCode::NeedsUpgrade`], or no answer.
+    pub async fn create_disk(&self, disk: NewDisk) -> Result<DiskDetails, AdminError> {
+        // One nonce for both forms: a retry at an old node must find the disk that a new one made.
+        let nonce = self.env.random("disk-nonce").bits();
+        let fallback = (!disk.protected).then(|| AdminRequest::CreateDisk {
+            nonce,
+            name: disk.name.clone(),
+            size_bytes: disk.size_bytes,
+            policy: disk.policy.clone(),
+            description: disk.description.clone(),
+        });
+        let request = AdminRequest::CreateDiskWithOptions {
+            nonce,
+            name: disk.name,
+            size_bytes: disk.size_bytes,
+            policy: disk.policy,
+            description: disk.description,
+            protected: disk.protected,
+            extensions: Default::default(),
+        };
+        let reply = self.call_or(request, fallback).await?;
+        let is_old_node = matches!(reply, AdminReply::Disk(_));
+        let mut created = DiskDetails::of(reply)?;
+        if is_old_node {
+            self.env.sleep(OLD_NODE_EXPORT_DELAY).await;
+            // The disk exists whatever becomes of this look-up.
+            let found = self.find_disk(&created.disk.name).await.ok();
+            if let Some(found) = found.filter(|found| found.id == created.disk.id) {
+                created.disk.urls = found.urls;
+            }
+        }
+        Ok(created)
+    }
+
+    /// Every disk, by name. Cheaper than [`AdminClient::show_disks`]: no shard is asked.
+    ///
+    /// # Errors
+    /// No answer.
+    pub async fn list_disks(&self) -> Result<Vec<Disk>, AdminError> {
+        match self.call(AdminRequest::ListDisks).await? {
+            AdminReply::Disks(views) => Ok(views.into_iter().map(Into::into).collect()),
+            other => Err(AdminError::unexpected(&other)),
+        }
+    }
+
+    /// Every disk, by name, with its usage and its users.
+    ///
+    /// # Errors
+    /// No answer.
+    pub async fn show_disks(&self) -> Result<Vec<DiskDetails>, AdminError> {
+        let fallback = Some(AdminRequest::ListDisks);
+        match self.call_or(AdminRequest::ReportDisks, fallback).await? {
+            AdminReply::DiskReports(reports) => Ok(reports.into_iter().map(Into::into).collect()),
+            AdminReply::Disks(views) => {
+                Ok(views.into_iter().map(DiskDetails::of_old_node).collect())
+            }
+            other => Err(AdminError::unexpected(&other)),
+        }
+    }
+
+    /// The disk of this name, with its usage and its users.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NotFound`], or no answer.
+    pub async fn show_disk(&self, name: &str) -> Result<DiskDetails, AdminError> {
+        let request = AdminRequest::ReportDisk { name: name.into() };
+        let fallback = Some(AdminRequest::ShowDisk { name: name.into() });
+        DiskDetails::of(self.call_or(request, fallback).await.map_err(not_found)?)
+    }
+
+    /// The disk of this name. Cheaper than [`AdminClient::show_disk`]: no shard is asked.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NotFound`], or no answer.
+    pub async fn find_disk(&self, name: &str) -> Result<Disk, AdminError> {
+        let request = AdminRequest::ShowDisk { name: name.into() };
+        match self.call(request).await.map_err(not_found)? {
+            AdminReply::Disk(view) => Ok(view.into()),
+            other => Err(AdminError::unexpected(&other)),
+        }
+    }
+
+    /// Resizes a disk that has not changed since `disk` was read. Shrinking returns once the part
+    /// that is cut off has been cleared, however long that takes.
+    ///
+    /// # Errors
+    /// [`ErrorCode::InUse`] or [`ErrorCode::Protected`] when shrinking, [`ErrorCode::Invalid`],
+    /// [`ErrorCode::Unavailable`] when the disk has changed, or no answer.
+    pub async fn resize_disk(&self, disk: &Disk, size_bytes: u64) -> Result<Disk, AdminError> {
+        let request = AdminRequest::ResizeSeenDisk {
+            disk: VirtualDiskId(disk.id),
+            from_bytes: disk.size_bytes,
+            generation: disk.generation,
+            size_bytes,
+        };
+        match self.call(request).await? {
+            AdminReply::Disk(view) => Ok(view.into()),
+            other => Err(AdminError::unexpected(&other)),
+        }
+    }
+
+    /// Deletes a disk and its data. Returns its last state, or `None` if it was already gone.
+    ///
+    /// # Errors
+    /// [`ErrorCode::Protected`], or no answer.
+    pub async fn delete_disk(&self, disk: &Disk) -> Result<Option<Disk>, AdminError> {
+        let disk = VirtualDiskId(disk.id);
+        match self.call(AdminRequest::DeleteDiskById { disk }).await? {
+            AdminReply::Disk(view) => Ok(Some(view.into())),
+            AdminReply::Done => Ok(None),
+            other => Err(AdminError::unexpected(&other)),
+        }
+    }
+
+    /// Turns a disk's protection against deletion and shrinking on or off.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NotFound`], [`ErrorCode::NeedsUpgrade`], [`ErrorCode::Unavailable`] when its
+    /// options have changed since `seen` was read, or no answer.
+    pub async fn protect_disk(
+        &self,
+        seen: &DiskDetails,
+        protected: bool,
+    ) -> Result<DiskDetails, AdminError> {
+        let request = AdminRequest::SetDiskOptions {
+            disk: VirtualDiskId(seen.disk.id),
+            revision: seen.revision,
+            protected: Some(protected),
+            extensions: Default::default(),
+        };
+        DiskDetails::of(self.call(request).await?)
+    }
+
+    /// Lets clients of a deleted disk of the same name use this one: those named, or with `None`
+    /// all of them.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NotFound`], [`ErrorCode::NeedsUpgrade`], or no answer.
+    pub async fn admit_clients(
+        &self,
+        disk: &Disk,
+        clients: Option<Vec<String>>,
+    ) -> Result<DiskDetails, AdminError> {
+        let disk = VirtualDiskId(disk.id);
+        DiskDetails::of(
+            self.call(AdminRequest::AdmitClients { disk, clients })
+                .await?,
+        )
+    }
+}

@@ -1,0 +1,285 @@
+//! The state of a cluster: its nodes, pools and shards, with totals.
+//!
+//! Space is counted as `df` counts it: the share in use is `used / (used + available)`, so a pool
+//! that refuses writes is at 100 % even though its reserve is free.
+//!
+//! Invariant: a total that lacks some node, pool or shard names it.
+//! Does not: judge the figures (`health` does).
+
+use hedgerow_env::NodeId;
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, ClusterReport, NodeRecord, NodeState, PoolReport, Residence,
+    StoreRecord,
+};
+use serde::Serialize;
+
+use crate::{AdminClient, AdminError, Health, ShardSummary, Split, health, node_id};
+
+/// A node of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Node {
+    /// Its id, in hexadecimal.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Whether it can be used.
+    pub state: NodeState,
+    /// Why it is in that state.
+    pub reason: String,
+    /// Its roles.
+    pub roles: Vec<&'static str>,
+    /// Its RPC address.
+    pub address: String,
+    /// Its data centre.
+    pub data_centre: String,
+    /// Its rack.
+    pub rack: String,
+}
+
+impl From<&NodeRecord> for Node {
+    fn from(node: &NodeRecord) -> Self {
+        Self {
+            id: node_id(node.node),
+            name: node.name.clone(),
+            state: node.state,
+            reason: node.reason.clone(),
+            roles: node.roles.names(),
+            address: node.address.clone(),
+            data_centre: node.location.data_centre.clone(),
+            rack: node.location.rack.clone(),
+        }
+    }
+}
+
+/// Whether a pool takes writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PoolState {
+    /// It does.
+    Ok,
+    /// It has no space left.
+    Full,
+    /// It stopped after a disk error, or could not be opened.
+    Failed,
+    /// Its node did not answer, or runs a version that does not report pools.
+    Unknown,
+}
+
+/// A storage pool of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Pool {
+    /// The name of its node.
+    pub node: String,
+    /// The id of its store, in hexadecimal; `None` if it could not be opened.
+    pub id: Option<String>,
+    /// Its directory, as the node's configuration gives it.
+    pub directory: Option<String>,
+    /// The kind of device.
+    pub residence: Residence,
+    /// Whether it takes writes.
+    pub state: PoolState,
+    /// Why it failed.
+    pub reason: Option<String>,
+    /// Whether it holds disks' data. The first pool of a node without the role `hblock` holds only
+    /// metadata, and is left out of the cluster's totals.
+    pub holds_data: bool,
+    /// Its configured capacity.
+    pub capacity_bytes: u64,
+    /// Data, garbage that is not compacted yet, the journal and metadata.
+    pub used_bytes: Option<u64>,
+    /// What writes can still take, within both the capacity and the file system's free space.
+    pub available_bytes: Option<u64>,
+    /// `used / (used + available)`, rounded down.
+    pub used_percent: Option<u8>,
+    /// The size of the file system that it is on.
+    pub file_system_bytes: Option<u64>,
+    /// Whether its node is being drained, so that its free space is of no use.
+    #[serde(skip)]
+    pub(crate) draining: bool,
+}
+
+impl Pool {
+    fn reported(node: &NodeRecord, report: &PoolReport) -> Self {
+        let state = match (&report.failure, report.available_bytes) {
+            (Some(_), _) => PoolState::Failed,
+            (None, Some(0)) => PoolState::Full,
+            (None, _) => PoolState::Ok,
+        };
+        Self {
+            node: node.name.clone(),
+            id: report.store.map(|store| format!("{:016x}", store.0)),
+            directory: Some(report.directory.clone()),
+            residence: report.residence,
+            state,
+            reason: report.failure.clone(),
+            holds_data: node.keeps_data(),
+            capacity_bytes: report.capacity_bytes,
+            used_bytes: report.used_bytes,
+            available_bytes: report.available_bytes,
+            used_percent: used_percent(report.used_bytes, report.available_bytes),
+            file_system_bytes: report.file_system_bytes,
+            draining: node.state == NodeState::Draining,
+        }
+    }
+
+    /// A pool of which only the root's record is known.
+    fn unreported(node: &NodeRecord, record: &StoreRecord) -> Self {
+        Self {
+            node: node.name.clone(),
+            id: Some(format!("{:016x}", record.store.0)),
+            directory: None,
+            residence: record.residence,
+            state: PoolState::Unknown,
+            reason: None,
+            holds_data: node.keeps_data(),
+            capacity_bytes: record.capacity_bytes,
+            used_bytes: None,
+            available_bytes: None,
+            used_percent: None,
+            file_system_bytes: None,
+            draining: node.state == NodeState::Draining,
+        }
+    }
+
+    /// Its directory, or its id where that is unknown.
+    #[must_use]
+    pub fn label(&self) -> &str {
+        let label = self.directory.as_deref().or(self.id.as_deref());
+        label.unwrap_or_default()
+    }
+}
+
+fn used_percent(used: Option<u64>, available: Option<u64>) -> Option<u8> {
+    let (used, available) = (u128::from(used?), u128::from(available?));
+    let percent = (used * 100).checked_div(used + available).unwrap_or(100);
+    u8::try_from(percent).ok()
+}
+
+/// The state of a cluster. Its space is raw: every copy counts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ClusterStatus {
+    /// The cluster's id, in hexadecimal.
+    pub cluster: String,
+    /// The overall verdict.
+    pub health: Health,
+    /// Every reason for that verdict, worst first, and then advice that does not affect it.
+    pub warnings: Vec<String>,
+    /// The configured capacity of all pools that hold data.
+    pub capacity_bytes: u64,
+    /// The use of those pools that reported theirs; `None` if none did.
+    pub used_bytes: Option<u64>,
+    /// What writes can still take in those pools, except on nodes that are being drained.
+    pub available_bytes: Option<u64>,
+    /// `used / (used + available)`, rounded down.
+    pub used_percent: Option<u8>,
+    /// The nodes.
+    pub nodes: Vec<Node>,
+    /// The pools, by node.
+    pub pools: Vec<Pool>,
+    /// The number of disks.
+    pub disks: u64,
+    /// Bytes that lack a copy.
+    pub under_replicated_bytes: u64,
+    /// Copies that were found damaged and are not repaired yet.
+    pub damaged: u64,
+    /// Nodes that did not answer; `damaged` lacks theirs.
+    pub silent_nodes: Vec<String>,
+    /// Shards without a leader; `under_replicated_bytes` lacks theirs.
+    pub silent_groups: Vec<u32>,
+    /// The shards.
+    pub shards: Vec<ShardSummary>,
+    /// The split in progress.
+    pub split: Option<Split>,
+}
+
+fn pools(report: &ClusterReport) -> Vec<Pool> {
+    let mut pools = Vec::new();
+    for node in &report.status.view.nodes {
+        match report.pools.iter().find(|(id, _)| *id == node.node) {
+            Some((_, own)) => pools.extend(own.iter().map(|pool| Pool::reported(node, pool))),
+            None => pools.extend(node.stores.iter().map(|own| Pool::unreported(node, own))),
+        }
+    }
+    pools
+}
+
+/// The sum of one figure over the pools that hold data and know it.
+fn total(pools: &[Pool], figure: impl Fn(&Pool) -> Option<u64>) -> Option<u64> {
+    let with_data = pools.iter().filter(|pool| pool.holds_data);
+    with_data.filter_map(figure).reduce(u64::saturating_add)
+}
+
+impl From<ClusterReport> for ClusterStatus {
+    fn from(report: ClusterReport) -> Self {
+        let pools = pools(&report);
+        let (health, warnings) = health::assess(&report, &pools);
+        let used_bytes = total(&pools, |pool| pool.used_bytes);
+        let available_bytes = total(&pools, |pool| {
+            let usable = |bytes| if pool.draining { 0 } else { bytes };
+            pool.available_bytes.map(usable)
+        });
+        let view = report.status.view;
+        let name = |id: NodeId| {
+            let listed = view.nodes.iter().find(|node| node.node == id);
+            listed.map_or_else(|| node_id(id), |node| node.name.clone())
+        };
+        let shards = report.status.shards.iter();
+        Self {
+            health,
+            warnings,
+            capacity_bytes: total(&pools, |pool| Some(pool.capacity_bytes)).unwrap_or(0),
+            used_bytes,
+            available_bytes,
+            used_percent: used_percent(used_bytes, available_bytes),
+            pools,
+            nodes: view.nodes.iter().map(Into::into).collect(),
+            shards: shards.map(|shard| ShardSummary::new(shard, name)).collect(),
+            cluster: view.cluster,
+            disks: view.disks,
+            under_replicated_bytes: view.under_replicated_bytes,
+            damaged: view.damaged,
+            silent_nodes: report.status.silent_nodes,
+            silent_groups: view.silent_groups,
+            split: None,
+        }
+    }
+}
+
+impl AdminClient {
+    /// The state of the cluster.
+    ///
+    /// # Errors
+    /// [`crate::ErrorCode::Unavailable`] when the root group has no majority, or no answer.
+    pub async fn status(&self) -> Result<ClusterStatus, AdminError> {
+        let fallback = Some(AdminRequest::StatusInFull);
+        let report = match self.call_or(AdminRequest::ReportCluster, fallback).await? {
+            AdminReply::ClusterReport(report) => report,
+            AdminReply::StatusInFull(status) => ClusterReport {
+                status,
+                pools: Vec::new(),
+                replication_factors: Vec::new(),
+                extensions: Default::default(),
+            },
+            other => return Err(AdminError::unexpected(&other)),
+        };
+        Ok(ClusterStatus {
+            split: self.current_split().await?,
+            ..report.into()
+        })
+    }
+
+    /// Starts or stops moving the data off a node, given by its name or id.
+    ///
+    /// # Errors
+    /// [`crate::ErrorCode::NotFound`], the name is ambiguous, the node is down, or no answer.
+    pub async fn set_draining(&self, node: &str, draining: bool) -> Result<(), AdminError> {
+        let node = node.to_owned();
+        match self
+            .call(AdminRequest::SetDraining { node, draining })
+            .await?
+        {
+            AdminReply::Done => Ok(()),
+            other => Err(AdminError::unexpected(&other)),
+        }
+    }
+}

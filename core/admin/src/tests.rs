@@ -1,0 +1,236 @@
+//! The client against scripted nodes of this release and the one before, and its JSON forms.
+
+mod health;
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use hedgerow_env::{BoxFuture, FamilyId, Generation, Instant, NodeId, TenantId, VirtualDiskId};
+use hedgerow_net::testing::MemoryNetwork;
+use hedgerow_net::{
+    Caller, Identity, Message, Refusal, RoleSet, Rpc, RpcConfig, Service, ServiceId, VersionRange,
+};
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, DiskRecord, DiskReport, DiskState, DiskView, Extensions, LevelReport,
+    NodeLevel, NodeState, Policy, RefusalKind, SERVICE_ADMIN, decode, encode,
+};
+use serde_json::{json, to_value};
+
+use crate::{AdminClient, Disk, DiskDetails, ErrorCode, FeatureLevels, NewDisk};
+
+/// The newest protocol version of the release without error codes.
+const OLD: u16 = 3;
+const NEW: u16 = VersionRange::SPOKEN.newest;
+
+/// A node that gives these replies in turn, and records what it is asked.
+struct Scripted {
+    replies: Mutex<Vec<AdminReply>>,
+    asked: Arc<Mutex<Vec<AdminRequest>>>,
+}
+
+impl Service for Scripted {
+    fn call(
+        &self,
+        caller: Caller,
+        request: Message,
+        _deadline: Instant,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        let request: AdminRequest = decode(&request.head).unwrap();
+        assert!(request.since_version() <= caller.version, "{request:?}");
+        self.asked.lock().unwrap().push(match request {
+            AdminRequest::WithErrorCodes { request } => decode(&request).unwrap(),
+            bare => {
+                assert_eq!(caller.version, OLD, "a new node is asked for codes");
+                bare
+            }
+        });
+        let reply = self.replies.lock().unwrap().remove(0);
+        Box::pin(async move { Ok(Message::new(encode(&reply), Bytes::new())) })
+    }
+
+    fn open_to_blank(&self) -> bool {
+        true
+    }
+}
+
+/// A client of nodes with these versions and replies, and the requests that they all receive.
+async fn cluster(
+    nodes: Vec<(u16, Vec<AdminReply>)>,
+) -> (AdminClient, Arc<Mutex<Vec<AdminRequest>>>) {
+    let env = MemoryNetwork::new(1).env();
+    let (mut addresses, asked) = (Vec::new(), Arc::default());
+    for (number, (newest, replies)) in (1..).zip(nodes) {
+        let address = format!("node-{number}:7100");
+        let identity = Identity {
+            cluster: None,
+            node: NodeId(number),
+            stores: Vec::new(),
+            roles: RoleSet::CLIENT,
+            address: address.clone(),
+        };
+        let config = RpcConfig {
+            versions: VersionRange { oldest: 1, newest },
+            ..RpcConfig::default()
+        };
+        let rpc = Rpc::start(env.clone(), identity, config, &address).await;
+        let node = Scripted {
+            replies: Mutex::new(replies),
+            asked: Arc::clone(&asked),
+        };
+        rpc.unwrap().serve(ServiceId(SERVICE_ADMIN), Arc::new(node));
+        addresses.push(address);
+    }
+    (AdminClient::new(env, addresses).unwrap(), asked)
+}
+
+fn view(urls: &[&str]) -> DiskView {
+    let record = DiskRecord {
+        disk: VirtualDiskId(7),
+        family: FamilyId(7),
+        name: "db".into(),
+        size_bytes: 1 << 30,
+        container_bytes: 1 << 30,
+        policy: Policy::default(),
+        layers: Vec::new(),
+        generation: Generation(1),
+        attachments: Vec::new(),
+        state: DiskState::Ready,
+        tenant: TenantId(0),
+        qos_class: 0,
+        description: "mail".into(),
+    };
+    let urls = urls.iter().map(|url| (*url).to_owned()).collect();
+    DiskView { record, urls }
+}
+
+fn new_disk(protected: bool) -> NewDisk {
+    NewDisk {
+        name: "db".into(),
+        size_bytes: 1 << 30,
+        policy: Policy::default(),
+        description: String::new(),
+        protected,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_create_that_fails_over_to_an_old_node_keeps_its_nonce_and_waits_for_the_url() {
+    let lost = AdminReply::Unknown("leader lost".into());
+    let old = vec![
+        AdminReply::Disk(view(&[])),
+        AdminReply::Disk(view(&["iscsi://a"])),
+    ];
+    let (client, asked) = cluster(vec![(NEW, vec![lost]), (OLD, old)]).await;
+    let created = client.create_disk(new_disk(false)).await.unwrap();
+    assert_eq!(created.disk.urls, ["iscsi://a"]);
+    assert_eq!((created.used_bytes, created.clients), (None, None));
+    assert!(created.warnings[0].contains("older version"));
+    // The look-up goes straight to the node that answered last.
+    let asked = asked.lock().unwrap();
+    let [
+        AdminRequest::CreateDiskWithOptions { nonce: first, .. },
+        AdminRequest::CreateDisk { nonce: second, .. },
+        AdminRequest::ShowDisk { .. },
+    ] = asked.as_slice()
+    else {
+        panic!("{asked:?}");
+    };
+    assert_eq!(first, second);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_node_never_creates_a_disk_without_its_protection() {
+    let (client, asked) = cluster(vec![(OLD, Vec::new())]).await;
+    let error = client.create_disk(new_disk(true)).await.unwrap_err();
+    assert_eq!(error.code, ErrorCode::NeedsUpgrade);
+    assert!(error.message.contains("cluster upgrade"), "{error}");
+    assert_eq!(*asked.lock().unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_code_comes_from_the_node_and_not_from_its_text() {
+    let message = String::from("no such disk");
+    let kind = RefusalKind::PROTECTED;
+    for (version, reply, code) in [
+        (
+            OLD,
+            AdminReply::Refused(message.clone()),
+            ErrorCode::Refused,
+        ),
+        (
+            NEW,
+            AdminReply::RefusedWithCode { kind, message },
+            ErrorCode::Protected,
+        ),
+    ] {
+        let (client, _) = cluster(vec![(version, vec![reply])]).await;
+        let error = client.delete_disk(&view(&[]).into()).await.unwrap_err();
+        assert_eq!((error.code, error.message.as_str()), (code, "no such disk"));
+    }
+}
+
+#[test]
+fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
+    let mut expected = json!({
+        "name": "db", "id": 7, "size_bytes": 1 << 30, "replication_factor": 3, "block_size": 4096,
+        "state": "ready", "urls": ["iscsi://a"], "description": "mail",
+        "policy": {
+            "replication_factor": 3, "placement": "agnostic", "block_size": 4096,
+            "residence": "hdd", "compression": false, "encryption": "none",
+            "deduplication": false, "client_cache": false, "clustered": false,
+        },
+    });
+    assert_eq!(
+        to_value(Disk::from(view(&["iscsi://a"]))).unwrap(),
+        expected
+    );
+
+    let details = DiskDetails::from(DiskReport {
+        view: view(&["iscsi://a"]),
+        protected: true,
+        revision: 3,
+        used_bytes: Some(8192),
+        stored_bytes: None,
+        attached_to: vec!["a".into()],
+        clients: vec![("a".into(), "iqn.host".into())],
+        refused_clients: vec!["iqn.old".into()],
+        warnings: Vec::new(),
+        extensions: Extensions::default(),
+    });
+    let added = json!({
+        "protected": true, "used_bytes": 8192, "stored_bytes": null, "attached_to": ["a"],
+        "clients": [{"name": "iqn.host", "node": "a"}], "refused_clients": ["iqn.old"],
+        "warnings": [],
+    });
+    let keys = expected.as_object_mut().unwrap();
+    keys.extend(added.as_object().unwrap().clone());
+    assert_eq!(to_value(details).unwrap(), expected);
+}
+
+#[test]
+fn an_upgrade_names_the_nodes_that_hold_it_up() {
+    let levels = |committed, levels: [Option<u16>; 3]| {
+        let node = |(name, level): (&str, _)| NodeLevel {
+            node: NodeId(1),
+            name: name.into(),
+            state: NodeState::Up,
+            level,
+            extensions: Extensions::default(),
+        };
+        FeatureLevels::from(LevelReport {
+            committed,
+            nodes: ["a", "b", "c"].into_iter().zip(levels).map(node).collect(),
+            extensions: Extensions::default(),
+        })
+    };
+    let code = |levels: &FeatureLevels| levels.check_ready(false).map_err(|error| error.code);
+    let mixed = levels(1, [Some(2), Some(1), None]);
+    assert_eq!(mixed.waiting_for, ["b", "c"]);
+    assert_eq!(code(&mixed), Err(ErrorCode::NeedsUpgrade));
+    let silent = levels(1, [Some(2), Some(2), None]);
+    assert_eq!(code(&silent), Err(ErrorCode::Unavailable));
+    let ready = levels(1, [Some(2); 3]);
+    assert_eq!((ready.is_current(), code(&ready)), (false, Ok(())));
+    let done = levels(2, [Some(2), Some(2), None]);
+    assert!(done.is_current() && done.waiting_for.is_empty());
+}

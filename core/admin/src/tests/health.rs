@@ -1,0 +1,190 @@
+//! The verdict, the warnings and the totals of a three-node cluster in various states.
+
+use hedgerow_env::{GroupId, NodeId, StoreId};
+use hedgerow_protocol::{
+    ClusterReport, Extensions, FullStatus, Location, NodeRecord, NodeState, PoolReport, Residence,
+    Roles, ShardView, StatusView, StoreRecord,
+};
+use serde_json::{json, to_value};
+
+use crate::{ClusterStatus, Health, PoolState};
+
+fn node(number: u64) -> NodeRecord {
+    NodeRecord {
+        node: NodeId(number),
+        name: format!("n{number}"),
+        address: format!("n{number}:7100"),
+        roles: Roles::ALL,
+        location: Location::default(),
+        stores: vec![StoreRecord {
+            store: StoreId(number),
+            capacity_bytes: 1000,
+            residence: Residence::Hdd,
+            system: true,
+        }],
+        state: NodeState::Up,
+        reason: String::new(),
+    }
+}
+
+fn pool(number: u64) -> PoolReport {
+    PoolReport {
+        store: Some(StoreId(number)),
+        directory: "pool-0".into(),
+        residence: Residence::Hdd,
+        capacity_bytes: 1000,
+        used_bytes: Some(100),
+        available_bytes: Some(700),
+        file_system_bytes: Some(1000),
+        failure: None,
+        extensions: Extensions::default(),
+    }
+}
+
+/// The status of a healthy cluster after `change`.
+fn status(change: impl FnOnce(&mut ClusterReport)) -> ClusterStatus {
+    let mut report = ClusterReport {
+        status: FullStatus {
+            view: StatusView {
+                cluster: "c1".into(),
+                nodes: (1..=3).map(node).collect(),
+                disks: 1,
+                ..StatusView::default()
+            },
+            silent_nodes: Vec::new(),
+            shards: vec![ShardView {
+                shard: GroupId(3),
+                leader: Some(NodeId(2)),
+                members: vec![NodeId(1), NodeId(2), NodeId(9)],
+                containers: Some(4),
+            }],
+        },
+        pools: (1..=3).map(|n| (NodeId(n), vec![pool(n)])).collect(),
+        replication_factors: vec![3],
+        extensions: Extensions::default(),
+    };
+    change(&mut report);
+    report.into()
+}
+
+/// Checks the verdict and the first warning after `change`.
+#[track_caller]
+fn check(change: impl FnOnce(&mut ClusterReport), health: Health, warning: &str) -> ClusterStatus {
+    let status = status(change);
+    assert_eq!(status.health, health, "{:?}", status.warnings);
+    assert!(
+        status.warnings[0].contains(warning),
+        "{:?}",
+        status.warnings
+    );
+    status
+}
+
+fn first_pool(report: &mut ClusterReport) -> &mut PoolReport {
+    &mut report.pools[0].1[0]
+}
+
+fn lose_last_node(report: &mut ClusterReport) {
+    report.status.view.nodes[2].state = NodeState::Down;
+    report.status.silent_nodes.push("n3".into());
+    report.pools.pop();
+}
+
+#[test]
+fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
+    let mut status = to_value(status(|_| ())).unwrap();
+    let node = json!({
+        "id": "0000000000000001", "name": "n1", "state": "up", "reason": "",
+        "roles": ["pages", "hblock", "proxy"], "address": "n1:7100", "data_centre": "", "rack": "",
+    });
+    assert_eq!(status["nodes"].take()[0], node);
+    let pool = json!({
+        "node": "n1", "id": "0000000000000001", "directory": "pool-0", "residence": "hdd",
+        "state": "ok", "reason": null, "holds_data": true, "capacity_bytes": 1000,
+        "used_bytes": 100, "available_bytes": 700, "used_percent": 12, "file_system_bytes": 1000,
+    });
+    assert_eq!(status["pools"].take()[0], pool);
+    let members = ["n1", "n2", "0000000000000009"];
+    let rest = json!({
+        "cluster": "c1", "disks": 1, "under_replicated_bytes": 0, "damaged": 0,
+        "silent_nodes": [], "silent_groups": [], "split": null, "nodes": null, "pools": null,
+        "shards": [{"shard": 3, "leader": "n2", "members": members, "containers": 4}],
+        "health": "ok", "warnings": [], "capacity_bytes": 3000, "used_bytes": 300,
+        "available_bytes": 2100, "used_percent": 12,
+    });
+    assert_eq!(status, rest);
+}
+
+#[test]
+fn a_pool_is_as_full_as_writes_find_it() {
+    let available = |bytes| {
+        move |report: &mut ClusterReport| {
+            first_pool(report).available_bytes = Some(bytes);
+        }
+    };
+    assert_eq!(status(available(26)).health, Health::Ok);
+    check(
+        available(25),
+        Health::Degraded,
+        "pool-0 of node n1 is 80% full",
+    );
+    // A tenth of its capacity is used, but its file system has no more room.
+    let full = check(available(0), Health::Critical, "refuses writes");
+    let pool = &full.pools[0];
+    assert_eq!(
+        (pool.state, pool.used_percent),
+        (PoolState::Full, Some(100))
+    );
+}
+
+#[test]
+fn a_capacity_above_the_file_system_is_only_a_warning() {
+    let small = |report: &mut ClusterReport| first_pool(report).file_system_bytes = Some(999);
+    check(small, Health::Ok, "holds only 999 B");
+}
+
+#[test]
+fn what_no_node_reported_is_null_and_named() {
+    let one_down = check(lose_last_node, Health::Degraded, "node n3 is down");
+    assert_eq!(
+        (one_down.capacity_bytes, one_down.used_bytes),
+        (3000, Some(200))
+    );
+    let pool = &one_down.pools[2];
+    assert_eq!((pool.state, pool.used_bytes), (PoolState::Unknown, None));
+    assert!(one_down.warnings[1].contains("do not include n3"));
+
+    let all_old = check(|report| report.pools.clear(), Health::Ok, "n1, n2, n3");
+    assert_eq!((all_old.used_bytes, all_old.used_percent), (None, None));
+}
+
+#[test]
+fn lost_redundancy_is_degraded_and_lost_service_is_critical() {
+    use Health::{Critical, Degraded};
+    check(|r| r.status.view.damaged = 2, Degraded, "damaged");
+    let lagging = |report: &mut ClusterReport| report.status.view.under_replicated_bytes = 4096;
+    check(lagging, Degraded, "4 KiB is under-replicated");
+    let failed = |report: &mut ClusterReport| first_pool(report).failure = Some("EIO".into());
+    check(failed, Degraded, "has failed: EIO");
+    check(|r| r.status.view.silent_groups.push(3), Critical, "shard 3");
+    check(|r| r.status.shards.clear(), Critical, "forming");
+    let single_copy = |report: &mut ClusterReport| {
+        lose_last_node(report);
+        report.replication_factors = vec![1, 3];
+    };
+    check(single_copy, Critical, "replication factor 1");
+}
+
+#[test]
+fn totals_leave_out_space_that_data_cannot_use() {
+    let status = status(|report| {
+        report.status.view.nodes[0].roles = Roles::PAGES;
+        report.status.view.nodes[1].state = NodeState::Draining;
+        report.replication_factors.clear();
+    });
+    assert_eq!(
+        (status.capacity_bytes, status.available_bytes),
+        (2000, Some(700))
+    );
+    assert_eq!(status.health, Health::Ok);
+}

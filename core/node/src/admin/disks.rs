@@ -1,0 +1,220 @@
+//! Finds, creates and deletes disks, and changes their options.
+//!
+//! Does not: check the feature level or a disk's protection. The root does, as part of the command.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use hedgerow_env::VirtualDiskId;
+use hedgerow_net::Peer;
+use hedgerow_protocol::{
+    AdminReply, DEFAULT_CONTAINER_BYTES, DiskEntry, DiskOptions, DiskRecord, NewDisk, NodeRecord,
+    NodeState, Policy, RefusalKind, Roles, RootAnswer, RootCommand, RootOutcome, RootQuery,
+    RootRefusal, Topology, check_disk_name,
+};
+
+use crate::admin::{
+    AdminError, AdminService, GROUP_TIMEOUT, HEALTH_TIMEOUT, unexpected, unexpected_answer, view,
+};
+
+/// Largest size of a disk: container indices have 32 bits; 1 EiB leaves room.
+const DISK_BYTES_MAX: u64 = 1 << 60;
+/// A node of feature level 1 refreshes its list of disks once a second.
+const OLD_PORTAL_DELAY: Duration = Duration::from_millis(1200);
+
+/// A disk with the default options.
+pub(super) fn new_disk(
+    nonce: u64,
+    name: String,
+    size_bytes: u64,
+    policy: Policy,
+    description: String,
+) -> NewDisk {
+    NewDisk {
+        nonce,
+        name,
+        size_bytes,
+        container_bytes: DEFAULT_CONTAINER_BYTES,
+        policy,
+        description,
+        options: DiskOptions::default(),
+    }
+}
+
+pub(super) fn check_size(size_bytes: u64, block_size: u32) -> Result<(), AdminError> {
+    if size_bytes == 0 || size_bytes > DISK_BYTES_MAX {
+        return Err(AdminError::invalid("size: more than 0 and at most 1 EiB"));
+    }
+    if !size_bytes.is_multiple_of(u64::from(block_size)) {
+        return Err(AdminError::invalid(format!(
+            "size: {size_bytes} bytes is not a multiple of the block size, {block_size}"
+        )));
+    }
+    Ok(())
+}
+
+/// Writes to a disk with more copies than there are nodes would stall without a visible cause.
+fn check_copies(topology: &Topology, copies: u8) -> Result<(), AdminError> {
+    let keepers = topology.nodes.iter().filter(|node| node.keeps_data());
+    let (draining, nodes): (Vec<&NodeRecord>, Vec<_>) =
+        keepers.partition(|node| node.state == NodeState::Draining);
+    if nodes.len() >= usize::from(copies) {
+        return Ok(());
+    }
+    let mut has = nodes.len().to_string();
+    if !draining.is_empty() {
+        let names: Vec<&str> = draining.iter().map(|node| node.name.as_str()).collect();
+        has.push_str(&format!(" beside those that drain ({})", names.join(", ")));
+    }
+    Err(AdminError::TryAgain(format!(
+        "replication factor {copies} needs {copies} nodes that keep data (role hblock), the \
+             cluster has {has}: add nodes, or choose a smaller --replication-factor"
+    )))
+}
+
+pub(super) fn no_such_disk(name: &str) -> AdminError {
+    let text = format!("no virtual disk is called {name:?}; `hedgerow disk list` shows them");
+    AdminError::Refused(RefusalKind::NOT_FOUND, text)
+}
+
+/// A disk without options is created by the command that every feature level knows. From level 2
+/// on, the root gives it its cluster-unique identity under either command.
+fn create_command(new: NewDisk) -> RootCommand {
+    if new.options != DiskOptions::default() {
+        return RootCommand::CreateDiskWithOptions(new);
+    }
+    RootCommand::CreateDisk {
+        nonce: new.nonce,
+        name: new.name,
+        size_bytes: new.size_bytes,
+        container_bytes: new.container_bytes,
+        policy: new.policy,
+        description: new.description,
+    }
+}
+
+impl AdminService {
+    pub(super) async fn create(&self, new: NewDisk) -> Result<DiskRecord, AdminError> {
+        check_disk_name(&new.name).map_err(AdminError::invalid)?;
+        new.policy.check().map_err(AdminError::invalid)?;
+        check_size(new.size_bytes, new.policy.block_size)?;
+        // From the root: the cached list may lack a node that has just joined.
+        check_copies(&self.topology().await?, new.policy.replication_factor)?;
+        self.disk_command(create_command(new)).await
+    }
+
+    /// Waits until nodes of feature level 1 export a new disk. Later ones look it up on demand.
+    pub(super) async fn wait_for_old_portals(&self) {
+        let topology = self.known_topology().await;
+        let nodes = topology.nodes.iter();
+        let levels = nodes
+            .filter(|node| node.state == NodeState::Up && node.roles.contains(Roles::PROXY))
+            .map(|node| async move {
+                let peer = Peer::new(node.address.clone(), node.node);
+                self.groups.node_level(&peer, HEALTH_TIMEOUT).await
+            });
+        if join_all(levels).await.contains(&Some(1)) {
+            self.env.sleep(OLD_PORTAL_DELAY).await;
+        }
+    }
+
+    pub(super) async fn delete(&self, disk: VirtualDiskId) -> Result<AdminReply, AdminError> {
+        match self.command(RootCommand::DeleteDisk { disk }).await? {
+            RootOutcome::Disk(record) => Ok(AdminReply::Disk(view(record, &self.exports().await))),
+            // The disk existed when its id was read, and ids are never reused: an earlier attempt
+            // whose answer was lost has deleted it, or somebody else has.
+            RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => Ok(AdminReply::Done),
+            RootOutcome::Refused(refusal) => Err(refusal.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn set_options(
+        &self,
+        disk: VirtualDiskId,
+        revision: u64,
+        protected: Option<bool>,
+    ) -> Result<AdminReply, AdminError> {
+        let mut options = self.entry(disk).await?.options;
+        options.protected = protected.unwrap_or(options.protected);
+        let protected = options.protected;
+        let command = RootCommand::SetDiskOptions {
+            disk,
+            revision,
+            options,
+        };
+        let record = self.disk_command(command).await?;
+        Ok(self.report_changed(record, protected).await)
+    }
+
+    pub(super) async fn admit(
+        &self,
+        disk: VirtualDiskId,
+        clients: Option<Vec<String>>,
+    ) -> Result<AdminReply, AdminError> {
+        let protected = self.entry(disk).await?.options.protected;
+        let command = RootCommand::AdmitClients { disk, clients };
+        let record = self.disk_command(command).await?;
+        Ok(self.report_changed(record, protected).await)
+    }
+
+    async fn entry(&self, disk: VirtualDiskId) -> Result<DiskEntry, AdminError> {
+        let listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
+        let mut entries = listed.entries.into_iter();
+        let entry = entries.find(|entry| entry.record.disk == disk);
+        let disk = disk.to_string();
+        entry.ok_or_else(|| RootRefusal::NoSuchDisk { disk }.into())
+    }
+
+    /// Proposes a command whose outcome is the disk's record.
+    async fn disk_command(&self, command: RootCommand) -> Result<DiskRecord, AdminError> {
+        match self.command(command).await? {
+            RootOutcome::Disk(record) => Ok(record),
+            // An attempt whose answer was lost may have been applied before the other change.
+            RootOutcome::Refused(refusal @ RootRefusal::OptionsChanged { .. }) => {
+                Err(AdminError::TryAgain(refusal.to_string()))
+            }
+            RootOutcome::Refused(refusal) => Err(refusal.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn disks(&self) -> Result<Vec<DiskRecord>, AdminError> {
+        let query = RootQuery::Disks;
+        match self.groups.root_query(query, GROUP_TIMEOUT).await? {
+            RootAnswer::Disks(records) => Ok(records),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    pub(super) async fn find(&self, name: &str) -> Result<DiskRecord, AdminError> {
+        let query = RootQuery::DiskByName(name.to_owned());
+        match self.groups.root_query(query, GROUP_TIMEOUT).await? {
+            RootAnswer::Disk(record) => record.ok_or_else(|| no_such_disk(name)),
+            _ => Err(unexpected_answer()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_disk_with_options_needs_the_upgrade() {
+        let mut new = new_disk(1, "a".into(), 4096, Policy::default(), String::new());
+        assert_eq!(create_command(new.clone()).level(), 1);
+        new.options.protected = true;
+        let needed = create_command(new).level();
+        assert_eq!(needed, 2);
+        let refusal = RootRefusal::FeatureLevel {
+            needed,
+            committed: 1,
+        };
+        let AdminError::Refused(kind, text) = refusal.into() else {
+            panic!("nothing was changed");
+        };
+        assert_eq!(kind, RefusalKind::NEEDS_UPGRADE);
+        assert!(text.contains("hedgerow cluster upgrade"), "{text}");
+    }
+}

@@ -1,0 +1,68 @@
+//! The space of this node's pools, for `status` and for the log.
+//!
+//! Invariant: a disk that hangs delays a report by [`SIZE_TIMEOUT`] at most.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use hedgerow_disk::{Store, Usage};
+use hedgerow_env::{ByteCount, Env, event};
+use hedgerow_protocol::{Extensions, PoolReport};
+
+use crate::config::PoolConfig;
+
+/// For the size of a file system; well below the time for which `status` waits for a node.
+const SIZE_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Reports every configured pool. `stores` are those that could be opened.
+pub(crate) async fn report(env: &Env, pools: &[PoolConfig], stores: &[Store]) -> Vec<PoolReport> {
+    join_all(pools.iter().map(|pool| report_one(env, pool, stores))).await
+}
+
+async fn report_one(env: &Env, pool: &PoolConfig, stores: &[Store]) -> PoolReport {
+    let store = stores
+        .iter()
+        .find(|store| store.directory() == pool.directory);
+    let failure = match store {
+        Some(store) => store.journal().is_stopped().map(|stopped| stopped.reason),
+        None => Some("it could not be opened when the node started; see the node's log".into()),
+    };
+    let usage = store.filter(|_| failure.is_none()).map(Store::usage);
+    let size = env.timeout(SIZE_TIMEOUT, env.disk().total_bytes(&pool.directory));
+    PoolReport {
+        store: store.map(Store::id),
+        directory: pool.directory.clone(),
+        residence: pool.residence,
+        capacity_bytes: pool.capacity_bytes,
+        used_bytes: usage.map(used_bytes),
+        available_bytes: usage.map(|usage| usage.available),
+        file_system_bytes: size.await.ok().and_then(Result::ok).flatten(),
+        failure,
+        extensions: Extensions::default(),
+    }
+}
+
+/// Counts blobs and not segment files, which are preallocated: the figure then follows each write.
+fn used_bytes(usage: Usage) -> u64 {
+    usage.live + usage.dead + usage.journal_capacity + usage.others
+}
+
+/// Logs a warning for each pool whose capacity its file system cannot hold.
+pub(crate) async fn warn_if_oversized(env: Env, pools: Vec<PoolConfig>) {
+    for pool in pools {
+        if let Ok(Some(size)) = env.disk().total_bytes(&pool.directory).await
+            && pool.capacity_bytes > size
+        {
+            event!(
+                env,
+                Warn,
+                "node",
+                "pool {} has a capacity of {}, but its file system holds only {}: lower \
+                 `capacity` in the configuration",
+                pool.directory,
+                ByteCount(pool.capacity_bytes),
+                ByteCount(size)
+            );
+        }
+    }
+}

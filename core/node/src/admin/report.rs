@@ -1,0 +1,154 @@
+//! Reports on disks: the root's entry, the shards' usage, and the nodes' exports and clients.
+//!
+//! Invariant: only the root is essential. What a shard or a node does not deliver in time is left
+//! out and named in the report's warnings.
+
+use std::time::Duration;
+
+use futures_util::future::{join_all, join3};
+use futures_util::{StreamExt as _, stream};
+use hedgerow_env::{NodeId, VirtualDiskId};
+use hedgerow_net::GroupError;
+use hedgerow_protocol::{
+    AdminReply, DiskEntry, DiskRecord, DiskReport, DiskUsage, Extensions, NodeReply, NodeRequest,
+    NodeState, Roles, Topology,
+};
+
+use crate::admin::disks::no_such_disk;
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, view};
+
+/// For the usage of all disks of one request together. With the requests to the root around it,
+/// this stays below the client's time-out of 20 s.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Each disk takes a request to every shard, so a long list is measured a few disks at a time.
+const USAGE_CONCURRENCY_MAX: usize = 8;
+
+/// The open sessions of the cluster.
+#[derive(Default)]
+struct Sessions {
+    /// The disk, the node's name and the client's name.
+    open: Vec<(VirtualDiskId, String, String)>,
+    /// The names of the nodes that did not report theirs.
+    silent: Vec<String>,
+}
+
+impl AdminService {
+    pub(super) async fn report_disks(&self) -> Result<AdminReply, AdminError> {
+        let listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
+        Ok(AdminReply::DiskReports(self.reports(listed.entries).await))
+    }
+
+    pub(super) async fn report_disk(&self, name: &str) -> Result<AdminReply, AdminError> {
+        let listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await?;
+        let report = self.reports(listed.entries).await.pop();
+        report
+            .map(|report| AdminReply::DiskReport(Box::new(report)))
+            .ok_or_else(|| no_such_disk(name))
+    }
+
+    /// Reports on a disk that was just created or changed. The change is committed, so a failure to
+    /// read the disk back is only a warning.
+    pub(super) async fn report_changed(&self, record: DiskRecord, protected: bool) -> AdminReply {
+        let listed = self.groups.disk_entries(Some(&record.name), GROUP_TIMEOUT);
+        let mut entries = listed.await.into_iter().flat_map(|listed| listed.entries);
+        let entry = entries.find(|entry| entry.record.disk == record.disk);
+        let warning = "refused clients are unknown: the disk could not be read back";
+        let warning = entry.is_none().then(|| warning.to_owned());
+        let entry = entry.unwrap_or_else(|| {
+            let mut entry = DiskEntry::from(record);
+            entry.options.protected = protected;
+            entry
+        });
+        let mut report = self.reports(vec![entry]).await.remove(0);
+        report.warnings.extend(warning);
+        AdminReply::DiskReport(Box::new(report))
+    }
+
+    /// One report for each entry.
+    async fn reports(&self, entries: Vec<DiskEntry>) -> Vec<DiskReport> {
+        let topology = self.known_topology().await;
+        let records = entries.iter().map(|entry| entry.record.clone()).collect();
+        let (usages, sessions, exports) = join3(
+            self.usages(records),
+            self.sessions(&topology),
+            self.exports(),
+        )
+        .await;
+        let report = |(entry, usage): (DiskEntry, Result<DiskUsage, GroupError>)| {
+            let attachments = entry.record.attachments.iter();
+            let open = sessions.open.iter();
+            let open = open.filter(|(disk, ..)| *disk == entry.record.disk);
+            DiskReport {
+                protected: entry.options.protected,
+                revision: entry.revision,
+                used_bytes: usage.as_ref().ok().map(|usage| usage.used_bytes),
+                stored_bytes: usage.as_ref().ok().map(|usage| usage.stored_bytes),
+                attached_to: attachments
+                    .map(|held| name_of(&topology, held.session.node))
+                    .collect(),
+                clients: open
+                    .map(|(_, node, client)| (node.clone(), client.clone()))
+                    .collect(),
+                refused_clients: entry.barred,
+                warnings: warnings(usage.err(), &sessions.silent),
+                view: view(entry.record, &exports),
+                extensions: Extensions::default(),
+            }
+        };
+        entries.into_iter().zip(usages).map(report).collect()
+    }
+
+    async fn usages(&self, records: Vec<DiskRecord>) -> Vec<Result<DiskUsage, GroupError>> {
+        let deadline = self.env.now() + USAGE_TIMEOUT;
+        let usage = |record: DiskRecord| async move {
+            let left = deadline.since(self.env.now());
+            self.groups.disk_usage(&record, left).await
+        };
+        let usages = stream::iter(records).map(usage);
+        usages.buffered(USAGE_CONCURRENCY_MAX).collect().await
+    }
+
+    /// Asks the nodes and not the root, whose lists lag and exist only from feature level 2 on.
+    async fn sessions(&self, topology: &Topology) -> Sessions {
+        let nodes = topology.nodes.iter();
+        let asked = nodes
+            .filter(|node| node.state != NodeState::Down && node.roles.contains(Roles::PROXY))
+            .map(|node| async move { (node, self.ask_node(node, &NodeRequest::Clients).await) });
+        let mut sessions = Sessions::default();
+        for (node, reply) in join_all(asked).await {
+            match reply {
+                Some(NodeReply::Clients(clients)) => {
+                    let named = |(disk, client)| (disk, node.name.clone(), client);
+                    sessions.open.extend(clients.into_iter().map(named));
+                }
+                _ => sessions.silent.push(node.name.clone()),
+            }
+        }
+        // A client with several connections is listed once.
+        sessions.open.sort();
+        sessions.open.dedup();
+        sessions
+    }
+}
+
+fn name_of(topology: &Topology, id: NodeId) -> String {
+    let listed = topology.nodes.iter().find(|node| node.node == id);
+    listed.map_or_else(|| format!("{:016x}", id.0), |node| node.name.clone())
+}
+
+fn warnings(usage_error: Option<GroupError>, silent: &[String]) -> Vec<String> {
+    let usage = usage_error.map(|error| match error {
+        GroupError::Unexpected { group } => {
+            format!(
+                "usage is unknown: the leader of shard {} runs an older version",
+                group.0
+            )
+        }
+        error => format!("usage is unknown: {error}"),
+    });
+    let clients = (!silent.is_empty()).then(|| {
+        let nodes = silent.join(", ");
+        format!("clients of {nodes} are not listed (no answer, or an older version)")
+    });
+    usage.into_iter().chain(clients).collect()
+}

@@ -1,0 +1,218 @@
+//! What nodes report to operators since protocol version 4: refusal codes, space, clients, levels.
+//!
+//! Invariant: a figure that is not known is `None`, never 0.
+
+use hedgerow_env::{NodeId, StoreId};
+use serde::{Deserialize, Serialize};
+
+use crate::{DiskView, Extensions, FullStatus, NodeState, Residence, RootRefusal};
+
+/// Why an operator's request was refused. A number and not an enum, so that a later release can
+/// add kinds; a reader treats one that it does not know as [`RefusalKind::OTHER`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusalKind(pub u16);
+
+impl RefusalKind {
+    /// None of the kinds below.
+    pub const OTHER: Self = Self(0);
+    /// No such disk, node or shard.
+    pub const NOT_FOUND: Self = Self(1);
+    /// The name is taken.
+    pub const EXISTS: Self = Self(2);
+    /// The disk is attached, or another operation is in progress.
+    pub const IN_USE: Self = Self(3);
+    /// The request is wrong.
+    pub const INVALID: Self = Self(4);
+    /// The disk is protected.
+    pub const PROTECTED: Self = Self(5);
+    /// A node is too old, or the cluster's feature level is too low.
+    pub const NEEDS_UPGRADE: Self = Self(6);
+}
+
+impl From<&RootRefusal> for RefusalKind {
+    fn from(refusal: &RootRefusal) -> Self {
+        match refusal {
+            RootRefusal::NoSuchDisk { .. } | RootRefusal::NoSuchNode { .. } => Self::NOT_FOUND,
+            RootRefusal::NameTaken { .. } => Self::EXISTS,
+            RootRefusal::Held { .. }
+            | RootRefusal::Cutting { .. }
+            | RootRefusal::SplitUnderWay { .. } => Self::IN_USE,
+            RootRefusal::Invalid { .. } => Self::INVALID,
+            RootRefusal::Protected { .. } => Self::PROTECTED,
+            RootRefusal::FeatureLevel { .. } => Self::NEEDS_UPGRADE,
+            _ => Self::OTHER,
+        }
+    }
+}
+
+/// A disk with its options, usage and clients.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskReport {
+    /// The disk and its URLs.
+    pub view: DiskView,
+    /// Whether it refuses deletion and shrinking.
+    pub protected: bool,
+    /// The revision of its options.
+    pub revision: u64,
+    /// Bytes that are mapped.
+    pub used_bytes: Option<u64>,
+    /// Bytes of one copy, after compression.
+    pub stored_bytes: Option<u64>,
+    /// The names of the nodes that have it attached.
+    pub attached_to: Vec<String>,
+    /// Its open sessions: the node's name and the client's.
+    pub clients: Vec<(String, String)>,
+    /// Clients of deleted disks of this name that have not been admitted.
+    pub refused_clients: Vec<String>,
+    /// What is missing from this report, and why.
+    pub warnings: Vec<String>,
+    /// Later fields; none is defined.
+    pub extensions: Extensions,
+}
+
+/// The space of one pool, as its node sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolReport {
+    /// Its store; `None` if the pool could not be opened.
+    pub store: Option<StoreId>,
+    /// Its directory, as configured.
+    pub directory: String,
+    /// The kind of device.
+    pub residence: Residence,
+    /// Its configured capacity in bytes.
+    pub capacity_bytes: u64,
+    /// Bytes of blobs, uncompacted garbage, the journal and metadata.
+    pub used_bytes: Option<u64>,
+    /// Bytes that blobs can still take; 0 while the pool refuses writes.
+    pub available_bytes: Option<u64>,
+    /// The size of its file system in bytes.
+    pub file_system_bytes: Option<u64>,
+    /// Why it is out of service.
+    pub failure: Option<String>,
+    /// Later fields; none is defined.
+    pub extensions: Extensions,
+}
+
+/// The state of the cluster, with the space of every pool.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterReport {
+    /// Nodes, shards and totals.
+    pub status: FullStatus,
+    /// The pools of each node that reported them.
+    pub pools: Vec<(NodeId, Vec<PoolReport>)>,
+    /// The replication factors that disks have, ascending.
+    pub replication_factors: Vec<u8>,
+    /// Later fields; none is defined.
+    pub extensions: Extensions,
+}
+
+/// The highest feature level that a node's build supports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeLevel {
+    /// The node.
+    pub node: NodeId,
+    /// Its name.
+    pub name: String,
+    /// Its state.
+    pub state: NodeState,
+    /// `None` if it did not answer.
+    pub level: Option<u16>,
+    /// Later fields; none is defined.
+    pub extensions: Extensions,
+}
+
+/// The feature levels of the cluster and of each node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LevelReport {
+    /// The level that the root has committed.
+    pub committed: u16,
+    /// Every node.
+    pub nodes: Vec<NodeLevel>,
+    /// Later fields; none is defined.
+    pub extensions: Extensions,
+}
+
+/// Why the cluster cannot commit to a feature level yet.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotReady {
+    /// Upgrade the nodes that the message names.
+    #[error("{0}")]
+    Older(String),
+    /// Start the nodes that the message names, or retry.
+    #[error("{0}")]
+    Silent(String),
+}
+
+impl LevelReport {
+    /// Checks that every node supports `level`. With `ignore_down`, a node that is marked down and
+    /// does not answer is left out.
+    ///
+    /// # Errors
+    /// [`NotReady`], naming the nodes.
+    pub fn check_ready(&self, level: u16, ignore_down: bool) -> Result<(), NotReady> {
+        let (mut older, mut silent) = (Vec::new(), Vec::new());
+        for node in &self.nodes {
+            match node.level {
+                Some(own) if own < level => older.push(node.name.as_str()),
+                None if !(ignore_down && node.state == NodeState::Down) => {
+                    silent.push(node.name.as_str());
+                }
+                Some(_) | None => {}
+            }
+        }
+        let mut reasons = Vec::new();
+        if !older.is_empty() {
+            reasons.push(format!("install the new version on {}", older.join(", ")));
+        }
+        if !silent.is_empty() {
+            reasons.push(format!(
+                "no answer from {} (--ignore-down leaves out nodes that are marked down)",
+                silent.join(", ")
+            ));
+        }
+        let reasons = reasons.join("; ");
+        let message = format!("every node must support feature level {level}: {reasons}");
+        match (older.is_empty(), silent.is_empty()) {
+            (true, true) => Ok(()),
+            (true, false) => Err(NotReady::Silent(message)),
+            (false, _) => Err(NotReady::Older(message)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks level 2 for a node that has it, and a node `b` in this state.
+    fn check(state: NodeState, level: Option<u16>, ignore_down: bool) -> Result<(), NotReady> {
+        let node = |name: &str, state, level| NodeLevel {
+            node: NodeId(1),
+            name: name.into(),
+            state,
+            level,
+            extensions: Extensions::default(),
+        };
+        let report = LevelReport {
+            committed: 1,
+            nodes: vec![node("a", NodeState::Up, Some(2)), node("b", state, level)],
+            extensions: Extensions::default(),
+        };
+        report.check_ready(2, ignore_down)
+    }
+
+    #[test]
+    fn a_level_waits_for_every_node_unless_one_that_is_down_is_ignored() {
+        use NodeState::{Down, Up};
+        assert_eq!(check(Up, Some(3), false), Ok(()));
+        assert_eq!(check(Down, None, true), Ok(()));
+        for (state, ignore_down) in [(Up, false), (Up, true), (Down, false)] {
+            let result = check(state, None, ignore_down);
+            assert!(matches!(result, Err(NotReady::Silent(text)) if text.contains("from b ")));
+        }
+        for state in [Up, Down] {
+            let result = check(state, Some(1), true);
+            assert!(matches!(result, Err(NotReady::Older(text)) if text.ends_with("on b")));
+        }
+    }
+}
