@@ -3,6 +3,7 @@
 //! Each scenario is one file with one `tell`. It works in a folder of its own below `target/e2e`,
 //! which is removed when the scenario passes and kept for a look when it does not.
 
+mod admin;
 mod chap;
 pub(crate) mod cluster;
 mod dev;
@@ -42,6 +43,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "nbd",
         claim: "NBD and iSCSI clients see the same disk, at once and after kill -9",
         tell: nbd::tell,
+    },
+    Scenario {
+        name: "admin",
+        claim: "operators' commands show space and health, and guard against mistakes",
+        tell: admin::tell,
     },
     Scenario {
         name: "nodes",

@@ -1,0 +1,261 @@
+//! An operator's commands against three node processes: sizes, space, error codes, protection,
+//! prompts on a terminal, clients of a deleted disk, and the loss of a node.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+
+use super::cluster::{Node, ask_node, free_ports, program, wait_until, whole};
+use super::{qemu, step};
+use crate::run::{Background, collected, expected, limited};
+
+/// Forming the cluster, or noticing a change, takes seconds.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// 1.1 GiB, rounded up to a block of 512 bytes.
+const DISK_BYTES: u64 = 1_181_116_416;
+const WRITTEN_BYTES: u64 = 4 << 20;
+
+/// An operator who talks to the node at this address.
+struct Operator(String);
+
+pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
+    let mut nodes = step("start three nodes", || start(folder))?;
+    let operator = Operator(nodes[0].address.clone());
+    step("status shows space, and warns of a capacity", || {
+        operator.fresh_status()
+    })?;
+    let url = step("a new disk serves at once", || operator.create_and_write())?;
+    step("usage follows writes and trims", || operator.usage(&url))?;
+    step("refusals have codes", || operator.refusals())?;
+    step("a protected disk stays whole", || operator.protection())?;
+    step("a terminal is asked first", || operator.prompts())?;
+    step("a deleted disk's client needs admitting", || {
+        operator.admission()
+    })?;
+    step("a new cluster needs no upgrade", || {
+        let levels = operator.ask("cluster upgrade")?;
+        ensure!(
+            levels["feature_level"] == levels["newest_level"],
+            "{levels}"
+        );
+        ensure!(
+            levels["nodes"][2]["feature_level"] == levels["newest_level"],
+            "{levels}"
+        );
+        Ok(())
+    })?;
+    step("a lost node degrades the cluster", || {
+        nodes[2].kill()?;
+        let status = operator.until("status", |status| {
+            status["health"] == "degraded" && status["silent_nodes"] == json!(["node-3"])
+        })?;
+        let pool = pool_of(&status, "node-3")?;
+        ensure!(
+            pool["state"] == "unknown" && pool["used_bytes"].is_null(),
+            "{status}"
+        );
+        Ok(())
+    })?;
+    Ok("every command answered as documented".into())
+}
+
+/// Three nodes. The first has a portal, and the last a capacity that no file system has.
+fn start(folder: &Path) -> anyhow::Result<Vec<Node>> {
+    let ports = free_ports(4)?.into_iter();
+    let mut addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
+    let portal = addresses.pop();
+    let mut nodes = Vec::new();
+    for number in 1..=3 {
+        let portal = portal.as_deref().filter(|_| number == 1);
+        nodes.push(Node::configure(folder, number, &addresses, portal)?);
+    }
+    let config = folder.join("node-3.toml");
+    let text = std::fs::read_to_string(&config)?;
+    std::fs::write(&config, text.replace("20GiB", "512Pi"))?;
+    for node in &mut nodes {
+        node.start()?;
+    }
+    Ok(nodes)
+}
+
+fn pool_of<'a>(status: &'a Value, node: &str) -> anyhow::Result<&'a Value> {
+    let mut pools = status["pools"].as_array().into_iter().flatten();
+    let pool = pools.find(|pool| pool["node"] == node);
+    pool.with_context(|| format!("no pool of {node}: {status}"))
+}
+
+fn url_of(answer: &Value) -> anyhow::Result<String> {
+    let url = answer["disk"]["urls"][0].as_str();
+    Ok(url.with_context(|| format!("no URL: {answer}"))?.to_owned())
+}
+
+impl Operator {
+    fn ask(&self, line: &str) -> anyhow::Result<Value> {
+        ask_node(&self.0, &line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn until(&self, line: &str, holds: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
+        wait_until(
+            TIMEOUT,
+            || self.ask(line),
+            |answer| holds(answer).then(|| answer.clone()),
+        )
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(program());
+        command.args(line.split(' ')).args(["--connect", &self.0]);
+        command
+    }
+
+    fn refused(&self, line: &str, code: &str) -> anyhow::Result<()> {
+        let finished = collected(self.command(line).arg("--json"))?;
+        let text = finished.text;
+        let answer: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
+        let is_refused = finished.status.code() == Some(1) && answer["error"]["code"] == code;
+        ensure!(is_refused, "{line}: expected {code}: {text}");
+        Ok(())
+    }
+
+    /// Runs a command on a pseudo-terminal, types `answer`, and returns whether it was asked.
+    fn on_terminal(&self, line: &str, answer: &str) -> anyhow::Result<bool> {
+        let mut command = limited(TIMEOUT, "sh");
+        let shell = r#"echo "$1" | script -qc "\"\$HEDGEROW\" $2" /dev/null"#;
+        command.args(["-c", shell, "sh", answer, line]);
+        command
+            .env("HEDGEROW", program())
+            .env("HEDGEROW_CONNECT", &self.0);
+        Ok(expected(command.env("SHELL", "/bin/sh"))?.contains("[y/N]"))
+    }
+
+    fn fresh_status(&self) -> anyhow::Result<()> {
+        let status = self.until("status", |status| {
+            let is_sized =
+                pool_of(status, "node-3").is_ok_and(|pool| pool["file_system_bytes"].is_u64());
+            whole(status, 3).is_some() && status["health"] == "ok" && is_sized
+        })?;
+        let capacity = (40_u64 << 30) + (512 << 50);
+        ensure!(status["capacity_bytes"] == capacity, "{status}");
+        ensure!(status["used_bytes"].as_u64() > Some(0), "{status}");
+        let text = expected(&mut self.command("status"))?;
+        ensure!(
+            text.contains("warning: pool pool-0 of node node-3 has a capacity of 512 PiB"),
+            "{text}"
+        );
+        Ok(())
+    }
+
+    fn create_and_write(&self) -> anyhow::Result<String> {
+        let created = self.ask("disk create db 1.1G --compression --description a\u{1b}[2J")?;
+        ensure!(created["disk"]["size_bytes"] == DISK_BYTES, "{created}");
+        ensure!(created["disk"]["used_bytes"] == 0, "{created}");
+        let url = url_of(&created)?;
+        qemu::io(&url, &[&format!("write -P 0x5a 0 {WRITTEN_BYTES}")])?;
+        let text = expected(&mut self.command("disk show db"))?;
+        ensure!(
+            text.contains(r"a\u{1b}[2J") && !text.contains('\u{1b}'),
+            "{text:?}"
+        );
+        Ok(url)
+    }
+
+    fn usage(&self, url: &str) -> anyhow::Result<()> {
+        let shown = self.until("disk show db", |shown| {
+            shown["disk"]["used_bytes"] == WRITTEN_BYTES
+        })?;
+        let stored = shown["disk"]["stored_bytes"].as_u64().unwrap_or(0);
+        ensure!(
+            (1..WRITTEN_BYTES / 2).contains(&stored),
+            "not compressed: {shown}"
+        );
+        let mut trim = limited(TIMEOUT, "qemu-io");
+        expected(trim.args(["-f", "raw", "-d", "unmap", "-c", "discard 0 2M", url]))?;
+        self.until("disk list", |list| {
+            list["disks"][0]["used_bytes"] == WRITTEN_BYTES / 2
+        })?;
+        Ok(())
+    }
+
+    fn refusals(&self) -> anyhow::Result<()> {
+        for (line, code) in [
+            ("disk create db 1G", "exists"),
+            ("disk create odd 1000001", "invalid"),
+            ("disk create odd 1,5G", "invalid"),
+            ("disk create Odd 1G", "invalid"),
+            ("disk resize db 1000001", "invalid"),
+            ("disk admit db nobody", "invalid"),
+            ("disk show nothing", "not_found"),
+            ("disk delete nothing", "not_found"),
+            ("drain nobody", "not_found"),
+            ("shard split 999", "not_found"),
+        ] {
+            self.refused(line, code)?;
+        }
+        Ok(())
+    }
+
+    fn protection(&self) -> anyhow::Result<()> {
+        let created = self.ask("disk create safe 1Gi --protect")?;
+        ensure!(created["disk"]["protected"] == true, "{created}");
+        self.refused("disk delete safe --yes", "protected")?;
+        self.refused("disk resize safe 0.5G", "protected")?;
+        self.ask("disk resize safe 2G")?;
+        for protect in [false, true, false] {
+            let set = self.ask(&format!("disk set safe --protect {protect}"))?;
+            ensure!(set["disk"]["protected"] == protect, "{set}");
+        }
+        Ok(())
+    }
+
+    fn prompts(&self) -> anyhow::Result<()> {
+        for (line, answer, is_asked, gibibytes) in [
+            ("disk resize safe 3G", "n", false, 3_u64),
+            ("disk resize safe 2G", "n", true, 3),
+            ("disk resize safe 2G", "y", true, 2),
+            ("disk resize safe 1G --yes", "n", false, 1),
+            ("disk resize db 1G >/dev/null", "n", false, 1),
+            ("disk delete safe", "", true, 1),
+        ] {
+            ensure!(self.on_terminal(line, answer)? == is_asked, "{line}");
+            let shown = self.ask("disk show safe")?;
+            ensure!(
+                shown["disk"]["size_bytes"] == gibibytes << 30,
+                "{line}: {shown}"
+            );
+        }
+        ensure!(self.on_terminal("disk delete safe", "yes")?, "not asked");
+        self.refused("disk show safe", "not_found")
+    }
+
+    fn admission(&self) -> anyhow::Result<()> {
+        let url = url_of(&self.ask("disk create web 64M")?)?;
+        let mut command = Command::new("qemu-io");
+        let mut host = Background::start_talking("qemu-io", command.args(["-f", "raw", &url]))?;
+        host.say("write 0 4k")?;
+        let shown = self.until("disk show web", |shown| {
+            let disk = &shown["disk"];
+            disk["attached_to"] == json!(["node-1"]) && disk["clients"][0]["node"] == "node-1"
+        })?;
+        let client = &shown["disk"]["clients"][0]["name"];
+        self.refused("disk resize web 32M", "in_use")?;
+        self.ask("disk delete web")?;
+        let text = expected(&mut self.command("disk create web 64M"))?;
+        host.kill()?;
+        ensure!(text.contains("hedgerow disk admit web --all"), "{text}");
+        let shown = self.ask("disk show web")?;
+        ensure!(
+            shown["disk"]["refused_clients"] == json!([client]),
+            "{shown}"
+        );
+        let client = client.as_str().context("a client has a name")?;
+        let admitted = self.ask(&format!("disk admit web {client}"))?;
+        ensure!(
+            admitted["disk"]["refused_clients"] == json!([]),
+            "{admitted}"
+        );
+        qemu::io(&url, &["read -P 0 0 4k"])
+    }
+}
