@@ -9,6 +9,7 @@
 
 mod blob_record;
 mod codec;
+pub mod descriptors;
 mod extent;
 mod incarnation;
 mod index;

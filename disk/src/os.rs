@@ -3,18 +3,27 @@
 //! Every call runs on tokio's pool of blocking threads, so writes and syncs of one or many files
 //! overlap; each directory has its share of them. Paths are confined below a root directory, whose lock file keeps a second process out.
 //!
-//! Invariants: a sync is `fdatasync` of the file; a directory sync covers every directory up to the
-//! root, so that a new directory is durable with what it holds; running out of space or quota is
-//! always [`DiskError::NoSpace`].
+//! Invariants: a sync is `fdatasync` of the file; the first sync of a directory also covers those
+//! above it on the same file system, up to the root, so that a new directory is durable with what
+//! it holds; a directory that was synced is never created again; running out of space or quota is
+//! always [`DiskError::NoSpace`], and running out of descriptors [`DiskError::NoDescriptors`].
 //! Does not: bypass the page cache, or retry anything but interrupted calls.
 
+#[cfg(not(target_os = "linux"))]
+compile_error!(
+    "Hedgerow requires Linux: it relies on pwritev2 with RWF_DSYNC, fallocate and CLOCK_BOOTTIME. \
+     On another system, build and run it in a Linux virtual machine or container."
+);
+
+mod file_systems;
+
+use std::collections::BTreeSet;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -61,6 +70,44 @@ pub struct OsDisk {
     /// Holds the lock until the last file is closed.
     lock: Arc<std::fs::File>,
     shares: ThreadShares,
+    durable: Arc<DurableDirectories>,
+}
+
+/// The directories whose own names this process has made durable.
+#[derive(Default)]
+struct DurableDirectories(Mutex<BTreeSet<PathBuf>>);
+
+impl DurableDirectories {
+    fn contains(&self, directory: &Path) -> bool {
+        let known = self.0.lock().expect("no panic under this lock");
+        known.contains(directory)
+    }
+
+    /// Gives `sync` the directory `path`. The first time, those above it follow: an earlier
+    /// process may have created them and died before it synced their names.
+    fn sync(
+        &self,
+        root: &Path,
+        path: &Path,
+        mut sync: impl FnMut(&Path) -> io::Result<()>,
+    ) -> io::Result<()> {
+        sync(path)?;
+        if self.contains(path) {
+            return Ok(());
+        }
+        let device = path.metadata()?.dev();
+        let above = path.ancestors().skip(1);
+        for parent in above.take_while(|parent| parent.starts_with(root)) {
+            // The operator made the mount point or link; the disk above it is not this pool's.
+            if parent.metadata()?.dev() != device {
+                break;
+            }
+            sync(parent)?;
+        }
+        let mut known = self.0.lock().expect("no panic under this lock");
+        known.insert(path.to_path_buf());
+        Ok(())
+    }
 }
 
 impl OsDisk {
@@ -87,6 +134,7 @@ impl OsDisk {
             root: root.into(),
             lock: Arc::new(lock),
             shares: ThreadShares::default(),
+            durable: Arc::default(),
         })
     }
 
@@ -132,7 +180,8 @@ impl OsDisk {
 
     fn open_file(&self, path: &str, mode: OpenMode) -> Result<OsFile, DiskError> {
         let resolved = self.resolve(path)?;
-        let file = open(&resolved, mode).map_err(|error| failure(path, "open", &error))?;
+        let file = open(&resolved, mode, &self.durable);
+        let file = file.map_err(|error| failure(path, "open", &error))?;
         Ok(OsFile(Arc::new(Handle {
             file,
             path: path.to_owned(),
@@ -148,11 +197,11 @@ impl Disk for OsDisk {
         path: &str,
         mode: OpenMode,
     ) -> BoxFuture<'static, Result<Arc<dyn File>, DiskError>> {
-        let lock = Arc::clone(&self.lock);
+        let (lock, durable) = (Arc::clone(&self.lock), Arc::clone(&self.durable));
         let (name, share) = (path.to_owned(), self.shares.of(path));
         self.run(path, "open", move |_, resolved| {
             let handle = Handle {
-                file: open(resolved, mode)?,
+                file: open(resolved, mode, &durable)?,
                 path: name,
                 share,
                 _lock: lock,
@@ -191,25 +240,36 @@ impl Disk for OsDisk {
     }
 
     fn sync_directory(&self, directory: &str) -> BoxFuture<'static, Result<(), DiskError>> {
-        self.run(directory, "sync directory", |root, path| {
-            for ancestor in path.ancestors() {
-                OpenOptions::new().read(true).open(ancestor)?.sync_all()?;
-                if ancestor == root {
-                    break;
-                }
-            }
-            Ok(())
+        let durable = Arc::clone(&self.durable);
+        self.run(directory, "sync directory", move |root, path| {
+            durable.sync(root, path, sync_directory)
         })
     }
 
     fn free_bytes(&self, directory: &str) -> BoxFuture<'static, Result<u64, DiskError>> {
-        self.run(directory, "statvfs", |root, path| {
-            match free_bytes(path) {
-                // Not created yet: its parent's file system will hold it.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => free_bytes(root),
-                answer => answer,
-            }
+        self.run(directory, "statvfs", |_, path| {
+            Ok(file_systems::space(path)?.free_bytes)
         })
+    }
+
+    fn total_bytes(&self, directory: &str) -> BoxFuture<'static, Result<Option<u64>, DiskError>> {
+        self.run(directory, "statvfs", |_, path| {
+            // Some FUSE file systems report no size.
+            Ok(Some(file_systems::space(path)?.total_bytes).filter(|bytes| *bytes > 0))
+        })
+    }
+
+    fn mount_point(
+        &self,
+        directory: &str,
+    ) -> BoxFuture<'static, Result<Option<String>, DiskError>> {
+        self.run(directory, "find mount point", |_, path| {
+            file_systems::mount_point(path)
+        })
+    }
+
+    fn descriptor_limit(&self) -> Option<u64> {
+        descriptor_limit()
     }
 
     fn open_blocking(
@@ -341,6 +401,10 @@ where
 
 fn failure(path: &str, operation: &'static str, error: &io::Error) -> DiskError {
     let path = path.to_owned();
+    if is_out_of_descriptors(error) {
+        let reason = error.to_string();
+        return DiskError::NoDescriptors { path, reason };
+    }
     match error.kind() {
         io::ErrorKind::NotFound => DiskError::NotFound { path },
         io::ErrorKind::AlreadyExists => DiskError::AlreadyExists { path },
@@ -353,15 +417,21 @@ fn failure(path: &str, operation: &'static str, error: &io::Error) -> DiskError 
     }
 }
 
+fn is_out_of_descriptors(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}
+
+fn sync_directory(path: &Path) -> io::Result<()> {
+    OpenOptions::new().read(true).open(path)?.sync_all()
+}
+
 /// Creates the directory `path` and those above it as far as they lack, each durable by its name: what
 /// is synced below a directory is lost with it if its own name was never synced.
 ///
 /// # Errors
 /// What the operating system says.
 pub fn create_root(path: &Path) -> io::Result<()> {
-    create_synced(path, |parent| {
-        OpenOptions::new().read(true).open(parent)?.sync_all()
-    })
+    create_synced(path, sync_directory)
 }
 
 /// Creates what lacks of `path`, and gives `sync` each directory that has a new name in it.
@@ -383,7 +453,7 @@ fn create_directories(path: &Path) -> io::Result<()> {
         .create(path)
 }
 
-fn open(path: &Path, mode: OpenMode) -> io::Result<std::fs::File> {
+fn open(path: &Path, mode: OpenMode, durable: &DurableDirectories) -> io::Result<std::fs::File> {
     let mut options = OpenOptions::new();
     // A link could lead out of the root.
     options
@@ -400,8 +470,10 @@ fn open(path: &Path, mode: OpenMode) -> io::Result<std::fs::File> {
             options.create_new(true);
         }
     }
+    // A known directory that is gone was unmounted; creating it would fill the disk beneath.
     if mode != OpenMode::Existing
         && let Some(parent) = path.parent()
+        && !durable.contains(parent)
     {
         create_directories(parent)?;
     }
@@ -553,17 +625,39 @@ fn resize(file: &std::fs::File, length: u64) -> io::Result<()> {
     }
 }
 
-#[expect(unsafe_code, reason = "the standard library has no statvfs")]
-fn free_bytes(path: &Path) -> io::Result<u64> {
-    let path = std::ffi::CString::new(path.as_os_str().as_bytes()).map_err(io::Error::other)?;
-    let mut answer = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
-    // SAFETY: the path is a NUL-terminated string and `answer` has room for one statvfs.
-    if unsafe { libc::statvfs(path.as_ptr(), answer.as_mut_ptr()) } != 0 {
+/// The soft limit on this process's open files; `None` when there is none.
+#[must_use]
+pub fn descriptor_limit() -> Option<u64> {
+    let soft = descriptor_limits().ok()?.rlim_cur;
+    (soft != libc::RLIM_INFINITY).then_some(soft)
+}
+
+/// Raises the soft limit on this process's open files to the hard limit.
+///
+/// # Errors
+/// What the operating system says; the limit is then unchanged.
+#[expect(unsafe_code, reason = "the standard library has no setrlimit")]
+pub fn raise_descriptor_limit() -> io::Result<()> {
+    let mut limits = descriptor_limits()?;
+    limits.rlim_cur = limits.rlim_max;
+    // SAFETY: `limits` is a valid rlimit, which the call only reads.
+    if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limits) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the call succeeded and filled it; all-zero bytes would be valid too.
-    let answer = unsafe { answer.assume_init() };
-    Ok(answer.f_bavail.saturating_mul(answer.f_frsize))
+    Ok(())
+}
+
+#[expect(unsafe_code, reason = "the standard library has no getrlimit")]
+fn descriptor_limits() -> io::Result<libc::rlimit> {
+    let mut limits = libc::rlimit {
+        rlim_cur: 0,
+        rlim_max: 0,
+    };
+    // SAFETY: `limits` is a valid rlimit for the call to fill.
+    if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limits) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(limits)
 }
 
 #[cfg(test)]

@@ -167,3 +167,75 @@ fn a_root_has_one_owner_at_a_time() {
     OsDisk::open(&root).unwrap();
     std::fs::remove_dir_all(&root).unwrap();
 }
+
+/// A directory on another file system than [`root`].
+fn elsewhere(name: &str) -> PathBuf {
+    let path = PathBuf::from(format!("/dev/shm/hedgerow-{name}-{}", std::process::id()));
+    create_root(&path).unwrap();
+    path
+}
+
+#[test]
+fn a_directory_sync_reaches_upwards_once_and_not_beyond_its_file_system() {
+    let (root, other) = (root("upwards"), elsewhere("upwards"));
+    create_root(&root.join("near/journal")).unwrap();
+    create_root(&other.join("journal")).unwrap();
+    std::os::unix::fs::symlink(&other, root.join("far")).unwrap();
+    let durable = DurableDirectories::default();
+    let synced = |directory: &str| {
+        let mut synced = Vec::new();
+        let outcome = durable.sync(&root, &root.join(directory), |path| {
+            synced.push(path.strip_prefix(&root).unwrap().display().to_string());
+            Ok(())
+        });
+        outcome.unwrap();
+        synced
+    };
+    assert_eq!(synced("near/journal"), ["near/journal", "near", ""]);
+    assert_eq!(synced("near/journal"), ["near/journal"]);
+    assert_eq!(synced("far/journal"), ["far/journal", "far"]);
+    std::fs::remove_dir_all(&root).unwrap();
+    std::fs::remove_dir_all(&other).unwrap();
+}
+
+#[test]
+fn a_directory_that_is_not_there_yet_is_on_the_file_system_of_its_pool() {
+    let (root, other) = (root("mounts"), elsewhere("mounts"));
+    let disk = OsDisk::open(&root).unwrap();
+    std::os::unix::fs::symlink(&other, root.join("pool")).unwrap();
+    block_on(async {
+        let total = file_systems::space(&other).unwrap().total_bytes;
+        assert_eq!(disk.total_bytes("pool/extents").await, Ok(Some(total)));
+        assert!(disk.free_bytes("pool/extents").await.unwrap() <= total);
+        let mount = disk.mount_point("pool/extents").await.unwrap().unwrap();
+        assert!(other.canonicalize().unwrap().starts_with(&mount));
+        assert_ne!(disk.mount_point("").await, Ok(Some(mount)));
+        std::fs::remove_dir_all(&other).unwrap();
+        let dangling = disk.mount_point("pool/extents").await;
+        assert!(matches!(dangling, Err(DiskError::NotFound { .. })));
+    });
+    std::fs::remove_dir_all(&root).unwrap();
+}
+
+#[test]
+fn a_directory_that_vanishes_is_not_created_again() {
+    let root = root("vanishes");
+    let disk = OsDisk::open(&root).unwrap();
+    block_on(async {
+        disk.open("pool/extents/1", OpenMode::Create).await.unwrap();
+        disk.sync_directory("pool/extents").await.unwrap();
+        std::fs::remove_dir_all(root.join("pool")).unwrap();
+        let refused = disk.open("pool/extents/2", OpenMode::Create).await.err();
+        assert!(matches!(refused, Some(DiskError::NotFound { .. })));
+    });
+    assert!(!root.join("pool").exists());
+    std::fs::remove_dir_all(&root).unwrap();
+}
+
+#[test]
+fn emfile_and_enfile_are_no_failures_of_the_device() {
+    for code in [libc::EMFILE, libc::ENFILE] {
+        let error = failure("file", "open", &io::Error::from_raw_os_error(code));
+        assert!(matches!(error, DiskError::NoDescriptors { .. }), "{error}");
+    }
+}

@@ -751,7 +751,7 @@ impl Inner {
 
 #[cfg(test)]
 #[path = "store_tests.rs"]
-mod tests;
+pub(crate) mod tests;
 
 #[cfg(test)]
 #[path = "store_damage_tests.rs"]

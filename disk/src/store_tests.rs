@@ -17,7 +17,7 @@ use crate::{
     StoreError, StreamTag,
 };
 
-fn config() -> StoreConfig {
+pub(crate) fn config() -> StoreConfig {
     StoreConfig {
         node: Some(NodeId(1)),
         journal: JournalConfig {
@@ -28,18 +28,18 @@ fn config() -> StoreConfig {
         },
         extent: ExtentConfig {
             segment_bytes: 128 << 10,
-            ..ExtentConfig::default()
+            ..ExtentConfig::small()
         },
         flush_bytes: 64 << 10,
         ..StoreConfig::small()
     }
 }
 
-pub(super) async fn open(env: &Env) -> (Store, Recovery) {
+pub(crate) async fn open(env: &Env) -> (Store, Recovery) {
     Store::open(env, "pool", config()).await.unwrap()
 }
 
-pub(super) fn name(sequence: u64) -> BlobName {
+pub(crate) fn name(sequence: u64) -> BlobName {
     BlobName {
         container: ContainerId {
             family: FamilyId(1),
@@ -51,19 +51,19 @@ pub(super) fn name(sequence: u64) -> BlobName {
     }
 }
 
-pub(super) fn payload(sequence: u64, version: u64) -> Bytes {
+pub(crate) fn payload(sequence: u64, version: u64) -> Bytes {
     let length = usize::try_from(sequence * 977 % 20_000 + 1).unwrap();
     let mut bytes = vec![0; length];
     hedgerow_env::Random::from_seed(sequence << 8 | version).fill(&mut bytes);
     bytes.into()
 }
 
-pub(super) fn header(sequence: u64, version: u64) -> Bytes {
+pub(crate) fn header(sequence: u64, version: u64) -> Bytes {
     format!("header {sequence} {version}").into_bytes().into()
 }
 
 /// Puts a blob, waiting while the store is busy or full.
-pub(super) async fn put(env: &Env, store: &Store, sequence: u64, version: u64) {
+pub(crate) async fn put(env: &Env, store: &Store, sequence: u64, version: u64) {
     loop {
         let payload = payload(sequence, version);
         match store.put_blob(name(sequence), header(sequence, version), payload) {
@@ -74,7 +74,7 @@ pub(super) async fn put(env: &Env, store: &Store, sequence: u64, version: u64) {
     }
 }
 
-pub(super) async fn check(store: &Store, sequence: u64, version: u64) {
+pub(crate) async fn check(store: &Store, sequence: u64, version: u64) {
     let expected = payload(sequence, version);
     let found = store
         .read_blob(name(sequence), 0, expected.len())

@@ -20,8 +20,10 @@ use hedgerow_env::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::{Reader, Writer, narrow, wide, word};
+use crate::descriptors;
 use crate::read_around::Around;
 
+const FILE_NAME: &str = "superblock";
 const MAGIC: u64 = u64::from_le_bytes(*b"HEDGEROW");
 const VERSION: u16 = 2;
 /// Version 1 kept no nonces of starts, and its positions of peers counted marks.
@@ -179,8 +181,8 @@ impl Superblock {
         directory: &str,
         blank: impl FnOnce() -> SuperblockContent,
     ) -> Result<Self, SuperblockError> {
-        let path = format!("{directory}/superblock");
-        let file = match env.disk().open(&path, OpenMode::Existing).await {
+        let path = format!("{directory}/{FILE_NAME}");
+        let file = match descriptors::open(env, &path, OpenMode::Existing).await {
             Ok(file) => file,
             Err(DiskError::NotFound { .. }) => create(env, directory, &path, blank()).await?,
             Err(error) => return Err(error.into()),
@@ -198,6 +200,15 @@ impl Superblock {
                 }),
             }),
         })
+    }
+
+    /// Whether `directory` holds a superblock, sound or not. Creates nothing.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub async fn exists(env: &Env, directory: &str) -> Result<bool, DiskError> {
+        let names = descriptors::list(env, directory).await?;
+        Ok(names.iter().any(|name| name == FILE_NAME))
     }
 
     /// Its file, of which no device loses all.
@@ -294,7 +305,7 @@ async fn create(
 ) -> Result<Arc<dyn File>, SuperblockError> {
     let new = format!("{path}.new");
     let encoded = encode(1, &content)?;
-    let file = env.disk().open(&new, OpenMode::Create).await?;
+    let file = descriptors::open(env, &new, OpenMode::Create).await?;
     file.resize(2 * SUPERBLOCK_COPY_BYTES).await?;
     for copy in [0, 1] {
         file.write_at(copy * SUPERBLOCK_COPY_BYTES, vec![encoded.clone()])
@@ -302,8 +313,8 @@ async fn create(
         file.sync().await?;
     }
     env.disk().rename(&new, path).await?;
-    env.disk().sync_directory(directory).await?;
-    Ok(env.disk().open(path, OpenMode::Existing).await?)
+    descriptors::sync_directory(env, directory).await?;
+    Ok(descriptors::open(env, path, OpenMode::Existing).await?)
 }
 
 async fn read_best(

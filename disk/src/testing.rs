@@ -5,7 +5,9 @@
 //! networks, or more than one node. The simulator's disk is richer.
 
 mod disk;
+mod process_disk;
 mod world;
 
 pub use disk::FaultDisk;
+pub use process_disk::ProcessDisk;
 pub use world::World;

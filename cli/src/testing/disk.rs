@@ -427,6 +427,21 @@ impl Disk for SharedDisk {
         self.0.real.free_bytes(directory)
     }
 
+    fn total_bytes(&self, directory: &str) -> BoxFuture<'static, Result<Option<u64>, DiskError>> {
+        self.0.real.total_bytes(directory)
+    }
+
+    fn mount_point(
+        &self,
+        directory: &str,
+    ) -> BoxFuture<'static, Result<Option<String>, DiskError>> {
+        self.0.real.mount_point(directory)
+    }
+
+    fn descriptor_limit(&self) -> Option<u64> {
+        self.0.real.descriptor_limit()
+    }
+
     fn open_blocking(
         &self,
         path: &str,

@@ -7,12 +7,14 @@
 //!
 //! Invariants: durable bytes are never overwritten except dead maps; a segment's file is removed
 //! only when all its entries are dead or moved and no read pins it; a full disk costs no entry that
-//! was written before it was met, and no file is made that is known not to fit.
+//! was written before it was met, and no file is made that is known not to fit; the number of open
+//! files does not grow with the number of segments.
 //! Does not: hold the index of names (the pool's `Store` does) or decide when to flush.
 //! Layout: `docs/format/extent.md`.
 
 pub(crate) mod format;
 mod open;
+mod open_files;
 mod segment;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,8 +31,14 @@ use self::format::{
 };
 pub(crate) use self::format::{CHUNK_BYTES, DEAD_SLOT_AT, Found, Meta, Place, chunk_sums};
 pub(crate) use self::open::Opened;
+use self::open_files::OpenFiles;
 use self::segment::Segment;
 use crate::codec::{align_up, narrow, wide};
+use crate::descriptors;
+
+/// A pool keeps open at most one in so many of the process's descriptors: four pools take a
+/// quarter, and the rest is for journals, metadata and connections.
+const DESCRIPTOR_SHARE: u64 = 16;
 
 /// How the extent store is sized.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +49,8 @@ pub struct ExtentConfig {
     pub compact_dead_percent: u64,
     /// The share that is enough while space is short.
     pub compact_dead_percent_when_full: u64,
+    /// How many segment files stay open; fewer when the process has a low descriptor limit.
+    pub open_segments_max: usize,
 }
 
 impl Default for ExtentConfig {
@@ -49,6 +59,8 @@ impl Default for ExtentConfig {
             segment_bytes: 64 << 20,
             compact_dead_percent: 50,
             compact_dead_percent_when_full: 5,
+            // 256 GiB of data. A miss costs one more system call.
+            open_segments_max: 4096,
         }
     }
 }
@@ -59,8 +71,15 @@ impl ExtentConfig {
     pub fn small() -> Self {
         Self {
             segment_bytes: 256 << 10,
+            open_segments_max: 2,
             ..Self::default()
         }
+    }
+
+    /// How many segment files stay open in a process with this limit on descriptors.
+    fn open_segments(&self, descriptor_limit: Option<u64>) -> usize {
+        let share = descriptor_limit.map_or(usize::MAX, |limit| narrow(limit / DESCRIPTOR_SHARE));
+        self.open_segments_max.min(share)
     }
 }
 
@@ -126,6 +145,7 @@ struct Open {
 
 struct State {
     segments: BTreeMap<u64, Segment>,
+    files: OpenFiles,
     open: Option<Open>,
     next_number: u64,
     /// There is a note that names were lost.
@@ -146,6 +166,37 @@ impl Extents {
         self.state
             .lock()
             .expect("nobody panics while holding the extents' lock")
+    }
+
+    /// The file of a segment that cannot be removed meanwhile; opened again if it was evicted.
+    async fn file(&self, number: u64) -> Result<Arc<dyn File>, DiskError> {
+        if let Some(file) = self.state().files.get(number) {
+            return Ok(file);
+        }
+        let file = self.open_file(number, OpenMode::Existing).await?;
+        Ok(self.state().files.insert(number, file))
+    }
+
+    async fn open_file(&self, number: u64, mode: OpenMode) -> Result<Arc<dyn File>, DiskError> {
+        let path = segment_path(&self.directory, number);
+        let open = || self.env.disk().open(&path, mode);
+        descriptors::retry(&self.env, open, || self.close_idle_files()).await
+    }
+
+    async fn sync_directory(&self) -> Result<(), DiskError> {
+        let sync = || self.env.disk().sync_directory(&self.directory);
+        descriptors::retry(&self.env, sync, || self.close_idle_files()).await
+    }
+
+    fn close_idle_files(&self) {
+        self.state().files.shrink_to(0);
+    }
+
+    /// Keeps the segment from being removed until the result is dropped.
+    fn pin(&self, number: u64) -> Result<Arc<()>, FetchError> {
+        let state = self.state();
+        let segment = state.segments.get(&number).ok_or(FetchError::Moved)?;
+        Ok(Arc::clone(&segment.pin))
     }
 
     /// Writes and syncs a batch, as far as it goes. The places are of the batch's first entries, which
@@ -206,13 +257,13 @@ impl Extents {
             Ok(()) | Err(DiskError::NotFound { .. }) => {}
             Err(error) => return Err(error),
         }
-        let file = self.env.disk().open(&path, OpenMode::Create).await?;
+        let file = self.open_file(number, OpenMode::Create).await?;
         let prepared = async {
             file.resize(length).await?;
             file.write_at(0, vec![encode_segment_header(self.store, number)])
                 .await?;
             file.sync().await?;
-            self.env.disk().sync_directory(&self.directory).await
+            self.sync_directory().await
         };
         if let Err(error) = prepared.await {
             if matches!(error, DiskError::NoSpace { .. }) {
@@ -222,7 +273,10 @@ impl Extents {
         }
         let mut state = self.state();
         state.next_number = number + 1;
-        state.segments.insert(number, Segment::new(file, length));
+        let file = state.files.insert(number, file);
+        state
+            .segments
+            .insert(number, Segment::new(Some(file), length));
         state.open = Some(Open {
             number,
             end: DATA_AT,
@@ -237,7 +291,7 @@ impl Extents {
             let state = self.state();
             let open = state.open.as_ref().expect("the caller opened a segment");
             let segment = &state.segments[&number];
-            (Arc::clone(&segment.file), open.end, segment.entries.len())
+            (segment.writer(), open.end, segment.entries.len())
         };
         let limit = DATA_AT + self.config.segment_bytes;
         let mut end = start;
@@ -298,7 +352,7 @@ impl Extents {
     }
 
     async fn finish(&self, number: u64, end: u64, footer: &[u8]) -> Result<(), DiskError> {
-        let file = Arc::clone(&self.state().segments[&number].file);
+        let file = self.state().segments[&number].writer();
         let at = align_up(end, BATCH_ALIGNMENT);
         let footer = encode_footer(self.store, number, at, footer);
         let length = at + wide(footer.len());
@@ -310,7 +364,7 @@ impl Extents {
             .segments
             .get_mut(&number)
             .expect("an open segment is not removed");
-        segment.finished = true;
+        segment.writer = None;
         segment.file_bytes = length;
         Ok(())
     }
@@ -346,12 +400,13 @@ impl Extents {
                     segment.dead_sequence += 1;
                     let sequence = segment.dead_sequence;
                     let bytes = encode_dead(self.store, *number, sequence, segment.dead_bits());
-                    (Arc::clone(&segment.file), sequence, bytes)
+                    (*number, Arc::clone(&segment.pin), sequence, bytes)
                 })
             };
-            let Some((file, sequence, bytes)) = next else {
+            let Some((number, _pin, sequence, bytes)) = next else {
                 return Ok(());
             };
+            let file = self.file(number).await?;
             file.write_at(DEAD_SLOT_AT[narrow(sequence % 2)], vec![bytes])
                 .await?;
             file.sync().await?;
@@ -366,14 +421,8 @@ impl Extents {
         offset: usize,
         length: usize,
     ) -> Result<Bytes, FetchError> {
-        let (file, _pin) = {
-            let state = self.state();
-            let segment = state
-                .segments
-                .get(&place.segment)
-                .ok_or(FetchError::Moved)?;
-            (Arc::clone(&segment.file), Arc::clone(&segment.pin))
-        };
+        let _pin = self.pin(place.segment)?;
+        let file = self.file(place.segment).await?;
         let payload_at = place.offset + wide(meta.encoded_bytes());
         read_chunks(&*file, payload_at, meta, offset, length).await
     }
@@ -386,14 +435,8 @@ impl Extents {
 
     /// Verifies everything stored for the entry at `place`.
     pub(crate) async fn verify(&self, place: Place, meta: &Meta) -> Result<(), FetchError> {
-        let (file, _pin) = {
-            let state = self.state();
-            let segment = state
-                .segments
-                .get(&place.segment)
-                .ok_or(FetchError::Moved)?;
-            (Arc::clone(&segment.file), Arc::clone(&segment.pin))
-        };
+        let _pin = self.pin(place.segment)?;
+        let file = self.file(place.segment).await?;
         let stored = file.read_at(place.offset, meta.encoded_bytes()).await?;
         if stored != encode_meta(self.store, place, meta) {
             return Err(FetchError::Damaged);
@@ -419,7 +462,7 @@ impl Extents {
         let state = self.state();
         let dead = |segment: &Segment| segment.dead_bytes * 100 / segment.data_bytes.max(1);
         let candidates = state.segments.iter().filter(|(_, segment)| {
-            segment.finished && !segment.is_all_dead() && dead(segment) >= percent.max(1)
+            segment.is_finished() && !segment.is_all_dead() && dead(segment) >= percent.max(1)
         });
         let candidates = candidates.filter(|(number, _)| !kept.contains(number));
         let (number, segment) = candidates.max_by_key(|(_, segment)| dead(segment))?;
@@ -430,20 +473,26 @@ impl Extents {
     pub(crate) async fn remove_dead(&self) -> Result<bool, DiskError> {
         let mut removed = false;
         loop {
+            // Chosen and forgotten under one lock: a read that pinned it in between would find no
+            // file to open.
             let next = {
-                let state = self.state();
+                let mut state = self.state();
                 let mut unused = state.segments.iter().filter(|(_, segment)| {
                     let is_dead = || {
                         segment.is_all_dead()
                             || segment.dead_entries + 1 == segment.entries.len()
                                 && active(Mutant::MostlyDeadExtentRemoved)
                     };
-                    segment.finished && !segment.is_pinned() && is_dead()
+                    segment.is_finished() && !segment.is_pinned() && is_dead()
                 });
-                unused.next().map(|(number, _)| *number)
+                let number = unused.next().map(|(number, _)| *number);
+                number.map(|number| {
+                    state.segments.remove(&number);
+                    (number, state.files.remove(number))
+                })
             };
-            let Some(number) = next else { break };
-            self.state().segments.remove(&number);
+            let Some((number, file)) = next else { break };
+            drop(file);
             self.env
                 .disk()
                 .remove(&segment_path(&self.directory, number))
@@ -451,7 +500,7 @@ impl Extents {
             removed = true;
         }
         if removed {
-            self.env.disk().sync_directory(&self.directory).await?;
+            self.sync_directory().await?;
         }
         Ok(removed)
     }

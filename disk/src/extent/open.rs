@@ -23,8 +23,10 @@ use super::format::{
     TRAILER_BYTES, decode_dead, decode_footer, decode_meta, decode_trailer, encode_flagged,
     segment_number, segment_path,
 };
+use super::open_files::OpenFiles;
 use super::{ExtentConfig, Extents, Found, Open, Progress, Segment, State, chunks_match};
 use crate::codec::{align_up, narrow, wide, word};
+use crate::descriptors;
 use crate::read_around::Around;
 
 /// The file that stands in the extents' directory while there is something to be done about lost names.
@@ -47,6 +49,7 @@ impl Extents {
         config: ExtentConfig,
         (noted, witness): (Progress, &dyn File),
     ) -> Result<(Self, Opened), DiskError> {
+        let files = OpenFiles::new(config.open_segments(env.disk().descriptor_limit()));
         let extents = Self {
             env: env.clone(),
             directory: directory.to_owned(),
@@ -54,6 +57,7 @@ impl Extents {
             config,
             state: Mutex::new(State {
                 segments: BTreeMap::new(),
+                files,
                 open: None,
                 // No number comes twice: what was noted of the first file would be said of the second.
                 next_number: noted.segment + 1,
@@ -62,14 +66,14 @@ impl Extents {
         };
         let mut numbers: Vec<u64> = Vec::new();
         let mut opened = Opened::default();
-        for name in env.disk().list(directory).await? {
+        for name in descriptors::list(env, directory).await? {
             numbers.extend(segment_number(&name));
             opened.names_lost |= name == NAMES_LOST;
         }
         numbers.sort_unstable();
         if opened.names_lost {
             // A start that was killed may have left it in the cache alone.
-            env.disk().sync_directory(directory).await?;
+            extents.sync_directory().await?;
             extents.state().names_lost = true;
         }
         for number in numbers {
@@ -89,7 +93,7 @@ impl Extents {
         witness: &dyn File,
     ) -> Result<(Vec<Found>, bool), DiskError> {
         let path = segment_path(&self.directory, number);
-        let file = self.env.disk().open(&path, OpenMode::Existing).await?;
+        let file = self.open_file(number, OpenMode::Existing).await?;
         let length = file.length().await?;
         let around = Around::with(&*file, witness);
         let indexed = read_footer(around, self.store, number, length).await?;
@@ -113,8 +117,8 @@ impl Extents {
                 (std::mem::take(&mut scanned.found), Some(scanned))
             }
         };
-        let mut segment = Segment::new(Arc::clone(&file), length);
-        segment.finished = unfinished.is_none();
+        let kept = self.state().files.insert(number, Arc::clone(&file));
+        let mut segment = Segment::new(unfinished.is_some().then_some(kept), length);
         for entry in &found {
             let bytes = align_up(entry.meta.entry_bytes(), ENTRY_ALIGNMENT);
             segment.push_lost_until(entry.place.ordinal);
@@ -137,9 +141,12 @@ impl Extents {
         if !are_lost || std::mem::replace(&mut self.state().names_lost, true) {
             return Ok(());
         }
-        let (disk, path) = (self.env.disk(), format!("{}/{NAMES_LOST}", self.directory));
-        match disk.open(&path, OpenMode::Create).await {
-            Ok(_) => disk.sync_directory(&self.directory).await,
+        let path = format!("{}/{NAMES_LOST}", self.directory);
+        match descriptors::open(&self.env, &path, OpenMode::Create)
+            .await
+            .map(drop)
+        {
+            Ok(()) => self.sync_directory().await,
             // Who tells it at this start is not held up.
             Err(DiskError::NoSpace { .. }) => Ok(()),
             Err(error) => Err(error),
@@ -169,7 +176,7 @@ impl Extents {
         dead: Vec<Found>,
     ) -> Result<(), DiskError> {
         let _phase = self.env.phase(Phase::Seal);
-        let file = Arc::clone(&self.state().segments[&number].file);
+        let file = self.state().segments[&number].writer();
         let end = scanned.end;
         let mut entries: Vec<&Found> = live.iter().chain(&dead).collect();
         entries.sort_by_key(|found| found.place.ordinal);

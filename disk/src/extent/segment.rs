@@ -1,5 +1,4 @@
-//! One segment of the extent store as kept in memory: its entries, which of them are dead, its
-//! file.
+//! One segment of the extent store as kept in memory: its entries, and which of them are dead.
 //!
 //! Invariants: ordinals count entries from 0 without gaps; dead bytes never exceed data bytes.
 //! Does not: read or write; `extent::Extents` does.
@@ -13,7 +12,8 @@ use crate::codec::{narrow, word};
 
 /// A segment.
 pub(super) struct Segment {
-    pub(super) file: Arc<dyn File>,
+    /// Its file until it is finished, which keeps that from being evicted with unsynced writes.
+    pub(super) writer: Option<Arc<dyn File>>,
     /// Held by open reads: a pinned segment's file is not removed.
     pub(super) pin: Arc<()>,
     /// Name, entry bytes with alignment, and offset of each entry.
@@ -24,8 +24,6 @@ pub(super) struct Segment {
     pub(super) data_bytes: u64,
     /// Bytes that the file takes.
     pub(super) file_bytes: u64,
-    /// The footer is written; nothing more is appended.
-    pub(super) finished: bool,
     /// The sequence number of the newest dead map on disk.
     pub(super) dead_sequence: u64,
     /// The dead map changed since it was written.
@@ -33,9 +31,9 @@ pub(super) struct Segment {
 }
 
 impl Segment {
-    pub(super) fn new(file: Arc<dyn File>, file_bytes: u64) -> Self {
+    pub(super) fn new(writer: Option<Arc<dyn File>>, file_bytes: u64) -> Self {
         Self {
-            file,
+            writer,
             pin: Arc::new(()),
             entries: Vec::new(),
             dead: Vec::new(),
@@ -43,7 +41,6 @@ impl Segment {
             dead_bytes: 0,
             data_bytes: 0,
             file_bytes,
-            finished: false,
             dead_sequence: 0,
             dead_dirty: false,
         }
@@ -106,6 +103,17 @@ impl Segment {
 
     pub(super) fn dead_bits(&self) -> &[u8] {
         &self.dead
+    }
+
+    /// Whether the footer is written, so that nothing more is appended.
+    pub(super) fn is_finished(&self) -> bool {
+        self.writer.is_none()
+    }
+
+    /// The file of a segment that is not finished.
+    pub(super) fn writer(&self) -> Arc<dyn File> {
+        let writer = self.writer.as_ref();
+        Arc::clone(writer.expect("nothing is appended to a finished segment"))
     }
 
     pub(super) fn is_all_dead(&self) -> bool {

@@ -1,8 +1,9 @@
 //! Performs what the journal's core decides: several frames in flight, one recycling at a time.
 //!
-//! Invariants: a frame is reported written only after the sync that followed its write; the first
-//! failure stops the journal, and so does, where it is probed, a device that is silent; a closing mark follows within [`MARK_PAUSE`] of the
-//! last frame.
+//! Invariants: a frame is reported written only after the sync that followed its write, on an open
+//! file that no other frame used meanwhile; the first failure stops the journal, and so does, where
+//! it is probed, a device that is silent; a closing mark follows within [`MARK_PAUSE`] of the last
+//! frame.
 //! Does not: decide anything.
 
 use std::sync::Arc;
@@ -18,7 +19,9 @@ use hedgerow_env::{BoxFuture, DiskError, Env, Instant, OpenMode, Phase};
 
 use super::core::Action;
 use super::format::segment_path;
+use super::writers::Writers;
 use super::{Shared, UNPOISONED};
+use crate::descriptors;
 
 /// How long an idle journal waits before its closing mark. A few clients that make small writes leave
 /// such gaps: the next frame says all that the mark would, without a sync of its own.
@@ -68,6 +71,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     // When the closing mark is due, while one is wanted and nothing is in flight.
     let mut mark_at: Option<Instant> = None;
     let mut watch = Watch::default();
+    let mut writers = None;
     loop {
         loop {
             let is_mark_due = mark_at.is_some_and(|at| shared.env.now() >= at);
@@ -77,7 +81,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             if running.is_empty() {
                 watch.silent = 0;
             }
-            running.push(Box::pin(perform(Arc::clone(&shared), action)));
+            running.push(begin(&shared, &mut writers, action));
         }
         if shared.core().is_stopped() {
             return;
@@ -117,7 +121,13 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-async fn perform(shared: Arc<Shared>, action: Action) -> Result<(), DiskError> {
+/// The future that performs `action`. `current` holds the files of the segment being filled.
+fn begin(
+    shared: &Arc<Shared>,
+    current: &mut Option<Arc<Writers>>,
+    action: Action,
+) -> BoxFuture<'static, Result<(), DiskError>> {
+    let shared = Arc::clone(shared);
     match action {
         Action::Write {
             sequence,
@@ -125,30 +135,48 @@ async fn perform(shared: Arc<Shared>, action: Action) -> Result<(), DiskError> {
             offset,
             parts,
         } => {
-            write(&shared, segment, offset, parts, sequence).await?;
-            shared.is_answered();
-            shared.core().written(sequence);
+            let writers = writers_of(&shared, current, segment);
+            Box::pin(async move {
+                write(&shared, &writers, offset, parts, sequence).await?;
+                shared.is_answered();
+                shared.core().written(sequence);
+                shared.changed.notify_waiters();
+                Ok(())
+            })
         }
-        Action::Recycle { from, to } => {
+        Action::Recycle { from, to } => Box::pin(async move {
             recycle(&shared, from, to).await?;
             shared.core().recycled();
+            shared.changed.notify_waiters();
+            Ok(())
+        }),
+    }
+}
+
+/// Moves `current` on to `segment`. The spare files of the one before close with its last frame.
+fn writers_of(shared: &Shared, current: &mut Option<Arc<Writers>>, segment: u64) -> Arc<Writers> {
+    if let Some(writers) = current {
+        assert!(writers.segment() <= segment, "frames are issued in order");
+        if writers.segment() == segment {
+            return Arc::clone(writers);
         }
     }
-    shared.changed.notify_waiters();
-    Ok(())
+    let main = shared.file(segment);
+    let main = main.expect("the core names available segments only");
+    let path = segment_path(&shared.directory, segment);
+    Arc::clone(current.insert(Arc::new(Writers::new(segment, path, main))))
 }
 
 async fn write(
     shared: &Shared,
-    segment: u64,
+    writers: &Writers,
     offset: u64,
     parts: Vec<Bytes>,
     sequence: u64,
 ) -> Result<(), DiskError> {
     let _phase = shared.env.phase(Phase::JournalSync);
-    let file = shared
-        .file(segment)
-        .expect("the core names available segments only");
+    let lease = writers.lease(&shared.env).await?;
+    let file = lease.file();
     if active(Mutant::AcknowledgeBeforeSync) {
         file.write_at(offset, parts).await?;
         shared.core().written(sequence);
@@ -180,11 +208,15 @@ async fn recycle(shared: &Shared, from: u64, to: u64) -> Result<(), DiskError> {
     );
     disk.rename(&old, &new).await?;
     shared.is_answered();
-    disk.sync_directory(&shared.directory).await?;
+    // Closed first: the two calls below need a descriptor, and this may be the only one to be had.
+    shared.files.lock().expect(UNPOISONED).remove(&from);
+    // Waiting for a descriptor is not silence of the device.
+    let waiting = || shared.is_answered();
+    let sync = || disk.sync_directory(&shared.directory);
+    descriptors::retry(&shared.env, sync, waiting).await?;
     shared.is_answered();
-    let file = disk.open(&new, OpenMode::Existing).await?;
-    let mut files = shared.files.lock().expect(UNPOISONED);
-    files.remove(&from);
-    files.insert(to, file);
+    let open = || disk.open(&new, OpenMode::Existing);
+    let file = descriptors::retry(&shared.env, open, waiting).await?;
+    shared.files.lock().expect(UNPOISONED).insert(to, file);
     Ok(())
 }

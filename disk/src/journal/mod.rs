@@ -16,6 +16,7 @@ mod format;
 mod open;
 mod record;
 mod recovery;
+mod writers;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -487,10 +488,7 @@ async fn create_segment(
     path: &str,
     segment_bytes: u64,
 ) -> Result<Arc<dyn File>, DiskError> {
-    let file = env
-        .disk()
-        .open(path, hedgerow_env::OpenMode::Create)
-        .await?;
+    let file = crate::descriptors::open(env, path, hedgerow_env::OpenMode::Create).await?;
     if file.length().await? != segment_bytes {
         file.resize(segment_bytes).await?;
     }

@@ -21,6 +21,7 @@ use super::{
     create_segment, driver, rewrite,
 };
 use crate::codec::narrow;
+use crate::descriptors;
 use crate::read_around::Around;
 
 /// Why a journal did not open.
@@ -68,13 +69,13 @@ impl Opening {
         let mut files = BTreeMap::new();
         let mut scanner = Scanner::new(store, config.segment_bytes, config.alignment);
         let mut numbers: Vec<u64> = Vec::new();
-        for name in env.disk().list(directory).await? {
+        for name in descriptors::list(env, directory).await? {
             numbers.extend(segment_number(&name));
         }
         numbers.sort_unstable();
         for number in numbers {
             let path = segment_path(directory, number);
-            let file = env.disk().open(&path, OpenMode::Existing).await?;
+            let file = descriptors::open(env, &path, OpenMode::Existing).await?;
             let around = Around::alone(&*file);
             let (bytes, unread) = around.read_telling(0, narrow(config.segment_bytes)).await?;
             scanner.segment(number, &bytes, &unread);
@@ -198,7 +199,7 @@ impl Opening {
                 .await?;
             self.files.remove(&freed);
         }
-        self.env.disk().sync_directory(&self.directory).await?;
+        descriptors::sync_directory(&self.env, &self.directory).await?;
         Ok(wanted_end)
     }
 

@@ -1,5 +1,6 @@
 //! Stories of the journal: order, durability, torn tails, damage, space.
 
+mod descriptors;
 mod lost_pages;
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -20,6 +20,7 @@ use super::reserve::Reserve;
 use super::state::{Source, State, UNCUT};
 use super::{PAGE_BYTES, VerifiedConfig, VerifiedError};
 use crate::codec::{align_up, narrow, wide};
+use crate::descriptors;
 use crate::read_around::fill_around;
 
 /// The log is read this much at a time when it is searched for a later frame.
@@ -105,12 +106,20 @@ impl VerifiedFile {
             log_path(path),
         ];
         for name in &names {
-            env.disk().open(name, OpenMode::Create).await?;
+            descriptors::open(env, name, OpenMode::Create).await?;
         }
-        env.disk().sync_directory(directory).await?;
+        descriptors::sync_directory(env, directory).await?;
+        let open_all = || {
+            let (disk, names) = (env.disk_handle(), names.clone());
+            env.blocking("verified-files", move || {
+                let open = |at: usize| disk.open_blocking(&names[at], OpenMode::Existing);
+                Ok([open(0)?, open(1)?, open(2)?, open(3)?])
+            })
+        };
+        let files = descriptors::retry(env, open_all, || {}).await?;
         let (own, path) = (env.clone(), path.to_owned());
         env.blocking("verified-open", move || {
-            Self::open_blocking(own, path, config, reserve)
+            Self::open_blocking(own, path, files, config, reserve)
         })
         .await
     }
@@ -118,13 +127,11 @@ impl VerifiedFile {
     fn open_blocking(
         env: Env,
         path: String,
+        [pages, first_table, second_table, log]: [Arc<dyn BlockingFile>; 4],
         config: VerifiedConfig,
         reserve: Option<Reserve>,
     ) -> Result<Self, VerifiedError> {
-        let open = |name: &str| env.disk().open_blocking(name, OpenMode::Existing);
-        let pages = open(&path)?;
-        let tables = [open(&table_path(&path, 0))?, open(&table_path(&path, 1))?];
-        let log = open(&log_path(&path))?;
+        let tables = [first_table, second_table];
         let table = match read_best_table(&tables, &*pages)? {
             Some(table) => table,
             // Pages are written only after a table was durable once.

@@ -1,13 +1,14 @@
 //! [`Reserve`]: room taken in advance, given up when a verified file finds none.
 //!
-//! Invariants: what it holds is allocated; releasing it needs no room; who finds it released may
+//! Invariants: what it holds is allocated; releasing it needs no room and no new descriptor;
+//! who finds it released may
 //! use its room, for it is taken and released under one lock. Does not: decide when to take the
 //! room again (its owner calls [`Reserve::hold`]).
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use hedgerow_env::{Disk, DiskError, Env, OpenMode};
+use hedgerow_env::{BlockingFile, Disk, DiskError, Env, OpenMode};
 
 /// A file that holds room. A cheap handle.
 #[derive(Clone)]
@@ -18,18 +19,18 @@ struct Inner {
     disk: Arc<dyn Disk>,
     path: String,
     bytes: u64,
-    /// Whether the file holds the room; locked while the file changes.
-    held: Mutex<bool>,
+    /// The open file while it holds the room; locked while the file changes.
+    held: Mutex<Option<Arc<dyn BlockingFile>>>,
 }
 
 impl Inner {
-    fn held(&self) -> MutexGuard<'_, bool> {
+    fn held(&self) -> MutexGuard<'_, Option<Arc<dyn BlockingFile>>> {
         self.held.lock().expect("no panic under this lock")
     }
 
     fn hold(&self) -> Result<(), DiskError> {
         let mut held = self.held();
-        if *held {
+        if held.is_some() {
             return Ok(());
         }
         let file = self.disk.open_blocking(&self.path, OpenMode::Create)?;
@@ -40,19 +41,16 @@ impl Inner {
             file.resize(0)?;
             return Err(error);
         }
-        *held = true;
+        *held = Some(file);
         Ok(())
     }
 
     fn release(&self) {
         let mut held = self.held();
-        if !*held {
-            return;
+        if let Some(file) = held.take() {
+            // Whoever wanted the room finds out whether there is some.
+            file.resize(0).ok();
         }
-        *held = false;
-        let file = self.disk.open_blocking(&self.path, OpenMode::Existing);
-        // Whoever wanted the room finds out whether there is some.
-        file.and_then(|file| file.resize(0)).ok();
     }
 }
 
@@ -74,7 +72,7 @@ impl Reserve {
             disk: env.disk_handle(),
             path,
             bytes,
-            held: Mutex::new(false),
+            held: Mutex::new(None),
         }))
     }
 
@@ -84,7 +82,7 @@ impl Reserve {
     /// Never: nobody panics under its lock.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        *self.0.held()
+        self.0.held().is_some()
     }
 
     /// Takes the room, if it is not held.
@@ -92,9 +90,11 @@ impl Reserve {
     /// # Errors
     /// [`DiskError`]; `NoSpace` leaves nothing taken.
     pub async fn hold(&self) -> Result<(), DiskError> {
-        let inner = Arc::clone(&self.0);
-        let hold = move || inner.hold();
-        self.0.env.blocking("pages-reserve", hold).await
+        let hold = || {
+            let inner = Arc::clone(&self.0);
+            self.0.env.blocking("pages-reserve", move || inner.hold())
+        };
+        crate::descriptors::retry(&self.0.env, hold, || {}).await
     }
 
     /// Gives the room up; when it returns, nobody holds it any more. Blocks.
@@ -107,7 +107,7 @@ impl Reserve {
 mod tests {
     use std::sync::Weak;
 
-    use hedgerow_env::{BlockingFile, BoxFuture, File};
+    use hedgerow_env::{BoxFuture, File};
 
     use super::*;
     use crate::testing::World;
@@ -179,7 +179,7 @@ mod tests {
             }),
             path: "reserve".to_owned(),
             bytes: 4096,
-            held: Mutex::new(false),
+            held: Mutex::new(None),
         });
         reserve.hold().unwrap();
         reserve.release();

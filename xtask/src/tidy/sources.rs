@@ -65,7 +65,13 @@ pub(super) fn homes(tree: &Tree) -> Vec<Finding> {
 /// Folders whose code also runs in the simulator.
 const SIMULATED: &[&str] = &["core/", "net/src/", "disk/src/", "gateways/"];
 /// The production side of the seams.
-const SEAMS: &[&str] = &["disk/src/os.rs", "net/src/tcp.rs"];
+const SEAMS: &[&str] = &[
+    "disk/src/os.rs",
+    "disk/src/os/file_systems.rs",
+    "net/src/tcp.rs",
+    "net/src/tcp/addresses.rs",
+    "net/src/tcp/resolver.rs",
+];
 /// What runs on a machine alone.
 const TESTS: &[&str] = &[
     "/tests",

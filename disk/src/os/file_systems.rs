@@ -1,0 +1,101 @@
+//! Which file system holds a path, and how large it is.
+//!
+//! Invariant: a path that does not exist yet belongs to the file system of its nearest existing
+//! ancestor, where it would be created. Does not: change anything.
+
+use std::ffi::{CString, OsString};
+use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+
+/// The mount table; see proc_pid_mountinfo(5).
+const MOUNT_TABLE: &str = "/proc/self/mountinfo";
+/// The mount point's place among the fields of a line there, counted from 0.
+const MOUNT_POINT_FIELD: usize = 4;
+
+/// Sizes of a file system.
+pub(super) struct Space {
+    pub(super) total_bytes: u64,
+    /// What an unprivileged user could still store.
+    pub(super) free_bytes: u64,
+}
+
+/// The sizes of the file system that holds `path`.
+#[expect(unsafe_code, reason = "the standard library has no statvfs")]
+pub(super) fn space(path: &Path) -> io::Result<Space> {
+    let path = nearest_existing(path)?.as_os_str();
+    let path = CString::new(path.as_bytes()).map_err(io::Error::other)?;
+    let mut answer = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
+    // SAFETY: the path is a NUL-terminated string and `answer` has room for one statvfs.
+    if unsafe { libc::statvfs(path.as_ptr(), answer.as_mut_ptr()) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the call succeeded and filled it; all-zero bytes would be valid too.
+    let answer = unsafe { answer.assume_init() };
+    Ok(Space {
+        total_bytes: answer.f_blocks.saturating_mul(answer.f_frsize),
+        free_bytes: answer.f_bavail.saturating_mul(answer.f_frsize),
+    })
+}
+
+/// Where the file system that holds `path` is mounted; `None` without a readable mount table.
+/// Fails with `NotFound` at a dangling symbolic link.
+#[expect(clippy::disallowed_methods, reason = "this is the seam")]
+pub(super) fn mount_point(path: &Path) -> io::Result<Option<String>> {
+    let real = nearest_existing(path)?.canonicalize()?;
+    match std::fs::read(MOUNT_TABLE) {
+        Ok(table) => Ok(innermost_mount(&table, &real).map(|path| path.display().to_string())),
+        Err(error) if super::is_out_of_descriptors(&error) => Err(error),
+        Err(_) => Ok(None),
+    }
+}
+
+/// `path` or its nearest ancestor that exists. A symbolic link exists, wherever it leads.
+fn nearest_existing(path: &Path) -> io::Result<&Path> {
+    for ancestor in path.ancestors() {
+        match ancestor.symlink_metadata() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            found => return found.map(|_| ancestor),
+        }
+    }
+    Err(io::ErrorKind::NotFound.into())
+}
+
+/// The longest mount point in `table` at or above the canonical `path`.
+fn innermost_mount(table: &[u8], path: &Path) -> Option<PathBuf> {
+    let lines = table.split(|byte| *byte == b'\n');
+    let fields = lines.filter_map(|line| line.split(|byte| *byte == b' ').nth(MOUNT_POINT_FIELD));
+    let above = fields.map(unescape).filter(|mount| path.starts_with(mount));
+    above.max_by_key(|mount| mount.as_os_str().len())
+}
+
+/// The kernel writes space, tab, newline and backslash as a backslash and three octal digits.
+fn unescape(mut field: &[u8]) -> PathBuf {
+    let octal = |digits: &[u8]| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 8).ok();
+    let mut bytes = Vec::with_capacity(field.len());
+    while let Some((&first, rest)) = field.split_first() {
+        let escaped = rest.get(..3).filter(|_| first == b'\\').and_then(octal);
+        bytes.push(escaped.unwrap_or(first));
+        field = if escaped.is_some() { &rest[3..] } else { rest };
+    }
+    OsString::from_vec(bytes).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_innermost_mount_holds_a_path() {
+        let table = b"31 22 8:17 / /mnt/disk\\0401 rw - xfs /dev/sdb1 rw\n\
+                      22 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
+                      32 22 8:33 / /mnt/disk rw - xfs /dev/sdc1 rw\n";
+        for (path, mount) in [
+            ("/mnt/disk 1/pool", "/mnt/disk 1"),
+            ("/mnt/disk", "/mnt/disk"),
+            ("/mnt/disk2/pool", "/"),
+        ] {
+            assert_eq!(innermost_mount(table, Path::new(path)), Some(mount.into()));
+        }
+    }
+}
