@@ -6,6 +6,7 @@
 //! Does not: decide; `handshake.rs` does.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{NetworkError, NodeId, Stream, StreamKind, event};
@@ -22,6 +23,9 @@ use crate::{CallError, Message, Peer};
 
 /// Attempts when a message of the handshake was lost or damaged, before the peer is left alone.
 const ATTEMPTS: usize = 3;
+/// For a host name's look-up, apart from the connect timeout. glibc waits 5 s for a name server
+/// before it asks the next one.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(12);
 /// A hello with the most stores and the longest address fits well.
 const HELLO_BYTES_MAX: u64 = 8 << 10;
 
@@ -61,6 +65,11 @@ pub(crate) async fn open(
         address: address.clone(),
         reason,
     };
+    let looking_up = inner.env.network().look_up(address);
+    match inner.env.timeout(LOOK_UP_TIMEOUT, looking_up).await {
+        Ok(found) => found.map_err(|error| unreachable(error.to_string()))?,
+        Err(_) => return Err(unreachable("no answer from the resolver".to_owned())),
+    }
     let mut lost = String::new();
     for _ in 0..ATTEMPTS {
         if inner.stopped.fired().is_some() {

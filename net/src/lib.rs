@@ -9,7 +9,7 @@
 //! corrupt frames: a request may then run twice (its names make that harmless), a response is
 //! delivered at most once.
 //!
-//! Does not: encode messages (that is `core/protocol`'s), retry calls, or encrypt. Only `tcp.rs`
+//! Does not: encode messages (that is `core/protocol`'s), retry calls, or encrypt. Only `tcp`
 //! touches the operating system.
 
 pub mod admin;

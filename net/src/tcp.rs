@@ -1,28 +1,42 @@
-//! The production [`Network`]: TCP on tokio. The only file of this crate that touches the operating
-//! system.
+//! The production [`Network`]: TCP on tokio. The only module of this crate that touches the
+//! operating system.
 //!
 //! Invariants: small writes leave at once (`TCP_NODELAY`); all parts of a write go out in vectored
 //! calls, uncopied; every future works on whatever thread polls it, because it enters the runtime
 //! that it was made with.
 //! Does not: retry, time out, or encrypt.
 
+mod addresses;
+mod resolver;
+
 use std::collections::VecDeque;
 use std::io;
-use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::pin::Pin;
+use std::sync::OnceLock;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hedgerow_env::{
     BoxFuture, Listener, Network, NetworkError, Stream, StreamKind, StreamReader, StreamWriter,
 };
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
-/// Connections that wait to be accepted; the kernel cuts it to `net.core.somaxconn`.
-const BACKLOG: u32 = 1024;
+use self::resolver::Resolver;
+
+/// One in so many descriptors is not given to incoming connections, so that a flood of them cannot
+/// keep a node from opening its files and calling its peers.
+const RESERVED_DESCRIPTOR_SHARE: u64 = 8;
+/// A client whose host has died is noticed after a minute; not every client protocol has a ping.
+const CLIENT_KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(30))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(3);
 /// One allocation of a reader; many small frames share it.
 const READ_BUFFER_BYTES: usize = 64 << 10;
 /// A read into less room than this is not worth its system call: a new buffer is taken.
@@ -32,17 +46,35 @@ const LARGEST_READ_BYTES: usize = 1 << 20;
 /// Parts handed to the kernel in one call; far below its own limit of 1024.
 const PARTS_AT_ONCE: usize = 64;
 
-/// TCP on one tokio runtime. RPC and client streams are the same here.
+/// TCP on one tokio runtime.
 #[derive(Debug, Clone)]
 pub struct TcpNetwork {
     runtime: Handle,
+    /// Made at first use, so that [`TcpNetwork::new`] can be `const`.
+    resolver: OnceLock<Resolver>,
+    descriptor_limit: Option<u64>,
 }
 
 impl TcpNetwork {
-    /// Streams whose input and output `runtime` drives.
+    /// Streams whose input and output `runtime` drives. It needs its timers enabled.
     #[must_use]
     pub const fn new(runtime: Handle) -> Self {
-        Self { runtime }
+        Self {
+            runtime,
+            resolver: OnceLock::new(),
+            descriptor_limit: None,
+        }
+    }
+
+    /// Closes incoming connections that would take the last of the process's `limit` descriptors.
+    #[must_use]
+    pub fn with_descriptor_limit(mut self, limit: Option<u64>) -> Self {
+        self.descriptor_limit = limit;
+        self
+    }
+
+    fn resolver(&self) -> Resolver {
+        self.resolver.get_or_init(Resolver::system).clone()
     }
 }
 
@@ -50,30 +82,28 @@ impl Network for TcpNetwork {
     fn listen(
         &self,
         address: &str,
-        _kind: StreamKind,
+        kind: StreamKind,
     ) -> BoxFuture<'static, Result<Box<dyn Listener>, NetworkError>> {
         let (address, runtime) = (address.to_owned(), self.runtime.clone());
+        let (resolver, descriptor_limit) = (self.resolver(), self.descriptor_limit);
         enter(&self.runtime, async move {
-            let socket_address = *resolve(&address)
-                .await?
-                .first()
-                .ok_or_else(|| nowhere(&address))?;
             let failed = |error: io::Error| refused(&address, &error);
-            let socket = match socket_address {
-                SocketAddr::V4(_) => TcpSocket::new_v4(),
-                SocketAddr::V6(_) => TcpSocket::new_v6(),
-            }
-            .map_err(failed)?;
-            // A restarted node takes its port back at once.
-            socket.set_reuseaddr(true).map_err(failed)?;
-            socket.bind(socket_address).map_err(failed)?;
-            let listener = socket.listen(BACKLOG).map_err(failed)?;
-            let local_address = listener.local_addr().map_err(failed)?.to_string();
+            let listeners = addresses::listen(resolver.resolve(&address).await?).map_err(failed)?;
+            let local_address = listeners[0].local_addr().map_err(failed)?.to_string();
             Ok(Box::new(TcpAcceptor {
-                listener,
+                listeners,
                 local_address,
+                kind,
+                descriptor_limit,
                 runtime,
             }) as Box<dyn Listener>)
+        })
+    }
+
+    fn look_up(&self, address: &str) -> BoxFuture<'static, Result<(), NetworkError>> {
+        let (address, resolver) = (address.to_owned(), self.resolver());
+        enter(&self.runtime, async move {
+            resolver.resolve(&address).await.map(drop)
         })
     }
 
@@ -83,37 +113,14 @@ impl Network for TcpNetwork {
         _kind: StreamKind,
     ) -> BoxFuture<'static, Result<Stream, NetworkError>> {
         let (address, runtime) = (address.to_owned(), self.runtime.clone());
+        let resolver = self.resolver();
         enter(&self.runtime, async move {
-            let mut failure = nowhere(&address);
-            for candidate in resolve(&address).await? {
-                match TcpStream::connect(candidate).await {
-                    Ok(stream) => return split(stream, &runtime),
-                    Err(error) => failure = refused(&address, &error),
-                }
+            let candidates = resolver.resolve(&address).await?;
+            match addresses::race(candidates, TcpStream::connect).await {
+                Ok(stream) => split(stream, &runtime),
+                Err(error) => Err(refused(&address, &error)),
             }
-            Err(failure)
         })
-    }
-}
-
-async fn resolve(address: &str) -> Result<Vec<SocketAddr>, NetworkError> {
-    // A literal needs no look-up, which would take a thread.
-    if let Ok(literal) = address.parse() {
-        return Ok(vec![literal]);
-    }
-    match lookup_host(address).await {
-        Ok(found) => Ok(found.collect()),
-        Err(error) => Err(NetworkError::BadAddress {
-            address: address.to_owned(),
-            reason: error.to_string(),
-        }),
-    }
-}
-
-fn nowhere(address: &str) -> NetworkError {
-    NetworkError::BadAddress {
-        address: address.to_owned(),
-        reason: "resolves to no address".to_owned(),
     }
 }
 
@@ -166,19 +173,55 @@ fn split(stream: TcpStream, runtime: &Handle) -> Result<Stream, NetworkError> {
 }
 
 struct TcpAcceptor {
-    listener: TcpListener,
+    /// One for each address of the name; at least one.
+    listeners: Vec<TcpListener>,
     local_address: String,
+    kind: StreamKind,
+    descriptor_limit: Option<u64>,
     runtime: Handle,
+}
+
+impl TcpAcceptor {
+    fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<io::Result<TcpStream>> {
+        for _ in 0..self.listeners.len() {
+            // In turns, so that a busy address does not starve the others.
+            self.listeners.rotate_left(1);
+            if let Poll::Ready(accepted) = self.listeners[0].poll_accept(context) {
+                return Poll::Ready(accepted.map(|(stream, _)| stream));
+            }
+        }
+        Poll::Pending
+    }
+
+    /// The kernel hands out the lowest free descriptor, so a high number means that all below it
+    /// are in use.
+    fn check_reserve(&self, stream: &TcpStream) -> Result<(), NetworkError> {
+        let number = u64::from(stream.as_raw_fd().unsigned_abs());
+        match self.descriptor_limit {
+            Some(limit) if number >= limit - limit / RESERVED_DESCRIPTOR_SHARE => {
+                Err(NetworkError::Closed {
+                    reason: format!(
+                        "nearly out of file descriptors ({number} of {limit} in use); raise the \
+                         limit on open files (`ulimit -n`, systemd's LimitNOFILE)"
+                    ),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 impl Listener for TcpAcceptor {
     fn accept(&mut self) -> BoxFuture<'_, Result<Stream, NetworkError>> {
-        enter(&self.runtime, async {
-            let (stream, _) = self
-                .listener
-                .accept()
-                .await
-                .map_err(|error| closed(&error))?;
+        let runtime = self.runtime.clone();
+        enter(&runtime, async {
+            let accepted = std::future::poll_fn(|context| self.poll_accept(context)).await;
+            let stream = accepted.map_err(|error| closed(&error))?;
+            self.check_reserve(&stream)?;
+            if self.kind == StreamKind::Client {
+                let set = SockRef::from(&stream).set_tcp_keepalive(&CLIENT_KEEPALIVE);
+                set.map_err(|error| closed(&error))?;
+            }
             split(stream, &self.runtime)
         })
     }
@@ -292,5 +335,59 @@ impl<F: Future> Future for Entered<F> {
         let this = &mut *self;
         let _entered = this.runtime.enter();
         this.future.as_mut().poll(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+    use std::sync::Arc;
+
+    use super::*;
+
+    /// A network in which every name has these loopback addresses.
+    fn resolving_to(addresses: &[&str]) -> TcpNetwork {
+        let addresses: Vec<SocketAddr> = addresses.iter().map(|a| a.parse().unwrap()).collect();
+        let network = TcpNetwork::new(Handle::current());
+        let resolver = Resolver::new(Arc::new(move |_| {
+            Box::pin(std::future::ready(Ok(addresses.clone())))
+        }));
+        network.resolver.set(resolver).unwrap();
+        network
+    }
+
+    #[tokio::test]
+    async fn a_name_is_listened_at_on_all_its_addresses() {
+        let network = resolving_to(&["127.0.61.1:0", "127.0.61.2:0", "127.0.61.1:0"]);
+        let mut listener = network.listen("node:0", StreamKind::Client).await.unwrap();
+        let port = listener
+            .local_address()
+            .parse::<SocketAddr>()
+            .unwrap()
+            .port();
+        for host in ["127.0.61.2", "127.0.61.1"] {
+            let address = format!("{host}:{port}");
+            let _calling = network.connect(&address, StreamKind::Client).await.unwrap();
+            assert_eq!(listener.accept().await.unwrap().local_address, address);
+        }
+    }
+
+    #[tokio::test]
+    async fn an_incoming_connection_does_not_get_a_reserved_descriptor() {
+        // Standard input, output and error have the first three.
+        let network = TcpNetwork::new(Handle::current()).with_descriptor_limit(Some(3));
+        let mut listener = network
+            .listen("127.0.0.1:0", StreamKind::Rpc)
+            .await
+            .unwrap();
+        let address = listener.local_address();
+        let mut calling = network.connect(&address, StreamKind::Rpc).await.unwrap();
+        let refusal = listener.accept().await.err().unwrap().to_string();
+        assert!(refusal.contains("out of file descriptors"), "{refusal}");
+        assert_eq!(
+            calling.reader.read(1).await,
+            Ok(Bytes::new()),
+            "it is closed"
+        );
     }
 }
