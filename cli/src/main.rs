@@ -16,6 +16,7 @@ mod failure;
 mod jepsen;
 mod node_command;
 mod out;
+mod process;
 mod production;
 mod progress;
 #[cfg(test)]
@@ -196,6 +197,9 @@ fn main() -> ExitCode {
 
 async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
     let open = |options| Session::open(client_env(logging), options);
+    if matches!(command, Command::Dev(_) | Command::Node { .. }) {
+        process::prepare();
+    }
     match command {
         Command::Dev(options) => dev::run(options, logging).await,
         Command::Node { config, json } => node_command::run(&config, json, logging).await,

@@ -1,16 +1,17 @@
 //! `hedgerow node`: runs one node until it is told to stop.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hedgerow_env::{Env, event};
 use hedgerow_node::Node;
-use tokio::signal::unix::{SignalKind, signal};
 
+pub(crate) use crate::process::stop_signal;
 use crate::production::{Logging, production_env};
 use crate::{config_file, out, progress};
 
-/// Pause between two looks at whether a node serves, for the line that says what it waits for.
-const SERVING_LOOK_PAUSE: Duration = Duration::from_millis(200);
+/// Pause between two checks of whether the node serves yet.
+const SERVING_LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 #[cfg(not(feature = "testing"))]
 fn node_env(file: &config_file::NodeFile, logging: Logging) -> anyhow::Result<Env> {
@@ -35,10 +36,15 @@ pub(crate) async fn run(
     let file = config_file::read(path)?;
     let name = file.node.name.clone();
     let env = node_env(&file, logging)?;
-    // An error's text holds its causes already; printed as a chain it would say them twice.
-    let node = Node::start(env.clone(), file.node)
-        .await
-        .map_err(|error| anyhow::Error::msg(error.to_string()))?;
+    let node = tokio::select! {
+        biased;
+        // Opening a large pool takes minutes. It can be abandoned at any point, as by a crash.
+        () = stop_signal() => return Ok(()),
+        started = Node::start(env.clone(), file.node) => {
+            // An error's text holds its causes already; printed as a chain it would say them twice.
+            started.map_err(|error| anyhow::Error::msg(error.to_string()))?
+        }
+    };
     let portal = node.portal_address();
     out::offer(&ready(
         &name,
@@ -46,9 +52,12 @@ pub(crate) async fn run(
         portal.as_deref(),
         in_json,
     ));
-    let waits_for = || node.waits_for().unwrap_or_default();
-    let serving = async {
-        while node.waits_for().is_some() {
+    let waits_for = || {
+        let reason = node.waits_for();
+        reason.unwrap_or_else(|| "loading the list of disks".to_owned())
+    };
+    let until_serving = async {
+        while !node.is_serving() {
             env.sleep(SERVING_LOOK_PAUSE).await;
         }
     };
@@ -56,7 +65,8 @@ pub(crate) async fn run(
         biased;
         () = stop_signal() => {}
         () = async {
-            progress::shown(&env, waits_for, serving).await;
+            progress::shown(&env, waits_for, until_serving).await;
+            out::offer(&serving(&name, &node.endpoints(), in_json));
             std::future::pending().await
         } => {}
     }
@@ -84,20 +94,33 @@ fn ready(name: &str, rpc: &str, portal: Option<&str>, in_json: bool) -> String {
     )
 }
 
-/// Completes at SIGINT or SIGTERM.
-pub(crate) async fn stop_signal() {
-    let mut interrupt = signal(SignalKind::interrupt()).expect("SIGINT can be caught");
-    let mut terminate = signal(SignalKind::terminate()).expect("SIGTERM can be caught");
-    tokio::select! {
-        biased;
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
+/// The line that follows `ready` once the node is in its cluster and clients can log in.
+fn serving(name: &str, endpoints: &BTreeMap<&str, String>, in_json: bool) -> String {
+    if in_json {
+        let line = serde_json::json!({
+            "schema_version": 1, "serving": true, "node": name, "endpoints": endpoints,
+        });
+        return line.to_string();
     }
+    let mut words = vec!["serving node", name];
+    words.extend(endpoints.values().map(String::as_str));
+    words.join(" ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_serving_line_lists_every_endpoint() {
+        assert_eq!(serving("n1", &BTreeMap::new(), false), "serving node n1");
+        let both = [("iscsi", "iscsi://a:2".into()), ("nbd", "nbd://a:3".into())].into();
+        let text = "serving node n1 iscsi://a:2 nbd://a:3";
+        assert_eq!(serving("n1", &both, false), text);
+        let line: serde_json::Value = serde_json::from_str(&serving("n1", &both, true)).unwrap();
+        assert_eq!(line["serving"], true);
+        assert_eq!(line["endpoints"]["nbd"], "nbd://a:3");
+    }
 
     #[test]
     fn a_node_tells_people_and_scripts_what_it_offers() {

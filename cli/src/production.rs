@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use hedgerow_disk::os::OsDisk;
+use hedgerow_disk::os::{OsDisk, descriptor_limit};
 use hedgerow_env::{
     AbortHandle, BlockingFile, BoxFuture, Clock, Disk, DiskError, Env, EnvParts, Escaped, Events,
     File, HaltReason, Instant, Level, OpenMode, Random, Seeds, TaskHandle, Tasks, WallTime,
@@ -73,7 +73,7 @@ fn node_env(name: &str, logging: Logging, clock: Arc<dyn Clock>, disk: Arc<dyn D
             name: name.to_owned(),
         }),
         seeds: Arc::new(SystemSeeds),
-        network: Arc::new(TcpNetwork::new(runtime)),
+        network: Arc::new(TcpNetwork::new(runtime).with_descriptor_limit(descriptor_limit())),
         disk,
         events: Arc::new(Stderr {
             name: name.to_owned(),
@@ -192,7 +192,9 @@ impl Tasks for TokioTasks {
     }
 
     fn halt(&self, reason: HaltReason) {
-        eprintln!("{}: stopped itself: {reason}", self.name);
+        // Not `eprintln!`, which panics when the terminal is gone.
+        let line = format!("{}: stopped itself: {reason}\n", self.name);
+        drop(std::io::stderr().write_all(line.as_bytes()));
         std::process::exit(EXIT_HALTED);
     }
 }

@@ -30,8 +30,9 @@ use tokio::runtime::Handle;
 use self::resolver::Resolver;
 
 /// One in so many descriptors is not given to incoming connections, so that a flood of them cannot
-/// keep a node from opening its files and calling its peers.
-const RESERVED_DESCRIPTOR_SHARE: u64 = 8;
+/// keep a node from opening its files and calling its peers. Clients are refused before peers are.
+const RESERVE_FROM_PEERS: u64 = 16;
+const RESERVE_FROM_CLIENTS: u64 = 8;
 /// A client whose host has died is noticed after a minute; not every client protocol has a ping.
 const CLIENT_KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
@@ -197,15 +198,17 @@ impl TcpAcceptor {
     /// are in use.
     fn check_reserve(&self, stream: &TcpStream) -> Result<(), NetworkError> {
         let number = u64::from(stream.as_raw_fd().unsigned_abs());
+        let share = match self.kind {
+            StreamKind::Rpc => RESERVE_FROM_PEERS,
+            StreamKind::Client => RESERVE_FROM_CLIENTS,
+        };
         match self.descriptor_limit {
-            Some(limit) if number >= limit - limit / RESERVED_DESCRIPTOR_SHARE => {
-                Err(NetworkError::Closed {
-                    reason: format!(
-                        "nearly out of file descriptors ({number} of {limit} in use); raise the \
+            Some(limit) if number >= limit - limit / share => Err(NetworkError::Closed {
+                reason: format!(
+                    "nearly out of file descriptors ({number} of {limit} in use); raise the \
                          limit on open files (`ulimit -n`, systemd's LimitNOFILE)"
-                    ),
-                })
-            }
+                ),
+            }),
             _ => Ok(()),
         }
     }

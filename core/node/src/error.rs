@@ -29,6 +29,9 @@ pub enum NodeError {
          join with a blank store"
     )]
     RolledBack(String),
+    /// A pool is empty or missing where a store is expected; nothing was written to it.
+    #[error("{0}")]
+    PoolMissing(String),
     /// The address cannot be listened at.
     #[error("rpc: {0}")]
     Rpc(#[from] NetError),
@@ -71,7 +74,8 @@ impl From<ServerError> for RolesError {
     }
 }
 
-/// Whether the device failed the call; a full disk, a lock and a missing file are no failures of it.
+/// Whether the device failed the call; a full disk, a lock, a missing file and a lack of
+/// descriptors are no failures of it.
 fn is_failure(error: &DiskError) -> bool {
     matches!(error, DiskError::Device { .. })
 }
@@ -130,7 +134,9 @@ pub(crate) fn of_start(error: &NodeError) -> HaltReason {
         NodeError::RolledBack(_) => HaltReason::RolledBack(text),
         NodeError::Roles(error) => of_roles(error),
         NodeError::Store(error) => named(store_failed(error), text),
-        NodeError::Configuration(_) | NodeError::Rpc(_) => HaltReason::CannotServe(text),
+        NodeError::Configuration(_) | NodeError::PoolMissing(_) | NodeError::Rpc(_) => {
+            HaltReason::CannotServe(text)
+        }
     }
 }
 
@@ -195,6 +201,10 @@ mod tests {
             RolesError::Superblock(SuperblockError::TooLarge { bytes: 1 << 20 }),
             RolesError::Superblock(SuperblockError::Disk(full())),
             RolesError::Pages(HostError::Disk(full())),
+            RolesError::Pages(HostError::Disk(DiskError::NoDescriptors {
+                path: "pool/pages".into(),
+                reason: "too many open files".into(),
+            })),
             RolesError::Pages(HostError::Raft("no runtime".into())),
             RolesError::Pages(HostError::State(StateError::Damaged("page 7".into()))),
         ] {

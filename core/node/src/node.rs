@@ -216,6 +216,7 @@ impl Node {
         if let Some(nodes) = bootstrap::founding_nodes(&inner.stores) {
             bootstrap::claim_seeds(&inner.env, &inner.groups, &inner.own, cluster, &nodes).await;
         }
+        inner.stores.record_membership(cluster).await;
         if bootstrap::kept_root(&inner.stores).is_some() {
             self.run_root().await?;
         } else {

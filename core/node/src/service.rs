@@ -75,6 +75,10 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
 impl NodeService {
     async fn answer(&self, request: NodeRequest) -> NodeReply {
         match request {
+            // Not described as blank, or the first seed would found a new cluster with it.
+            NodeRequest::Describe if let Some(reason) = self.stores.why_not_founding() => {
+                NodeReply::Refused(reason)
+            }
             NodeRequest::Describe => NodeReply::Described {
                 record: self.record.clone(),
                 cluster: self.stores.cluster(),

@@ -15,8 +15,10 @@ use hedgerow_env::{ClusterId, Env, NodeId, event};
 use hedgerow_net::StoreStamp;
 use hedgerow_protocol::{Roles, StoreRecord};
 
+use crate::bootstrap::marker::{MARKER_FILE, Marker};
+use crate::bootstrap::{empty_pool, pools};
 use crate::config::NodeConfig;
-use crate::error;
+use crate::error::{self, NodeError};
 
 /// A pool that takes long to open is spoken of so often.
 const SLOW_OPENING: Duration = Duration::from_secs(60);
@@ -32,34 +34,38 @@ pub(crate) struct Stores {
     pub(crate) node: NodeId,
     pub(crate) all: Vec<Store>,
     records: Vec<StoreRecord>,
+    /// The data directory's marker as this start found it.
+    marker: Option<Marker>,
+    /// Whether the node was in a cluster when it started.
+    was_member: bool,
 }
 
 impl Stores {
     /// Opens every pool. Answers what the recovery of each found, in the same order.
     ///
     /// A pool with data alone whose disk fails is left out, as when that happens while the node runs.
+    /// So is one whose file system is not mounted.
     pub(crate) async fn open(
         env: &Env,
         config: &NodeConfig,
-    ) -> Result<(Self, Vec<Recovery>), StoreError> {
+    ) -> Result<(Self, Vec<Recovery>), NodeError> {
+        let marker = telling(env, MARKER_FILE, Marker::read(env)).await;
+        let marker = marker.map_err(StoreError::Disk)?;
         let mut all: Vec<Store> = Vec::new();
         let mut records = Vec::new();
         let mut recoveries = Vec::new();
         for (position, pool) in config.pools.iter().enumerate() {
-            let opening = open_pool(env, config, position, all.first());
+            let opening = async {
+                pools::check(env, config, position, marker.as_ref()).await?;
+                Ok(open_pool(env, config, position, all.first()).await?)
+            };
             let (store, recovery) = match telling(env, &pool.directory, opening).await {
-                Err(error) if position > 0 && error::store_failed(&error) => {
-                    event!(
-                        env,
-                        Error,
-                        "node",
-                        "{}: {error}: the node goes on without this pool. Start it anew when the \
-                         disk works, or is replaced",
-                        pool.directory
-                    );
+                Ok(opened) => opened,
+                Err(error) if position == 0 => return Err(error),
+                Err(error) => {
+                    leave_out(env, &pool.directory, error)?;
                     continue;
                 }
-                opened => opened?,
             };
             event!(
                 env,
@@ -85,10 +91,46 @@ impl Stores {
             env: env.clone(),
             entering: tokio::sync::Mutex::default(),
             node: system.superblock().content().node,
+            was_member: system.superblock().content().cluster.is_some(),
             all,
             records,
+            marker,
         };
+        if let Some(cluster) = stores.cluster() {
+            stores.write_marker(cluster).await;
+        }
         Ok((stores, recoveries))
+    }
+
+    /// Marks the data directory of a node that has entered `cluster` since it started.
+    pub(crate) async fn record_membership(&self, cluster: ClusterId) {
+        if !self.was_member {
+            self.write_marker(cluster).await;
+        }
+    }
+
+    /// The marker only guards later starts, so a node that cannot write it serves all the same.
+    async fn write_marker(&self, cluster: ClusterId) {
+        let open = self.all.iter().map(|store| store.directory().to_owned());
+        let written = pools::record(&self.env, self.marker.as_ref(), cluster, open.collect());
+        if let Err(error) = written.await {
+            event!(
+                self.env,
+                Warn,
+                "node",
+                "{error}: until a later start writes it, a missing mount may go unnoticed"
+            );
+        }
+    }
+
+    /// Why this node must not take part in founding a cluster: it is blank, and its data directory
+    /// has been in one.
+    pub(crate) fn why_not_founding(&self) -> Option<String> {
+        let marker = self.marker.as_ref().filter(|_| self.cluster().is_none())?;
+        Some(empty_pool::will_not_found(
+            self.system().directory(),
+            marker,
+        ))
     }
 
     pub(crate) fn system(&self) -> &Store {
@@ -200,6 +242,29 @@ impl Stores {
             })
             .await
     }
+}
+
+/// Logs that the node goes on without the data pool in `directory`, if `error` allows that.
+fn leave_out(env: &Env, directory: &str, error: NodeError) -> Result<(), NodeError> {
+    match error {
+        NodeError::Store(error) if error::store_failed(&error) => event!(
+            env,
+            Error,
+            "node",
+            "{directory}: {error}: the node goes on without this pool. Start it anew when the \
+             disk works, or is replaced"
+        ),
+        NodeError::PoolMissing(reason) => {
+            event!(
+                env,
+                Error,
+                "node",
+                "{reason}. Meanwhile the node goes on without this pool"
+            );
+        }
+        error => return Err(error),
+    }
+    Ok(())
 }
 
 /// Waits for a pool to open, and says so. There is no limit: a large pool takes minutes on a sound disk.

@@ -105,13 +105,18 @@ fn several_writes_are_in_flight_and_newcomers_share_frames() {
     world.run(async move {
         let (journal, _) = open(&env).await;
         let before = disk.operations();
+        disk.hold_syncs(Some("journal"));
         let receipts: Vec<_> = (0..200)
             .map(|number| journal.append(record(number, 40)).unwrap())
             .collect();
+        env.sleep(std::time::Duration::from_millis(1)).await;
+        let written = disk.operations() - before;
+        assert_eq!(written, 4, "frames written before any sync has ended");
+        disk.hold_syncs(None);
         for receipt in receipts {
             receipt.durable().await.unwrap();
         }
-        assert_eq!(disk.most_writes_in_flight(), 4);
+        assert!((2..=4).contains(&disk.most_writes_in_flight()));
         assert!(disk.operations() - before < 100, "frames are shared");
     });
 }

@@ -12,6 +12,7 @@ mod loop_disk;
 mod nbd;
 mod nodes;
 mod power;
+mod process;
 pub(crate) mod qemu;
 mod suites;
 mod unsynced;
@@ -53,6 +54,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "nodes",
         claim: "a copy goes on while a node of three is killed, and the node catches up",
         tell: nodes::tell,
+    },
+    Scenario {
+        name: "process",
+        claim: "a node survives SIGHUP and a lack of descriptors, and refuses an empty pool",
+        tell: process::tell,
     },
     Scenario {
         name: "unsynced",

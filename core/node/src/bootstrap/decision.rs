@@ -30,6 +30,16 @@ pub enum Step {
     Found(Vec<NodeRecord>),
 }
 
+impl Step {
+    /// The step of a node that may join a cluster, but for the reason `bar` must not found one.
+    pub(crate) fn unless_barred(self, bar: Option<String>) -> Self {
+        match (self, bar) {
+            (Self::Found(_) | Self::Wait(_), Some(reason)) => Self::Wait(reason),
+            (step, _) => step,
+        }
+    }
+}
+
 /// Decides for the blank node that is advertised as `own`, from what the seeds told (`None`:
 /// no answer). `heard` holds an entry for each seed but itself.
 #[must_use]
@@ -178,6 +188,17 @@ mod tests {
             decide(&node(1, "a"), &seeds(), &heard),
             Step::Join(ClusterId(7))
         );
+    }
+
+    #[test]
+    fn a_former_member_joins_but_never_founds() {
+        let bar = || Some("pool-0 is empty".to_owned());
+        let found = Step::Found(vec![node(1, "a")]);
+        assert_eq!(found.clone().unless_barred(None), found);
+        let waits = Step::Wait("pool-0 is empty".into());
+        assert_eq!(found.unless_barred(bar()), waits);
+        let join = Step::Join(ClusterId(7));
+        assert_eq!(join.clone().unless_barred(bar()), join);
     }
 
     #[test]

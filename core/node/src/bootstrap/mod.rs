@@ -5,6 +5,9 @@
 //! before they are answered.
 
 pub(crate) mod decision;
+pub(crate) mod empty_pool;
+pub(crate) mod marker;
+pub(crate) mod pools;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -127,7 +130,8 @@ pub(crate) async fn enter_cluster(
             return Ok(cluster);
         }
         let heard = ask_seeds(groups, own, seeds).await;
-        match decide(own, seeds, &heard) {
+        let step = decide(own, seeds, &heard).unless_barred(stores.why_not_founding());
+        match step {
             Step::Wait(reason) => {
                 if told != reason {
                     event!(env, Info, "node", "{reason}");

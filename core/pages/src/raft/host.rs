@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use hedgerow_disk::journal::{
     CLOSED, CopyForward, DamagedRange, HeaderCopy, Journal, RecoveredRecord, StreamTag,
 };
-use hedgerow_disk::{Reserve, VerifiedConfig, VerifiedFile};
+use hedgerow_disk::{Reserve, VerifiedConfig, VerifiedFile, descriptors};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
     AbortOnDrop, DiskError, Env, GroupId, HaltReason, NodeId, ReplicaNumber, StoreId, event,
@@ -309,7 +309,7 @@ impl HostState {
         is_removed: impl Fn(&str) -> bool,
     ) -> Result<(), DiskError> {
         let disk = self.env.disk_handle();
-        for name in disk.list(&self.directory).await? {
+        for name in descriptors::list(&self.env, &self.directory).await? {
             if name.contains(STATE_SUFFIX) && is_removed(&name) {
                 disk.remove(&format!("{}/{name}", self.directory)).await?;
             }
@@ -485,7 +485,7 @@ impl PagesHost {
     ) -> Result<(), HostError> {
         let mut traces: BTreeSet<_> = recovered.iter().filter_map(last_writer).collect();
         if self.0.registry.is_in_doubt() && !active(Mutant::UnregisteredStateIgnored) {
-            let names = self.0.env.disk().list(&self.0.directory).await?;
+            let names = descriptors::list(&self.0.env, &self.0.directory).await?;
             traces.extend(names.iter().filter_map(|name| state_owner(name)));
         }
         // In ascending order, so that the newest of a group stands in the end.
@@ -672,7 +672,7 @@ impl PagesHost {
         let created = self.0.open_state(group, replica).await?;
         let closing = move || drop(created);
         self.0.env.blocking("pages-create", closing).await;
-        self.0.env.disk().sync_directory(&self.0.directory).await?;
+        descriptors::sync_directory(&self.0.env, &self.0.directory).await?;
         let record = ReplicaRecord {
             group,
             member: me.clone(),

@@ -1,0 +1,43 @@
+//! What a process that runs nodes sets up before anything else: signals and its descriptor limit.
+//!
+//! Invariants: once [`prepare`] has returned, SIGHUP does nothing and no SIGINT or SIGTERM is
+//! missed, whether or not anybody waits for it just then.
+//! Does not: stop anything. Whoever awaits [`stop_signal`] does.
+
+use std::sync::Once;
+
+use hedgerow_disk::os::raise_descriptor_limit;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Semaphore;
+
+/// Never has a permit; it is closed, for good, at the first signal to stop.
+static STOP: Semaphore = Semaphore::const_new(0);
+
+/// Call it within the runtime, before a node is started.
+pub(crate) fn prepare() {
+    catch_stop_signals();
+    // A closed terminal or a log rotation must not take disks away from their hosts. The handler
+    // stays installed when its stream is dropped.
+    drop(signal(SignalKind::hangup()).expect("SIGHUP can be caught"));
+    // A node copes with the limit that it has, and says so when that is too low.
+    drop(raise_descriptor_limit());
+}
+
+/// Completes at SIGINT or SIGTERM, and at once if one has been caught already.
+pub(crate) async fn stop_signal() {
+    catch_stop_signals();
+    STOP.acquire().await.expect_err("it has no permits");
+}
+
+fn catch_stop_signals() {
+    static CAUGHT: Once = Once::new();
+    CAUGHT.call_once(|| {
+        for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+            let mut signals = signal(kind).expect("SIGINT and SIGTERM can be caught");
+            drop(tokio::runtime::Handle::current().spawn(async move {
+                signals.recv().await;
+                STOP.close();
+            }));
+        }
+    });
+}
