@@ -13,6 +13,7 @@ mod run;
 mod shrinking;
 mod tidy;
 mod trained;
+mod upgrade;
 mod usage;
 
 use std::num::NonZeroUsize;
@@ -30,6 +31,8 @@ enum Task {
     Tidy,
     /// Run end-to-end tests with real processes
     E2e(e2e::Options),
+    /// Roll a loaded three-node cluster from the last release to this build
+    Upgrade(upgrade::Options),
     /// Test real processes under faults, for about 15 minutes
     Jepsen(jepsen::Options),
     /// Measure speed through iSCSI, beside the raw disk in the same run
@@ -56,6 +59,7 @@ fn main() -> ExitCode {
         Task::Ci(options) => ci::command(&options),
         Task::Tidy => tidy::command(),
         Task::E2e(options) => e2e::command(&options),
+        Task::Upgrade(options) => upgrade::command(&options),
         Task::Jepsen(options) => jepsen::command(&options),
         Task::Bench(options) => bench::command(&options),
         Task::Mutants(options) => mutants::command(&options),
@@ -118,6 +122,7 @@ mod tests {
             "mutants --clean 9 --twice 1 --median-of 3 --report --markdown a --simulator b",
             "shrinking --mutants a,b --budget 90s --no-build --markdown a --simulator b",
             "trained",
+            "upgrade --old a --no-build --write-fixture",
         ] {
             assert_eq!(exit_code(line), None, "{line}");
         }

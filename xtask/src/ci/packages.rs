@@ -19,6 +19,9 @@ const APT_LOCK_SECONDS: u32 = 400;
 const PROGRAMS: &[(&str, &str)] = &[
     ("git", "git"),
     ("timeout", "coreutils"),
+    // They unpack the fixture of the end-to-end test `old-store`.
+    ("tar", "tar"),
+    ("xz", "xz-utils"),
     ("mke2fs", "e2fsprogs"),
     ("e2fsck", "e2fsprogs"),
     ("losetup", "mount"),

@@ -238,12 +238,22 @@ impl Node {
     }
 
     pub(crate) fn start(&mut self) -> anyhow::Result<()> {
-        let mut command = Command::new(program());
+        self.start_program(&program(), READY_TIMEOUT)
+    }
+
+    /// Runs `program` on this node's configuration, without waiting for it or keeping it.
+    pub(crate) fn spawn(&self, program: &Path) -> anyhow::Result<Background> {
+        let mut command = Command::new(program);
         command
             .args(["--log", "info", "node", "--config"])
             .arg(&self.config);
-        let mut process = Background::start(&self.name, &mut command)?;
-        process.wait_line("ready node", READY_TIMEOUT)?;
+        Background::start(&self.name, &mut command)
+    }
+
+    /// Starts the node with a given build of `hedgerow`, which has `limit` to get ready.
+    pub(crate) fn start_program(&mut self, program: &Path, limit: Duration) -> anyhow::Result<()> {
+        let mut process = self.spawn(program)?;
+        process.wait_line("ready node", limit)?;
         self.process = Some(process);
         Ok(())
     }

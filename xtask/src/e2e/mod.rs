@@ -7,10 +7,11 @@ mod admin;
 mod chap;
 pub(crate) mod cluster;
 mod dev;
-mod image;
+pub(crate) mod image;
 mod loop_disk;
 mod nbd;
 mod nodes;
+mod old_store;
 mod power;
 mod process;
 pub(crate) mod qemu;
@@ -64,6 +65,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "unsynced",
         claim: "what was acknowledged survives the loss of everything that was not synced",
         tell: unsynced::tell,
+    },
+    Scenario {
+        name: "old-store",
+        claim: "a store that the last release wrote opens whole, and takes writes once finalised",
+        tell: old_store::tell,
     },
     Scenario {
         name: "chap",
