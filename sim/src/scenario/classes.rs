@@ -98,6 +98,8 @@ classes! {
     RollingUpgrade = "rolling-upgrade",
     /// Clients also read and write up to 2 MiB at a time, partly incompressible.
     LargeIo = "large-io",
+    /// Every other initiator speaks NBD.
+    Nbd = "nbd",
 }
 
 impl Class {
@@ -135,6 +137,7 @@ impl Class {
                 | Self::Beyond
                 | Self::RollingUpgrade
                 | Self::LargeIo
+                | Self::Nbd
         )
     }
 }

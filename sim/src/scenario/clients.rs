@@ -183,6 +183,11 @@ impl Agents {
         self.plan.initiators
     }
 
+    /// Whether initiator `number` speaks NBD instead of iSCSI.
+    pub(super) fn speaks_nbd(&self, number: u32) -> bool {
+        self.plan.nbd && number.is_multiple_of(2)
+    }
+
     /// Bytes of a block.
     pub(super) fn block_bytes(&self) -> u32 {
         self.plan.policy.block_size

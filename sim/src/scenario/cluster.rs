@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use hedgerow_disk::Store;
 use hedgerow_env::{BlobName, Env, GroupId, HaltReason, StoreId, event};
-use hedgerow_node::{Exports, GroupTiming, IscsiConfig, Node, NodeConfig, PoolConfig, StoreScale};
+use hedgerow_node::{
+    Exports, GroupTiming, IscsiConfig, NbdConfig, Node, NodeConfig, PoolConfig, StoreScale,
+};
 use hedgerow_protocol::{Location, Residence};
 
 use crate::oracles::durability_audit::Incarnations;
@@ -14,7 +16,7 @@ use crate::oracles::electorates::Electorates;
 use crate::oracles::leaders::Leaders;
 use crate::oracles::logs::Logs;
 use crate::oracles::openings::{self, Openings};
-use crate::world::{DiskIndex, NodeIndex, NodeSpec, Strike, World};
+use crate::world::{DiskIndex, NBD_PORT, NodeIndex, NodeSpec, Strike, World};
 
 use super::clients::{Agents, run_agents};
 use super::initiators::{PORTAL_PORT, run_initiators};
@@ -445,7 +447,11 @@ impl Cluster {
                 chap: None,
                 advertise: None,
             }),
-            nbd: None,
+            nbd: self.0.plan.nbd.then(|| NbdConfig {
+                listen: format!("{}:{NBD_PORT}", self.0.world.spec(index).name),
+                exports: Exports::All,
+                advertise: None,
+            }),
             shards: self.0.plan.shards,
             timing: self.0.manner.timing,
             scale: self.0.manner.scale,

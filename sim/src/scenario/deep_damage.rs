@@ -310,6 +310,7 @@ impl Draw<'_> {
             | Class::Lulls
             | Class::Beyond
             | Class::LargeIo
+            | Class::Nbd
             | Class::RollingUpgrade => {
                 assert!(!class.is_damage(), "only damage is drawn here");
             }

@@ -61,6 +61,9 @@ pub(super) async fn run_initiators(agents: Arc<Agents>, env: Env) {
 }
 
 async fn one(agents: &Arc<Agents>, env: &Env, number: u32) {
+    if agents.speaks_nbd(number) {
+        return super::nbd_clients::run(agents, env, number).await;
+    }
     loop {
         let Some(node) = agents.holder() else {
             env.sleep(PAUSE / 4).await;

@@ -34,6 +34,7 @@ mod late_scenarios;
 mod lease_scenarios;
 mod lulls;
 mod mix_up;
+mod nbd_clients;
 mod nemesis;
 mod operating;
 mod operations;

@@ -16,6 +16,7 @@ use super::classes::Class;
 use super::large_io;
 use super::last_disk::{self, LastDisk};
 use super::mix_up::MixUp;
+use super::nbd_clients;
 use super::operators::{self, OperatorAction};
 use super::outage::{self, Outage};
 use super::residences::{self, Flash};
@@ -192,6 +193,9 @@ pub struct Plan {
     /// Whether some operations are up to 2 MiB long, and some contents incompressible.
     #[serde(default)]
     pub large_io: bool,
+    /// Whether nodes serve NBD, and the initiators with even numbers speak it.
+    #[serde(default)]
+    pub nbd: bool,
 }
 
 fn one() -> u16 {
@@ -244,6 +248,7 @@ impl Plan {
             other_operations: None,
             last_disk: None,
             large_io: false,
+            nbd: false,
         }
     }
 
@@ -421,6 +426,7 @@ impl Plan {
     /// In a seed that tells no scenario operators, splits and additions change the cluster, too.
     fn change_too(&mut self, operators: Vec<OperatorAction>, splits: Vec<Split>, wanted: &[Class]) {
         large_io::draw(&mut stream(self.seed, 141), self, wanted);
+        nbd_clients::draw(&mut stream(self.seed, 151), self, wanted);
         self.latency = place_nemesis::draw_latency(&mut stream(self.seed, 102));
         self.outage = outage::draw(&mut stream(self.seed, 103), self.ground(), wanted);
         self.operators = draw_operators(self, wanted);

@@ -178,6 +178,8 @@ pub enum Feature {
     Numbers,
     /// Operations are small and contents compressible.
     LargeIo,
+    /// Every initiator speaks iSCSI.
+    Nbd,
 }
 
 impl Edit {
@@ -281,6 +283,7 @@ impl Feature {
             Self::Outage => plan.outage = None,
             Self::MixUp => plan.mix_up = None,
             Self::LargeIo => plan.large_io = false,
+            Self::Nbd => plan.nbd = false,
             Self::Flash => {
                 plan.flash = Flash::Nowhere;
                 for policy in plan.policies_mut() {

@@ -378,6 +378,7 @@ fn features(script: &Script) -> Vec<Edit> {
         Feature::Compression,
         Feature::Numbers,
         Feature::LargeIo,
+        Feature::Nbd,
         Feature::Containers(1),
         Feature::Containers(2),
         Feature::Drift,

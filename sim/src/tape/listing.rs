@@ -170,6 +170,11 @@ fn shape(plan: &Plan) -> String {
         } else {
             ""
         }
+        + if plan.nbd {
+            "initiators with even numbers speak NBD\n"
+        } else {
+            ""
+        }
         + plan.flash.text()
         + &plan
             .specialists

@@ -46,6 +46,8 @@ pub(super) struct Connection {
     pub(super) incarnations: [Arc<Incarnation>; 2],
     rng: Rng,
     spec: NetworkSpec,
+    /// Whether the server probes a silent client.
+    keepalive: bool,
     ends: Mutex<[End; 2]>,
 }
 
@@ -130,12 +132,14 @@ impl Connection {
         incarnations: [Arc<Incarnation>; 2],
         rng: Rng,
         spec: NetworkSpec,
+        keepalive: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
             kind,
             incarnations,
             rng,
             spec,
+            keepalive,
             ends: Mutex::default(),
         })
     }
@@ -456,6 +460,13 @@ impl Connection {
         };
         if self.incarnations[end].is_over() {
             return;
+        }
+        if self.keepalive && end == 0 && self.lock()[end].closed() {
+            // The server finds out even if no packet tells it.
+            let connection = Arc::clone(self);
+            world.call_at(world.now_ns() + self.spec.give_up_ns, move |world| {
+                connection.break_end(world, 1, "keepalive timed out");
+            });
         }
         match closing {
             Some(true) => self.send_control(world, end, Packet::Reset),

@@ -53,7 +53,7 @@ pub use faults::{
 };
 pub use lifecycle::Crash;
 pub use link::{LinkRules, LinkState, LinkTally};
-pub use network::NetworkSpec;
+pub use network::{NBD_PORT, NetworkSpec};
 pub use node::NodeStatus;
 pub use run::{Run, RunFailure, WorldConfig, run_in_world};
 pub use seeds::PPM;

@@ -24,6 +24,10 @@ use super::timers::TrueSleep;
 use super::topology::{LatencyMatrix, NodeIndex, NodeSpec};
 use super::trace::EventKind;
 
+/// Where nodes serve NBD. Only these connections have TCP keepalive: iSCSI has pings of its own,
+/// which keepalive would hide from the tests.
+pub const NBD_PORT: u16 = 10809;
+
 /// Connections that wait to be accepted, at most; more are tried again by their openers.
 const BACKLOG: usize = 128;
 
@@ -368,7 +372,8 @@ impl NodeEnv {
             Arc::clone(&self.incarnation),
             Arc::clone(&listening.incarnation),
         ];
-        let connection = Connection::new(kind, incarnations, rng, world.0.network.spec);
+        let spec = world.0.network.spec;
+        let connection = Connection::new(kind, incarnations, rng, spec, port == NBD_PORT);
         world.0.network.enter(&connection);
         let ports = u64::from(u16::MAX - FIRST_CHOSEN_PORT);
         let client_port = u64::from(FIRST_CHOSEN_PORT) + number % ports;
