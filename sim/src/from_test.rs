@@ -23,6 +23,10 @@ const HOT_BLOCKS: u64 = 32;
 pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     let mut left_out = Vec::new();
     let mut plan = Plan::draw(test.seed);
+    if std::mem::take(&mut plan.large_io) {
+        // The test chooses the workload, and its usual journals could not hold large blobs.
+        plan.hot_blocks = HOT_BLOCKS;
+    }
     plan.nodes = test.nodes;
     plan.racks = test.racks;
     plan.data_centres = 1;
@@ -227,6 +231,9 @@ mod tests {
         let kinds = kinds_named("all", 5).unwrap();
         let workload = WorkloadPlan::Block(block);
         let test = TestPlan::draw(9, (5, 300), workload, clients, (&kinds, LEAST_CUT_MS)).unwrap();
+        let mut of_large_seed = test.clone();
+        of_large_seed.seed = (0..100).find(|seed| Plan::draw(*seed).large_io).unwrap();
+        assert!(!plan_of(&of_large_seed).0.large_io);
         let (plan, left_out) = plan_of(&test);
         assert_eq!((plan.nodes, plan.safety.as_secs()), (5, 300));
         let needs_operator =

@@ -1,6 +1,6 @@
 //! The search against failures whose smallest script is known.
 
-use crate::scenario::{Abandonment, ClientId, FailureKind, Op, Operations, Plan};
+use crate::scenario::{Abandonment, Class, ClientId, FailureKind, Op, Operations, Plan};
 use crate::world::{Crash, FaultAction, NodeIndex, TimedFault};
 
 use super::super::{Attempts, nodes};
@@ -74,7 +74,10 @@ fn outcome(script: &Script, fails: bool) -> Outcome {
 
 /// Shrinks, where `fails` says which scripts fail; how many scripts that took.
 fn shrink(jobs: usize, fails: impl Fn(&Script) -> bool) -> (Script, usize) {
-    let script = script();
+    shrink_from(script(), jobs, fails)
+}
+
+fn shrink_from(script: Script, jobs: usize, fails: impl Fn(&Script) -> bool) -> (Script, usize) {
     assert!(fails(&script), "the whole script fails");
     let first = outcome(&script, true);
     let mut search = Attempts::new(Search::new(script, first, None), None);
@@ -125,6 +128,30 @@ fn a_fault_and_an_operation_are_all_that_is_left() {
         assert_eq!(least.plan.shards, 1);
         assert!(runs < 1_500 * jobs, "{runs} runs with {jobs} jobs");
     }
+}
+
+#[test]
+fn a_failure_that_needs_a_large_write_keeps_one_and_a_journal_that_holds_it() {
+    let mut plan = Plan::draw_with(11, &[Class::LargeIo]);
+    // The most blocks that a large operation can have.
+    (plan.policy.block_size, plan.hot_blocks) = (512, 8_000);
+    let (node, client) = (NodeIndex(0), 1);
+    let mut operations = Operations::new(&plan, None);
+    for at in 0..600 {
+        operations.next(ClientId { node, client }, at * 20_000_000);
+    }
+    let script = Script {
+        operations: Some(operations.drawn().to_vec()),
+        ..Script::from(plan)
+    };
+    let (least, runs) = shrink_from(script, 1, |script| {
+        let mut operations = script.operations.iter().flatten();
+        operations.any(|one| one.deed == Op::Write && one.count > 256)
+    });
+    let size = Size::of(&least);
+    assert_eq!((size.faults, size.operations), (0, Some(1)));
+    assert!(least.plan.large_io && least.plan.tunables.is_some());
+    assert!(runs < 1_500, "{runs} runs");
 }
 
 #[test]
