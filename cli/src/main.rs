@@ -201,7 +201,10 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         process::prepare();
     }
     match command {
-        Command::Dev(options) => dev::run(options, logging).await,
+        Command::Dev(options) => {
+            process::stop_with_terminal();
+            dev::run(options, logging).await
+        }
         Command::Node { config, json } => node_command::run(&config, json, logging).await,
         Command::Disk { options, command } => disk::run(&open(options)?, command).await,
         Command::Status { options } => status::run(&open(options)?).await,

@@ -1,9 +1,10 @@
 //! What a process that runs nodes sets up before anything else: signals and its descriptor limit.
 //!
-//! Invariants: once [`prepare`] has returned, SIGHUP does nothing and no SIGINT or SIGTERM is
+//! Invariants: once [`prepare`] has returned, SIGHUP does not kill it and no SIGINT or SIGTERM is
 //! missed, whether or not anybody waits for it just then.
 //! Does not: stop anything. Whoever awaits [`stop_signal`] does.
 
+use std::io::IsTerminal as _;
 use std::sync::Once;
 
 use hedgerow_disk::os::raise_descriptor_limit;
@@ -21,6 +22,23 @@ pub(crate) fn prepare() {
     drop(signal(SignalKind::hangup()).expect("SIGHUP can be caught"));
     // A node copes with the limit that it has, and says so when that is too low.
     drop(raise_descriptor_limit());
+}
+
+/// Has [`stop_signal`] also complete when the terminal on standard output is closed, so that a
+/// foreground command does not keep its ports unseen. Any other SIGHUP is still ignored.
+pub(crate) fn stop_with_terminal() {
+    if !std::io::stdout().is_terminal() {
+        return;
+    }
+    let mut hangups = signal(SignalKind::hangup()).expect("SIGHUP can be caught");
+    drop(tokio::runtime::Handle::current().spawn(async move {
+        while hangups.recv().await.is_some() {
+            // A terminal that was hung up fails every ioctl.
+            if !std::io::stdout().is_terminal() {
+                STOP.close();
+            }
+        }
+    }));
 }
 
 /// Completes at SIGINT or SIGTERM, and at once if one has been caught already.
