@@ -131,7 +131,8 @@ fn space(pool: &Pool) -> Option<Finding> {
         return Some((health, text));
     }
     let percent = pool.used_percent?;
-    let text = format!("{name} is {percent}% full: {REMEDY}");
+    let left = ByteCount(pool.available_bytes?);
+    let text = format!("{name} is {percent}% full, with {left} left: {REMEDY}");
     (percent >= USED_PERCENT_WARNING).then_some((Health::Degraded, text))
 }
 

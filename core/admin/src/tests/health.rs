@@ -126,7 +126,7 @@ fn a_pool_is_as_full_as_writes_find_it() {
     check(
         available(25),
         Health::Degraded,
-        "pool-0 of node n1 is 80% full",
+        "pool-0 of node n1 is 80% full, with 25 B left",
     );
     // A tenth of its capacity is used, but its file system has no more room.
     let full = check(available(0), Health::Critical, "refuses writes");
