@@ -155,7 +155,8 @@ async fn read_request(stream: &mut Stream) -> bool {
     request.starts_with(b"POST /v3/kv/")
 }
 
-/// Performs each function on a mock that accepts one connection, and sends the paired responses on it.
+/// Performs each function on a mock that accepts one connection, and sends the paired responses on
+/// it.
 async fn against_mock(name: &str, exchanges: &[(&'static str, &str)]) -> Vec<Completion> {
     let env = env(name);
     let listener = env.network().listen("127.0.0.1:0", StreamKind::Client);

@@ -1,7 +1,7 @@
 //! CRC-32C (Castagnoli), the digest of iSCSI headers and data (RFC 7143 13.1).
 //!
-//! The `crc32c` crate computes it, with the processor's instruction where there is one. The product's
-//! other CRC (`crc32fast`) uses the IEEE polynomial, which iSCSI does not.
+//! The `crc32c` crate computes it, with the processor's instruction where there is one. The
+//! product's other CRC (`crc32fast`) uses the IEEE polynomial, which iSCSI does not.
 
 /// A running CRC-32C.
 #[derive(Debug, Clone, Copy, Default)]

@@ -1,7 +1,9 @@
-//! The harness of `hedgerow jepsen run`: clusters of real processes (Hedgerow's or etcd's) under faults.
+//! The harness of `hedgerow jepsen run`: clusters of real processes (Hedgerow's or etcd's) under
+//! faults.
 //!
-//! It starts, signals and damages nodes, cuts their links with proxies or network namespaces, and hands
-//! them to the runner of `hedgerow-jepsen` as a target. For a simulated cluster it starts `hedgerow-sim`.
+//! It starts, signals and damages nodes, cuts their links with proxies or network namespaces, and
+//! hands them to the runner of `hedgerow-jepsen` as a target. For a simulated cluster it starts
+//! `hedgerow-sim`.
 //!
 //! Does not: run in the simulator, judge a history, or implement a seam. The program that embeds it
 //! supplies those through [`Host`].

@@ -22,8 +22,8 @@ use crate::{Host, sim};
 /// Runs that begin within one second; more is somebody's mistake.
 const RUNS_A_SECOND_MAX: u32 = 1_000;
 
-/// Runs the test, or a replay with one seed after another until it is invalid. Returns the results of
-/// the last run and its folder.
+/// Runs the test, or a replay with one seed after another until it is invalid. Returns the results
+/// of the last run and its folder.
 ///
 /// # Errors
 /// The options contradict each other, the target cannot be set up, or the run was interrupted.
@@ -61,7 +61,8 @@ fn check_possible(host: &dyn Host, options: &Options, plan: &TestPlan) -> anyhow
         TargetName::Sim => {
             if options.network.is_some() {
                 bail!(
-                    "--network means nothing for --target sim, whose links are its own: leave it out"
+                    "--network means nothing for --target sim, whose links are its own: \
+                     leave it out"
                 );
             }
             has_workload(plan)?;

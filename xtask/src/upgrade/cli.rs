@@ -93,7 +93,8 @@ impl Cli<'_> {
         })
     }
 
-    /// Finalises the upgrade, and checks that this raised the level to the newest, which it returns.
+    /// Finalises the upgrade, and checks that this raised the level to the newest, which it
+    /// returns.
     pub(crate) fn finalise(self) -> anyhow::Result<u64> {
         let before = self.levels()?;
         ensure!(

@@ -1,7 +1,8 @@
 //! The store in `tests/fixtures`: the script that wrote it, and how it is packed and unpacked.
 //!
-//! It is the directory of a `hedgerow dev` of the last release, killed with SIGKILL after [`SCRIPT`].
-//! What its disks must contain is not stored: a [`Model`] replays the script on plain files.
+//! It is the directory of a `hedgerow dev` of the last release, killed with SIGKILL after
+//! [`SCRIPT`]. What its disks must contain is not stored: a [`Model`] replays the script on plain
+//! files.
 //! Invariant: whoever changes the script writes the fixture again, with `--write-fixture`.
 
 use std::collections::BTreeMap;
@@ -25,9 +26,9 @@ const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 /// The size of a container.
 const GIB: u64 = 1 << 30;
-/// Data repeats with one of these periods. Snappy shrinks the short one, but the long one exceeds its
-/// 64 KiB window; xz shrinks both, which keeps the fixture small. Both are odd, so that a misplaced
-/// block reads differently.
+/// Data repeats with one of these periods. Snappy shrinks the short one, but the long one exceeds
+/// its 64 KiB window; xz shrinks both, which keeps the fixture small. Both are odd, so that a
+/// misplaced block reads differently.
 pub(crate) const COMPRESSIBLE: usize = 1021;
 pub(crate) const INCOMPRESSIBLE: usize = 66_001;
 /// The release moves blobs from its journal to extent segments every 10 s.
@@ -157,7 +158,8 @@ fn pack(folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Unpacks the store for a [`DevCluster`] in `folder`; returns what its disks hold, and who they are.
+/// Unpacks the store for a [`DevCluster`] in `folder`; returns what its disks hold, and who they
+/// are.
 pub(crate) fn unpack(folder: &Path) -> anyhow::Result<(Model, Identities)> {
     let data = folder.join("data");
     std::fs::create_dir(&data)?;
@@ -362,7 +364,8 @@ impl DevCluster {
         Ok(true)
     }
 
-    /// The cluster has exactly the model's disks, with their sizes and every byte of their contents.
+    /// The cluster has exactly the model's disks, with their sizes and every byte of their
+    /// contents.
     pub(crate) fn compare(&self, model: &Model) -> anyhow::Result<()> {
         let listed = self.cli().disks()?;
         let found = listed.iter().map(|(name, size)| (name.as_str(), *size));

@@ -1,7 +1,7 @@
 //! Verified load: one `qemu-io` that writes, discards and reads a disk until it is told to stop.
 //!
-//! Invariants: the same process serves the whole run, so only qemu's own reconnects and retries hide a
-//! restart; every read is compared with a model; the first error or mismatch ends the load.
+//! Invariants: the same process serves the whole run, so only qemu's own reconnects and retries
+//! hide a restart; every read is compared with a model; the first error or mismatch ends the load.
 //! Does not: overlap operations. One is in flight at a time, so the model is exact.
 
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! `cargo xtask upgrade`: a rolling upgrade from the last release to this build, under load.
 //!
-//! Run it whenever a stored format or a message changes. It also writes the fixture of the end-to-end
-//! test `old-store`, which is the part of this that CI runs.
+//! Run it whenever a stored format or a message changes. It also writes the fixture of the
+//! end-to-end test `old-store`, which is the part of this that CI runs.
 
 pub(crate) mod cli;
 pub(crate) mod fixture;

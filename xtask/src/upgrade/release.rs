@@ -43,7 +43,8 @@ pub(super) fn program() -> anyhow::Result<PathBuf> {
         "--bin",
         "hedgerow",
     ]);
-    // From the repository's root: inside `source` cargo would merge both trees' `.cargo/config.toml`.
+    // From the repository's root: inside `source` cargo would merge both trees'
+    // `.cargo/config.toml`.
     cargo.arg("--manifest-path").arg(source.join("Cargo.toml"));
     shown(cargo.arg("--target-dir").arg(&build))?;
     std::fs::rename(build.join(PROFILE).join("hedgerow"), &program)?;

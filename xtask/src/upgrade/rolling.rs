@@ -230,7 +230,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// `cluster upgrade` fails with the error `code`. It asks node 2, which runs the new build by then.
+    /// `cluster upgrade` fails with the error `code`. It asks node 2, which runs the new build by
+    /// then.
     fn must_not_finalise(&self, code: &str) -> anyhow::Result<()> {
         let cli = self.cli(Build::New, 1);
         let said = cli.attempt(&["cluster", "upgrade"])?;

@@ -7,7 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use thiserror::Error;
 
-/// Decodes base64 whose padding was cut off. Initiators need not clear the last digit's unused bits.
+/// Decodes base64 whose padding was cut off. Initiators need not clear the last digit's unused
+/// bits.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::STANDARD,
     NO_PAD.with_decode_allow_trailing_bits(true),

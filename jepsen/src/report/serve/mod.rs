@@ -4,8 +4,8 @@
 //! routes the request, and [`site`] reads the store.
 //!
 //! Invariant: at most [`CONNECTIONS_MAX`] connections at a time; others wait to be accepted.
-//! Does not: change anything but the pages of runs, or authenticate. Whoever reaches its address can
-//! read the store.
+//! Does not: change anything but the pages of runs, or authenticate. Whoever reaches its address
+//! can read the store.
 
 mod connection;
 mod names;

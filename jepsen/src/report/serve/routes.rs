@@ -1,10 +1,10 @@
 //! The server's routes, and how an [`Answer`] becomes a response.
 //!
-//! `/` lists runs, `/runs.json` is the same as data, `/runs/<test>/<time>/` is a run's page, and every
-//! file of the store is readable below `/runs/`.
+//! `/` lists runs, `/runs.json` is the same as data, `/runs/<test>/<time>/` is a run's page, and
+//! every file of the store is readable below `/runs/`.
 //!
-//! Invariants: only GET and HEAD are served; a server on loopback answers only requests addressed to
-//! loopback; at most [`CHUNK_BYTES`] of a file are read at a time.
+//! Invariants: only GET and HEAD are served; a server on loopback answers only requests addressed
+//! to loopback; at most [`CHUNK_BYTES`] of a file are read at a time.
 
 use std::io;
 use std::path::{Path, PathBuf};
