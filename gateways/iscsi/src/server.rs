@@ -44,6 +44,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait after a failed accept: the reason (no descriptors) may pass.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// Failures to accept are logged once in this period.
+const ACCEPT_WARNING_PERIOD: Duration = Duration::from_secs(10);
+
 /// How long [`IscsiServer::stop`] waits for sessions to end: they are told at once, and wait only for
 /// commands under way, which end within milliseconds or not at all.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -138,11 +141,15 @@ async fn accept(
     targets: Arc<Targets>,
     places: Arc<Semaphore>,
 ) {
+    let mut quiet_until = env.now();
     loop {
         let stream = match listener.accept().await {
             Ok(stream) => stream,
             Err(error) => {
-                event!(env, Warn, "iscsi", "accept failed: {error}");
+                if env.now() >= quiet_until {
+                    quiet_until = env.now() + ACCEPT_WARNING_PERIOD;
+                    event!(env, Warn, "iscsi", "accept failed: {error}");
+                }
                 env.sleep(ACCEPT_PAUSE).await;
                 continue;
             }

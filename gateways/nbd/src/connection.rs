@@ -19,7 +19,7 @@ use crate::ending::Ending;
 use crate::execute::{Executor, RETRY_TIMEOUT};
 use crate::input::Input;
 use crate::latch::Latch;
-use crate::order::{DiskOrder, Stall};
+use crate::order::{DiskOrder, Ticket};
 use crate::transmission::{Export, Output};
 use crate::wire::{self, REQUEST_BYTES, Request, command};
 
@@ -31,6 +31,8 @@ pub(crate) const REQUESTS_MAX: u32 = 256;
 const DRAIN_TIMEOUT: Duration = RETRY_TIMEOUT.saturating_mul(2);
 /// The same when the server stops; requests end within milliseconds unless the cluster is down.
 pub(crate) const STOP_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// A socket that yields no request for this long is empty.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(2);
 /// Failed requests are logged once in this period for each connection.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 
@@ -59,7 +61,6 @@ impl Connection {
         withdrawn: BoxFuture<'static, ()>,
         stopping: &Latch<()>,
     ) -> Ending {
-        self.order.supersede(&self.client, self.env.now());
         let serving = async {
             let exchange = std::pin::pin!(self.exchange(input, writer, stopping));
             match select(withdrawn, exchange).await {
@@ -111,23 +112,58 @@ impl Connection {
         input: &mut Input,
         replies: mpsc::UnboundedSender<Reply>,
     ) -> Ending {
+        let (mut backlog, mut is_first) = (None, true);
         loop {
-            if let Err(ending) = self.receive_one(input, &replies).await {
+            let received = async {
+                let request = self.next_request(input, &mut backlog).await?;
+                if std::mem::take(&mut is_first) {
+                    self.order.await_backlogs(&self.env, &self.client).await;
+                }
+                let share = self.reserve(&request, &mut backlog).await;
+                self.start(request, share, input, &replies).await
+            };
+            if let Err(ending) = received.await {
                 return ending;
             }
         }
     }
 
-    async fn receive_one(
-        self: &Arc<Self>,
+    /// Reads a request's header. The connection's backlog ends if none is waiting.
+    async fn next_request(
+        &self,
         input: &mut Input,
-        replies: &mpsc::UnboundedSender<Reply>,
-    ) -> Result<(), Ending> {
-        let request = Request::frame(&input.take(REQUEST_BYTES).await?)?;
+        backlog: &mut Option<Ticket>,
+    ) -> Result<Request, Ending> {
+        let mut reading = std::pin::pin!(input.take(REQUEST_BYTES));
+        let waiting = match backlog {
+            Some(_) => self.env.timeout(IDLE_TIMEOUT, reading.as_mut()).await.ok(),
+            None => None,
+        };
+        let header = match waiting {
+            Some(header) => header,
+            None => {
+                *backlog = None;
+                reading.await
+            }
+        };
+        let request = Request::frame(&header?)?;
         if request.command == command::DISC {
             return Err(Ending::Disconnected);
         }
-        let share = self.reserve(&request).await;
+        if let Some(backlog) = backlog {
+            backlog.took(request.payload_bytes(), self.env.now());
+        }
+        Ok(request)
+    }
+
+    /// Reads a request's payload, places the request in the order, and runs it in a task of its own.
+    async fn start(
+        self: &Arc<Self>,
+        request: Request,
+        share: OwnedSemaphorePermit,
+        input: &mut Input,
+        replies: &mpsc::UnboundedSender<Reply>,
+    ) -> Result<(), Ending> {
         let payload = input.take(wire::index(request.payload_bytes())).await?;
         let steps = match self.export.plan(&request, &payload) {
             Ok(steps) => steps,
@@ -158,15 +194,18 @@ impl Connection {
     }
 
     /// Waits for the request's share of the budget; the minimum share limits the number of requests.
-    async fn reserve(&self, request: &Request) -> OwnedSemaphorePermit {
+    async fn reserve(
+        &self,
+        request: &Request,
+        backlog: &mut Option<Ticket>,
+    ) -> OwnedSemaphorePermit {
         let bytes = request.buffer_bytes().max(BUDGET_BYTES / REQUESTS_MAX);
         if let Ok(share) = Arc::clone(&self.budget).try_acquire_many_owned(bytes) {
             return share;
         }
-        let _stalled = self.order.stall(Stall {
-            client: self.client.clone(),
-            since: self.env.now(),
-            closed: self.closed.clone(),
+        backlog.get_or_insert_with(|| {
+            self.order
+                .backlog(&self.client, self.env.now(), self.closed.clone())
         });
         let share = Arc::clone(&self.budget).acquire_many_owned(bytes).await;
         share.expect("the budget is never closed")

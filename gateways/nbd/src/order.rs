@@ -5,15 +5,16 @@
 //!
 //! Invariant: a request starts only after every overlapping write that was received before it has
 //! ended, retries included. A write of a dropped connection therefore never lands on top of a later
-//! one, and never changes what a later read has seen.
+//! one, and never changes what a later read has seen. Requests that wait unread in a socket
+//! are not in the order yet, so a client's new connection first waits for the *backlogs* of its others.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use hedgerow_env::Instant;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{Env, Instant};
 
 use crate::ending::Ending;
 use crate::latch::Latch;
@@ -21,6 +22,13 @@ use crate::latch::Latch;
 /// A connection that could take no request for this long may have been abandoned by its client.
 /// Well below the 30 s after which Linux reconnects, and far above any wait on a working cluster.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A backlog is taken to be no longer than this, which exceeds any socket buffer. Without a limit a
+/// client that keeps one connection saturated could never use another.
+const BACKLOG_BYTES_MAX: u64 = 64 << 20;
+/// What a small request counts for, so that a backlog has at most 4096: clients queue far fewer.
+const REQUEST_BYTES_MIN: u32 = 16 << 10;
+/// How often a new connection checks on the backlogs that it waits for.
+const BACKLOG_POLL_PERIOD: Duration = Duration::from_millis(10);
 
 /// The writes in flight on one disk, and the connections that are waiting to add more.
 #[derive(Debug, Default)]
@@ -30,15 +38,17 @@ pub(crate) struct DiskOrder(Mutex<State>);
 struct State {
     next: u64,
     writes: BTreeMap<u64, (Range<u64>, Latch<()>)>,
-    stalls: BTreeMap<u64, Stall>,
+    backlogs: BTreeMap<u64, Backlog>,
 }
 
-/// A connection that has stopped reading because it has too much in flight.
+/// A connection that reached its in-flight limit and has not emptied its socket since.
 #[derive(Debug)]
-pub(crate) struct Stall {
-    pub(crate) client: String,
-    pub(crate) since: Instant,
-    pub(crate) closed: Latch<Ending>,
+struct Backlog {
+    client: String,
+    /// When it last took a request.
+    since: Instant,
+    taken_bytes: u64,
+    closed: Latch<Ending>,
 }
 
 /// An entry in the order, until it is dropped.
@@ -71,23 +81,60 @@ impl DiskOrder {
         })
     }
 
-    /// Records a stall until the ticket is dropped.
-    pub(crate) fn stall(self: &Arc<Self>, stall: Stall) -> Ticket {
-        self.ticket(|state, number| drop(state.stalls.insert(number, stall)))
+    /// Records that a connection has a backlog, until the ticket is dropped.
+    pub(crate) fn backlog(
+        self: &Arc<Self>,
+        client: &str,
+        now: Instant,
+        closed: Latch<Ending>,
+    ) -> Ticket {
+        let backlog = Backlog {
+            client: client.to_owned(),
+            since: now,
+            taken_bytes: 0,
+            closed,
+        };
+        self.ticket(|state, number| drop(state.backlogs.insert(number, backlog)))
     }
 
-    /// `client` has opened another connection. Its long-stalled ones are closed: the writes that wait
-    /// unread in their sockets are not in the order yet, and would come after the new connection's.
-    pub(crate) fn supersede(&self, client: &str, now: Instant) {
-        for stall in self.lock().stalls.values() {
-            if stall.client == client && now.since(stall.since) >= STALL_TIMEOUT {
-                stall.closed.set(Ending::Superseded);
+    /// Returns when the requests that now wait in the sockets of `client` have entered the order. A
+    /// connection that takes none of them for [`STALL_TIMEOUT`] is closed, which discards them.
+    pub(crate) async fn await_backlogs(&self, env: &Env, client: &str) {
+        let mut awaited = Vec::new();
+        for (number, backlog) in &self.lock().backlogs {
+            if backlog.client == client {
+                awaited.push((*number, backlog.taken_bytes + BACKLOG_BYTES_MAX));
             }
+        }
+        loop {
+            awaited.retain(|(number, end)| {
+                let state = self.lock();
+                let backlog = state.backlogs.get(number);
+                let Some(backlog) = backlog.filter(|backlog| backlog.taken_bytes < *end) else {
+                    return false;
+                };
+                if env.now().since(backlog.since) >= STALL_TIMEOUT {
+                    backlog.closed.set(Ending::Superseded);
+                }
+                true
+            });
+            if awaited.is_empty() {
+                return;
+            }
+            env.sleep(BACKLOG_POLL_PERIOD).await;
         }
     }
 }
 
 impl Ticket {
+    /// Notes that the connection of this backlog has taken another request.
+    pub(crate) fn took(&self, payload_bytes: u32, now: Instant) {
+        if let Some(backlog) = self.order.lock().backlogs.get_mut(&self.number) {
+            backlog.taken_bytes += u64::from(payload_bytes.max(REQUEST_BYTES_MIN));
+            backlog.since = now;
+        }
+    }
+
     /// Returns when no earlier write overlaps `range`.
     pub(crate) async fn turn(&self, range: &Range<u64>) {
         while let Some(ended) = self.blocker(range) {
@@ -111,7 +158,7 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let mut state = self.order.lock();
-        state.stalls.remove(&self.number);
+        state.backlogs.remove(&self.number);
         if let Some((_, ended)) = state.writes.remove(&self.number) {
             ended.set(());
         }

@@ -32,6 +32,8 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause before the catalog is asked again, and after a failed accept (no descriptors).
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Failures to accept are logged once in this period.
+const ACCEPT_WARNING_PERIOD: Duration = Duration::from_secs(10);
 /// How long [`NbdServer::stop`] waits for connections to drain and cancel what is left.
 const STOP_TIMEOUT: Duration = STOP_DRAIN_TIMEOUT.saturating_mul(2);
 
@@ -120,11 +122,15 @@ impl NbdServer {
 impl Service {
     async fn accept(self: Arc<Self>, mut listener: Box<dyn Listener>) {
         let env = &self.env;
+        let mut quiet_until = env.now();
         loop {
             let stream = match listener.accept().await {
                 Ok(stream) => stream,
                 Err(error) => {
-                    event!(env, Warn, "nbd", "accept failed: {error}");
+                    if env.now() >= quiet_until {
+                        quiet_until = env.now() + ACCEPT_WARNING_PERIOD;
+                        event!(env, Warn, "nbd", "accept failed: {error}");
+                    }
                     env.sleep(RETRY_PAUSE).await;
                     continue;
                 }

@@ -121,6 +121,30 @@ async fn requests_in_flight_are_limited_and_a_reconnect_discards_the_backlog() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reconnect_waits_for_the_backlog_of_a_connection_that_still_makes_progress() {
+    let stage = Stage::new(512, 1024).await;
+    stage.disk.state().write_time = Duration::from_secs(6);
+    let mut old = stage.client().await;
+    let last = 2 * REQUESTS_MAX + 10;
+    for block in 0..=last {
+        old.send(write(block, 1)).await.unwrap();
+    }
+    stage.sleep_ms(500).await;
+    let mut new = stage.client().await;
+    assert_eq!(new.perform(write(last, 2)).await, Ok(Answer::Done));
+    stage.sleep_ms(60_000).await;
+    assert_eq!(
+        read(&mut new, u64::from(last) * 512, 512).await,
+        filled(2, 512)
+    );
+    assert_eq!(
+        stage.disk.state().cancels,
+        0,
+        "the old connection was not closed"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_client_that_reads_no_replies_is_not_read_from() {
     let stage = Stage::new(65536, 1024).await;
     let mut client = stage.client().await;
