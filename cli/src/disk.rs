@@ -187,6 +187,9 @@ async fn create(session: &Session, options: CreateDisk) -> anyhow::Result<()> {
     if let Some(notice) = text::refusal_notice(&created, &session.options) {
         eprintln!("{notice}");
     }
+    if !created.warnings.is_empty() {
+        eprintln!("{}", render::warnings(&created.warnings).trim_start());
+    }
     Ok(())
 }
 

@@ -176,6 +176,7 @@ mod tests {
             status,
             pools: Vec::new(),
             replication_factors: Vec::new(),
+            feature_level: hedgerow_protocol::FEATURE_LEVEL,
             extensions: Default::default(),
         };
         let text = text(&report.into());

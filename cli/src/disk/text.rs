@@ -28,10 +28,21 @@ pub(super) fn table<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> String {
             word(disk.policy.placement),
             disk.block_size.to_string(),
             word(disk.state),
-            disk.urls.join(" "),
+            listed_urls(disk).join(" "),
         ]
     };
     render::table(columns, disks.into_iter().map(row))
+}
+
+/// The table's URLs: those of iSCSI, which scripts take from it, or else whatever the disk has.
+fn listed_urls(disk: &Disk) -> Vec<String> {
+    let iscsi = disk.urls.iter().filter(|url| url.starts_with("iscsi://"));
+    let iscsi: Vec<String> = iscsi.cloned().collect();
+    if iscsi.is_empty() {
+        disk.urls.clone()
+    } else {
+        iscsi
+    }
 }
 
 /// The disk's row, and below it everything that is known of the disk.
@@ -54,6 +65,7 @@ pub(super) fn details(details: &DiskDetails, options: &ClientOptions) -> String 
         ("client cache", yes_no(policy.client_cache)),
         ("clustered", yes_no(policy.clustered)),
         ("protected", yes_no(details.protected)),
+        ("URLs", list(&disk.urls)),
         ("attached to", list(&details.attached_to)),
         (
             "clients",

@@ -99,7 +99,7 @@ pub struct DiskDetails {
     pub clients: Option<Vec<ConnectedClient>>,
     /// Clients of a deleted disk of the same name, which are refused until they are admitted.
     pub refused_clients: Vec<String>,
-    /// What is missing from the fields above, and why.
+    /// What is missing from the fields above and why, and advice.
     pub warnings: Vec<String>,
     /// A change of options is conditional on this.
     #[serde(skip)]

@@ -160,6 +160,8 @@ fn used_percent(used: Option<u64>, available: Option<u64>) -> Option<u8> {
 pub struct ClusterStatus {
     /// The cluster's id, in hexadecimal.
     pub cluster: String,
+    /// The cluster's feature level.
+    pub feature_level: u16,
     /// The overall verdict.
     pub health: Health,
     /// Every reason for that verdict, worst first, and then advice that does not affect it.
@@ -212,7 +214,10 @@ fn total(pools: &[Pool], figure: impl Fn(&Pool) -> Option<u64>) -> Option<u64> {
 impl From<ClusterReport> for ClusterStatus {
     fn from(report: ClusterReport) -> Self {
         let pools = pools(&report);
-        let (health, warnings) = health::assess(&report, &pools);
+        let (health, mut warnings) = health::assess(&report, &pools);
+        if report.feature_level < hedgerow_protocol::LEVEL_DISK_OPTIONS {
+            warnings.push(hedgerow_protocol::LEVEL_1_WARNING.into());
+        }
         let used_bytes = total(&pools, |pool| pool.used_bytes);
         let available_bytes = total(&pools, |pool| {
             let usable = |bytes| if pool.draining { 0 } else { bytes };
@@ -225,6 +230,7 @@ impl From<ClusterReport> for ClusterStatus {
         };
         let shards = report.status.shards.iter();
         Self {
+            feature_level: report.feature_level,
             health,
             warnings,
             capacity_bytes: total(&pools, |pool| Some(pool.capacity_bytes)).unwrap_or(0),
@@ -258,6 +264,7 @@ impl AdminClient {
                 status,
                 pools: Vec::new(),
                 replication_factors: Vec::new(),
+                feature_level: 1,
                 extensions: Default::default(),
             },
             other => return Err(AdminError::unexpected(&other)),

@@ -102,6 +102,8 @@ pub struct ClusterReport {
     pub pools: Vec<(NodeId, Vec<PoolReport>)>,
     /// The replication factors that disks have, ascending.
     pub replication_factors: Vec<u8>,
+    /// The cluster's feature level.
+    pub feature_level: u16,
     /// Later fields; none is defined.
     pub extensions: Extensions,
 }

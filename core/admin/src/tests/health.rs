@@ -61,6 +61,7 @@ fn status(change: impl FnOnce(&mut ClusterReport)) -> ClusterStatus {
         },
         pools: (1..=3).map(|n| (NodeId(n), vec![pool(n)])).collect(),
         replication_factors: vec![3],
+        feature_level: hedgerow_protocol::FEATURE_LEVEL,
         extensions: Extensions::default(),
     };
     change(&mut report);
@@ -106,7 +107,7 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
     assert_eq!(status["pools"].take()[0], pool);
     let members = ["n1", "n2", "0000000000000009"];
     let rest = json!({
-        "cluster": "c1", "disks": 1, "under_replicated_bytes": 0, "damaged": 0,
+        "cluster": "c1", "disks": 1, "under_replicated_bytes": 0, "damaged": 0, "feature_level": hedgerow_protocol::FEATURE_LEVEL,
         "silent_nodes": [], "silent_groups": [], "split": null, "nodes": null, "pools": null,
         "shards": [{"shard": 3, "leader": "n2", "members": members, "containers": 4}],
         "health": "ok", "warnings": [], "capacity_bytes": 3000, "used_bytes": 300,
@@ -187,4 +188,13 @@ fn totals_leave_out_space_that_data_cannot_use() {
         (2000, Some(700))
     );
     assert_eq!(status.health, Health::Ok);
+}
+
+#[test]
+fn an_upgrade_that_is_not_finalised_gets_advice() {
+    check(
+        |report| report.feature_level = 1,
+        Health::Ok,
+        "`hedgerow cluster upgrade`",
+    );
 }

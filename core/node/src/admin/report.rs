@@ -10,8 +10,8 @@ use futures_util::{StreamExt as _, stream};
 use hedgerow_env::{NodeId, VirtualDiskId};
 use hedgerow_net::GroupError;
 use hedgerow_protocol::{
-    AdminReply, DiskEntry, DiskRecord, DiskReport, DiskUsage, Extensions, NodeReply, NodeRequest,
-    NodeState, Roles, Topology,
+    AdminReply, DiskEntry, DiskRecord, DiskReport, DiskUsage, Extensions, LEVEL_1_WARNING,
+    LEVEL_DISK_OPTIONS, NodeReply, NodeRequest, NodeState, Roles, Topology,
 };
 
 use crate::admin::disks::no_such_disk;
@@ -50,7 +50,11 @@ impl AdminService {
     /// read the disk back is only a warning.
     pub(super) async fn report_changed(&self, record: DiskRecord, protected: bool) -> AdminReply {
         let listed = self.groups.disk_entries(Some(&record.name), GROUP_TIMEOUT);
-        let mut entries = listed.await.into_iter().flat_map(|listed| listed.entries);
+        let listed = listed.await.ok();
+        let is_level_1 = listed
+            .as_ref()
+            .is_some_and(|listed| listed.feature_level < LEVEL_DISK_OPTIONS);
+        let mut entries = listed.into_iter().flat_map(|listed| listed.entries);
         let entry = entries.find(|entry| entry.record.disk == record.disk);
         let warning = "refused clients are unknown: the disk could not be read back";
         let warning = entry.is_none().then(|| warning.to_owned());
@@ -61,6 +65,9 @@ impl AdminService {
         });
         let mut report = self.reports(vec![entry]).await.remove(0);
         report.warnings.extend(warning);
+        report
+            .warnings
+            .extend(is_level_1.then(|| LEVEL_1_WARNING.to_owned()));
         AdminReply::DiskReport(Box::new(report))
     }
 

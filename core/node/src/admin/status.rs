@@ -68,6 +68,7 @@ impl AdminService {
         Ok(AdminReply::ClusterReport(ClusterReport {
             pools: pools.collect(),
             replication_factors: factors.collect::<BTreeSet<_>>().into_iter().collect(),
+            feature_level: self.groups.feature_level(GROUP_TIMEOUT).await?,
             status,
             extensions: Extensions::default(),
         }))
