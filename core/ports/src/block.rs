@@ -4,8 +4,8 @@
 //! went wrong inside the cluster.
 //!
 //! Invariants that an implementation keeps:
-//! - A write, zeroing or unmap that was answered with `Ok` is durable, so flush and FUA have nothing
-//!   left to do.
+//! - A write, zeroing or unmap that was answered with `Ok` is durable, so flush and FUA have
+//!   nothing left to do.
 //! - A change whose outcome is not known stays *unsettled* until it is, or ends as
 //!   [`BlockError::OutcomeUnknown`]; it never turns into an error that says "did not happen".
 //! - [`BlockDevice::cancel`] resolves only when the operation can no longer change the disk.
@@ -157,8 +157,8 @@ pub trait BlockDevice: Send + Sync {
     ) -> BoxFuture<'static, Result<(), BlockError>>;
 
     /// Reports which parts of a range hold data, as consecutive extents from `first_byte` on. For a
-    /// range that is not empty there is at least one; they may end before the range does, never after.
-    /// A range reported as not allocated reads as zeros.
+    /// range that is not empty there is at least one; they may end before the range does, never
+    /// after. A range reported as not allocated reads as zeros.
     fn allocation(
         &self,
         first_byte: u64,
@@ -180,10 +180,10 @@ pub trait BlockDevice: Send + Sync {
     /// known; the operation may then still be about to start, and its end is awaited anyway.
     fn cancel(&self, tag: OperationTag) -> BoxFuture<'static, ()>;
 
-    /// Resolves when nothing that was ever begun on this disk by anyone who may not use it any more,
-    /// through this portal or another, can still take effect. Asked before a reset or the login of
-    /// an initiator that was here before is answered. With `take` the disk is taken into use for
-    /// this; without, a disk that this portal has not used has nothing to settle.
+    /// Resolves when nothing that was ever begun on this disk by anyone who may not use it any
+    /// more, through this portal or another, can still take effect. Asked before a reset or the
+    /// login of an initiator that was here before is answered. With `take` the disk is taken into
+    /// use for this; without, a disk that this portal has not used has nothing to settle.
     ///
     /// # Errors
     /// [`BlockError`]: it is not known; nothing may be answered that says so.

@@ -1,7 +1,7 @@
 //! [`BlockCatalog`]: how a gateway finds a disk by name and opens it for one client.
 //!
-//! Invariant: a [`BlockSession`] stays bound to the disk that it opened, also when another disk takes
-//! that name. Does not: authenticate; the gateway says who the client is.
+//! Invariant: a [`BlockSession`] stays bound to the disk that it opened, also when another disk
+//! takes that name. Does not: authenticate; the gateway says who the client is.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ pub trait BlockCatalog: Send + Sync {
     /// [`OpenError::Unavailable`] until the list of disks is known.
     fn list(&self) -> BoxFuture<'static, Result<Vec<DiskInfo>, OpenError>>;
 
-    /// Opens the disk called `name` for `client`: an iSCSI initiator name, or an IP address where the
-    /// protocol has no client names.
+    /// Opens the disk called `name` for `client`: an iSCSI initiator name, or an IP address where
+    /// the protocol has no client names.
     ///
     /// # Errors
     /// [`OpenError`].
@@ -41,8 +41,8 @@ pub struct DiskInfo {
 
 /// One client's use of one disk.
 pub struct BlockSession {
-    /// The disk. The session lasts until the last clone is dropped. Operation tags need to be unique
-    /// only within it, and all sessions of a disk on one node are coherent.
+    /// The disk. The session lasts until the last clone is dropped. Operation tags need to be
+    /// unique only within it, and all sessions of a disk on one node are coherent.
     pub device: Arc<dyn BlockDevice>,
     /// Resolves when the disk is deleted or no longer exported: the gateway ends the session.
     pub withdrawn: BoxFuture<'static, ()>,

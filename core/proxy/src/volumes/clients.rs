@@ -1,8 +1,9 @@
 //! [`Clients`]: who uses one disk at this node, and what the root has been told about it.
 //!
-//! Hosts reconnect by name, so whoever is connected when a disk is deleted is barred from later disks
-//! of that name. *Connected* includes two kinds of client that have no session right now but are about
-//! to reconnect: those whose session a failure may have ended, and those from before a restart.
+//! Hosts reconnect by name, so whoever is connected when a disk is deleted is barred from later
+//! disks of that name. *Connected* includes two kinds of client that have no session right now but
+//! are about to reconnect: those whose session a failure may have ended, and those from before a
+//! restart.
 //! Pure: time is an argument.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Tells the root which clients use which disk at this node.
 //!
-//! A live disk is reported in the background whenever its clients change. A deleted disk gets one last
-//! report, which is retried until the root confirms it.
+//! A live disk is reported in the background whenever its clients change. A deleted disk gets one
+//! last report, which is retried until the root confirms it.
 //! Invariants: until a list includes the effect of that last report, this node bars its clients by
 //! itself; a node that stops does not report its clients as gone, since they will reconnect.
 
@@ -41,8 +41,8 @@ impl Reporter {
         }
     }
 
-    /// The next report. Call it under the lock that guards `clients`, so that a later state of a disk
-    /// has a higher number.
+    /// The next report. Call it under the lock that guards `clients`, so that a later state of a
+    /// disk has a higher number.
     pub(super) fn next(
         &self,
         disk: VirtualDiskId,

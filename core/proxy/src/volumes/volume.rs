@@ -1,8 +1,8 @@
 //! [`Volume`]: one disk of the registry, its sessions and its attachment.
 //!
-//! The disk is attached at the first command that needs it, so several nodes may list it and the one
-//! that is used gets it. A lost attachment is replaced at the next command. A disk without sessions is
-//! released, so that another node gets it without waiting for a lease to expire.
+//! The disk is attached at the first command that needs it, so several nodes may list it and the
+//! one that is used gets it. A lost attachment is replaced at the next command. A disk without
+//! sessions is released, so that another node gets it without waiting for a lease to expire.
 //! Invariant: a volume never touches another disk that has taken its name.
 
 use std::sync::{Arc, Mutex};
@@ -329,8 +329,8 @@ impl Volume {
     }
 }
 
-/// What hosts know a disk by. One from feature level 1 keeps the identity that they have seen, which
-/// is unique only within its cluster.
+/// What hosts know a disk by. One from feature level 1 keeps the identity that they have seen,
+/// which is unique only within its cluster.
 fn identity_of(entry: &DiskEntry) -> [u8; 16] {
     let (family, disk) = (entry.record.family.0, entry.record.disk.0);
     let legacy = (u128::from(family) << 64 | u128::from(disk)).to_be_bytes();
