@@ -1,4 +1,5 @@
-//! Events: what a node says about itself. Structured logs in production, trace lines in the simulator.
+//! Events: what a node says about itself. Structured logs in production, trace lines in the
+//! simulator.
 
 use std::any::Any;
 use std::fmt::{self, Display, Write as _};
@@ -48,8 +49,8 @@ pub trait Events: Send + Sync {
 
 /// One key-value pair of an event.
 ///
-/// It prints as `key=value`. A value that is not a plain word is quoted and escaped, so that text from
-/// a client cannot pose as another field or another line.
+/// It prints as `key=value`. A value that is not a plain word is quoted and escaped, so that text
+/// from a client cannot pose as another field or another line.
 #[derive(Clone, Copy)]
 pub struct Field<'a> {
     /// The key.
@@ -70,7 +71,8 @@ impl Display for Field<'_> {
     }
 }
 
-/// Prints a text on one line, with control and other unprintable characters escaped (`\n`, `\u{1b}`).
+/// Prints a text on one line, with control and other unprintable characters escaped (`\n`,
+/// `\u{1b}`).
 ///
 /// Quotes and backslashes stay as they are, so escaping twice changes nothing.
 #[derive(Debug, Clone, Copy)]

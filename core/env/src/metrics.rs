@@ -3,8 +3,8 @@
 //! Looking a series up takes a lock; updating it takes one or two atomic additions. Code on a hot
 //! path looks its series up once and keeps the handle.
 //!
-//! Invariants: recording reads no clock, draws no randomness and emits no event, so it never shows in
-//! a simulator trace; a snapshot is ordered by name, then by labels; a metric has at most
+//! Invariants: recording reads no clock, draws no randomness and emits no event, so it never shows
+//! in a simulator trace; a snapshot is ordered by name, then by labels; a metric has at most
 //! [`SERIES_MAX`] label sets, plus one that collects the rest.
 //! Does not: print. No decision may depend on a metric's value.
 
@@ -13,11 +13,13 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Label sets of one metric. Label values can come from users (disk names), so memory needs a bound.
+/// Label sets of one metric. Label values can come from users (disk names), so memory needs a
+/// bound.
 const SERIES_MAX: usize = 4096;
 /// The only label of the series that collects everything beyond [`SERIES_MAX`].
 const OVERFLOW_LABEL: (&str, &str) = ("overflow", "true");
-/// Finite buckets of a histogram. Their bounds double, so they span 1 µs to 134 s or 1 B to 128 MiB.
+/// Finite buckets of a histogram. Their bounds double, so they span 1 µs to 134 s or 1 B to 128
+/// MiB.
 const BUCKETS: usize = 28;
 const REGISTRY_LOCK: &str = "nobody panics while holding the registry";
 
@@ -26,7 +28,8 @@ pub type Labels = Vec<(&'static str, String)>;
 
 /// The registry of one node; see [`crate::Env::metrics`].
 ///
-/// Names follow Prometheus: `hedgerow_*_total` for counters, `*_seconds` or `*_bytes` for histograms.
+/// Names follow Prometheus: `hedgerow_*_total` for counters, `*_seconds` or `*_bytes` for
+/// histograms.
 #[derive(Default)]
 pub struct Metrics {
     counters: Registry<Counter>,

@@ -1,8 +1,8 @@
 //! [`StreamIo`]: a [`Stream`] as tokio's `AsyncRead` and `AsyncWrite`, for libraries such as hyper.
 //!
 //! Invariants: bytes keep their order; at most one write of at most [`TRANSFER_BYTES_MAX`] is
-//! buffered; after a failed write every later write, flush and shutdown fails too. It needs no tokio
-//! runtime, so it works in the simulator.
+//! buffered; after a failed write every later write, flush and shutdown fails too. It needs no
+//! tokio runtime, so it works in the simulator.
 //! Does not: keep write boundaries, so it is not for [`crate::StreamKind::Rpc`] streams; time out.
 
 use std::io::{self, IoSlice};

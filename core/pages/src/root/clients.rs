@@ -14,9 +14,8 @@ use hedgerow_protocol::{
     Extensions, RootOutcome, RootRefusal, check_disk_name, encode,
 };
 
-use super::cluster::invalid;
 use super::keys;
-use super::tables::{self, Stop};
+use super::tables::{self, Stop, invalid};
 use crate::{StateError, Update, View};
 
 /// The rows of every disk that is or was called `name`.

@@ -13,7 +13,7 @@ use hedgerow_protocol::{
 };
 
 use super::keys;
-use super::tables::{self, Stop};
+use super::tables::{self, Stop, invalid};
 use crate::fields::{Put, Take};
 use crate::{StateError, Update};
 
@@ -27,12 +27,6 @@ const GROUP_MEMBERS_MAX: usize = 10;
 /// How often a store is offered the same number: one that was retired before it ever joined is then
 /// given up.
 const OFFERS: u32 = 8;
-
-pub(super) fn invalid(reason: impl Into<String>) -> RootRefusal {
-    RootRefusal::Invalid {
-        reason: reason.into(),
-    }
-}
 
 fn check_initialised(state: &dyn Update) -> Result<(), Stop> {
     match tables::cluster(state)? {

@@ -10,10 +10,9 @@ use hedgerow_protocol::{
     DiskRecord, DiskState, NewDisk, Policy, RootOutcome, RootRefusal, check_disk_name,
 };
 
-use super::cluster::invalid;
 use super::keys::{self, Counter};
 use super::leases::floor_pending;
-use super::tables::{self, Stop};
+use super::tables::{self, Stop, invalid};
 use super::{clients, options};
 use crate::Update;
 

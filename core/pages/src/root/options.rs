@@ -10,9 +10,8 @@ use hedgerow_protocol::{
     encode,
 };
 
-use super::cluster::invalid;
 use super::keys;
-use super::tables::{self, Stop};
+use super::tables::{self, Stop, invalid};
 use crate::fields::Put;
 use crate::{StateError, Update, View};
 

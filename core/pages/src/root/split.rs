@@ -13,9 +13,8 @@ use hedgerow_protocol::{
     SplitRecord, encode,
 };
 
-use super::cluster::invalid;
 use super::keys;
-use super::tables::{self, Stop};
+use super::tables::{self, Stop, invalid};
 use crate::{StateError, Update};
 
 /// `SplitShard`.

@@ -35,6 +35,12 @@ impl From<StateError> for Stop {
     }
 }
 
+pub(super) fn invalid(reason: impl Into<String>) -> RootRefusal {
+    RootRefusal::Invalid {
+        reason: reason.into(),
+    }
+}
+
 /// Reads an enveloped value.
 pub(super) fn read<T: Envelope>(view: &dyn View, key: &[u8]) -> Result<Option<T>, StateError> {
     let bytes = view.get(key)?;
