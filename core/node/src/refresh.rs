@@ -10,7 +10,7 @@ use hedgerow_pages::GroupReplica;
 use hedgerow_pages::root::query::{table, topology};
 use hedgerow_protocol::{MemberId, NodeReply};
 
-use crate::roles::Running;
+use crate::roles::{RootReplica, Running};
 
 /// How stale the directory may be; nothing's safety depends on it.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -20,9 +20,6 @@ const EAGER_PERIOD: Duration = Duration::from_millis(100);
 const OTHERS_TURN: usize = 8;
 /// A node answers from memory.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Finds this node's root replica, if it has one.
-pub(crate) type RootReplica = Arc<dyn Fn() -> Option<Arc<dyn GroupReplica>> + Send + Sync>;
 
 /// Refreshes the directory for as long as the node lives.
 pub(crate) async fn keep_fresh(env: Env, groups: GroupClient, root: RootReplica) {

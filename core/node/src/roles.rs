@@ -26,7 +26,6 @@ use crate::admin::resize::Clearing;
 use crate::config::NodeConfig;
 use crate::error::RolesError;
 use crate::gateways::{self, Gateway};
-use crate::refresh::RootReplica;
 use crate::stores::Stores;
 
 /// One try of a command to the root while the cluster forms.
@@ -38,6 +37,9 @@ const ROOM_PAUSE: Duration = Duration::from_secs(2);
 
 /// How long a question about exports waits for a fresh disk list: less than its asker waits.
 const EXPORTS_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Finds this node's root replica, if it has one.
+pub(crate) type RootReplica = Arc<dyn Fn() -> Option<Arc<dyn GroupReplica>> + Send + Sync>;
 
 #[derive(Default)]
 struct Parts {
