@@ -60,7 +60,7 @@ const verdictPane = () => {
   if (named.length) children.push(H.el("h2", {}, "Messages that name what failed"), H.el("p", {}, named));
   children.push(H.el("h2", {}, "Repeat it"), H.command(meta.command));
   children.push(H.el("h2", {}, "Run"), H.facts({
-    seed: meta.seed, commit: meta.commit, "planted bug": meta.mutant, trace: meta.trace,
+    seed: meta.seed, commit: meta.commit, mutant: meta.mutant, trace: meta.trace,
     "virtual time": H.length(meta.end_ns), events: H.number(meta.events),
     messages: H.number(meta.kept.messages + meta.kept.messages_left_out),
     "timers and random draws (not shown)": H.number(meta.kept.timers),
@@ -260,7 +260,7 @@ const start = async () => {
   const [ok, fail, info] = meta.operations.endings;
   app.append(H.el("header", {},
     H.el("span.pill." + meta.verdict, {}, meta.verdict === "fail" ? meta.kind : "pass"), H.el("h1", {}, meta.name),
-    H.el("div.facts", {}, meta.oracle ? fact("oracle", meta.oracle) : null, meta.mutant ? fact("planted bug", meta.mutant) : null,
+    H.el("div.facts", {}, meta.oracle ? fact("oracle", meta.oracle) : null, meta.mutant ? fact("mutant", meta.mutant) : null,
       fact("commit", meta.commit.slice(0, 12)), fact("virtual", H.length(meta.end_ns)),
       H.el("span.fact", {}, H.el("b", {}, H.number(ok)), " ok ", H.el("b", {}, H.number(fail)), " failed ",
         H.el("b", {}, H.number(info)), " unknown")),
