@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use hedgerow_env::{ContainerId, GroupId, Instant, MapEpoch, NodeId, StoreId};
-use hedgerow_protocol::{GroupMember, GroupRecord, ShardTable, Topology};
+use hedgerow_protocol::{
+    ClusterState, ClusterView, GroupMember, GroupRecord, ShardTable, Topology,
+};
 
 use crate::Peer;
 
@@ -23,6 +25,7 @@ struct DirectoryState {
     table: ShardTable,
     /// With the addresses that nodes told in the place of the root's.
     topology: Arc<Topology>,
+    cluster: Arc<ClusterState>,
     told: BTreeMap<NodeId, Told>,
     /// Addresses to ask while the table is empty (`seeds` of the configuration).
     seeds: Vec<String>,
@@ -145,6 +148,31 @@ impl Directory {
             }
             news
         })
+    }
+
+    /// The topology and the cluster's state as last seen. Either may be the newer one.
+    #[must_use]
+    pub fn view(&self) -> ClusterView {
+        self.with(|state| ClusterView {
+            topology: Arc::clone(&state.topology),
+            state: Arc::clone(&state.cluster),
+        })
+    }
+
+    /// The cluster's state, if newer than this log index of the root.
+    #[must_use]
+    pub fn newer_state(&self, known: u64) -> Option<Box<ClusterState>> {
+        let state = self.view().state;
+        (state.index > known).then(|| Box::new((*state).clone()))
+    }
+
+    /// Remembers the cluster's state unless a newer one is known.
+    pub fn learn_state(&self, cluster: ClusterState) {
+        self.with(|state| {
+            if cluster.index > state.cluster.index {
+                state.cluster = Arc::new(cluster);
+            }
+        });
     }
 
     /// Remembers that `node` said in a handshake that it listens at `address`. The root learns it from

@@ -8,6 +8,7 @@
 //! result was not seen; [`GroupError::Unavailable`] only when no attempt was ever accepted.
 //! Does not: decide what an outcome means, or cache answers.
 
+mod cluster;
 mod directory_update;
 mod disks;
 mod levels;

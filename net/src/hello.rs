@@ -24,10 +24,11 @@ impl VersionRange {
     ///
     /// - 2: a node answers `NodeRequest::News`;
     /// - 3: it answers `NodeRequest::Relay`;
-    /// - 4: it knows feature level 2, and answers questions on levels, options and usage.
+    /// - 4: it knows feature level 2, and answers questions on levels, options and usage;
+    /// - 5: it knows feature level 3, and answers questions on the cluster's state and its copies.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 4,
+        newest: 5,
     };
 }
 

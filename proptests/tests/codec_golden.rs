@@ -13,9 +13,9 @@ use hedgerow_proptests::{config, values};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, BlobHeader, ClientsRow, CodecError, DiskRecord, ENCODED_BYTES_MAX,
     Envelope, GroupRecord, GroupReply, GroupRequest, HBlockReply, HBlockRequest, LogFetch,
-    LogFetched, NodeRecord, NodeReply, NodeRequest, OptionsRow, Placement, QuietAnswers,
-    QuietOffers, RootBatch, RootOutcome, ShardBatch, ShardOutcome, ShardTable, SplitRecord,
-    Topology, decode, encode,
+    LogFetched, NodeRecord, NodeReply, NodeRequest, NodeStatus, OptionsRow, Placement,
+    QuietAnswers, QuietOffers, RemovedNode, RootBatch, RootOutcome, SettingsRow, ShardBatch,
+    ShardOutcome, ShardTable, SplitRecord, StoreStatus, Topology, decode, encode,
 };
 use proptest::prelude::*;
 
@@ -28,7 +28,8 @@ macro_rules! for_each_kind {
             BlobHeader, Placement, GroupRecord, NodeRecord, DiskRecord, ShardTable, SplitRecord, Topology,
             ShardBatch, Vec<ShardOutcome>, RootBatch, Vec<RootOutcome>, HBlockRequest, HBlockReply,
             NodeRequest, NodeReply, AdminRequest, AdminReply, GroupRequest, GroupReply, LogFetch,
-            LogFetched, QuietOffers, QuietAnswers, OptionsRow, ClientsRow)
+            LogFetched, QuietOffers, QuietAnswers, OptionsRow, ClientsRow, SettingsRow,
+            NodeStatus, StoreStatus, RemovedNode)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+
@@ -179,9 +180,12 @@ fn claimed_lengths_beyond_the_limit_are_refused() {
 }
 
 /// The vectors of released feature levels.
-const RELEASED: &[&str] = &[include_str!("../golden/envelopes.txt")];
+const RELEASED: &[&str] = &[
+    include_str!("../golden/envelopes.txt"),
+    include_str!("../golden/envelopes-2.txt"),
+];
 /// Those of the newest level.
-const GOLDEN: &str = include_str!("../golden/envelopes-2.txt");
+const GOLDEN: &str = include_str!("../golden/envelopes-3.txt");
 
 const HEAD: &str = "\
 # Golden vectors of the codec (docs/format/envelope.md). A value as Rust prints it, then its bytes.
@@ -238,7 +242,7 @@ fn every_kind_and_variant_has_a_golden_vector() {
     let mut text = String::from(HEAD);
     for_each_kind!(write_vectors, &mut exemplars, &mut text);
     if std::env::var("HEDGEROW_GOLDEN").as_deref() == Ok("write") {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-2.txt");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-3.txt");
         write_file(path, &text);
         return;
     }

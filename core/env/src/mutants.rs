@@ -411,6 +411,18 @@ catalogue! {
     BarAwaitsReport = "bar-awaits-report",
     /// A client whose session ended over a deletion that no list has shown yet is not barred.
     CutOffClientForgotten = "cut-off-client-forgotten",
+    /// A member on a failed store is not substituted.
+    RebuildSkipsFailed = "rebuild-skips-failed",
+    /// A substituted member retires once W others are recorded as holders, dead or not.
+    RetireBeforeFilled = "retire-before-filled",
+    /// Copies that share a failure domain are left there although another domain has room.
+    MisplacedCopyStays = "misplaced-copy-stays",
+    /// Existing containers keep their number of copies when a disk's policy changes.
+    PolicyChangeIgnored = "policy-change-ignored",
+    /// A Raft voter on a failed node is not replaced.
+    DeadVoterKept = "dead-voter-kept",
+    /// A removed node is let in again.
+    RemovedNodeReturns = "removed-node-returns",
 }
 
 #[cfg(feature = "mutants")]

@@ -24,6 +24,8 @@ pub enum HaltReason {
     /// The cluster has committed to something that this build does not know: upgrade the node. Nothing is
     /// wrong with its disks.
     BuildTooOld(String),
+    /// An operator removed this node from the cluster.
+    Removed(String),
 }
 
 impl std::fmt::Display for HaltReason {
@@ -34,6 +36,7 @@ impl std::fmt::Display for HaltReason {
             Self::RolledBack(text) => write!(formatter, "store rolled back: {text}"),
             Self::CannotServe(text) => write!(formatter, "cannot serve: {text}"),
             Self::BuildTooOld(text) => write!(formatter, "upgrade this node: {text}"),
+            Self::Removed(text) => write!(formatter, "removed from the cluster: {text}"),
         }
     }
 }

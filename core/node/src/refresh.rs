@@ -7,7 +7,7 @@ use std::time::Duration;
 use hedgerow_env::{Env, event};
 use hedgerow_net::{Directory, GroupClient, Peer};
 use hedgerow_pages::GroupReplica;
-use hedgerow_pages::root::query::{table, topology};
+use hedgerow_pages::root::query::{cluster_state, table, topology};
 use hedgerow_protocol::{MemberId, NodeReply};
 
 use crate::roles::{RootReplica, Running};
@@ -105,14 +105,15 @@ async fn read_own(
     let learning = Arc::clone(directory);
     let (told, heard) = tokio::sync::oneshot::channel();
     replica
-        .read(Box::new(move |view, index| {
+        .read(Box::new(move |view, _index| {
             let Ok(view) = view else { return };
-            let (Ok(table), Ok(mut topology)) = (table(view), topology(view)) else {
+            let (Ok(table), Ok(topology), Ok(state)) =
+                (table(view), topology(view), cluster_state(view))
+            else {
                 return;
             };
             learning.learn_table(table);
-            // Applies are numbered from 1; the index orders what is learned from any replica.
-            topology.index = topology.index.max(index);
+            learning.learn_state(state);
             learning.learn_topology(topology);
             // Nobody else waits for it.
             told.send(()).ok();

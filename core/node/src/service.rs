@@ -93,6 +93,15 @@ impl NodeService {
                 table: self.directory.newer_table(table),
                 topology: self.directory.newer_topology(topology),
             },
+            NodeRequest::Updates {
+                table,
+                topology,
+                state,
+            } => NodeReply::Updates {
+                table: self.directory.newer_table(table),
+                topology: self.directory.newer_topology(topology),
+                state: self.directory.newer_state(state),
+            },
             NodeRequest::StartReplica {
                 group,
                 member,

@@ -343,6 +343,7 @@ impl Asked<'_> {
                 self.front.note(index, position, &reply);
                 Ok(reply)
             }
+            ShardRequest::Replication { .. } => Err(Failure::Busy("no walk is complete".into())),
             other => {
                 self.read(move |view, index| ask_shard(view, index, other))
                     .await
@@ -390,6 +391,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         ShardRequest::Propose(_)
         | ShardRequest::EnsurePlaced { .. }
         | ShardRequest::Substitute { .. }
+        | ShardRequest::Replication { .. }
         | ShardRequest::Pull { .. } => unreachable!("answered before"),
     }
 }

@@ -13,6 +13,9 @@ pub const CLIENTS_MAX: usize = 1024;
 /// Longest name of a client, in bytes: that of an iSCSI name (RFC 7143 4.2.7.1).
 pub const CLIENT_NAME_BYTES_MAX: usize = 223;
 
+/// The option that names a disk's data centres, in UTF-8, each followed by a line feed. Level 3.
+pub const TAG_DATA_CENTRES: u16 = 1;
+
 /// The settings of a disk that its [`Policy`] has no room for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskOptions {
@@ -21,7 +24,7 @@ pub struct DiskOptions {
     pub identity: Option<[u8; 16]>,
     /// The disk can be neither deleted nor shrunk.
     pub protected: bool,
-    /// Later options; none is defined.
+    /// Later options: [`TAG_DATA_CENTRES`].
     pub extensions: Extensions,
 }
 
@@ -32,6 +35,20 @@ impl DiskOptions {
     /// [`ExtensionError`].
     pub fn check(&self) -> Result<(), ExtensionError> {
         self.extensions.check(&[])
+    }
+
+    /// The data centres that the disk's copies stay within; empty for any.
+    #[must_use]
+    pub fn data_centres(&self) -> Vec<String> {
+        let names = self.extensions.get(TAG_DATA_CENTRES).unwrap_or_default();
+        let names = String::from_utf8_lossy(names);
+        names.split_terminator('\n').map(str::to_owned).collect()
+    }
+
+    /// Sets [`DiskOptions::data_centres`]. No name may contain a line feed.
+    pub fn set_data_centres(&mut self, names: &[String]) {
+        let names: String = names.iter().flat_map(|name| [name, "\n"]).collect();
+        self.extensions.set(TAG_DATA_CENTRES, names.into_bytes());
     }
 }
 

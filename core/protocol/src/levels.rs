@@ -8,6 +8,9 @@ use crate::{GroupBody, RootCommand, RootQuery, RootRequest, ShardCommand, ShardR
 /// The feature level that brought disk options and client reports.
 pub const LEVEL_DISK_OPTIONS: u16 = 2;
 
+/// The feature level that brought rebuilds, the removal of nodes, settings and policy changes.
+pub const LEVEL_HEALING: u16 = 3;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -18,7 +21,8 @@ pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk
 pub const fn protocol_version_of(feature_level: u16) -> u16 {
     match feature_level {
         0 | 1 => 1,
-        2.. => 4,
+        2 => 4,
+        3.. => 5,
     }
 }
 
@@ -132,6 +136,8 @@ impl GroupBody {
             | Self::Retired(_) => 1,
             Self::Root(RootRequest::Query(RootQuery::FeatureLevel | RootQuery::Entries { .. }))
             | Self::Shard(ShardRequest::Usage { .. }) => 4,
+            Self::Root(RootRequest::Query(RootQuery::ClusterState))
+            | Self::Shard(ShardRequest::Replication { .. }) => 5,
         }
     }
 }

@@ -72,6 +72,15 @@ pub enum NodeRequest {
     Pools,
     /// The open sessions of this node's gateways. Since protocol version 4.
     Clients,
+    /// As [`NodeRequest::News`], with the cluster's state. Since protocol version 5.
+    Updates {
+        /// The epoch of the table that the asker has.
+        table: MapEpoch,
+        /// The index of the topology that the asker has.
+        topology: u64,
+        /// The index of the cluster state that the asker has.
+        state: u64,
+    },
 }
 
 impl NodeRequest {
@@ -82,6 +91,7 @@ impl NodeRequest {
             Self::News { .. } => 2,
             Self::Relay { .. } => 3,
             Self::FeatureLevel | Self::Pools | Self::Clients => 4,
+            Self::Updates { .. } => 5,
             _ => 1,
         }
     }
@@ -156,6 +166,15 @@ pub enum NodeReply {
     Pools(Vec<PoolReport>),
     /// The disk and the client's name of each open session.
     Clients(Vec<(VirtualDiskId, String)>),
+    /// Table, topology and cluster state, each when newer.
+    Updates {
+        /// The table.
+        table: Option<ShardTable>,
+        /// The topology.
+        topology: Option<Topology>,
+        /// The cluster's state.
+        state: Option<Box<crate::ClusterState>>,
+    },
 }
 
 envelope! {

@@ -480,6 +480,8 @@ pub enum RootQuery {
         /// Only the disk of this name.
         name: Option<String>,
     },
+    /// The topology, with the settings and the status of nodes and stores.
+    ClusterState,
 }
 
 /// A floor or drop that some shards have not applied.
@@ -514,6 +516,8 @@ pub enum RootAnswer {
     FeatureLevel(u16),
     /// Disks with their options and clients.
     Entries(DiskEntries),
+    /// The topology and the state beside it.
+    ClusterState(Topology, Box<crate::ClusterState>),
 }
 
 /// A request to the root's leader.

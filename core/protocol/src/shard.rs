@@ -627,6 +627,14 @@ pub enum ShardRequest {
         /// Where the page before ended.
         after: Option<BlobName>,
     },
+    /// Which copies are missing or misplaced, judged by a topology and a cluster state at least as
+    /// new as these. The leader is *busy* until it has finished such a walk.
+    Replication {
+        /// The index of the topology.
+        topology_index: u64,
+        /// The index of the cluster state.
+        state_index: u64,
+    },
 }
 
 /// Counters of a shard.
@@ -711,6 +719,8 @@ pub enum ShardReply {
         /// Where to go on; `None` after the last page.
         next: Option<BlobName>,
     },
+    /// To `Replication`.
+    Replication(crate::ReplicationReport),
 }
 
 /// A batch of shard commands: one log entry.

@@ -47,19 +47,43 @@ impl GroupClient {
 
     /// Asks one node for a newer table and topology. True when it had a newer table.
     pub async fn refresh_from(&self, peer: &Peer, limit: Duration) -> bool {
-        let request = NodeRequest::News {
+        let known = self.directory.view();
+        let request = NodeRequest::Updates {
             table: self.directory.epoch(),
-            topology: self.directory.topology().index,
+            topology: known.topology.index,
+            state: known.state.index,
         };
         let (table, topology) = match self.ask_node(peer, &request, limit).await {
-            Ok(NodeReply::News { table, topology }) => (table, topology),
-            Err(CallError::Older { .. }) => self.news_apart(peer, limit).await,
+            Ok(NodeReply::Updates {
+                table,
+                topology,
+                state,
+            }) => {
+                if let Some(state) = state {
+                    self.directory.learn_state(*state);
+                }
+                (table, topology)
+            }
+            Err(CallError::Older { .. }) => self.news(peer, limit).await,
             _ => return false,
         };
         if let Some(topology) = topology {
             self.directory.learn_topology(topology);
         }
         table.is_some_and(|table| self.directory.learn_table(table))
+    }
+
+    /// What is new, of a node that knows no cluster state.
+    async fn news(&self, peer: &Peer, limit: Duration) -> (Option<ShardTable>, Option<Topology>) {
+        let request = NodeRequest::News {
+            table: self.directory.epoch(),
+            topology: self.directory.topology().index,
+        };
+        match self.ask_node(peer, &request, limit).await {
+            Ok(NodeReply::News { table, topology }) => (table, topology),
+            Err(CallError::Older { .. }) => self.news_apart(peer, limit).await,
+            _ => (None, None),
+        }
     }
 
     /// What is new, of a node that answers one question after the other.

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a request goes only to a node that can decode it. An older node gets a *fallback*
 //! instead, which it either redirects or, as the leader, answers. Such an answer proves that the
-//! group is at level 1, since that build stops at any higher level.
+//! group is below the request's level, since that build stops at any level that it does not know.
 
 use std::time::Duration;
 
@@ -58,6 +58,7 @@ fn fallback(body: &GroupBody) -> GroupBody {
         GroupBody::Root(RootRequest::Query(RootQuery::Entries { name })) => {
             query(name.clone().map_or(RootQuery::Disks, RootQuery::DiskByName))
         }
+        GroupBody::Root(RootRequest::Query(RootQuery::ClusterState)) => query(RootQuery::Topology),
         GroupBody::Root(_) => query(RootQuery::Cluster),
         GroupBody::Shard(_) | GroupBody::Retired(_) => GroupBody::Shard(ShardRequest::Names {
             store: StoreId(0),

@@ -772,7 +772,7 @@ fn is_excused(reason: &HaltReason, disk_failed: bool, damaged: bool) -> bool {
     match reason {
         HaltReason::DiskFailed(_) => disk_failed || damaged,
         HaltReason::CannotServe(_) | HaltReason::RolledBack(_) => damaged,
-        HaltReason::Invariant(_) | HaltReason::BuildTooOld(_) => false,
+        HaltReason::Invariant(_) | HaltReason::BuildTooOld(_) | HaltReason::Removed(_) => false,
     }
 }
 

@@ -25,6 +25,12 @@
 //! | 21 newest attach | disk, node, incarnation | the highest nonce that was granted |
 //! | 22 options | disk | options row |
 //! | 23 clients | name, a zero byte, disk, node | clients row |
+//! | 24 state index | | log index of the newest change to tables 25 to 29 |
+//! | 25 policy index | | log index of the newest change to a disk's policy |
+//! | 26 settings | | settings row |
+//! | 27 node status | node | node status |
+//! | 28 store status | store | store status |
+//! | 29 removed | node | tombstone |
 
 use hedgerow_env::{GroupId, NodeId, StoreId, VirtualDiskId};
 use hedgerow_protocol::ProxySession;
@@ -39,6 +45,9 @@ pub(super) const LEASE: u8 = 10;
 pub(super) const PENDING_FLOOR: u8 = 13;
 pub(super) const PENDING_DROP: u8 = 14;
 const NEWEST_ATTACH: u8 = 21;
+pub(super) const NODE_STATUS: u8 = 27;
+pub(super) const STORE_STATUS: u8 = 28;
+pub(super) const REMOVED: u8 = 29;
 
 /// What the root numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -213,6 +222,26 @@ pub(super) fn offered(group: GroupId, store: StoreId) -> Vec<u8> {
 
 pub(super) fn options(disk: VirtualDiskId) -> Vec<u8> {
     Put::new(22).u64(disk.0).done()
+}
+
+pub(super) fn state_index() -> Vec<u8> {
+    kind(24)
+}
+
+pub(super) fn policy_index() -> Vec<u8> {
+    kind(25)
+}
+
+pub(super) fn settings() -> Vec<u8> {
+    kind(26)
+}
+
+pub(super) fn node_status(node: NodeId) -> Vec<u8> {
+    Put::new(NODE_STATUS).u64(node.0).done()
+}
+
+pub(super) fn store_status(store: StoreId) -> Vec<u8> {
+    Put::new(STORE_STATUS).u64(store.0).done()
 }
 
 /// The zero byte, which no name contains, keeps a name from being a prefix of a longer one.

@@ -6,7 +6,7 @@ use hedgerow_protocol::{
 };
 
 use super::tables::{self, Stop};
-use super::{clients, cluster, disks, keys, leases, options, split};
+use super::{clients, cluster, disks, keys, leases, options, split, status};
 use crate::state::check_level;
 use crate::{Machine, StateError, Update, View};
 
@@ -168,7 +168,7 @@ fn apply_one(
             generation,
             group,
         } => leases::floor_applied(state, *disk, *generation, *group),
-        RootCommand::Finalise { feature_level } => finalise(state, *feature_level),
+        RootCommand::Finalise { feature_level } => finalise(state, index, *feature_level),
         RootCommand::SplitShard { group, epoch } => split::begin(state, *group, *epoch),
         RootCommand::ShardOpened { group } => split::opened(state, *group),
         RootCommand::SplitDone { group } => split::done(state, *group),
@@ -179,10 +179,13 @@ fn apply_one(
     }
 }
 
-fn finalise(state: &mut dyn Update, level: u16) -> Result<RootOutcome, Stop> {
+fn finalise(state: &mut dyn Update, index: u64, level: u16) -> Result<RootOutcome, Stop> {
     check_level(level)?;
     if level > RootMachine::feature_level(state)? {
         tables::write_number(state, &keys::feature(), u64::from(level))?;
+        if status::is_enabled(state)? {
+            status::touch(state, index)?;
+        }
     }
     Ok(RootOutcome::Done)
 }

@@ -15,6 +15,7 @@ mod machine;
 mod options;
 pub mod query;
 mod split;
+mod status;
 mod tables;
 
 pub use disks::{CONTAINER_BYTES, DESCRIPTION_BYTES_MAX};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use hedgerow_env::{GroupId, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskEntries, DiskEntry, DiskRecord, DiskState, Extensions, PendingShardWork, RootAnswer,
-    RootQuery, ShardTable, Topology,
+    ClusterState, DiskEntries, DiskEntry, DiskRecord, DiskState, Extensions, PendingShardWork,
+    RootAnswer, RootQuery, ShardTable, Topology,
 };
 
-use super::{clients, keys, options, tables};
+use super::{clients, keys, options, status, tables};
 use crate::{StateError, View};
 
 /// Answers `query`.
@@ -34,6 +34,9 @@ pub fn answer(view: &dyn View, query: &RootQuery) -> Result<RootAnswer, StateErr
         RootQuery::Split => RootAnswer::Split(tables::split(view)?),
         RootQuery::FeatureLevel => RootAnswer::FeatureLevel(tables::feature_level(view)?),
         RootQuery::Entries { name } => RootAnswer::Entries(entries(view, name.as_deref())?),
+        RootQuery::ClusterState => {
+            RootAnswer::ClusterState(topology(view)?, Box::new(cluster_state(view)?))
+        }
     })
 }
 
@@ -46,6 +49,14 @@ pub fn topology(view: &dyn View) -> Result<Topology, StateError> {
         index: tables::read_number(view, &keys::topology_index())?.unwrap_or(0),
         nodes: tables::nodes(view)?,
     })
+}
+
+/// The settings, and the status of nodes and stores.
+///
+/// # Errors
+/// [`StateError`].
+pub fn cluster_state(view: &dyn View) -> Result<ClusterState, StateError> {
+    status::read(view)
 }
 
 /// The shard table.

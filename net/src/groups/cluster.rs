@@ -1,0 +1,52 @@
+//! Questions on the health of the cluster: its state, and the shards' reports on their copies.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hedgerow_env::GroupId;
+use hedgerow_protocol::{
+    ClusterView, ROOT_GROUP, ReplicationReport, RootAnswer, RootQuery, ShardReply, ShardRequest,
+};
+
+use super::{GroupClient, GroupError};
+
+impl GroupClient {
+    /// The topology and the cluster's state as of one log index. Linearizable.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub async fn cluster_view(&self, timeout: Duration) -> Result<ClusterView, GroupError> {
+        let (topology, state) = match self.root_query(RootQuery::ClusterState, timeout).await? {
+            RootAnswer::ClusterState(topology, state) => (topology, *state),
+            // The leader is of an older release, so there is no state yet.
+            RootAnswer::Topology(topology) => (topology, Default::default()),
+            _ => return Err(GroupError::Unexpected { group: ROOT_GROUP }),
+        };
+        self.directory.learn_topology(topology.clone());
+        self.directory.learn_state(state.clone());
+        Ok(ClusterView {
+            topology: Arc::new(topology),
+            state: Arc::new(state),
+        })
+    }
+
+    /// The report of one shard, from a walk that went by `view` or a newer one.
+    ///
+    /// # Errors
+    /// [`GroupError`]; `Unexpected` if the shard's leader is of an older release.
+    pub async fn replication(
+        &self,
+        group: GroupId,
+        view: &ClusterView,
+        timeout: Duration,
+    ) -> Result<ReplicationReport, GroupError> {
+        let request = ShardRequest::Replication {
+            topology_index: view.topology.index,
+            state_index: view.state.index,
+        };
+        match self.shard(group, request, timeout).await? {
+            ShardReply::Replication(report) => Ok(report),
+            _ => Err(GroupError::Unexpected { group }),
+        }
+    }
+}
