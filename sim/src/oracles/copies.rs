@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hedgerow_env::{BlobName, ContainerId, NodeId, StoreId};
-use hedgerow_protocol::{BlobHeader, DiskRecord, MapView, Placement, decode, digest};
+use hedgerow_protocol::{BlobHeader, DiskRecord, MapView, MemberState, Placement, decode, digest};
 
 use super::losses::Losses;
-use super::map::{self, Units};
+use super::map::{self, Named, Units};
 use super::place;
 use crate::scenario::{Cluster, Failure};
 use crate::world::World;
@@ -37,14 +37,29 @@ pub async fn check(
     lost_disks: usize,
     patience: Duration,
 ) -> Result<(), Failure> {
-    let patience_ns = u64::try_from(patience.as_nanos()).expect("a minute");
-    let give_up_ns = world.now_ns() + patience_ns;
+    let began_ns = world.now_ns();
     loop {
-        match check_all(cluster, disks, lost_disks).await {
-            Err(failure) if world.now_ns() >= give_up_ns => return Err(failure),
-            Err(_) => world.sleep(LOOK_PAUSE).await,
-            Ok(()) => return Ok(()),
+        let Err(wrong) = check_all(cluster, disks, lost_disks).await else {
+            return Ok(());
+        };
+        let patience = if wrong.is_moving { PATIENCE } else { patience };
+        if Duration::from_nanos(world.now_ns() - began_ns) >= patience {
+            return Err(wrong.failure);
         }
+        world.sleep(LOOK_PAUSE).await;
+    }
+}
+
+/// A failure, and whether its container was moving: then the move has time to end.
+struct Wrong {
+    failure: Failure,
+    is_moving: bool,
+}
+
+impl From<Failure> for Wrong {
+    fn from(failure: Failure) -> Self {
+        let is_moving = false;
+        Self { failure, is_moving }
     }
 }
 
@@ -52,13 +67,25 @@ async fn check_all(
     cluster: &Cluster,
     disks: &[DiskRecord],
     lost_disks: usize,
-) -> Result<(), Failure> {
+) -> Result<(), Wrong> {
     let losses = Losses::of(cluster, lost_disks);
     let mut gone = BTreeSet::new();
     for disk in disks {
-        gone.extend(check_disk(cluster, disk, &losses).await?);
+        for container in map::containers(disk) {
+            let named = map::named(cluster, disk, container, ORACLE).await?;
+            let members = || named.placements.values().flat_map(|one| &one.members);
+            if let Err(failure) = check_container(cluster, disk, &named, &losses).await {
+                let again = map::named(cluster, disk, container, ORACLE).await?;
+                let is_moving = again.placements != named.placements
+                    || members().any(|member| member.state != MemberState::Active);
+                return Err(Wrong { failure, is_moving });
+            }
+            let writable = members().filter(|member| member.state != MemberState::Resting);
+            let stores = writable.map(|member| member.store);
+            gone.extend(stores.filter(|store| losses.excuse(*store)));
+        }
     }
-    losses.bear(cluster, &gone, ORACLE)
+    Ok(losses.bear(cluster, &gone, ORACLE)?)
 }
 
 /// Whether no writable member lacks a blob, but for those that are gone with their disks.
@@ -82,31 +109,25 @@ pub async fn lacking_elsewhere(
     Ok(())
 }
 
-/// Judges one disk; answers the members of its containers that are gone.
-async fn check_disk(
+async fn check_container(
     cluster: &Cluster,
     disk: &DiskRecord,
+    named: &Named,
     losses: &Losses,
-) -> Result<BTreeSet<StoreId>, Failure> {
-    let mut gone = BTreeSet::new();
-    for container in map::containers(disk) {
-        let named = map::named(cluster, disk, container, ORACLE).await?;
-        for view in &named.views {
-            no_writable_member_lacks(cluster, view, losses)?;
-        }
-        for (container, placement) in &named.placements {
-            let stores = placement.writable().map(|member| member.store);
-            gone.extend(stores.filter(|store| losses.excuse(*store)));
-            check_policy(cluster, disk, *container, placement)?;
-        }
-        for (blob, units) in named.blobs {
-            let placement = named.placements.get(&blob.container).ok_or_else(|| {
-                Failure::correctness(ORACLE, format!("{blob}: its container has no placement"))
-            })?;
-            check_blob(cluster, blob, &units, placement, losses).await?;
-        }
+) -> Result<(), Failure> {
+    for view in &named.views {
+        no_writable_member_lacks(cluster, view, losses)?;
     }
-    Ok(gone)
+    for (container, placement) in &named.placements {
+        check_policy(cluster, disk, *container, placement)?;
+    }
+    for (blob, units) in &named.blobs {
+        let placement = named.placements.get(&blob.container).ok_or_else(|| {
+            Failure::correctness(ORACLE, format!("{blob}: its container has no placement"))
+        })?;
+        check_blob(cluster, *blob, units, placement, losses).await?;
+    }
+    Ok(())
 }
 
 /// Replication factor, and one member a node.

@@ -22,6 +22,7 @@ mod place;
 pub mod placement;
 pub mod replicas;
 pub mod shards;
+pub(crate) mod sites;
 
 /// The former name of [`durability_audit`].
 #[deprecated(note = "renamed to `durability_audit`")]

@@ -18,11 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::{ContainerId, NodeId, StoreId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskRecord, Location, NodeState, Placement, PlacementMember,
-    PlacementRule, Policy, Residence, Roles, Topology,
+    AdminReply, AdminRequest, DiskRecord, Liveness, Location, NodeState, Placement,
+    PlacementMember, PlacementRule, Policy, Residence, Roles, Topology,
 };
 
 use super::new_disk::{self, NewDisk, eventually};
+use super::sites::Sites;
 use crate::scenario::{Cluster, Failure, LastDisk, disks, on_node};
 use crate::world::World;
 
@@ -67,14 +68,25 @@ pub async fn check(
     };
     let disk = new.make(world, cluster).await?;
     let placed = new_disk::placements(cluster, &disk, ORACLE).await?;
-    judge_all(&disk.policy, &hosts, &placed, &Placements::new())?;
-    // A node may drain when the others are enough for the copies of every disk.
-    let disks = disks(world, cluster).await?;
-    let can_spare_one = |disk: &DiskRecord| disk.policy.replication_factor < all;
-    match last.drains && disks.iter().all(can_spare_one) {
-        true => replace(world, cluster, &disk, hosts, &placed).await,
-        false => Ok(()),
+    let admitted = within(&hosts, &Sites::of(cluster, ORACLE).await);
+    judge_all(&disk.policy, &admitted, &placed, &Placements::new())?;
+    if !last.drains {
+        return Ok(());
     }
+    // A node may drain when the others are enough for the copies of every disk.
+    for other in disks(world, cluster).await? {
+        let admitted = within(&hosts, &Sites::of(cluster, &other.name).await);
+        if admitted.len() <= usize::from(other.policy.replication_factor) {
+            return Ok(());
+        }
+    }
+    replace(world, cluster, &disk, admitted, &placed).await
+}
+
+fn within(hosts: &Hosts, sites: &Sites) -> Hosts {
+    let mut admitted = hosts.clone();
+    admitted.retain(|_, host| sites.admit(&host.place.data_centre));
+    admitted
 }
 
 /// Has a node drain that holds some of `disk`, and judges who takes its place.
@@ -117,7 +129,14 @@ async fn known_hosts(world: &World, cluster: &Cluster) -> Result<Hosts, Failure>
         let hosts = nodes.iter().filter(|(index, _)| keeps(*index));
         let hosts: Hosts = hosts.map(host).collect();
         for (index, node) in &nodes {
-            let known = known_to(&node.groups().directory().topology());
+            let view = node.groups().directory().view();
+            let mut stores = hosts.values().flat_map(|host| host.stores.keys().copied());
+            let is_avoided =
+                |store| view.is_suspect(store) || view.store_liveness(store) != Liveness::Up;
+            if let Some(store) = stores.find(|store| is_avoided(*store)) {
+                return Err(format!("node {index} still avoids {store}"));
+            }
+            let known = known_to(&view.topology);
             if known != hosts {
                 let name = |id: NodeId| {
                     let known = nodes.iter().find(|(_, node)| node.id() == id);

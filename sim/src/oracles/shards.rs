@@ -29,10 +29,11 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// A split does not end, or a row stays in another shard than the table's.
 pub async fn check(world: &World, cluster: &Cluster) -> Result<(), Failure> {
-    let table = ended(world, cluster).await?;
     // Replicas may yet have to apply what their leaders have.
     let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
     loop {
+        // A shard may split by itself at any time.
+        let table = ended(world, cluster).await?;
         match astray(cluster, &table).await? {
             None => return Ok(()),
             Some(text) if world.now_ns() >= give_up_ns => {

@@ -4,7 +4,7 @@
 //! of blobs alone. Everything must be served while
 //! - the lost members of every Raft group are a minority of it,
 //! - every committed blob has a holder that is not lost, and
-//! - as many nodes are there as a write needs, in two of the policy's domains if its members cannot all be replaced by
+//! - as many nodes are there as a write needs, within the disk's data centres, in two of the policy's domains if its members cannot all be replaced by
 //!   nodes of one.
 //!
 //! Does not: count what was damaged and repaired as whole again.
@@ -15,13 +15,15 @@ use std::time::Duration;
 use hedgerow_env::{GroupId, NodeId, StoreId};
 use hedgerow_node::Node;
 use hedgerow_pages::shard::inspect::Held;
-use hedgerow_protocol::{GroupMember, MemberId, PlacementRule, ROOT_GROUP, Roles};
+use hedgerow_protocol::{GroupMember, MemberId, PlacementRule, Policy, ROOT_GROUP, Roles};
 
 use crate::oracles::commits::contents_of;
 use crate::oracles::replicas::records;
+use crate::oracles::sites::Sites;
 use crate::world::{NodeIndex, World};
 
-use super::cluster::Cluster;
+use super::clients::DISK;
+use super::cluster::{Cluster, data_centre_name};
 use super::plan::Plan;
 
 /// So many answers in a row.
@@ -70,7 +72,9 @@ pub(super) async fn may_be_lost(
             return Some(format!("{group} changes its members"));
         }
     }
-    if let Some(why) = lacks_nodes(cluster.plan(), present.iter().map(|(index, _)| *index)) {
+    let (plan, sites) = (cluster.plan(), Sites::of(cluster, DISK).await);
+    let indexes = present.iter().map(|(index, _)| *index);
+    if let Some(why) = lacks_nodes(plan, &plan.policy, &sites, indexes) {
         return Some(why);
     }
     for (_, node) in &present {
@@ -92,14 +96,22 @@ pub(super) async fn may_be_lost(
 }
 
 /// Why the nodes that are present cannot take a write, if they cannot.
-fn lacks_nodes(plan: &Plan, present: impl Iterator<Item = NodeIndex>) -> Option<String> {
-    let (policy, ground) = (&plan.policy, plan.ground());
+pub(super) fn lacks_nodes(
+    plan: &Plan,
+    policy: &Policy,
+    sites: &Sites,
+    present: impl Iterator<Item = NodeIndex>,
+) -> Option<String> {
+    let ground = plan.ground();
     let domain = |index: NodeIndex| match policy.placement {
         PlacementRule::Agnostic => 0,
         PlacementRule::RackAware => ground.rack(index),
         PlacementRule::DataCentreAware => ground.data_centre(index),
     };
-    let keeps = |index: &NodeIndex| plan.roles(*index).contains(Roles::HBLOCK);
+    let keeps = |index: &NodeIndex| {
+        let site = data_centre_name(ground.data_centre(*index));
+        plan.roles(*index).contains(Roles::HBLOCK) && sites.admit(&site)
+    };
     let present: Vec<NodeIndex> = present.filter(keeps).collect();
     let domains: BTreeSet<u16> = present.iter().copied().map(domain).collect();
     let all: BTreeSet<u16> = (0..plan.nodes)
@@ -216,7 +228,8 @@ mod tests {
         // Node 1 is alone in its data centre.
         (plan.nodes, plan.racks, plan.data_centres) = (4, 3, 2);
         let serves = |plan: &Plan, present: &[u16]| {
-            lacks_nodes(plan, present.iter().copied().map(NodeIndex)).is_none()
+            let present = present.iter().copied().map(NodeIndex);
+            lacks_nodes(plan, &plan.policy, &Sites::default(), present).is_none()
         };
         plan.policy.placement = PlacementRule::DataCentreAware;
         plan.policy.replication_factor = 3;

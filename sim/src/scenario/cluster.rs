@@ -33,6 +33,11 @@ pub(super) fn pool_directory(disk: DiskIndex) -> String {
     format!("pool-{}", disk.0)
 }
 
+/// What the data centre of this number is called.
+pub(super) fn data_centre_name(number: u16) -> String {
+    format!("dc-{number}")
+}
+
 /// The running cluster.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
@@ -142,7 +147,7 @@ impl Cluster {
             let spec = NodeSpec::new(
                 &format!("node-{}", number + manner.first_number),
                 &format!("rack-{rack}"),
-                &format!("dc-{}", rack % plan.data_centres),
+                &data_centre_name(rack % plan.data_centres),
             );
             let mounts = plan.disks().skip(1).map(pool_directory);
             let index = world.add_node(spec.with_disks_at(mounts.collect()));
