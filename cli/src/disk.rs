@@ -3,9 +3,10 @@
 //! Invariant: a disk is looked up by name once, and the change names that disk by its id. What a
 //! person confirms is therefore the disk that is changed.
 
+mod set;
 mod text;
 
-use clap::{ArgAction, Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use hedgerow_admin::{AdminError, Disk, DiskDetails, ErrorCode, NewDisk};
 use hedgerow_env::parse_disk_size;
 use hedgerow_protocol::{PlacementRule, Policy, Residence, RootRefusal};
@@ -14,6 +15,9 @@ use serde_json::json;
 use crate::client::Session;
 use crate::out::say;
 use crate::{confirm, render};
+
+/// Other spellings of `--data-centres`.
+const DATA_CENTRES_ALIASES: [&str; 3] = ["data-centers", "data-centre", "data-center"];
 
 /// `hedgerow disk ...`
 #[derive(Subcommand, Debug)]
@@ -45,14 +49,8 @@ pub(crate) enum DiskCommand {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Change a disk's options
-    Set {
-        /// The disk's name
-        name: String,
-        /// Whether the disk refuses to be deleted or shrunk
-        #[arg(long, required = true, action = ArgAction::Set, value_name = "BOOL")]
-        protect: bool,
-    },
+    /// Change a disk's policy or options, also while it is in use. Data moves in the background
+    Set(set::SetDisk),
     /// Let clients of a deleted disk use the new disk of the same name
     Admit {
         /// The disk's name
@@ -80,6 +78,10 @@ pub(crate) struct CreateDisk {
     /// Spread the copies over nodes, racks or data centres
     #[arg(long, value_enum, default_value = "agnostic")]
     placement: Placement,
+    /// Keep the copies within these data centres, separated by commas. A rack-aware disk takes
+    /// one, and by default the cluster chooses it
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', aliases = DATA_CENTRES_ALIASES)]
+    data_centres: Vec<String>,
     /// Block size in bytes: 512, 4096 or 65536. Every initiator supports 512; with larger blocks,
     /// qemu 10 aborts on reads of 64 KiB or more
     #[arg(long, default_value_t = 512)]
@@ -102,7 +104,18 @@ pub(crate) struct CreateDisk {
 enum Placement {
     Agnostic,
     RackAware,
+    #[value(alias = "data-center-aware")]
     DataCentreAware,
+}
+
+impl From<Placement> for PlacementRule {
+    fn from(placement: Placement) -> Self {
+        match placement {
+            Placement::Agnostic => Self::Agnostic,
+            Placement::RackAware => Self::RackAware,
+            Placement::DataCentreAware => Self::DataCentreAware,
+        }
+    }
 }
 
 #[derive(ValueEnum, Debug, Clone, Copy)]
@@ -111,20 +124,27 @@ enum ResidenceName {
     Flash,
 }
 
+impl From<ResidenceName> for Residence {
+    fn from(residence: ResidenceName) -> Self {
+        match residence {
+            ResidenceName::Hdd => Self::Hdd,
+            ResidenceName::Flash => Self::Flash,
+        }
+    }
+}
+
+/// People put a space after a comma.
+fn trimmed(names: &[String]) -> Vec<String> {
+    names.iter().map(|name| name.trim().to_owned()).collect()
+}
+
 impl CreateDisk {
     fn into_new_disk(self) -> Result<NewDisk, AdminError> {
         let policy = Policy {
             replication_factor: self.replication_factor,
-            placement: match self.placement {
-                Placement::Agnostic => PlacementRule::Agnostic,
-                Placement::RackAware => PlacementRule::RackAware,
-                Placement::DataCentreAware => PlacementRule::DataCentreAware,
-            },
+            placement: self.placement.into(),
             block_size: self.block_size,
-            residence: match self.residence {
-                ResidenceName::Hdd => Residence::Hdd,
-                ResidenceName::Flash => Residence::Flash,
-            },
+            residence: self.residence.into(),
             compression: self.compression,
             ..Policy::default()
         };
@@ -161,11 +181,7 @@ pub(crate) async fn run(session: &Session, command: DiskCommand) -> anyhow::Resu
         DiskCommand::Show { name } => print_details(session, &show(session, &name).await?),
         DiskCommand::Resize { name, size, yes } => resize(session, &name, &size, yes).await?,
         DiskCommand::Delete { name, yes } => delete(session, &name, yes).await?,
-        DiskCommand::Set { name, protect } => {
-            let disk = show(session, &name).await?;
-            let setting = client.protect_disk(&disk, protect);
-            print_details(session, &session.wait("changing the disk", setting).await?);
-        }
+        DiskCommand::Set(options) => set::run(session, options).await?,
         DiskCommand::Admit { name, clients, all } => {
             let disk = find(session, &name).await?;
             let admitting = client.admit_clients(&disk, (!all).then_some(clients));
@@ -176,7 +192,9 @@ pub(crate) async fn run(session: &Session, command: DiskCommand) -> anyhow::Resu
 }
 
 async fn create(session: &Session, options: CreateDisk) -> anyhow::Result<()> {
-    let creating = session.client.create_disk(options.into_new_disk()?);
+    let data_centres = trimmed(&options.data_centres);
+    let disk = options.into_new_disk()?;
+    let creating = session.client.create_disk_in(disk, data_centres);
     let created = session.wait("creating the disk", creating).await?;
     if session.options.json {
         print_details(session, &created);

@@ -57,6 +57,13 @@ pub(super) fn details(details: &DiskDetails, options: &ClientOptions) -> String 
         ("stored (one copy)", size(details.stored_bytes)),
         ("copies", format!("{copies} (write quorum {quorum})")),
         ("placement", word(policy.placement)),
+        (
+            "data centres",
+            match details.data_centres.as_slice() {
+                [] => "any".into(),
+                names => names.join(", "),
+            },
+        ),
         ("residence", word(policy.residence)),
         ("block size", policy.block_size.to_string()),
         ("compression", yes_no(policy.compression)),

@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use hedgerow_env::{Generation, VirtualDiskId};
-use hedgerow_protocol::{AdminReply, AdminRequest, DiskReport, DiskState, DiskView, Policy};
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, DiskReport, DiskState, DiskView, Policy, PolicyChange, SetPolicy,
+};
 use serde::Serialize;
 
 use crate::{AdminClient, AdminError, ErrorCode, node_id};
@@ -89,6 +91,8 @@ pub struct DiskDetails {
     pub disk: Disk,
     /// Whether it refuses deletion and shrinking.
     pub protected: bool,
+    /// The data centres that its copies stay within; empty for any.
+    pub data_centres: Vec<String>,
     /// Bytes that are mapped: written, and not trimmed since.
     pub used_bytes: Option<u64>,
     /// Bytes that one copy takes, after compression.
@@ -108,11 +112,13 @@ pub struct DiskDetails {
 
 impl From<DiskReport> for DiskDetails {
     fn from(report: DiskReport) -> Self {
+        let data_centres = report.data_centres();
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
         Self {
             disk: report.view.into(),
             protected: report.protected,
+            data_centres,
             used_bytes: report.used_bytes,
             stored_bytes: report.stored_bytes,
             attached_to: report.attached_to,
@@ -134,6 +140,7 @@ impl DiskDetails {
         Self {
             disk: view.into(),
             protected: false,
+            data_centres: Vec::new(),
             used_bytes: None,
             stored_bytes: None,
             attached_to,
@@ -197,6 +204,32 @@ impl AdminClient {
             }
         }
         Ok(created)
+    }
+
+    /// As [`AdminClient::create_disk`], for a disk whose copies stay within `data_centres`: any
+    /// number for a data-centre-aware disk, or one for a rack-aware one. Needs feature level 3,
+    /// unless the list is empty.
+    ///
+    /// # Errors
+    /// As [`AdminClient::create_disk`].
+    pub async fn create_disk_in(
+        &self,
+        disk: NewDisk,
+        data_centres: Vec<String>,
+    ) -> Result<DiskDetails, AdminError> {
+        if data_centres.is_empty() {
+            return self.create_disk(disk).await;
+        }
+        let request = AdminRequest::CreateDiskInDataCentres {
+            nonce: self.env.random("disk-nonce").bits(),
+            name: disk.name,
+            size_bytes: disk.size_bytes,
+            policy: disk.policy,
+            description: disk.description,
+            protected: disk.protected,
+            data_centres,
+        };
+        DiskDetails::of(self.call(request).await?)
     }
 
     /// Every disk, by name. Cheaper than [`AdminClient::show_disks`]: no shard is asked.
@@ -295,6 +328,25 @@ impl AdminClient {
             protected: Some(protected),
             extensions: Default::default(),
         };
+        DiskDetails::of(self.call(request).await?)
+    }
+
+    /// Changes a disk's policy, also while it is in use. It returns once the change is committed;
+    /// the data moves in the background. Needs feature level 3.
+    ///
+    /// # Errors
+    /// [`ErrorCode::Invalid`] when the cluster cannot satisfy the policy, or as
+    /// [`AdminClient::protect_disk`].
+    pub async fn set_policy(
+        &self,
+        seen: &DiskDetails,
+        change: PolicyChange,
+    ) -> Result<DiskDetails, AdminError> {
+        let request = AdminRequest::SetPolicy(SetPolicy {
+            disk: VirtualDiskId(seen.disk.id),
+            revision: seen.revision,
+            change,
+        });
         DiskDetails::of(self.call(request).await?)
     }
 

@@ -200,7 +200,7 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
     let added = json!({
         "protected": true, "used_bytes": 8192, "stored_bytes": null, "attached_to": ["a"],
         "clients": [{"name": "iqn.host", "node": "a"}], "refused_clients": ["iqn.old"],
-        "warnings": [],
+        "warnings": [], "data_centres": [],
     });
     let keys = expected.as_object_mut().unwrap();
     keys.extend(added.as_object().unwrap().clone());

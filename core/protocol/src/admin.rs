@@ -143,6 +143,25 @@ pub enum AdminRequest {
         /// Do not wait for nodes that are marked down.
         ignore_down: bool,
     },
+    /// Change a disk's policy; answered [`AdminReply::DiskReport`].
+    SetPolicy(crate::SetPolicy),
+    /// As [`AdminRequest::CreateDiskWithOptions`], for a disk that stays within named data centres.
+    CreateDiskInDataCentres {
+        /// Drawn by the requester; makes a retry idempotent.
+        nonce: u64,
+        /// Its name.
+        name: String,
+        /// Its size in bytes.
+        size_bytes: u64,
+        /// Its policy.
+        policy: Policy,
+        /// For people.
+        description: String,
+        /// Whether it refuses deletion and shrinking.
+        protected: bool,
+        /// The data centres: exactly one for a rack-aware disk.
+        data_centres: Vec<String>,
+    },
 }
 
 impl AdminRequest {
@@ -172,6 +191,7 @@ impl AdminRequest {
             | Self::AdmitClients { .. }
             | Self::ReportLevels
             | Self::Finalise { .. } => 4,
+            Self::SetPolicy(_) | Self::CreateDiskInDataCentres { .. } => 5,
         }
     }
 

@@ -66,7 +66,7 @@ pub struct DiskReport {
     pub refused_clients: Vec<String>,
     /// What is missing from this report, and why.
     pub warnings: Vec<String>,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_DATA_CENTRES`](crate::TAG_DATA_CENTRES).
     pub extensions: Extensions,
 }
 

@@ -60,6 +60,7 @@ impl RootCommand {
             | Self::SetDiskOptions { .. }
             | Self::ReportClients(_)
             | Self::AdmitClients { .. } => LEVEL_DISK_OPTIONS,
+            Self::SetPolicy(_) => LEVEL_HEALING,
         }
     }
 }

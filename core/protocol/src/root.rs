@@ -302,6 +302,8 @@ pub enum RootCommand {
         /// The clients; `None` for all that are barred.
         clients: Option<Vec<String>>,
     },
+    /// Changes a disk's policy, description or data centres. The shards then move its data.
+    SetPolicy(crate::SetPolicy),
 }
 
 /// What [`RootCommand::Drain`] asks for.

@@ -158,7 +158,7 @@ impl AdminService {
         Ok(self.report_changed(record, protected).await)
     }
 
-    async fn entry(&self, disk: VirtualDiskId) -> Result<DiskEntry, AdminError> {
+    pub(super) async fn entry(&self, disk: VirtualDiskId) -> Result<DiskEntry, AdminError> {
         let listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
         let mut entries = listed.entries.into_iter();
         let entry = entries.find(|entry| entry.record.disk == disk);
@@ -167,7 +167,10 @@ impl AdminService {
     }
 
     /// Proposes a command whose outcome is the disk's record.
-    async fn disk_command(&self, command: RootCommand) -> Result<DiskRecord, AdminError> {
+    pub(super) async fn disk_command(
+        &self,
+        command: RootCommand,
+    ) -> Result<DiskRecord, AdminError> {
         match self.command(command).await? {
             RootOutcome::Disk(record) => Ok(record),
             // An attempt whose answer was lost may have been applied before the other change.

@@ -6,6 +6,7 @@
 mod disks;
 pub(crate) mod drain;
 pub(crate) mod endpoint;
+mod policy;
 pub(crate) mod pools;
 mod report;
 pub(crate) mod resize;
@@ -191,6 +192,10 @@ impl AdminService {
                 let record = self.create(new).await?;
                 self.wait_for_old_portals().await;
                 Ok(self.report_changed(record, protected).await)
+            }
+            AdminRequest::SetPolicy(request) => self.set_policy(request).await,
+            create @ AdminRequest::CreateDiskInDataCentres { .. } => {
+                self.create_in_data_centres(create).await
             }
             AdminRequest::ReportDisk { name } => self.report_disk(&name).await,
             AdminRequest::ReportDisks => self.report_disks().await,

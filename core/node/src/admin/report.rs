@@ -85,6 +85,10 @@ impl AdminService {
             let attachments = entry.record.attachments.iter();
             let open = sessions.open.iter();
             let open = open.filter(|(disk, ..)| *disk == entry.record.disk);
+            let mut warnings = warnings(usage.as_ref().err().cloned(), &sessions.silent);
+            warnings.extend(super::policy::warning(&entry, &topology));
+            let mut extensions = Extensions::default();
+            entry.options.report_data_centres(&mut extensions);
             DiskReport {
                 protected: entry.options.protected,
                 revision: entry.revision,
@@ -97,9 +101,9 @@ impl AdminService {
                     .map(|(_, node, client)| (node.clone(), client.clone()))
                     .collect(),
                 refused_clients: entry.barred,
-                warnings: warnings(usage.err(), &sessions.silent),
+                warnings,
                 view: view(entry.record, &exports),
-                extensions: Extensions::default(),
+                extensions,
             }
         };
         entries.into_iter().zip(usages).map(report).collect()

@@ -207,6 +207,7 @@ pub(super) fn set_node_state(
     }
     if record.state != NodeState::Draining && node_state == NodeState::Draining {
         check_others_suffice(state, &record)?;
+        super::policy::check_data_centres_suffice(state, &record)?;
     }
     if record.state != node_state || record.reason != reason {
         record.state = node_state;

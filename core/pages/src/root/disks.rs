@@ -13,7 +13,7 @@ use hedgerow_protocol::{
 use super::keys::{self, Counter};
 use super::leases::floor_pending;
 use super::tables::{self, Stop, invalid};
-use super::{clients, options};
+use super::{clients, options, policy, status};
 use crate::Update;
 
 /// Longest description, in bytes.
@@ -52,7 +52,11 @@ fn check_new(new: &NewDisk) -> Result<(), RootRefusal> {
         )));
     }
     check_size(new.size_bytes, new.container_bytes, &new.policy)?;
-    if new.description.len() > DESCRIPTION_BYTES_MAX {
+    check_description(&new.description)
+}
+
+pub(super) fn check_description(description: &str) -> Result<(), RootRefusal> {
+    if description.len() > DESCRIPTION_BYTES_MAX {
         return Err(invalid(format!(
             "the description is longer than {DESCRIPTION_BYTES_MAX} bytes"
         )));
@@ -61,7 +65,11 @@ fn check_new(new: &NewDisk) -> Result<(), RootRefusal> {
 }
 
 /// `CreateDisk`, `CreateDiskWithOptions`.
-pub(super) fn create(state: &mut dyn Update, new: &NewDisk) -> Result<RootOutcome, Stop> {
+pub(super) fn create(
+    state: &mut dyn Update,
+    index: u64,
+    new: &NewDisk,
+) -> Result<RootOutcome, Stop> {
     let creation = keys::creation(new.nonce);
     if let Some(made) = tables::read_number(state, &creation)?
         && let Some(record) = tables::disk(state, VirtualDiskId(made))?
@@ -76,6 +84,10 @@ pub(super) fn create(state: &mut dyn Update, new: &NewDisk) -> Result<RootOutcom
             name: new.name.clone(),
         }
         .into());
+    }
+    let options = policy::options_of_new(state, new)?;
+    if !options.data_centres().is_empty() && status::is_enabled(state)? {
+        status::touch_policies(state, index)?;
     }
     let disk = tables::next_number(state, Counter::Disk)?;
     let record = DiskRecord {
@@ -94,7 +106,7 @@ pub(super) fn create(state: &mut dyn Update, new: &NewDisk) -> Result<RootOutcom
         description: new.description.clone(),
     };
     tables::write_disk(state, &record)?;
-    options::create(state, record.disk, &new.options)?;
+    options::create(state, record.disk, &options)?;
     tables::write_number(state, &name_key, disk)?;
     tables::write_number(state, &creation, disk)?;
     tables::write_number(state, &keys::nonce_of(record.disk), new.nonce)?;

@@ -57,7 +57,11 @@ impl Machine for RootMachine {
     }
 }
 
-fn create_disk(state: &mut dyn Update, command: &RootCommand) -> Result<RootOutcome, Stop> {
+fn create_disk(
+    state: &mut dyn Update,
+    index: u64,
+    command: &RootCommand,
+) -> Result<RootOutcome, Stop> {
     let RootCommand::CreateDisk {
         nonce,
         name,
@@ -78,13 +82,18 @@ fn create_disk(state: &mut dyn Update, command: &RootCommand) -> Result<RootOutc
         description: description.clone(),
         options: DiskOptions::default(),
     };
-    disks::create(state, &new)
+    disks::create(state, index, &new)
 }
 
 /// The commands on a disk's options and clients.
-fn apply_options(state: &mut dyn Update, command: &RootCommand) -> Result<RootOutcome, Stop> {
+fn apply_options(
+    state: &mut dyn Update,
+    index: u64,
+    command: &RootCommand,
+) -> Result<RootOutcome, Stop> {
     match command {
-        RootCommand::CreateDiskWithOptions(new) => disks::create(state, new),
+        RootCommand::CreateDiskWithOptions(new) => disks::create(state, index, new),
+        RootCommand::SetPolicy(request) => super::policy::set(state, index, request),
         RootCommand::SetDiskOptions {
             disk,
             revision,
@@ -135,7 +144,7 @@ fn apply_one(
         RootCommand::CreateShards { shards } => cluster::create_shards(state, shards),
         RootCommand::SetGroupMembers(record) => cluster::set_group_members(state, record),
         RootCommand::NextReplica { group, store } => cluster::next_replica(state, *group, *store),
-        create @ RootCommand::CreateDisk { .. } => create_disk(state, create),
+        create @ RootCommand::CreateDisk { .. } => create_disk(state, index, create),
         RootCommand::ResizeDisk { disk, size_bytes } => {
             disks::resize_unseen(state, *disk, *size_bytes)
         }
@@ -174,8 +183,9 @@ fn apply_one(
         RootCommand::SplitDone { group } => split::done(state, *group),
         RootCommand::CreateDiskWithOptions(_)
         | RootCommand::SetDiskOptions { .. }
+        | RootCommand::SetPolicy(_)
         | RootCommand::ReportClients(_)
-        | RootCommand::AdmitClients { .. } => apply_options(state, command),
+        | RootCommand::AdmitClients { .. } => apply_options(state, index, command),
     }
 }
 

@@ -13,13 +13,16 @@ mod keys;
 mod leases;
 mod machine;
 mod options;
+mod policy;
 pub mod query;
+mod sites;
 mod split;
 mod status;
 mod tables;
 
 pub use disks::{CONTAINER_BYTES, DESCRIPTION_BYTES_MAX};
 pub use machine::RootMachine;
+pub use policy::check_policy_change;
 
 #[expect(deprecated, reason = "former names stay exported")]
 pub use disks::MAXIMUM_DESCRIPTION_BYTES;

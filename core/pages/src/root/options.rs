@@ -10,8 +10,8 @@ use hedgerow_protocol::{
     encode,
 };
 
-use super::keys;
 use super::tables::{self, Stop, invalid};
+use super::{keys, status};
 use crate::fields::Put;
 use crate::{StateError, Update, View};
 
@@ -57,12 +57,19 @@ pub(super) fn set(
 ) -> Result<RootOutcome, Stop> {
     check(options)?;
     let present = read(state, record.disk)?;
+    let mut options = options.clone();
+    let data_centres = present.options.data_centres();
+    // Only `SetPolicy` changes them, since it checks them against the cluster.
+    if status::is_enabled(state)? && options.data_centres() != data_centres {
+        options.set_data_centres(&data_centres);
+        check(&options)?;
+    }
     // The revision rises even if nothing else changes, so that a delayed earlier request fails.
     let wanted = OptionsRow {
         revision: revision.saturating_add(1),
         options: DiskOptions {
             identity: present.options.identity,
-            ..options.clone()
+            ..options
         },
     };
     let is_retry = present == wanted;

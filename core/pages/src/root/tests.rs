@@ -18,6 +18,7 @@ use crate::{Machine, MemoryState, StateError};
 mod draining;
 mod leases;
 mod options;
+mod policy;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 

@@ -65,6 +65,8 @@ impl Kind for RootKind {
         match command {
             RootCommand::Initialise { nodes, .. } => 2048 * (nodes.len() + 1),
             RootCommand::CreateShards { shards } => 2048 * (shards.len() + 1),
+            // A description and the names of data centres.
+            RootCommand::SetPolicy(_) | RootCommand::CreateDiskWithOptions(_) => 8192,
             RootCommand::ReportClients(report) => 2048 + 256 * report.clients.len(),
             RootCommand::AdmitClients { clients, .. } => {
                 2048 + 256 * clients.iter().flatten().count()

@@ -1,0 +1,84 @@
+//! Changes the policy of disks, creates disks within data centres, and warns of disks that their
+//! data centres cannot hold.
+//!
+//! Does not: check a policy against the cluster. The root does, as part of the command.
+
+use std::collections::BTreeSet;
+
+use hedgerow_pages::root::check_policy_change;
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, DiskEntry, LEVEL_HEALING, PlacementRule, RootCommand, RootRefusal,
+    SetPolicy, Topology, check_data_centre_names,
+};
+
+use crate::admin::disks::new_disk;
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
+
+impl AdminService {
+    pub(super) async fn set_policy(&self, request: SetPolicy) -> Result<AdminReply, AdminError> {
+        check_policy_change(&request.change)?;
+        let mut options = self.entry(request.disk).await?.options;
+        options.protected = request.change.protected.unwrap_or(options.protected);
+        let record = self.disk_command(RootCommand::SetPolicy(request)).await?;
+        Ok(self.report_changed(record, options.protected).await)
+    }
+
+    pub(super) async fn create_in_data_centres(
+        &self,
+        request: AdminRequest,
+    ) -> Result<AdminReply, AdminError> {
+        let AdminRequest::CreateDiskInDataCentres {
+            nonce,
+            name,
+            size_bytes,
+            policy,
+            description,
+            protected,
+            data_centres,
+        } = request
+        else {
+            unreachable!("called for this request alone");
+        };
+        check_data_centre_names(&data_centres).map_err(AdminError::invalid)?;
+        // The command is of level 2, where the root would store the names and nothing would obey
+        // them. A level is never lowered, so the check still holds when the command is applied.
+        let listed = self.groups.disk_entries(Some(&name), GROUP_TIMEOUT).await?;
+        let (needed, committed) = (LEVEL_HEALING, listed.feature_level);
+        if committed < needed {
+            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
+        }
+        let mut new = new_disk(nonce, name, size_bytes, policy, description);
+        new.options.protected = protected;
+        new.options.set_data_centres(&data_centres);
+        let record = self.create(new).await?;
+        Ok(self.report_changed(record, protected).await)
+    }
+}
+
+/// What an operator should know of the disk's data centres.
+pub(super) fn warning(entry: &DiskEntry, topology: &Topology) -> Option<String> {
+    let (policy, named) = (&entry.record.policy, entry.options.data_centres());
+    let keepers = topology.nodes.iter().filter(|node| node.keeps_data());
+    let sites: Vec<&String> = keepers.map(|node| &node.location.data_centre).collect();
+    if named.is_empty() {
+        let is_spread = sites.iter().collect::<BTreeSet<_>>().len() > 1;
+        return (policy.placement == PlacementRule::RackAware && is_spread).then(|| {
+            format!(
+                "this rack-aware disk is not kept within one data centre; `hedgerow disk set {} \
+                 --placement rack-aware` does that once one has {} nodes that keep data",
+                entry.record.name, policy.replication_factor
+            )
+        });
+    }
+    // Such as after a data centre was renamed in its nodes' configuration.
+    let nodes = sites.iter().filter(|site| named.contains(site)).count();
+    (!sites.is_empty() && nodes < usize::from(policy.replication_factor)).then(|| {
+        format!(
+            "its data centres ({}) have {nodes} nodes for {} copies: add nodes there, or name \
+             others with `hedgerow disk set {} --data-centres`",
+            named.join(", "),
+            policy.replication_factor,
+            entry.record.name
+        )
+    })
+}

@@ -1,0 +1,186 @@
+//! `SetPolicy`, and the data centres of new disks.
+//!
+//! Invariants: nothing here has an effect below feature level 3; a change raises the policy index,
+//! which tells shards and proxies to read the policy again; only a change that asks more of the
+//! cluster is checked against it, so a degraded cluster still accepts the others.
+//! Does not: move data, or raise the disk's generation. Clients stay attached.
+
+use hedgerow_protocol::{
+    DiskOptions, DiskRecord, NewDisk, NodeRecord, OptionsRow, PlacementRule, PolicyChange,
+    RootOutcome, RootRefusal, SetPolicy, check_data_centre_names, encode,
+};
+
+use super::sites::{self, Sites};
+use super::tables::{self, Stop, invalid};
+use super::{disks, keys, options, query, status};
+use crate::{StateError, Update, View};
+
+/// Checks what can be checked of a change without the disk and the cluster.
+///
+/// # Errors
+/// [`RootRefusal::Invalid`].
+pub fn check_policy_change(change: &PolicyChange) -> Result<(), RootRefusal> {
+    if *change == PolicyChange::default() {
+        return Err(invalid("nothing to change: give at least one setting"));
+    }
+    // The tags of level 3, not those of this build: every replica must decide alike.
+    let checked = change.extensions.check(&[]);
+    checked.map_err(|error| invalid(format!("policy change: {error}")))?;
+    disks::check_description(change.description.as_deref().unwrap_or_default())?;
+    check_data_centre_names(change.data_centres.as_deref().unwrap_or_default()).map_err(invalid)
+}
+
+/// `SetPolicy`.
+pub(super) fn set(
+    state: &mut dyn Update,
+    index: u64,
+    request: &SetPolicy,
+) -> Result<RootOutcome, Stop> {
+    let change = &request.change;
+    check_policy_change(change)?;
+    let before = disks::ready(state, request.disk)?;
+    let present = options::read(state, before.disk)?;
+    let record = changed(&before, change);
+    let former = present.options.data_centres();
+    let protected = change.protected.unwrap_or(present.options.protected);
+    let revision = request.revision.saturating_add(1);
+    if present.revision != request.revision {
+        let named = change.data_centres.as_deref();
+        let is_retry = present.revision == revision
+            && record == before
+            && protected == present.options.protected
+            && named.is_none_or(|named| sorted(named) == former);
+        if is_retry {
+            return Ok(RootOutcome::Disk(record));
+        }
+        let revision = present.revision;
+        return Err(RootRefusal::OptionsChanged { revision }.into());
+    }
+    record.policy.check().map_err(invalid)?;
+    let sites = read_sites(state)?;
+    let data_centres = decide(&sites, (&before, &former), &record, change).map_err(invalid)?;
+
+    let mut options = DiskOptions {
+        protected,
+        ..present.options
+    };
+    if data_centres != former {
+        options.set_data_centres(&data_centres);
+        options::check(&options)?;
+    }
+    let row = OptionsRow { revision, options };
+    state.put(&keys::options(record.disk), &encode(&row))?;
+    tables::write_disk(state, &record)?;
+    if record.policy != before.policy || data_centres != former {
+        status::touch_policies(state, index)?;
+    }
+    Ok(RootOutcome::Disk(record))
+}
+
+fn changed(before: &DiskRecord, change: &PolicyChange) -> DiskRecord {
+    let mut record = before.clone();
+    let policy = &mut record.policy;
+    let copies = change.replication_factor;
+    policy.replication_factor = copies.unwrap_or(policy.replication_factor);
+    policy.placement = change.placement.unwrap_or(policy.placement);
+    policy.residence = change.residence.unwrap_or(policy.residence);
+    policy.compression = change.compression.unwrap_or(policy.compression);
+    if let Some(description) = &change.description {
+        record.description.clone_from(description);
+    }
+    record
+}
+
+/// The disk's data centres after the change, or why the cluster cannot satisfy it.
+fn decide(
+    sites: &Sites,
+    (before, former): (&DiskRecord, &[String]),
+    after: &DiskRecord,
+    change: &PolicyChange,
+) -> Result<Vec<String>, String> {
+    let (old, new) = (&before.policy, &after.policy);
+    let keeps_rule = old.placement == new.placement;
+    let data_centres = match &change.data_centres {
+        Some(named) => sorted(named),
+        None if keeps_rule && !former.is_empty() => former.to_vec(),
+        None if change.placement == Some(PlacementRule::RackAware) => {
+            sites.best_for(new, former).into_iter().collect()
+        }
+        None => Vec::new(),
+    };
+    sites::check_rule(new.placement, &data_centres)?;
+    let is_restricted_anew = data_centres != former && !data_centres.is_empty();
+    if is_restricted_anew {
+        sites.check_known(&data_centres)?;
+    }
+    if is_restricted_anew || new.replication_factor > old.replication_factor {
+        sites.check_copies(new.replication_factor, &data_centres)?;
+    }
+    if new.residence != old.residence {
+        sites.check_residence(new, &data_centres)?;
+    }
+    Ok(data_centres)
+}
+
+/// The options of a new disk: its data centres checked, or one chosen if it is rack-aware.
+pub(super) fn options_of_new(view: &dyn View, new: &NewDisk) -> Result<DiskOptions, Stop> {
+    let mut options = new.options.clone();
+    let mut data_centres = sorted(&options.data_centres());
+    let policy = &new.policy;
+    let is_unrestricted = data_centres.is_empty() && policy.placement != PlacementRule::RackAware;
+    if is_unrestricted || !status::is_enabled(view)? {
+        return Ok(options);
+    }
+    let sites = read_sites(view)?;
+    if data_centres.is_empty() {
+        data_centres.extend(sites.best_for(policy, &[]));
+    } else {
+        check_data_centre_names(&data_centres)
+            .and_then(|()| sites::check_rule(policy.placement, &data_centres))
+            .and_then(|()| sites.check_known(&data_centres))
+            .and_then(|()| sites.check_copies(policy.replication_factor, &data_centres))
+            .map_err(invalid)?;
+    }
+    if !data_centres.is_empty() {
+        options.set_data_centres(&data_centres);
+        options::check(&options)?;
+    }
+    Ok(options)
+}
+
+/// Refuses to drain `node` if that leaves a disk too few nodes in its data centres.
+pub(super) fn check_data_centres_suffice(view: &dyn View, node: &NodeRecord) -> Result<(), Stop> {
+    if !node.keeps_data() || !status::is_enabled(view)? {
+        return Ok(());
+    }
+    let mut others = tables::nodes(view)?;
+    others.retain(|other| other.node != node.node);
+    let sites = Sites::new(others, &status::read(view)?);
+    for disk in query::disks(view)? {
+        let data_centres = options::read(view, disk.disk)?.options.data_centres();
+        let (copies, left) = (disk.policy.replication_factor, sites.count(&data_centres));
+        if data_centres.contains(&node.location.data_centre) && left < usize::from(copies) {
+            return Err(invalid(format!(
+                "{} cannot drain: the {copies} copies of disk {name} stay within {}, where {left} \
+                 other nodes would be left: add a node there first, or move the disk with \
+                 `hedgerow disk set {name} --data-centres`",
+                node.name,
+                sites::place(&data_centres),
+                name = disk.name,
+            ))
+            .into());
+        }
+    }
+    Ok(())
+}
+
+fn read_sites(view: &dyn View) -> Result<Sites, StateError> {
+    Ok(Sites::new(tables::nodes(view)?, &status::read(view)?))
+}
+
+fn sorted(names: &[String]) -> Vec<String> {
+    let mut names = names.to_vec();
+    names.sort();
+    names.dedup();
+    names
+}
