@@ -2,7 +2,7 @@
 //!
 //! Invariant: a total that lacks some node or shard names it.
 
-use hedgerow_admin::{ClusterStatus, Node, Pool};
+use hedgerow_admin::{ClusterStatus, Health, NamedDiskHealth, Node, Pool, PoolState, Progress};
 use hedgerow_env::ByteCount;
 use serde_json::json;
 
@@ -38,9 +38,18 @@ pub(crate) async fn drain(session: &Session, node: &str, draining: bool) -> anyh
     Ok(())
 }
 
+/// Most disks in the table of those that need attention.
+const DISK_ROWS_MAX: usize = 20;
+
 fn text(status: &ClusterStatus) -> String {
     let (nodes, pools) = (nodes(&status.nodes), pools(&status.pools));
     let mut text = format!("{}\n\n{nodes}\n\n{pools}", totals(status));
+    if let Some(disks) = status.disk_health.as_deref().and_then(disks) {
+        text.push_str(&format!("\n\n{disks}"));
+    }
+    if !status.activities.is_empty() {
+        text.push_str(&format!("\n\n{}", activities(&status.activities)));
+    }
     if let Some(split) = status.split {
         text.push_str(&format!("\n\n{}", split_text(split)));
     }
@@ -67,6 +76,7 @@ fn totals(status: &ClusterStatus) -> String {
             "under-replicated",
             size(Some(status.under_replicated_bytes)),
         ),
+        ("misplaced", size(status.misplaced_bytes)),
         ("damaged copies", status.damaged.to_string()),
         ("health", word(status.health)),
         ("capacity", ByteCount(status.capacity_bytes).to_string()),
@@ -98,8 +108,9 @@ fn nodes(nodes: &[Node]) -> String {
     ];
     let row = |node: &Node| {
         let mut location = format!("{}/{}", node.data_centre, node.rack);
-        if !node.reason.is_empty() {
-            location.push_str(&format!("  ({})", node.reason));
+        let notes = notes(node, nodes);
+        if !notes.is_empty() {
+            location.push_str(&format!("  ({})", notes.join("; ")));
         }
         [
             node.name.clone(),
@@ -110,6 +121,83 @@ fn nodes(nodes: &[Node]) -> String {
         ]
     };
     render::table(columns, nodes.iter().map(row))
+}
+
+/// What a node's state does not say. Its id is shown where its name is ambiguous among `all`.
+fn notes(node: &Node, all: &[Node]) -> Vec<String> {
+    let is_ambiguous = all.iter().filter(|other| other.name == node.name).count() > 1;
+    let flags = [
+        (is_ambiguous, format!("id {}", node.id)),
+        (node.replaced_by.is_some(), "replaced".into()),
+        (node.failed && node.replaced_by.is_none(), "failed".into()),
+        (node.maintenance, "maintenance".into()),
+        (node.suspect.is_some(), "suspect".into()),
+        (!node.reason.is_empty(), node.reason.clone()),
+    ];
+    let set = flags.into_iter().filter(|(is_set, _)| *is_set);
+    set.map(|(_, note)| note).collect()
+}
+
+/// The disks that lack or move copies, worst first; `None` if there are none.
+fn disks(all: &[NamedDiskHealth]) -> Option<String> {
+    let is_fine = |disk: &NamedDiskHealth| {
+        disk.copies.health == Health::Ok && disk.copies.misplaced_bytes == 0
+    };
+    let mut listed: Vec<_> = all.iter().filter(|disk| !is_fine(disk)).collect();
+    listed.sort_by_key(|disk| std::cmp::Reverse(disk.copies.health));
+    let columns = [
+        Left("DISK", 16),
+        Left("HEALTH", 9),
+        Right("MISSING", 10),
+        Right("MISPLACED", 10),
+        Right("UNREADABLE", 10),
+    ];
+    let row = |disk: &&NamedDiskHealth| {
+        [
+            disk.name.clone(),
+            word(disk.copies.health),
+            ByteCount(disk.copies.under_replicated_bytes).to_string(),
+            ByteCount(disk.copies.misplaced_bytes).to_string(),
+            ByteCount(disk.copies.unavailable_bytes).to_string(),
+        ]
+    };
+    let mut text = render::table(columns, listed.iter().take(DISK_ROWS_MAX).map(row));
+    if listed.len() > DISK_ROWS_MAX {
+        text.push_str(&format!("\nand {} more", listed.len() - DISK_ROWS_MAX));
+    }
+    (!listed.is_empty()).then_some(text)
+}
+
+fn activities(all: &[Progress]) -> String {
+    let columns = [
+        Left("ACTIVITY", 16),
+        Right("DONE", 5),
+        Right("LEFT", 10),
+        Right("CONTAINERS", 10),
+        Right("RATE", 12),
+        Right("TIME LEFT", 10),
+    ];
+    let row = |progress: &Progress| {
+        [
+            word(progress.kind),
+            percent(Some(progress.done_percent)),
+            ByteCount(progress.left_bytes).to_string(),
+            progress.containers.to_string(),
+            format!("{}/s", ByteCount(progress.bytes_per_second)),
+            progress.seconds_left.map_or_else(|| "-".into(), time_left),
+        ]
+    };
+    render::table(columns, all.iter().map(row))
+}
+
+/// An estimate needs no more than two units.
+fn time_left(seconds: u64) -> String {
+    let (minutes, hours) = (seconds / 60, seconds / 3600);
+    match seconds {
+        0..60 => format!("{seconds} s"),
+        60..3600 => format!("{minutes} min {} s", seconds % 60),
+        3600.. => format!("{hours} h {} min", minutes % 60),
+    }
 }
 
 /// A row starts with the pool, so that a script which looks for a node's row finds only one.
@@ -127,7 +215,10 @@ fn pools(pools: &[Pool]) -> String {
         [
             pool.label().to_owned(),
             pool.node.clone(),
-            word(pool.state),
+            match pool.suspect {
+                Some(_) if pool.state == PoolState::Ok => "suspect".into(),
+                _ => word(pool.state),
+            },
             ByteCount(pool.capacity_bytes).to_string(),
             size(pool.used_bytes),
             size(pool.available_bytes),
@@ -146,6 +237,29 @@ mod tests {
     };
 
     use super::*;
+
+    #[test]
+    fn background_work_shows_progress_rate_and_time_left() {
+        let progress = |bytes_per_second| {
+            Progress::from(&hedgerow_protocol::Activity {
+                kind: hedgerow_protocol::ActivityKind::Rebuild,
+                containers: 30,
+                left_bytes: 30 << 30,
+                done_bytes: 10 << 30,
+                bytes_per_second,
+                extensions: Default::default(),
+            })
+        };
+        let text = activities(&[progress(200 << 20), progress(1 << 20), progress(0)]);
+        let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+        let rows: Vec<String> = text.lines().skip(1).map(words).collect();
+        let expected = [
+            "rebuild 25% 30 GiB 30 200 MiB/s 2 min 34 s",
+            "rebuild 25% 30 GiB 30 1 MiB/s 8 h 32 min",
+            "rebuild 25% 30 GiB 30 0 B/s -",
+        ];
+        assert_eq!(rows, expected);
+    }
 
     #[test]
     fn what_a_silent_node_leaves_unknown_is_named_and_never_zero() {

@@ -48,11 +48,35 @@ pub fn client(env: Env) -> Result<Rpc, NetError> {
 /// # Errors
 /// See [`AskError`].
 pub async fn ask(rpc: &Rpc, address: &str, request: &AdminRequest) -> Result<AdminReply, AskError> {
+    send(rpc, address, request, request.since_version()).await
+}
+
+/// Asks one node, which refuses with error codes. A node that is too old for them or for `request` is
+/// not asked.
+///
+/// # Errors
+/// See [`AskError`].
+pub async fn ask_with_codes(
+    rpc: &Rpc,
+    address: &str,
+    request: &AdminRequest,
+) -> Result<AdminReply, AskError> {
+    let wrapped = request.with_error_codes();
+    let version = request.since_version().max(wrapped.since_version());
+    send(rpc, address, &wrapped, version).await
+}
+
+async fn send(
+    rpc: &Rpc,
+    address: &str,
+    request: &AdminRequest,
+    least_version: u16,
+) -> Result<AdminReply, AskError> {
     let message = Message::new(encode(request), Bytes::new());
     let peer = Peer::anyone_at(address.to_owned());
     let service = ServiceId(SERVICE_ADMIN);
     let options = CallOptions {
-        least_version: request.since_version(),
+        least_version,
         ..CallOptions::within(REQUEST_TIMEOUT)
     };
     let message = rpc.call_with(&peer, service, message, options).await?;

@@ -11,9 +11,9 @@ use std::fmt::{Debug, Write as _};
 
 use hedgerow_proptests::{config, values};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BlobHeader, ClientsRow, CodecError, DiskRecord, ENCODED_BYTES_MAX,
-    Envelope, GroupRecord, GroupReply, GroupRequest, HBlockReply, HBlockRequest, LogFetch,
-    LogFetched, NodeRecord, NodeReply, NodeRequest, NodeStatus, OptionsRow, Placement,
+    AdminReply, AdminRequest, BlobHeader, ClientsRow, CodecError, DiskRecord, DiskReplication,
+    ENCODED_BYTES_MAX, Envelope, GroupRecord, GroupReply, GroupRequest, HBlockReply, HBlockRequest,
+    LogFetch, LogFetched, NodeRecord, NodeReply, NodeRequest, NodeStatus, OptionsRow, Placement,
     QuietAnswers, QuietOffers, RemovedNode, RootBatch, RootOutcome, SettingsRow, ShardBatch,
     ShardOutcome, ShardTable, SplitRecord, StoreStatus, Topology, decode, encode,
 };
@@ -29,7 +29,7 @@ macro_rules! for_each_kind {
             ShardBatch, Vec<ShardOutcome>, RootBatch, Vec<RootOutcome>, HBlockRequest, HBlockReply,
             NodeRequest, NodeReply, AdminRequest, AdminReply, GroupRequest, GroupReply, LogFetch,
             LogFetched, QuietOffers, QuietAnswers, OptionsRow, ClientsRow, SettingsRow,
-            NodeStatus, StoreStatus, RemovedNode)
+            NodeStatus, StoreStatus, RemovedNode, DiskReplication)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+

@@ -45,6 +45,25 @@ fn listed_urls(disk: &Disk) -> Vec<String> {
     }
 }
 
+/// The verdict, and what is behind it.
+fn health(details: &DiskDetails) -> String {
+    let Some(copies) = &details.replication else {
+        return "unknown".into();
+    };
+    let some = |bytes, what| (bytes > 0).then(|| format!("{} {what}", ByteCount(bytes)));
+    let causes = [
+        copies.outage(),
+        some(copies.under_replicated_bytes, "under-replicated"),
+        some(copies.misplaced_bytes, "misplaced"),
+        copies.obstacle(),
+    ];
+    let causes: Vec<String> = causes.into_iter().flatten().collect();
+    match causes.is_empty() {
+        true => word(copies.health),
+        false => format!("{} ({})", word(copies.health), causes.join("; ")),
+    }
+}
+
 /// The disk's row, and below it everything that is known of the disk.
 pub(super) fn details(details: &DiskDetails, options: &ClientOptions) -> String {
     let (disk, policy) = (&details.disk, &details.disk.policy);
@@ -55,6 +74,7 @@ pub(super) fn details(details: &DiskDetails, options: &ClientOptions) -> String 
         ("size", exact(disk.size_bytes)),
         ("used", size(details.used_bytes)),
         ("stored (one copy)", size(details.stored_bytes)),
+        ("health", health(details)),
         ("copies", format!("{copies} (write quorum {quorum})")),
         ("placement", word(policy.placement)),
         (

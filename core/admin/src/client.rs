@@ -51,22 +51,26 @@ impl AdminClient {
         self.call_or(request, fallback).await
     }
 
-    /// Sends `request`, or `fallback` to a node that is too old for it or for error codes.
+    /// Sends `request`. A node that is too old for it or for error codes gets the first of
+    /// `fallbacks` that it knows.
     pub(crate) async fn call_or(
         &self,
         request: AdminRequest,
-        fallback: Option<AdminRequest>,
+        fallbacks: impl IntoIterator<Item = AdminRequest>,
     ) -> Result<AdminReply, AdminError> {
         let mut failover = Failover::new(&request);
-        let request = request.with_error_codes();
+        let fallbacks: Vec<AdminRequest> = fallbacks.into_iter().collect();
         let first = self.current.load(Ordering::Relaxed);
         for index in (first..self.addresses.len()).chain(0..first) {
             self.current.store(index, Ordering::Relaxed);
             let address = &self.addresses[index];
             loop {
-                let mut response = Response::of(admin::ask(&self.rpc, address, &request).await);
-                if let (Response::TooOld(_), Some(fallback)) = (&response, &fallback) {
-                    response = Response::of(admin::ask(&self.rpc, address, fallback).await);
+                let asked = admin::ask_with_codes(&self.rpc, address, &request);
+                let mut response = Response::of(asked.await);
+                for fallback in &fallbacks {
+                    if let Response::TooOld(_) = response {
+                        response = Response::of(admin::ask(&self.rpc, address, fallback).await);
+                    }
                 }
                 match failover.step(response) {
                     Step::Again => {}

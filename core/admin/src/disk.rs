@@ -97,6 +97,10 @@ pub struct DiskDetails {
     pub used_bytes: Option<u64>,
     /// Bytes that one copy takes, after compression.
     pub stored_bytes: Option<u64>,
+    /// Its verdict, as in `replication`.
+    pub health: Option<crate::Health>,
+    /// The state of its copies; `None` if some shard did not report it.
+    pub replication: Option<crate::DiskHealth>,
     /// The nodes that have it attached.
     pub attached_to: Vec<String>,
     /// The clients of the nodes that answered; `None` when the node that was asked cannot know.
@@ -113,6 +117,7 @@ pub struct DiskDetails {
 impl From<DiskReport> for DiskDetails {
     fn from(report: DiskReport) -> Self {
         let data_centres = report.data_centres();
+        let replication = report.replication().map(crate::DiskHealth::from);
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
         Self {
@@ -121,6 +126,8 @@ impl From<DiskReport> for DiskDetails {
             data_centres,
             used_bytes: report.used_bytes,
             stored_bytes: report.stored_bytes,
+            health: replication.as_ref().map(|copies| copies.health),
+            replication,
             attached_to: report.attached_to,
             clients: Some(clients.collect()),
             refused_clients: report.refused_clients,
@@ -143,6 +150,8 @@ impl DiskDetails {
             data_centres: Vec::new(),
             used_bytes: None,
             stored_bytes: None,
+            health: None,
+            replication: None,
             attached_to,
             clients: None,
             refused_clients: Vec::new(),

@@ -125,7 +125,7 @@ impl Failover {
             AdminError::new(ErrorCode::Unavailable, text)
         } else if let Some(address) = self.too_old {
             let text = format!(
-                "the node at {address} is too old for this (feature level 1): install the new \
+                "the node at {address} is too old for this: install the new \
                  version on every node, then run `hedgerow cluster upgrade`"
             );
             AdminError::new(ErrorCode::NeedsUpgrade, text)

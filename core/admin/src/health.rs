@@ -2,14 +2,21 @@
 //!
 //! Invariant: a verdict other than [`Health::Ok`] always comes with its reasons.
 
-use hedgerow_env::ByteCount;
-use hedgerow_protocol::{ClusterReport, NodeRecord, NodeState, Policy};
+use hedgerow_env::{ByteCount, NodeId};
+use hedgerow_protocol::{
+    ClusterReport, HealthReport, LEVEL_1_WARNING, LEVEL_DISK_OPTIONS, LEVEL_HEALING, NodeRecord,
+    NodeState, Policy,
+};
 use serde::Serialize;
 
-use crate::{Pool, PoolState};
+use crate::healing::counted;
+use crate::{ClusterStatus, NamedDiskHealth, Node, Pool, PoolState};
 
 /// A pool this full gets a warning: early enough to order disks, or to delete data.
 pub const USED_PERCENT_WARNING: u8 = 80;
+
+/// Most disks that get a warning of their own for one cause; the others are counted.
+const DISK_WARNINGS_MAX: usize = 10;
 
 /// The overall state of a cluster, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -25,15 +32,28 @@ pub enum Health {
 
 type Finding = (Health, String);
 
-/// The verdict and the findings, worst first.
-pub(crate) fn assess(report: &ClusterReport, pools: &[Pool]) -> (Health, Vec<String>) {
+/// The verdict on `status` and the findings, worst first. A node before protocol version 5 sends no
+/// `healing`.
+pub(crate) fn assess(
+    report: &ClusterReport,
+    healing: Option<&HealthReport>,
+    status: &ClusterStatus,
+) -> (Health, Vec<String>) {
+    let pools = &status.pools[..];
     let mut findings = metadata(report);
-    findings.extend(nodes(report));
-    findings.extend(quorums(report));
+    findings.extend(nodes(report, &status.nodes));
+    findings.extend(healing.and_then(replicas));
+    match &status.disk_health {
+        Some(all) => findings.extend(disks(all)),
+        None => findings.extend(quorums(report, &status.nodes)),
+    }
     findings.extend(copies(report));
     findings.extend(pools.iter().filter_map(space));
     findings.extend(pools.iter().filter_map(oversized));
     findings.extend(unreported(pools));
+    findings.extend(suspects(status));
+    findings.extend(healing.and_then(unreported_shards));
+    findings.extend(level(report.feature_level));
     findings.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
     let health = findings.first().map_or(Health::Ok, |(health, _)| *health);
     (health, findings.into_iter().map(|(_, text)| text).collect())
@@ -60,24 +80,140 @@ fn is_absent(report: &ClusterReport, node: &NodeRecord) -> bool {
     node.state == NodeState::Down || silent
 }
 
-fn nodes(report: &ClusterReport) -> Vec<Finding> {
-    let nodes = report.status.view.nodes.iter();
-    let absent = nodes.filter(|node| is_absent(report, node));
-    let finding = |node: &NodeRecord| {
+fn nodes(report: &ClusterReport, shown: &[Node]) -> Vec<Finding> {
+    let finding = |(record, node): (&NodeRecord, &Node)| {
+        let Node { name, id, .. } = node;
+        let is_empty = node.containers == Some(0) && node.metadata_replicas == Some(0);
+        // A name that two nodes have is refused as ambiguous.
+        let is_unique = shown.iter().filter(|other| other.name == *name).count() == 1;
+        let remove = format!(
+            "`hedgerow cluster remove {}`",
+            if is_unique { name } else { id }
+        );
+        if node.replaced_by.is_some() {
+            // What it still lacks shows in the findings on copies and replicas.
+            let text = format!("node {name} was replaced; remove the former one with {remove}");
+            return Some((Health::Ok, text));
+        }
+        if node.drained {
+            let text = format!("node {name} is drained; remove it with {remove}");
+            return Some((Health::Ok, text));
+        }
+        if !is_absent(report, record) {
+            let text = format!("node {name} is in maintenance: it is not rebuilt if it goes down");
+            return node.maintenance.then_some((Health::Ok, text));
+        }
         let text = match node.state {
-            NodeState::Down => format!("node {} is down", node.name),
-            _ => format!("node {} does not answer", node.name),
+            _ if node.maintenance => format!("node {name} is down for maintenance"),
+            _ if node.failed && is_empty => {
+                format!("node {name} is down and holds nothing any more: start it, or {remove}")
+            }
+            _ if node.failed => format!("node {name} is down and is no longer waited for"),
+            NodeState::Down => format!("node {name} is down"),
+            _ => format!("node {name} does not answer"),
         };
-        (Health::Degraded, text)
+        Some((Health::Degraded, text))
     };
-    absent.map(finding).collect()
+    let nodes = report.status.view.nodes.iter().zip(shown);
+    nodes.filter_map(finding).collect()
 }
 
+/// The members of the root and of each shard.
+pub(crate) fn groups(report: &HealthReport) -> impl Iterator<Item = &Vec<NodeId>> {
+    let shards = report.cluster.status.shards.iter();
+    std::iter::once(&report.root_members).chain(shards.map(|shard| &shard.members))
+}
+
+/// Groups with a member on a node that is absent or removed.
+fn replicas(report: &HealthReport) -> Option<Finding> {
+    let is_present = |id: &NodeId| {
+        let mut nodes = report.cluster.status.view.nodes.iter();
+        nodes.any(|node| node.node == *id && !is_absent(&report.cluster, node))
+    };
+    let short = groups(report).filter(|members| !members.iter().all(is_present));
+    let short = short.count() as u64;
+    let text = format!(
+        "a replica is missing in {}",
+        counted(short, "metadata group")
+    );
+    (short > 0).then_some((Health::Degraded, text))
+}
+
+fn disks(all: &[NamedDiskHealth]) -> Vec<Finding> {
+    let outages = all
+        .iter()
+        .filter_map(|one| Some((one, one.copies.outage()?)));
+    let obstacles = all
+        .iter()
+        .filter_map(|one| Some((one, one.copies.obstacle()?)));
+    let mut findings = some_disks(Health::Critical, outages);
+    findings.extend(some_disks(Health::Degraded, obstacles));
+    findings
+}
+
+fn some_disks<'a>(
+    health: Health,
+    mut found: impl Iterator<Item = (&'a NamedDiskHealth, String)>,
+) -> Vec<Finding> {
+    let first = found.by_ref().take(DISK_WARNINGS_MAX);
+    let first = first.map(|(disk, text)| (health, format!("disk {}: {text}", disk.name)));
+    let mut findings: Vec<Finding> = first.collect();
+    let more = found.count() as u64;
+    if more > 0 {
+        let text = format!(
+            "likewise {}: see `disk_health` in --json",
+            counted(more, "more disk")
+        );
+        findings.push((health, text));
+    }
+    findings
+}
+
+fn suspects(status: &ClusterStatus) -> Vec<Finding> {
+    let nodes = status.nodes.iter();
+    let nodes = nodes.map(|node| (format!("node {}", node.name), &node.suspect));
+    let pools = status.pools.iter().map(|pool| (name(pool), &pool.suspect));
+    let finding = |(name, reason): (String, &Option<String>)| {
+        let text = format!("{name} is suspect and is avoided: {}", reason.as_ref()?);
+        Some((Health::Degraded, text))
+    };
+    nodes.chain(pools).filter_map(finding).collect()
+}
+
+/// Shards that have a leader, but did not report on their copies.
+fn unreported_shards(report: &HealthReport) -> Option<Finding> {
+    let silent = &report.cluster.status.view.silent_groups;
+    let shards = report.unreported.iter().map(|shard| shard.0);
+    let shards: Vec<u32> = shards.filter(|shard| !silent.contains(shard)).collect();
+    let text = format!(
+        "the health of disks is unknown: shards {shards:?} did not report it (busy, or led by an \
+         older version)"
+    );
+    (!shards.is_empty()).then_some((Health::Ok, text))
+}
+
+fn level(committed: u16) -> Vec<Finding> {
+    let mut advice = Vec::new();
+    if committed < LEVEL_DISK_OPTIONS {
+        advice.push(LEVEL_1_WARNING.to_owned());
+    }
+    if committed < LEVEL_HEALING {
+        advice.push(format!(
+            "lost copies are not rebuilt below feature level {LEVEL_HEALING}: run `hedgerow cluster \
+             upgrade` once every node is upgraded"
+        ));
+    }
+    advice.into_iter().map(|text| (Health::Ok, text)).collect()
+}
+
+/// An estimate, where the shards did not report on their containers.
+///
 /// A write is acknowledged by a write quorum, so that many absent nodes may hold every copy of it;
 /// and with fewer nodes than that present, no write succeeds.
-fn quorums(report: &ClusterReport) -> Vec<Finding> {
-    let nodes = report.status.view.nodes.iter();
+fn quorums(report: &ClusterReport, shown: &[Node]) -> Vec<Finding> {
+    let nodes = report.status.view.nodes.iter().zip(shown);
     let (absent, present): (Vec<_>, Vec<_>) = nodes
+        .filter_map(|(node, shown)| shown.replaced_by.is_none().then_some(node))
         .filter(|node| node.keeps_data())
         .partition(|node| is_absent(report, node));
     let (absent, present) = (absent.len(), present.len());

@@ -8,12 +8,15 @@
 
 use hedgerow_env::NodeId;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, ClusterReport, NodeRecord, NodeState, PoolReport, Residence,
-    StoreRecord,
+    AdminReply, AdminRequest, ClusterReport, HealthReport, NodeRecord, NodeState, PoolReport,
+    Residence, StoreRecord,
 };
 use serde::Serialize;
 
-use crate::{AdminClient, AdminError, Health, ShardSummary, Split, health, node_id};
+use crate::{
+    AdminClient, AdminError, Health, NamedDiskHealth, Progress, ShardSummary, Split, health,
+    node_id,
+};
 
 /// A node of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -34,6 +37,20 @@ pub struct Node {
     pub data_centre: String,
     /// Its rack.
     pub rack: String,
+    /// Whether it is no longer waited for: its copies are made again elsewhere.
+    pub failed: bool,
+    /// The id of the node that took its name and address.
+    pub replaced_by: Option<String>,
+    /// Whether it is in maintenance.
+    pub maintenance: bool,
+    /// Why it is avoided although it answers.
+    pub suspect: Option<String>,
+    /// Whether its drain is complete, so that it can be removed.
+    pub drained: bool,
+    /// The containers that it is a member of; `None` if some shard did not report them.
+    pub containers: Option<u64>,
+    /// Its replicas of the root and of shards; `None` if the node that was asked cannot know.
+    pub metadata_replicas: Option<u64>,
 }
 
 impl From<&NodeRecord> for Node {
@@ -47,6 +64,39 @@ impl From<&NodeRecord> for Node {
             address: node.address.clone(),
             data_centre: node.location.data_centre.clone(),
             rack: node.location.rack.clone(),
+            failed: false,
+            replaced_by: None,
+            maintenance: false,
+            suspect: None,
+            drained: false,
+            containers: None,
+            metadata_replicas: None,
+        }
+    }
+}
+
+impl Node {
+    fn of(record: &NodeRecord, report: &HealthReport) -> Self {
+        let status = report.state.node(record.node).cloned().unwrap_or_default();
+        // A store that the node has started without is still its own.
+        let is_own = |store| {
+            let status = report.state.store(store);
+            record.stores.iter().any(|own| own.store == store)
+                || status.is_some_and(|status| status.node == record.node)
+        };
+        let stores = report.replication.stores.iter();
+        let containers = stores.filter(|held| is_own(held.store));
+        let containers = containers.map(|held| held.containers).sum();
+        let replicas = health::groups(report).filter(|members| members.contains(&record.node));
+        Self {
+            failed: status.failed,
+            replaced_by: status.replaced_by.map(node_id),
+            maintenance: status.maintenance.is_some(),
+            suspect: status.suspect,
+            drained: status.drained,
+            containers: report.unreported.is_empty().then_some(containers),
+            metadata_replicas: Some(replicas.count() as u64),
+            ..record.into()
         }
     }
 }
@@ -80,6 +130,8 @@ pub struct Pool {
     pub state: PoolState,
     /// Why it failed.
     pub reason: Option<String>,
+    /// Why it is avoided although it works.
+    pub suspect: Option<String>,
     /// Whether it holds disks' data. The first pool of a node without the role `hblock` holds only
     /// metadata, and is left out of the cluster's totals.
     pub holds_data: bool,
@@ -112,6 +164,7 @@ impl Pool {
             residence: report.residence,
             state,
             reason: report.failure.clone(),
+            suspect: None,
             holds_data: node.keeps_data(),
             capacity_bytes: report.capacity_bytes,
             used_bytes: report.used_bytes,
@@ -131,6 +184,7 @@ impl Pool {
             residence: record.residence,
             state: PoolState::Unknown,
             reason: None,
+            suspect: None,
             holds_data: node.keeps_data(),
             capacity_bytes: record.capacity_bytes,
             used_bytes: None,
@@ -180,8 +234,14 @@ pub struct ClusterStatus {
     pub pools: Vec<Pool>,
     /// The number of disks.
     pub disks: u64,
-    /// Bytes that lack a copy.
+    /// Bytes of copies that are missing, or lie on a store that is down or has failed.
     pub under_replicated_bytes: u64,
+    /// Bytes of copies that lie against their policy, or are to move.
+    pub misplaced_bytes: Option<u64>,
+    /// The health of each disk, by name; `None` if some shard did not report it.
+    pub disk_health: Option<Vec<NamedDiskHealth>>,
+    /// The rebuild, drain, policy change and rebalancing that are under way.
+    pub activities: Vec<Progress>,
     /// Copies that were found damaged and are not repaired yet.
     pub damaged: u64,
     /// Nodes that did not answer; `damaged` lacks theirs.
@@ -194,11 +254,13 @@ pub struct ClusterStatus {
     pub split: Option<Split>,
 }
 
-fn pools(report: &ClusterReport) -> Vec<Pool> {
+/// The pools of every node that has not been replaced.
+fn pools(report: &ClusterReport, nodes: &[Node]) -> Vec<Pool> {
     let mut pools = Vec::new();
-    for node in &report.status.view.nodes {
+    for (node, shown) in report.status.view.nodes.iter().zip(nodes) {
         match report.pools.iter().find(|(id, _)| *id == node.node) {
             Some((_, own)) => pools.extend(own.iter().map(|pool| Pool::reported(node, pool))),
+            None if shown.replaced_by.is_some() => {}
             None => pools.extend(node.stores.iter().map(|own| Pool::unreported(node, own))),
         }
     }
@@ -212,18 +274,58 @@ fn total(pools: &[Pool], figure: impl Fn(&Pool) -> Option<u64>) -> Option<u64> {
 }
 
 impl From<ClusterReport> for ClusterStatus {
+    /// From a node before protocol version 5.
     fn from(report: ClusterReport) -> Self {
-        let pools = pools(&report);
-        let (health, mut warnings) = health::assess(&report, &pools);
-        if report.feature_level < hedgerow_protocol::LEVEL_DISK_OPTIONS {
-            warnings.push(hedgerow_protocol::LEVEL_1_WARNING.into());
+        let nodes = report.status.view.nodes.iter().map(Into::into).collect();
+        let mut status = Self::unjudged(&report, nodes);
+        (status.health, status.warnings) = health::assess(&report, None, &status);
+        status
+    }
+}
+
+impl From<HealthReport> for ClusterStatus {
+    fn from(report: HealthReport) -> Self {
+        let records = report.cluster.status.view.nodes.iter();
+        let nodes = records.map(|node| Node::of(node, &report)).collect();
+        let mut status = Self::unjudged(&report.cluster, nodes);
+        for row in report
+            .state
+            .stores
+            .iter()
+            .filter(|row| row.suspect.is_some())
+        {
+            let id = Some(format!("{:016x}", row.store.0));
+            if let Some(pool) = status.pools.iter_mut().find(|pool| pool.id == id) {
+                pool.suspect.clone_from(&row.suspect);
+            }
         }
+        let activities = report.replication.activities.iter();
+        status.activities = activities.map(Into::into).collect();
+        if report.unreported.is_empty() {
+            let disks = report.disks.iter().map(|(disk, name)| NamedDiskHealth {
+                name: name.clone(),
+                id: disk.0,
+                copies: report.replication.disk(*disk).into(),
+            });
+            let disks: Vec<NamedDiskHealth> = disks.collect();
+            status.misplaced_bytes = Some(disks.iter().map(|one| one.copies.misplaced_bytes).sum());
+            status.disk_health = Some(disks);
+        }
+        (status.health, status.warnings) = health::assess(&report.cluster, Some(&report), &status);
+        status
+    }
+}
+
+impl ClusterStatus {
+    /// The figures of `report`, without a verdict.
+    fn unjudged(report: &ClusterReport, nodes: Vec<Node>) -> Self {
+        let pools = pools(report, &nodes);
         let used_bytes = total(&pools, |pool| pool.used_bytes);
         let available_bytes = total(&pools, |pool| {
             let usable = |bytes| if pool.draining { 0 } else { bytes };
             pool.available_bytes.map(usable)
         });
-        let view = report.status.view;
+        let view = &report.status.view;
         let name = |id: NodeId| {
             let listed = view.nodes.iter().find(|node| node.node == id);
             listed.map_or_else(|| node_id(id), |node| node.name.clone())
@@ -231,21 +333,24 @@ impl From<ClusterReport> for ClusterStatus {
         let shards = report.status.shards.iter();
         Self {
             feature_level: report.feature_level,
-            health,
-            warnings,
+            health: Health::Ok,
+            warnings: Vec::new(),
             capacity_bytes: total(&pools, |pool| Some(pool.capacity_bytes)).unwrap_or(0),
             used_bytes,
             available_bytes,
             used_percent: used_percent(used_bytes, available_bytes),
             pools,
-            nodes: view.nodes.iter().map(Into::into).collect(),
+            nodes,
             shards: shards.map(|shard| ShardSummary::new(shard, name)).collect(),
-            cluster: view.cluster,
+            cluster: view.cluster.clone(),
             disks: view.disks,
             under_replicated_bytes: view.under_replicated_bytes,
+            misplaced_bytes: None,
+            disk_health: None,
+            activities: Vec::new(),
             damaged: view.damaged,
-            silent_nodes: report.status.silent_nodes,
-            silent_groups: view.silent_groups,
+            silent_nodes: report.status.silent_nodes.clone(),
+            silent_groups: view.silent_groups.clone(),
             split: None,
         }
     }
@@ -257,21 +362,22 @@ impl AdminClient {
     /// # Errors
     /// [`crate::ErrorCode::Unavailable`] when the root group has no majority, or no answer.
     pub async fn status(&self) -> Result<ClusterStatus, AdminError> {
-        let fallback = Some(AdminRequest::StatusInFull);
-        let report = match self.call_or(AdminRequest::ReportCluster, fallback).await? {
-            AdminReply::ClusterReport(report) => report,
-            AdminReply::StatusInFull(status) => ClusterReport {
+        let fallbacks = [AdminRequest::ReportCluster, AdminRequest::StatusInFull];
+        let status = match self.call_or(AdminRequest::ReportHealth, fallbacks).await? {
+            AdminReply::HealthReport(report) => (*report).into(),
+            AdminReply::ClusterReport(report) => report.into(),
+            AdminReply::StatusInFull(status) => ClusterStatus::from(ClusterReport {
                 status,
                 pools: Vec::new(),
                 replication_factors: Vec::new(),
                 feature_level: 1,
                 extensions: Default::default(),
-            },
+            }),
             other => return Err(AdminError::unexpected(&other)),
         };
         Ok(ClusterStatus {
             split: self.current_split().await?,
-            ..report.into()
+            ..status
         })
     }
 

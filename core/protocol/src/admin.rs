@@ -162,6 +162,8 @@ pub enum AdminRequest {
         /// The data centres: exactly one for a rack-aware disk.
         data_centres: Vec<String>,
     },
+    /// As [`AdminRequest::ReportCluster`], with the state of the copies. Since protocol version 5.
+    ReportHealth,
 }
 
 impl AdminRequest {
@@ -192,6 +194,7 @@ impl AdminRequest {
             | Self::ReportLevels
             | Self::Finalise { .. } => 4,
             Self::SetPolicy(_) | Self::CreateDiskInDataCentres { .. } => 5,
+            Self::ReportHealth => 5,
         }
     }
 
@@ -209,6 +212,7 @@ impl AdminRequest {
                 | Self::ReportDisk { .. }
                 | Self::ReportDisks
                 | Self::ReportCluster
+                | Self::ReportHealth
                 | Self::ReportLevels
         )
     }
@@ -347,6 +351,8 @@ pub enum AdminReply {
     ClusterReport(ClusterReport),
     /// To `ReportLevels` and `Finalise`.
     LevelReport(LevelReport),
+    /// To `ReportHealth`.
+    HealthReport(Box<crate::HealthReport>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

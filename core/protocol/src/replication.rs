@@ -40,6 +40,8 @@ pub struct DiskReplication {
     pub misplaced_bytes: u64,
     /// Bytes of one copy that have no live copy at all.
     pub unavailable_bytes: u64,
+    /// Containers that have fewer than a write quorum of writable members up.
+    pub stalled_containers: u64,
     /// Containers that cannot be brought to their policy with the nodes that there are.
     pub blocked_containers: u64,
     /// What the first of those lacks, for people.

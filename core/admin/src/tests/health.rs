@@ -9,7 +9,7 @@ use serde_json::{json, to_value};
 
 use crate::{ClusterStatus, Health, PoolState};
 
-fn node(number: u64) -> NodeRecord {
+pub(super) fn node(number: u64) -> NodeRecord {
     NodeRecord {
         node: NodeId(number),
         name: format!("n{number}"),
@@ -43,7 +43,13 @@ fn pool(number: u64) -> PoolReport {
 
 /// The status of a healthy cluster after `change`.
 fn status(change: impl FnOnce(&mut ClusterReport)) -> ClusterStatus {
-    let mut report = ClusterReport {
+    let mut report = healthy();
+    change(&mut report);
+    report.into()
+}
+
+pub(super) fn healthy() -> ClusterReport {
+    ClusterReport {
         status: FullStatus {
             view: StatusView {
                 cluster: "c1".into(),
@@ -63,9 +69,7 @@ fn status(change: impl FnOnce(&mut ClusterReport)) -> ClusterStatus {
         replication_factors: vec![3],
         feature_level: hedgerow_protocol::FEATURE_LEVEL,
         extensions: Extensions::default(),
-    };
-    change(&mut report);
-    report.into()
+    }
 }
 
 /// Checks the verdict and the first warning after `change`.
@@ -85,7 +89,7 @@ fn first_pool(report: &mut ClusterReport) -> &mut PoolReport {
     &mut report.pools[0].1[0]
 }
 
-fn lose_last_node(report: &mut ClusterReport) {
+pub(super) fn lose_last_node(report: &mut ClusterReport) {
     report.status.view.nodes[2].state = NodeState::Down;
     report.status.silent_nodes.push("n3".into());
     report.pools.pop();
@@ -97,12 +101,15 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
     let node = json!({
         "id": "0000000000000001", "name": "n1", "state": "up", "reason": "",
         "roles": ["pages", "hblock", "proxy"], "address": "n1:7100", "data_centre": "", "rack": "",
+        "failed": false, "replaced_by": null, "maintenance": false, "suspect": null,
+        "drained": false, "containers": null, "metadata_replicas": null,
     });
     assert_eq!(status["nodes"].take()[0], node);
     let pool = json!({
         "node": "n1", "id": "0000000000000001", "directory": "pool-0", "residence": "hdd",
         "state": "ok", "reason": null, "holds_data": true, "capacity_bytes": 1000,
         "used_bytes": 100, "available_bytes": 700, "used_percent": 12, "file_system_bytes": 1000,
+        "suspect": null,
     });
     assert_eq!(status["pools"].take()[0], pool);
     let members = ["n1", "n2", "0000000000000009"];
@@ -112,6 +119,7 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "shards": [{"shard": 3, "leader": "n2", "members": members, "containers": 4}],
         "health": "ok", "warnings": [], "capacity_bytes": 3000, "used_bytes": 300,
         "available_bytes": 2100, "used_percent": 12,
+        "misplaced_bytes": null, "disk_health": null, "activities": [],
     });
     assert_eq!(status, rest);
 }

@@ -3,6 +3,7 @@
 //! Invariants: a refused request has changed nothing; a reply of protocol version 4 goes only to a
 //! request of that version.
 
+mod copies;
 mod disks;
 pub(crate) mod drain;
 pub(crate) mod endpoint;
@@ -163,14 +164,14 @@ impl AdminService {
             }
             AdminRequest::DeleteDisk { name } => self.delete(self.find(&name).await?.disk).await,
             AdminRequest::DeleteDiskById { disk } => self.delete(disk).await,
-            AdminRequest::Status => Ok(AdminReply::Status(self.status().await?.0.view)),
+            AdminRequest::Status => Ok(AdminReply::Status(self.status().await?.status.view)),
             AdminRequest::SetDraining { node, draining } => {
                 self.set_draining(&node, draining).await
             }
             AdminRequest::ShowSplit => Ok(AdminReply::Split(self.split_under_way().await?)),
             AdminRequest::ListShards => self.list_shards().await,
             AdminRequest::SplitShard { group, epoch } => self.split_shard(group, epoch).await,
-            AdminRequest::StatusInFull => Ok(AdminReply::StatusInFull(self.status().await?.0)),
+            AdminRequest::StatusInFull => Ok(AdminReply::StatusInFull(self.status().await?.status)),
             newer => self.answer_version_4(newer).await,
         }
     }
@@ -199,7 +200,12 @@ impl AdminService {
             }
             AdminRequest::ReportDisk { name } => self.report_disk(&name).await,
             AdminRequest::ReportDisks => self.report_disks().await,
-            AdminRequest::ReportCluster => self.report_cluster().await,
+            AdminRequest::ReportCluster => {
+                Ok(AdminReply::ClusterReport(self.health().await?.cluster))
+            }
+            AdminRequest::ReportHealth => {
+                Ok(AdminReply::HealthReport(Box::new(self.health().await?)))
+            }
             AdminRequest::SetDiskOptions {
                 disk,
                 revision,

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join_all, join4};
 use futures_util::{StreamExt as _, stream};
 use hedgerow_env::{NodeId, VirtualDiskId};
 use hedgerow_net::GroupError;
@@ -75,10 +75,12 @@ impl AdminService {
     async fn reports(&self, entries: Vec<DiskEntry>) -> Vec<DiskReport> {
         let topology = self.known_topology().await;
         let records = entries.iter().map(|entry| entry.record.clone()).collect();
-        let (usages, sessions, exports) = join3(
+        let cluster = self.groups.directory().view();
+        let (usages, sessions, exports, copies) = join4(
             self.usages(records),
             self.sessions(&topology),
             self.exports(),
+            self.copies(&cluster),
         )
         .await;
         let report = |(entry, usage): (DiskEntry, Result<DiskUsage, GroupError>)| {
@@ -106,7 +108,14 @@ impl AdminService {
                 extensions,
             }
         };
-        entries.into_iter().zip(usages).map(report).collect()
+        let reports = entries.into_iter().zip(usages).map(report);
+        let mut reports: Vec<DiskReport> = reports.collect();
+        if copies.unreported.is_empty() {
+            for report in &mut reports {
+                report.set_replication(copies.sum.disk(report.view.record.disk));
+            }
+        }
+        reports
     }
 
     async fn usages(&self, records: Vec<DiskRecord>) -> Vec<Result<DiskUsage, GroupError>> {

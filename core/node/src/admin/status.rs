@@ -4,17 +4,26 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use hedgerow_protocol::{
-    AdminReply, ClusterReport, DiskRecord, Extensions, FullStatus, NodeRecord, NodeReply,
-    NodeRequest, NodeState, RootAnswer, RootQuery, ShardReply, ShardRequest, ShardView, StatusView,
+    ClusterReport, ClusterView, DiskRecord, Extensions, FullStatus, HealthReport, NodeRecord,
+    NodeReply, NodeRequest, NodeState, RootAnswer, RootQuery, ShardReply, ShardRequest, ShardView,
+    StatusView,
 };
 
+use crate::admin::copies::Copies;
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected_answer};
 
+/// The state of the cluster, and what it was summed from.
+pub(super) struct Survey {
+    pub(super) status: FullStatus,
+    disks: Vec<DiskRecord>,
+    cluster: ClusterView,
+    copies: Copies,
+}
+
 impl AdminService {
-    /// The state of the cluster, and the disks that it counts.
-    pub(crate) async fn status(&self) -> Result<(FullStatus, Vec<DiskRecord>), AdminError> {
+    pub(super) async fn status(&self) -> Result<Survey, AdminError> {
         let cluster = match self
             .groups
             .root_query(RootQuery::Cluster, GROUP_TIMEOUT)
@@ -27,34 +36,56 @@ impl AdminService {
                 return Err(AdminError::TryAgain(format!("{error}; {who}")));
             }
         };
-        let topology = self.topology().await?;
+        let known = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         let disks = self.disks().await?;
         let mut view = StatusView {
             cluster: cluster
                 .map(|cluster| cluster.to_string())
                 .unwrap_or_default(),
-            nodes: topology.nodes,
+            nodes: known.topology.nodes.clone(),
             disks: u64::try_from(disks.len()).expect("usize fits 64 bits"),
             under_replicated_bytes: 0,
             damaged: 0,
             silent_groups: Vec::new(),
         };
-        let shards = self.shards(&mut view).await;
+        let (shards, copies) = join(self.shards(&mut view), self.copies(&known)).await;
+        let lacking = copies.sum.disks.iter();
+        let lacking = lacking.map(|disk| disk.under_replicated_bytes).sum();
+        // The shards' own counters know nothing of dead holders, and count copies that only move.
+        view.under_replicated_bytes = match copies.unreported.is_empty() {
+            true => lacking,
+            false => view.under_replicated_bytes.max(lacking),
+        };
         let replies = self
             .ask_unless_down(&view.nodes, &NodeRequest::Health)
             .await;
+        // A node that was replaced is not waited for, and shares its name with one that answers.
+        let replies = view.nodes.iter().zip(&replies).filter(|(node, reply)| {
+            let status = known.state.node(node.node);
+            reply.is_some() || status.is_none_or(|status| status.replaced_by.is_none())
+        });
         let silent_nodes;
-        (view.damaged, silent_nodes) = damage(view.nodes.iter().zip(&replies));
+        (view.damaged, silent_nodes) = damage(replies);
         let status = FullStatus {
             view,
             silent_nodes,
             shards,
         };
-        Ok((status, disks))
+        Ok(Survey {
+            status,
+            disks,
+            cluster: known,
+            copies,
+        })
     }
 
-    pub(super) async fn report_cluster(&self) -> Result<AdminReply, AdminError> {
-        let (status, disks) = self.status().await?;
+    pub(super) async fn health(&self) -> Result<HealthReport, AdminError> {
+        let Survey {
+            status,
+            disks,
+            cluster,
+            copies,
+        } = self.status().await?;
         let nodes = &status.view.nodes;
         let replies = self.ask_unless_down(nodes, &NodeRequest::Pools).await;
         let pools = nodes
@@ -65,13 +96,23 @@ impl AdminService {
                 _ => None,
             });
         let factors = disks.iter().map(|disk| disk.policy.replication_factor);
-        Ok(AdminReply::ClusterReport(ClusterReport {
+        let report = ClusterReport {
             pools: pools.collect(),
             replication_factors: factors.collect::<BTreeSet<_>>().into_iter().collect(),
             feature_level: self.groups.feature_level(GROUP_TIMEOUT).await?,
             status,
             extensions: Extensions::default(),
-        }))
+        };
+        let root = self.groups.directory().table().root.members;
+        Ok(HealthReport {
+            cluster: report,
+            state: (*cluster.state).clone(),
+            root_members: root.iter().map(|member| member.node).collect(),
+            disks: disks.into_iter().map(|one| (one.disk, one.name)).collect(),
+            replication: copies.sum,
+            unreported: copies.unreported,
+            extensions: Extensions::default(),
+        })
     }
 
     /// One reply for each node, in order.

@@ -1,0 +1,122 @@
+//! The JSON forms of healing: the health of each disk, and the progress of background work.
+
+use hedgerow_env::ByteCount;
+use hedgerow_protocol::{Activity, ActivityKind, DiskReplication};
+use serde::Serialize;
+
+use crate::Health;
+
+/// The state of one disk's copies. Bytes are stored bytes, and every copy counts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct DiskHealth {
+    /// The verdict.
+    pub health: Health,
+    /// Bytes of copies that are missing, or lie on a store that is down or has failed.
+    pub under_replicated_bytes: u64,
+    /// Bytes of copies that lie against the disk's policy, or are to move.
+    pub misplaced_bytes: u64,
+    /// Bytes that cannot be read, because no store that holds them is up.
+    pub unavailable_bytes: u64,
+    /// Containers in which writes wait, because too few of their members are up.
+    pub stalled_containers: u64,
+    /// Containers that cannot be brought to the policy with the nodes that there are.
+    pub blocked_containers: u64,
+    /// What those lack.
+    pub blocked_reason: Option<String>,
+}
+
+impl From<DiskReplication> for DiskHealth {
+    fn from(copies: DiskReplication) -> Self {
+        let health = if copies.unavailable_bytes > 0 || copies.stalled_containers > 0 {
+            Health::Critical
+        } else if copies.under_replicated_bytes > 0 || copies.blocked_containers > 0 {
+            Health::Degraded
+        } else {
+            Health::Ok
+        };
+        Self {
+            health,
+            under_replicated_bytes: copies.under_replicated_bytes,
+            misplaced_bytes: copies.misplaced_bytes,
+            unavailable_bytes: copies.unavailable_bytes,
+            stalled_containers: copies.stalled_containers,
+            blocked_containers: copies.blocked_containers,
+            blocked_reason: copies.blocked_reason,
+        }
+    }
+}
+
+/// "1 container", "2 containers".
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+impl DiskHealth {
+    /// What keeps clients waiting, for people.
+    #[must_use]
+    pub fn outage(&self) -> Option<String> {
+        if self.unavailable_bytes > 0 {
+            let bytes = ByteCount(self.unavailable_bytes);
+            return Some(format!("{bytes} has no live copy and cannot be read"));
+        }
+        let stalled = counted(self.stalled_containers, "container");
+        (self.stalled_containers > 0).then(|| format!("writes wait for a quorum in {stalled}"))
+    }
+
+    /// What the cluster cannot mend by itself, for people.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<String> {
+        let blocked = counted(self.blocked_containers, "container");
+        let reason = self.blocked_reason.as_ref()?;
+        Some(format!("{blocked} cannot meet its policy: {reason}"))
+    }
+}
+
+/// A disk in the cluster's status.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct NamedDiskHealth {
+    /// Its name.
+    pub name: String,
+    /// Its id.
+    pub id: u64,
+    /// The state of its copies.
+    #[serde(flatten)]
+    pub copies: DiskHealth,
+}
+
+/// The progress of one kind of background work.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Progress {
+    /// Why copies are being made.
+    pub kind: ActivityKind,
+    /// Containers that are not finished.
+    pub containers: u64,
+    /// Bytes that were copied.
+    pub done_bytes: u64,
+    /// Bytes that are still to be copied.
+    pub left_bytes: u64,
+    /// `done / (done + left)`, rounded down.
+    pub done_percent: u8,
+    /// The rate over the last few seconds.
+    pub bytes_per_second: u64,
+    /// The time left at that rate; `None` while nothing is copied.
+    pub seconds_left: Option<u64>,
+}
+
+impl From<&Activity> for Progress {
+    fn from(activity: &Activity) -> Self {
+        let (done, left) = (activity.done_bytes, activity.left_bytes);
+        let total = u128::from(done) + u128::from(left);
+        let percent = (u128::from(done) * 100).checked_div(total).unwrap_or(100);
+        let rate = activity.bytes_per_second;
+        Self {
+            kind: activity.kind,
+            containers: activity.containers,
+            done_bytes: done,
+            left_bytes: left,
+            done_percent: u8::try_from(percent).expect("at most 100"),
+            bytes_per_second: rate,
+            seconds_left: (rate > 0).then(|| left.div_ceil(rate)),
+        }
+    }
+}
