@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use hedgerow_env::{ContainerId, Sequence};
+use hedgerow_env::{ContainerId, Instant, Sequence};
 use hedgerow_protocol::{MapView, Placement};
 
 use crate::metacache::{KnownExtent, Metacache};
@@ -31,6 +31,8 @@ pub(crate) struct ContainerState {
     pub(crate) told_low_water: Sequence,
     /// The low-water mark when it was last walked for mostly dead blobs.
     pub(crate) walked: Option<Sequence>,
+    /// When a read last checked whether the placement should be looked up again.
+    pub(crate) placement_checked: Option<Instant>,
     /// Why it could not be placed, as last told in the log.
     waiting: Option<String>,
 }
@@ -47,6 +49,7 @@ impl Container {
                 sequences: Sequences::default(),
                 told_low_water: Sequence(1),
                 walked: None,
+                placement_checked: None,
                 waiting: None,
             }),
         }

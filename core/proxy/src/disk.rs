@@ -28,9 +28,11 @@ use tokio::sync::Notify;
 use crate::change::WriteRequest;
 use crate::commit::Committers;
 use crate::container::Container;
+use crate::hedge::HedgeDelay;
 use crate::inflight::{InflightOperations, Operation, OperationTag};
 use crate::lease::Lease;
 use crate::pieces::{Piece, pieces};
+use crate::policy::KnownPolicy;
 use crate::range_locks::Sharing;
 
 /// Pause between attempts that failed for reasons which pass.
@@ -91,7 +93,10 @@ pub(crate) struct Attachment {
     pub(crate) committers: Arc<Committers>,
     pub(crate) lease: Arc<Mutex<Lease>>,
     pub(crate) inflight: Arc<InflightOperations>,
+    /// As it was granted; [`Attachment::policy`] follows changes.
     pub(crate) record: DiskRecord,
+    pub(crate) policy: Mutex<KnownPolicy>,
+    pub(crate) hedge_delay: Mutex<HedgeDelay>,
     pub(crate) generation: Generation,
     pub(crate) writer: WriterId,
     size_bytes: AtomicU64,
@@ -143,6 +148,8 @@ impl VirtualDisk {
             lease,
             generation: grant.disk.generation,
             writer: grant.writer,
+            policy: Mutex::new(KnownPolicy::granted(grant.disk.policy.clone())),
+            hedge_delay: Mutex::default(),
             record: grant.disk,
             size_bytes,
             containers: Mutex::default(),

@@ -3,7 +3,8 @@
 //! Pure cores: `lease` (until when a cache may answer), `pieces` (cutting ranges), `unit` (encoding),
 //! `metacache` (which cached map entries may be used), `sequences` (names and low-water marks),
 //! `range_locks` (which changes wait for which), `ack_tracker` (when the acknowledgements of several members
-//! are enough), `suspects` (which copies are silently missing).
+//! are enough), `suspects` (which copies are silently missing), `nearest` (which member is asked first),
+//! `hedge` (when a read asks a second one).
 //! Drivers: [`Proxy`] (attach, renew, detach; changes that outlast an attachment) and [`VirtualDisk`]
 //! (read, write, zero). [`Volumes`] serves disks to gateways through the block port.
 //!
@@ -18,11 +19,14 @@ mod change;
 mod commit;
 mod container;
 mod disk;
+mod hedge;
 mod in_doubt;
 mod inflight;
 mod lease;
 mod metacache;
+mod nearest;
 mod pieces;
+mod policy;
 mod proxy;
 mod range_locks;
 mod read;

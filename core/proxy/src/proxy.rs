@@ -458,14 +458,15 @@ impl Proxy {
         }
     }
 
-    /// Tells shards the low-water marks of idle containers, apart from the lease: a silent shard
-    /// must not delay a renewal.
+    /// Tells shards the low-water marks of idle containers and follows policy changes, apart from
+    /// the lease: a silent shard must not delay a renewal.
     async fn tell_marks(&self) {
         while !self.with(|state| state.stopping) {
             self.0
                 .env
                 .sleep(Duration::from_millis(LEASE_RENEW_MS))
                 .await;
+            self.refresh_policies().await;
             for disk in self.attached() {
                 disk.tell_low_water().await;
             }

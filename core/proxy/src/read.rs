@@ -2,27 +2,30 @@
 //!
 //! Invariants: a cached look-up is used only if the lease still holds after it was made and before
 //! the answer is given; *missing* or damaged at one member sends the reader to another, and to a
-//! fresh look-up before anything is called lost.
+//! fresh look-up before anything is called lost; a slow member is not waited for alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::try_join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, NodeId, Phase, StoreId, event};
 use hedgerow_net::{CallOptions, Message, Peer, ServiceId};
 use hedgerow_protocol::{
-    Digest, HBlockRefusal, HBlockReply, HBlockRequest, MapTarget, Placement, PlacementMember,
-    SERVICE_HBLOCK, ShardReply, ShardRequest, decode, encode,
+    Digest, HBlockRefusal, HBlockReply, HBlockRequest, MapTarget, PlacementMember, SERVICE_HBLOCK,
+    ShardReply, ShardRequest, decode, encode,
 };
 
 use crate::container::{Container, known_extents};
 use crate::disk::{Attachment, BACKOFF_FIRST, IoError, READ_TIMEOUT};
+use crate::hedge::HedgeDelay;
 use crate::metacache::{FillToken, KnownExtent};
+use crate::nearest::Nearest;
 use crate::pieces::Piece;
 use crate::suspects::{Lacking, suspects};
 use crate::unit::decode_unit;
@@ -31,6 +34,11 @@ use crate::unit::decode_unit;
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// One member is given this long to answer a read.
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(800);
+/// Members asked for one blob at once: hedging at most doubles the load.
+const MEMBERS_AT_ONCE: usize = 2;
+/// A proxy that only reads from its cache hears of no new member. While a container has none in the
+/// proxy's site, its placement is looked up this often.
+const PLACEMENT_CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 /// A blob is reported as damaged when every member has denied having an intact copy for this long.
 /// A fault on the way, or a copy that is being moved, passes within it.
@@ -79,7 +87,10 @@ impl Attachment {
             if let Some(extents) = extents {
                 let lacking = Mutex::default();
                 let fetched = self.fetch(&container, &range, &extents, &lacking).await;
-                self.look_again(&container, &range, lacking.into_inner().expect("no panic"));
+                let lacking: Vec<Lacking> = lacking.into_inner().expect("no panic");
+                if !lacking.is_empty() || self.may_have_nearer_member(&container) {
+                    self.look_again(&container, &range, lacking);
+                }
                 match fetched {
                     Ok(bytes) => {
                         let kept = active(Mutant::LeaseUncheckedAfterRead);
@@ -151,15 +162,30 @@ impl Attachment {
         Ok(Some(extents))
     }
 
-    /// Members did not have what they were asked for: looks the range up again in the background,
-    /// and tells those that should have it. One range at a time; a later read finds the others.
+    /// True once a period while the known placement has no healthy member in this site.
+    fn may_have_nearer_member(&self, container: &Container) -> bool {
+        let now = self.env.now();
+        let is_due = container.with(|state| {
+            let checked = state.placement_checked.get_or_insert(now);
+            let is_due = now.since(*checked) >= PLACEMENT_CHECK_PERIOD;
+            if is_due {
+                *checked = now;
+            }
+            is_due
+        });
+        let placement = is_due.then(|| container.placement()).flatten();
+        placement.is_some_and(|placement| !self.nearest().has_local_member(&placement))
+    }
+
+    /// Looks the range and its placement up again in the background, and tells those of `lacking`
+    /// that should have their blob. One range at a time; a later read finds the others.
     fn look_again(
         self: &Arc<Self>,
         container: &Arc<Container>,
         range: &Range<u32>,
         lacking: Vec<Lacking>,
     ) {
-        if lacking.is_empty() || self.looking_again.swap(true, Ordering::SeqCst) {
+        if self.looking_again.swap(true, Ordering::SeqCst) {
             return;
         }
         let (shared, container) = (Arc::clone(self), Arc::clone(container));
@@ -235,44 +261,71 @@ impl Attachment {
     ) -> Result<Vec<((BlobName, u16), Bytes)>, FetchError> {
         let placement = container.with(|state| state.placements.get(&blob.container).cloned());
         let placement = placement.ok_or(FetchError::Unreachable)?;
+        let readers = self.nearest().readers(&placement, &want.missing);
+        let mut readers = readers.into_iter();
+        let mut asked = FuturesUnordered::new();
         let mut error = FetchError::NoIntactCopy(blob);
-        for (store, node) in self.readers(&placement, &want.missing) {
-            let Some(address) = self.groups.directory().address_of(node) else {
-                error = FetchError::Unreachable;
-                self.refresh_directory().await;
-                continue;
+        loop {
+            // Each turn follows a failed request, or one that has become slow.
+            let next = readers.next();
+            asked.extend(next.map(|member| self.read_from(member, blob, want)));
+            let answer = if asked.len() < MEMBERS_AT_ONCE && readers.len() > 0 {
+                let delay = self.hedge_delay().get();
+                match self.env.timeout(delay, asked.next()).await {
+                    Ok(answer) => answer,
+                    Err(_) => continue,
+                }
+            } else {
+                asked.next().await
             };
-            let peer = Peer::new(address, node);
-            match self.read_units(&peer, store, blob, &want.units).await {
-                Fetched::Units(units) => return Ok(units),
-                Fetched::Missing if !want.missing.contains(&store) => {
+            match answer.ok_or(error)? {
+                (_, Fetched::Units(units)) => return Ok(units),
+                (store, Fetched::Missing) if !want.missing.contains(&store) => {
                     let mut lacking = lacking.lock().expect("no panic under this lock");
                     lacking.push(Lacking { store, name: blob });
                 }
-                Fetched::Missing | Fetched::Damaged => {}
-                Fetched::Nothing => {
+                (_, Fetched::Missing | Fetched::Damaged) => {}
+                (store, Fetched::Nothing) => {
                     error = FetchError::Unreachable;
                     event!(self.env, Debug, "proxy", "{blob}: no answer from {store}");
                 }
             }
         }
-        Err(error)
     }
 
-    /// Members in the order to ask: those that have the blob first, the quickest first among them.
-    fn readers(
+    async fn read_from(
         &self,
-        placement: &Placement,
-        missing: &BTreeSet<StoreId>,
-    ) -> Vec<(StoreId, NodeId)> {
-        let own = self.rpc.identity().node;
-        in_order(&placement.members, missing, |node| {
-            if node == own {
-                0
-            } else {
-                1 + self.latency_class(node)
-            }
-        })
+        PlacementMember { store, node, .. }: PlacementMember,
+        blob: BlobName,
+        want: &Wanted,
+    ) -> (StoreId, Fetched) {
+        let Some(address) = self.groups.directory().address_of(node) else {
+            self.refresh_directory().await;
+            return (store, Fetched::Nothing);
+        };
+        let (peer, began) = (Peer::new(address, node), self.env.now());
+        let fetched = self.read_units(&peer, store, blob, &want.units).await;
+        if matches!(fetched, Fetched::Units(_)) {
+            self.hedge_delay().record(self.env.now().since(began));
+        }
+        (store, fetched)
+    }
+
+    fn hedge_delay(&self) -> MutexGuard<'_, HedgeDelay> {
+        self.hedge_delay.lock().expect("no panic under this lock")
+    }
+
+    /// Orders members by the present view of the cluster.
+    pub(crate) fn nearest(&self) -> Nearest<impl Fn(NodeId) -> u32> {
+        Nearest {
+            view: self.groups.directory().view(),
+            own: self.rpc.identity().node,
+            // Powers of two of 128 microseconds.
+            latency_class: |node| {
+                let micros = self.rpc.latency(&node).map_or(0, |rtt| rtt.as_micros());
+                u128::BITS - (micros / 128).leading_zeros()
+            },
+        }
     }
 
     async fn read_units(
@@ -445,50 +498,4 @@ pub(crate) fn unit_to_copy(units: &Units, blob: BlobName, unit: u16, mutant: Mut
     }
     let first = units.range((blob, 0)..(blob, unit)).next();
     first.map_or(unit, |((_, first), _)| *first)
-}
-
-/// Members in the order to ask: those that have the blob first, the quickest (by `class`) first
-/// among them. One that is known to lack it may have got it by now.
-fn in_order(
-    members: &[PlacementMember],
-    missing: &BTreeSet<StoreId>,
-    class: impl Fn(NodeId) -> u32,
-) -> Vec<(StoreId, NodeId)> {
-    let rank = |member: &PlacementMember| {
-        let PlacementMember { store, node, .. } = *member;
-        (missing.contains(&store), class(node), store, node)
-    };
-    let mut members: Vec<_> = members.iter().map(rank).collect();
-    members.sort_unstable();
-    members
-        .into_iter()
-        .map(|(_, _, store, node)| (store, node))
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use hedgerow_protocol::MemberState;
-
-    use super::*;
-
-    #[test]
-    fn the_quickest_that_has_the_blob_is_asked_first() {
-        let member = |number| PlacementMember {
-            store: StoreId(number),
-            node: NodeId(number),
-            state: MemberState::Active,
-        };
-        let members = [member(1), member(2), member(3), member(4)];
-        // The second is this node, the fourth is near, the others are far away.
-        let class = |node: NodeId| [9, 0, 9, 3][usize::try_from(node.0 - 1).unwrap()];
-        let order = |missing: &[u64]| -> Vec<u64> {
-            let missing = missing.iter().map(|number| StoreId(*number)).collect();
-            let order = in_order(&members, &missing, class);
-            order.into_iter().map(|(_, node)| node.0).collect()
-        };
-        assert_eq!(order(&[]), [2, 4, 1, 3]);
-        assert_eq!(order(&[2]), [4, 1, 3, 2]);
-        assert_eq!(order(&[2, 4, 1]), [3, 2, 4, 1]);
-    }
 }

@@ -99,7 +99,7 @@ impl Attachment {
             container.with(|state| state.walked = None);
             return Ok(());
         };
-        let packed = pack(&extents, &units, self.record.policy.compression);
+        let packed = pack(&extents, &units, self.policy().compression);
         self.move_to_new(&container, packed).await
     }
 

@@ -4,6 +4,7 @@
 mod changes;
 mod leases;
 mod reads;
+mod sites;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

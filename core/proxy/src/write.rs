@@ -112,7 +112,7 @@ impl Attachment {
         operation: &Operation,
     ) -> Result<(), IoError> {
         let container = self.container(piece.index);
-        let units = data.map(|data| encode_units(&data, self.record.policy.compression));
+        let units = data.map(|data| encode_units(&data, self.policy().compression));
         let range = piece.first_block..piece.first_block + piece.blocks;
         loop {
             self.ensure_fenced(&container).await?;
@@ -441,6 +441,7 @@ impl Attachment {
     /// The domain of each target under the disk's placement rule.
     fn domains(&self, targets: &[WriteTarget]) -> Vec<u16> {
         let topology = self.groups.directory().topology();
+        let rule = self.policy().placement;
         let mut names: Vec<(String, String)> = Vec::new();
         let domain = |target: &WriteTarget| {
             let node = topology
@@ -448,7 +449,7 @@ impl Attachment {
                 .iter()
                 .find(|node| node.node == target.member.node);
             let location = node.map(|node| node.location.clone()).unwrap_or_default();
-            let key = match self.record.policy.placement {
+            let key = match rule {
                 PlacementRule::Agnostic => (String::new(), String::new()),
                 PlacementRule::RackAware => (location.data_centre, location.rack),
                 PlacementRule::DataCentreAware => (location.data_centre, String::new()),
@@ -463,31 +464,15 @@ impl Attachment {
         targets.iter().map(domain).collect()
     }
 
-    /// Writable members, the quickest first; equals take turns.
+    /// Writable members, the best coordinator first.
     fn members_to_ask(&self, placement: &Placement, turn: Sequence) -> Vec<(StoreId, Peer)> {
         let directory = self.groups.directory();
-        let mut members: Vec<_> = placement
-            .writable()
-            .filter_map(|member| {
-                let address = directory.address_of(member.node)?;
-                let latency = self.latency_class(member.node);
-                Some((latency, member.store, Peer::new(address, member.node)))
-            })
-            .collect();
-        members.sort_by_key(|(latency, store, _)| (*latency, store.0 ^ turn.0.rotate_left(40)));
-        members
-            .into_iter()
-            .map(|(_, store, peer)| (store, peer))
-            .collect()
-    }
-
-    /// Round-trip time in powers of two of 128 microseconds: members of one class share the load.
-    pub(crate) fn latency_class(&self, node: hedgerow_env::NodeId) -> u32 {
-        let micros = self
-            .rpc
-            .latency(&node)
-            .map_or(0, |latency| latency.as_micros());
-        u128::BITS - (micros / 128).leading_zeros()
+        let with_peer = |member: PlacementMember| {
+            let address = directory.address_of(member.node)?;
+            Some((member.store, Peer::new(address, member.node)))
+        };
+        let members = self.nearest().coordinators(placement, turn);
+        members.into_iter().filter_map(with_peer).collect()
     }
 
     /// The placement of the container; made when there is none. None: not now.
@@ -502,7 +487,7 @@ impl Attachment {
         let request = ShardRequest::EnsurePlaced {
             container: container.id,
             generation: self.generation,
-            policy: self.record.policy.clone(),
+            policy: self.policy(),
         };
         match self.groups.shard(group, request, PLACE_TIMEOUT).await {
             Ok(ShardReply::Placed { placement }) => {
@@ -551,7 +536,7 @@ impl Attachment {
         let request = ShardRequest::Substitute {
             container: container.id,
             generation: self.generation,
-            policy: self.record.policy.clone(),
+            policy: self.policy(),
             epoch: placement.epoch,
             unavailable,
         };
@@ -703,7 +688,7 @@ impl Attachment {
         let placement = attempt.container.placement();
         let missing: Vec<StoreId> = placement
             .iter()
-            .flat_map(|placement| placement.writable())
+            .flat_map(|placement| &placement.members)
             .map(|member| member.store)
             .filter(|store| !acknowledged.contains(store))
             .collect();
