@@ -3,6 +3,8 @@
 //! An unknown key or a wrong value is refused with the file, the line, the key and the remedy, before
 //! anything is created. Does not: decide what is allowed beyond the syntax (`NodeConfig::check`).
 
+mod location;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -14,11 +16,13 @@ use hedgerow_net::VersionRange;
 use hedgerow_node::{
     Exports, GroupTiming, IscsiConfig, NbdConfig, NodeConfig, PoolConfig, StoreScale, check_address,
 };
-use hedgerow_protocol::{Location, Residence, Roles};
+use hedgerow_protocol::{Residence, Roles};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
+use self::location::LocationTable;
+use crate::snitch::Subject;
 #[cfg(feature = "testing")]
 use crate::testing::TestSection;
 
@@ -58,14 +62,6 @@ enum Role {
     Pages,
     Hblock,
     Proxy,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(deny_unknown_fields)]
-struct LocationTable {
-    data_centre: Option<Spanned<String>>,
-    rack: Option<Spanned<String>>,
-    fqdn: Option<Spanned<String>>,
 }
 
 #[derive(Deserialize)]
@@ -169,10 +165,18 @@ impl Places<'_> {
 pub(crate) fn read(path: &Path) -> anyhow::Result<NodeFile> {
     let text = std::fs::read_to_string(path)
         .with_context(|| format!("{}: cannot be read", path.display()))?;
-    parse(&text).with_context(|| format!("{}", path.display()))
+    let absolute = std::path::absolute(path)?;
+    let directory = absolute.parent().unwrap_or(&absolute);
+    parse_in(&text, directory).with_context(|| format!("{}", path.display()))
 }
 
+#[cfg(test)]
 fn parse(text: &str) -> anyhow::Result<NodeFile> {
+    parse_in(text, Path::new("/"))
+}
+
+/// `directory` holds the file: the paths of snitches are relative to it.
+fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile> {
     let file: File = toml::from_str(text)?;
     let mut places = Places {
         text,
@@ -192,13 +196,19 @@ fn parse(text: &str) -> anyhow::Result<NodeFile> {
             listen.clone()
         }
     };
+    let name = places.take("name", 0, file.name);
+    let subject = Subject {
+        name: &name,
+        address: &advertise,
+    };
+    let location = location::resolve(&mut places, file.location, subject, directory)?;
     let node = NodeConfig {
-        name: places.take("name", 0, file.name),
+        name,
         advertise,
         listen,
         seeds: seeds(&mut places, file.seeds),
         roles: roles(&mut places, file.roles),
-        location: location(&mut places, file.location)?,
+        location,
         pools: pools(&mut places, file.pool)?,
         iscsi: match file.iscsi {
             Some(table) => Some(iscsi(&mut places, table)?),
@@ -271,34 +281,6 @@ fn pools(places: &mut Places<'_>, tables: Vec<Pool>) -> anyhow::Result<Vec<PoolC
         });
     }
     Ok(pools)
-}
-
-fn location(places: &mut Places<'_>, table: LocationTable) -> anyhow::Result<Location> {
-    let LocationTable {
-        data_centre,
-        rack,
-        fqdn,
-    } = table;
-    if let Some(fqdn) = fqdn {
-        let fqdn = places.take("location.fqdn", 0, fqdn);
-        if data_centre.is_some() || rack.is_some() {
-            let problem = "give either fqdn, or data_centre and rack";
-            return Err(places.wrong("location.fqdn", 0, problem));
-        }
-        let location = hedgerow_node::location_of_name(&fqdn);
-        if location.rack.is_empty() || location.data_centre.is_empty() {
-            let problem = format!("{fqdn:?} is not node.rack.data-centre or longer");
-            return Err(places.wrong("location.fqdn", 0, &problem));
-        }
-        return Ok(location);
-    }
-    let mut given = |key, value: Option<Spanned<String>>, default: &str| {
-        value.map_or_else(|| default.into(), |value| places.take(key, 0, value))
-    };
-    Ok(Location {
-        data_centre: given("location.data_centre", data_centre, "dc-1"),
-        rack: given("location.rack", rack, "rack-1"),
-    })
 }
 
 fn iscsi(places: &mut Places<'_>, table: Iscsi) -> anyhow::Result<IscsiConfig> {

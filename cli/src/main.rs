@@ -23,6 +23,7 @@ mod progress;
 mod reference;
 mod render;
 mod shard;
+mod snitch;
 mod status;
 #[cfg(feature = "testing")]
 mod testing;
