@@ -40,6 +40,13 @@ pub(crate) fn location(data_centre: &str, rack: &str) -> Result<Location, String
                 text::quoted(name)
             ));
         }
+        // It would look like the usual spelling, and yet be another failure domain.
+        if name.contains(|letter| ('\u{300}'..='\u{36f}').contains(&letter)) {
+            return Err(format!(
+                "{what} {} has a combining accent: write the accented letter as one character",
+                text::quoted(name)
+            ));
+        }
     }
     Ok(Location {
         data_centre: data_centre.into(),

@@ -41,6 +41,8 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 struct Entries {
     names: BTreeMap<String, Location>,
     ranges: RangeTable,
+    /// The first spelling of each data centre, and of each rack in it, by their lower case.
+    spellings: BTreeMap<String, String>,
 }
 
 impl Entries {
@@ -76,6 +78,8 @@ impl Entries {
             Some(_) => return Err(format!("the columns must be in this order: {COLUMNS}")),
         }
         let location = location(data_centre, rack)?;
+        self.check_spelling(data_centre.clone())?;
+        self.check_spelling(format!("{data_centre}/{rack}"))?;
         let is_consistent = if is_range(node) {
             self.ranges.insert(node.parse()?, location)
         } else {
@@ -85,6 +89,17 @@ impl Entries {
         if !is_consistent {
             let node = quoted(node);
             return Err(format!("an earlier line gives {node} another location"));
+        }
+        Ok(())
+    }
+
+    /// Two spellings of one name would count as two failure domains.
+    fn check_spelling(&mut self, name: String) -> Result<(), String> {
+        let first = self.spellings.entry(name.to_lowercase());
+        let first = first.or_insert_with(|| name.clone());
+        if *first != name {
+            let (first, name) = (quoted(first), quoted(&name));
+            return Err(format!("an earlier line spells {name} as {first}"));
         }
         Ok(())
     }
@@ -195,6 +210,9 @@ mod tests {
             (b"10.1.*.* ams r1", "such as 10.1.0.0/16"),
             (b"fd00::/200 ams r1", "not an IP address"),
             (b"A ams r2", "an earlier line"),
+            (b"b AMS r2", "spells \"AMS\" as \"ams\""),
+            (b"b ams R1", "spells \"ams/R1\" as"),
+            (b"b zu\xcc\x88rich r1", "combining accent"),
             (b"node rack dc", "in this order"),
         ] {
             let bytes = [b"a ams r1\r\n\r\n", line].concat();
