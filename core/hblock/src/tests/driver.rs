@@ -715,3 +715,23 @@ async fn a_full_listing_asks_after_every_name_that_is_held() {
         })
         .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_far_site_delays_no_write_even_when_its_backlog_is_full() {
+    let config = HBlockConfig {
+        write_bytes: 2 << 10,
+        late_bytes: 2 << 10,
+        ..HBlockConfig::default()
+    };
+    let cluster = Cluster::start_with(3, config).await;
+    let far = Duration::from_millis(500);
+    cluster.store(2).set_append_time(Duration::from_millis(4));
+    cluster.store(3).set_append_time(far);
+    let begun = cluster.env.now();
+    for sequence in 1..=20 {
+        let reply = cluster.write(blob(sequence, 1), 1, vec![0, 1, 2]).await;
+        assert_eq!(written(reply), [1, 2]);
+    }
+    let took = cluster.env.now().since(begun);
+    assert!(took < far, "all of them took {took:?}");
+}
