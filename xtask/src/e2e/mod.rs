@@ -8,6 +8,8 @@ mod chap;
 pub(crate) mod cluster;
 mod dev;
 pub(crate) mod image;
+mod lifecycle;
+pub(crate) mod load;
 mod loop_disk;
 mod nbd;
 mod nodes;
@@ -55,6 +57,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "nodes",
         claim: "a copy goes on while a node of three is killed, and the node catches up",
         tell: nodes::tell,
+    },
+    Scenario {
+        name: "lifecycle",
+        claim: "every node is replaced, the cluster grows and shrinks, and no client sees an error",
+        tell: lifecycle::tell,
     },
     Scenario {
         name: "process",

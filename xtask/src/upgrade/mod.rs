@@ -6,7 +6,6 @@
 pub(crate) mod cli;
 pub(crate) mod fixture;
 pub(crate) mod identity;
-mod load;
 mod release;
 mod rolling;
 

@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::cli::Cli;
-use super::load::{Load, REGION_BYTES};
 use super::{identity, release};
 use crate::e2e::cluster::{self, Node, free_ports};
 use crate::e2e::image::noise;
+use crate::e2e::load::{Load, REGION_BYTES};
 use crate::e2e::{qemu, step};
 
 /// Each node's disk, with its options.

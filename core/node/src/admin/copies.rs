@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hedgerow_env::GroupId;
-use hedgerow_protocol::{ClusterView, ReplicationReport};
+use hedgerow_protocol::{ClusterView, ReplicationReport, RootAnswer, RootQuery};
 
 use crate::admin::AdminService;
 
@@ -25,16 +25,28 @@ pub(super) struct Copies {
 impl AdminService {
     /// Asks every shard for a report that goes by `view`.
     pub(super) async fn copies(&self, view: &ClusterView) -> Copies {
-        let shards = self.groups.directory().shards();
-        let ask = |group: &GroupId| self.groups.replication(*group, view, REPORT_TIMEOUT);
-        let reports = join_all(shards.iter().map(ask)).await;
+        let directory = self.groups.directory();
         let mut copies = Copies::default();
-        for (group, report) in shards.into_iter().zip(reports) {
+        let asked = directory.shards();
+        self.add_reports(&mut copies, &asked, view).await;
+        // A shard leaves out what a split has handed to a new one, which a newer table shows.
+        let table = self.groups.root_query(RootQuery::Table, REPORT_TIMEOUT);
+        if let Ok(RootAnswer::Table(table)) = table.await {
+            directory.learn_table(table);
+        }
+        let mut new = directory.shards();
+        new.retain(|group| !asked.contains(group));
+        self.add_reports(&mut copies, &new, view).await;
+        copies
+    }
+
+    async fn add_reports(&self, copies: &mut Copies, shards: &[GroupId], view: &ClusterView) {
+        let ask = |group: &GroupId| self.groups.replication(*group, view, REPORT_TIMEOUT);
+        for (group, report) in shards.iter().zip(join_all(shards.iter().map(ask)).await) {
             match report {
                 Ok(report) => copies.sum.add(report),
-                Err(_) => copies.unreported.push(group),
+                Err(_) => copies.unreported.push(*group),
             }
         }
-        copies
     }
 }

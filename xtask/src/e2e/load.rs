@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 
-use crate::e2e::image::noise;
+use super::image::noise;
 use crate::run::Background;
 
 /// The load works on the first bytes of its disk.
-pub(super) const REGION_BYTES: usize = 8 << 20;
+pub(crate) const REGION_BYTES: usize = 8 << 20;
 const BLOCK_BYTES: usize = 4096;
 const BLOCKS: usize = REGION_BYTES / BLOCK_BYTES;
 /// Blocks of one operation: enough for a blob of several units.
@@ -29,7 +29,7 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// A running load. Dropping it stops it.
-pub(super) struct Load {
+pub(crate) struct Load {
     url: String,
     shared: Arc<Shared>,
     thread: Option<JoinHandle<anyhow::Result<Outcome>>>,
@@ -43,17 +43,17 @@ struct Shared {
 }
 
 /// What a load without errors leaves.
-pub(super) struct Outcome {
+pub(crate) struct Outcome {
     /// What the region must contain now.
-    pub(super) contents: Vec<u8>,
-    pub(super) operations: u64,
+    pub(crate) contents: Vec<u8>,
+    pub(crate) operations: u64,
     /// The duration of the slowest operation.
-    pub(super) longest: Duration,
+    pub(crate) longest: Duration,
 }
 
 impl Load {
     /// Starts on the disk at `url`, whose region must be all zeros.
-    pub(super) fn start(url: &str, seed: u64) -> anyhow::Result<Self> {
+    pub(crate) fn start(url: &str, seed: u64) -> anyhow::Result<Self> {
         let mut command = Command::new("qemu-io");
         let qemu = Background::start_talking("qemu-io", command.args(["-f", "raw", url]))?;
         let shared = Arc::new(Shared::default());
@@ -66,7 +66,7 @@ impl Load {
     }
 
     /// Waits until `count` more operations have succeeded.
-    pub(super) fn advance(&mut self, count: u64) -> anyhow::Result<()> {
+    pub(crate) fn advance(&mut self, count: u64) -> anyhow::Result<()> {
         let goal = self.shared.operations.load(Relaxed) + count;
         while self.shared.operations.load(Relaxed) < goal {
             if self.thread.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -79,12 +79,12 @@ impl Load {
     }
 
     /// Holds back further operations, or lets them go on. The connection stays.
-    pub(super) fn set_paused(&self, paused: bool) {
+    pub(crate) fn set_paused(&self, paused: bool) {
         self.shared.paused.store(paused, Relaxed);
     }
 
     /// Stops after the operation in flight.
-    pub(super) fn finish(&mut self) -> anyhow::Result<Outcome> {
+    pub(crate) fn finish(&mut self) -> anyhow::Result<Outcome> {
         self.shared.stop.store(true, Relaxed);
         let thread = self.thread.take().context("the load was stopped before")?;
         let outcome = thread.join().map_err(|_| anyhow!("the load panicked"))?;
