@@ -21,6 +21,8 @@ use tokio::runtime::Handle;
 
 /// Exit code of a node that stopped itself (EX_SOFTWARE).
 pub(crate) const EXIT_HALTED: i32 = 70;
+/// Exit code of a node that was removed from its cluster (EX_CONFIG): a restart does not help.
+const EXIT_REMOVED: i32 = 78;
 
 /// How much is logged.
 #[derive(Debug, Clone, Copy)]
@@ -195,7 +197,10 @@ impl Tasks for TokioTasks {
         // Not `eprintln!`, which panics when the terminal is gone.
         let line = format!("{}: stopped itself: {reason}\n", self.name);
         drop(std::io::stderr().write_all(line.as_bytes()));
-        std::process::exit(EXIT_HALTED);
+        std::process::exit(match reason {
+            HaltReason::Removed(_) => EXIT_REMOVED,
+            _ => EXIT_HALTED,
+        });
     }
 }
 

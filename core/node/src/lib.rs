@@ -13,6 +13,7 @@ mod error;
 mod gateways;
 mod node;
 mod refresh;
+mod removal;
 mod reserve;
 mod roles;
 mod rollback;

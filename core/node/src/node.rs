@@ -25,6 +25,7 @@ use crate::config::NodeConfig;
 use crate::error::{self, NodeError, RolesError};
 use crate::gateways;
 use crate::refresh;
+use crate::removal;
 use crate::reserve;
 use crate::roles::{PAGES_DIRECTORY, Running};
 use crate::rollback::exchange;
@@ -193,6 +194,9 @@ impl Node {
             Arc::clone(&inner.running),
         );
         inner.env.spawn("replicas", replicas);
+        let directory = Arc::clone(inner.groups.directory());
+        let removal = removal::halt_when_removed(inner.env.clone(), directory, inner.own.node);
+        inner.env.spawn("removal", removal);
     }
 
     async fn main(&self, mut recoveries: Vec<Recovery>) -> Result<(), RolesError> {
@@ -231,8 +235,10 @@ impl Node {
                 .await;
             inner.stores.forget_value(bootstrap::FOUNDING_KEY).await?;
         }
-        let start = inner.stores.system().session();
-        inner.running.join(&inner.own, start).await;
+        if let Err(reason) = inner.running.join(&inner.own, &inner.stores).await {
+            inner.env.halt(reason);
+            return Ok(());
+        }
         let admin = inner
             .running
             .start_data(&inner.config, &inner.stores, pools)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hedgerow_disk::Recovery;
-use hedgerow_env::{ClusterId, Env, GroupId, StoreId, VirtualDiskId, event};
+use hedgerow_env::{ClusterId, Env, GroupId, HaltReason, StoreId, VirtualDiskId, event};
 use hedgerow_hblock::{DiskStore, HBlock, StorePromises};
 use hedgerow_net::{GroupClient, Rpc, ServiceId};
 use hedgerow_pages::drivers::Drivers;
@@ -26,6 +26,7 @@ use crate::admin::resize::Clearing;
 use crate::config::NodeConfig;
 use crate::error::RolesError;
 use crate::gateways::{self, Gateway};
+use crate::removal;
 use crate::stores::Stores;
 
 /// One try of a command to the root while the cluster forms.
@@ -197,8 +198,9 @@ impl Running {
     }
 
     /// Tells the root that this node is here, in this start of its system store, under which address
-    /// and with which stores.
-    pub(crate) async fn join(&self, own: &NodeRecord, start: u64) {
+    /// and with which stores. The error is why it can never join.
+    pub(crate) async fn join(&self, own: &NodeRecord, stores: &Stores) -> Result<(), HaltReason> {
+        let start = stores.system().session();
         loop {
             let command = RootCommand::JoinAtStart {
                 record: own.clone(),
@@ -206,9 +208,12 @@ impl Running {
             };
             match self.groups.root_command(command, BOOTSTRAP_TIMEOUT).await {
                 Ok(RootOutcome::Refused(refusal)) => {
+                    if let Some(reason) = removal::halt_reason(&refusal, stores) {
+                        return Err(reason);
+                    }
                     event!(self.env, Info, "node", "joining: {refusal}");
                 }
-                Ok(_) => return,
+                Ok(_) => return Ok(()),
                 Err(error) => event!(self.env, Info, "node", "joining: {error}"),
             }
             self.env.sleep(FORMING_PAUSE).await;

@@ -164,6 +164,36 @@ pub enum AdminRequest {
     },
     /// As [`AdminRequest::ReportCluster`], with the state of the copies. Since protocol version 5.
     ReportHealth,
+    /// The settings of the cluster.
+    ReportSettings,
+    /// Replace the settings, unless they have changed since the requester read them.
+    SetSettings {
+        /// The revision that the requester saw.
+        revision: u64,
+        /// The new settings.
+        settings: crate::Settings,
+    },
+    /// One node, also if it was removed.
+    ReportNode {
+        /// Its name or id.
+        node: String,
+    },
+    /// Hold the rebuild of a node off, or end that.
+    SetMaintenance {
+        /// Its name or id.
+        node: String,
+        /// For how long; `None` ends the maintenance.
+        duration_ms: Option<u64>,
+        /// Also if stopping the node would lose a quorum or the last live copy.
+        force: bool,
+    },
+    /// Remove a drained or dead node for ever. Idempotent.
+    RemoveNode {
+        /// Its name or id.
+        node: String,
+        /// Only check that it could be removed.
+        check_only: bool,
+    },
 }
 
 impl AdminRequest {
@@ -195,6 +225,11 @@ impl AdminRequest {
             | Self::Finalise { .. } => 4,
             Self::SetPolicy(_) | Self::CreateDiskInDataCentres { .. } => 5,
             Self::ReportHealth => 5,
+            Self::ReportSettings
+            | Self::SetSettings { .. }
+            | Self::ReportNode { .. }
+            | Self::SetMaintenance { .. }
+            | Self::RemoveNode { .. } => 5,
         }
     }
 
@@ -209,6 +244,12 @@ impl AdminRequest {
                 | Self::StatusInFull
                 | Self::ListShards
                 | Self::ShowSplit
+                | Self::ReportSettings
+                | Self::ReportNode { .. }
+                | Self::RemoveNode {
+                    check_only: true,
+                    ..
+                }
                 | Self::ReportDisk { .. }
                 | Self::ReportDisks
                 | Self::ReportCluster
@@ -353,6 +394,15 @@ pub enum AdminReply {
     LevelReport(LevelReport),
     /// To `ReportHealth`.
     HealthReport(Box<crate::HealthReport>),
+    /// To `ReportSettings` and `SetSettings`.
+    Settings {
+        /// The settings and their revision.
+        row: crate::SettingsRow,
+        /// The cluster's feature level.
+        feature_level: u16,
+    },
+    /// To `ReportNode`, `SetMaintenance` and `RemoveNode`.
+    Node(Box<crate::NodeReport>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

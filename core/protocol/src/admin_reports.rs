@@ -36,6 +36,7 @@ impl From<&RootRefusal> for RefusalKind {
             RootRefusal::NameTaken { .. } => Self::EXISTS,
             RootRefusal::Held { .. }
             | RootRefusal::Cutting { .. }
+            | RootRefusal::SettingsChanged { .. }
             | RootRefusal::SplitUnderWay { .. } => Self::IN_USE,
             RootRefusal::Invalid { .. } => Self::INVALID,
             RootRefusal::Protected { .. } => Self::PROTECTED,

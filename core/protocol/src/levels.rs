@@ -61,6 +61,10 @@ impl RootCommand {
             | Self::ReportClients(_)
             | Self::AdmitClients { .. } => LEVEL_DISK_OPTIONS,
             Self::SetPolicy(_) => LEVEL_HEALING,
+            Self::SetSettings { .. }
+            | Self::SetMaintenance { .. }
+            | Self::RemoveNode { .. }
+            | Self::ReportDrains(_) => LEVEL_HEALING,
         }
     }
 }

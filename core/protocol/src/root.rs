@@ -304,6 +304,32 @@ pub enum RootCommand {
     },
     /// Changes a disk's policy, description or data centres. The shards then move its data.
     SetPolicy(crate::SetPolicy),
+    /// Replaces the settings by compare-and-set; a retry is answered as the first attempt was.
+    SetSettings {
+        /// The revision that the requester saw.
+        revision: u64,
+        /// The new settings.
+        settings: crate::Settings,
+    },
+    /// Begins or ends the maintenance of a node, unless the view has changed since it was checked.
+    SetMaintenance {
+        /// The node.
+        node: NodeId,
+        /// The view that the requester checked.
+        seen: crate::ViewIndex,
+        /// How long it lasts; `None` ends it.
+        duration_ms: Option<u64>,
+    },
+    /// Replaces a drained or dead node by its tombstone, unless the view has changed since it was
+    /// checked. Done if the tombstone is there.
+    RemoveNode {
+        /// The node.
+        node: NodeId,
+        /// The view that the requester checked.
+        seen: crate::ViewIndex,
+    },
+    /// Records how far nodes have drained, unless the topology or the table has changed since.
+    ReportDrains(crate::DrainReport),
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -422,6 +448,26 @@ pub enum RootRefusal {
     OptionsChanged {
         /// Their present revision.
         revision: u64,
+    },
+    /// Read the settings again.
+    #[error("the settings were changed meanwhile: they are at revision {revision}")]
+    SettingsChanged {
+        /// Their present revision.
+        revision: u64,
+    },
+    /// Never to be retried: stop the node.
+    #[error("node {name} was removed from the cluster")]
+    NodeRemoved {
+        /// The name that it had.
+        name: String,
+    },
+    /// Join without that store.
+    #[error("store {store} was removed from the cluster with node {name}")]
+    StoreRemoved {
+        /// The store.
+        store: StoreId,
+        /// The name of the node that had it.
+        name: String,
     },
 }
 

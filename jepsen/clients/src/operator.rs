@@ -101,8 +101,12 @@ impl Operator {
     /// # Errors
     /// Why not.
     pub async fn set_draining(&self, name: &str, draining: bool) -> Result<(), String> {
+        // A wiped node shares its name with its predecessor, which is down.
+        let nodes = self.nodes().await.unwrap_or_default();
+        let mut present = nodes.iter().filter(|node| node.state != NodeState::Down);
+        let id = present.find(|node| node.name == name).map(|node| node.node);
         let request = AdminRequest::SetDraining {
-            node: name.to_owned(),
+            node: id.map_or_else(|| name.to_owned(), |id| format!("{:016x}", id.0)),
             draining,
         };
         let answer = self.ask(&request, |reply| match reply {

@@ -7,10 +7,13 @@ mod copies;
 mod disks;
 pub(crate) mod drain;
 pub(crate) mod endpoint;
+mod lifecycle;
+mod naming;
 mod policy;
 pub(crate) mod pools;
 mod report;
 pub(crate) mod resize;
+mod settings;
 pub(crate) mod split;
 pub(crate) mod status;
 mod upgrade;
@@ -219,6 +222,26 @@ impl AdminService {
             AdminRequest::ReportLevels => Ok(AdminReply::LevelReport(self.levels().await?)),
             AdminRequest::Finalise { level, ignore_down } => {
                 self.finalise(level, ignore_down).await
+            }
+            newer => self.answer_lifecycle(newer).await,
+        }
+    }
+
+    /// The requests on settings and on the life of a node.
+    async fn answer_lifecycle(&self, request: AdminRequest) -> Result<AdminReply, AdminError> {
+        match request {
+            AdminRequest::ReportSettings => self.report_settings().await,
+            AdminRequest::SetSettings { revision, settings } => {
+                self.set_settings(revision, settings).await
+            }
+            AdminRequest::ReportNode { node } => self.report_node(&node).await,
+            AdminRequest::SetMaintenance {
+                node,
+                duration_ms,
+                force,
+            } => self.set_maintenance(&node, duration_ms, force).await,
+            AdminRequest::RemoveNode { node, check_only } => {
+                self.remove_node(&node, check_only).await
             }
             _ => Err(AdminError::invalid("WithErrorCodes cannot be nested")),
         }

@@ -1,312 +1,254 @@
-//! Draining, as far as data goes: members on nodes that an operator drains get substitutes, one
-//! container after the other, and the operator is told how many are left.
+//! The progress of drains: the root's leader reads the shards' reports and the table, and records
+//! what is left on each draining node.
 //!
-//! Invariants: what a walk asks for is conditional on the epoch that it saw, and the shard checks it
-//! again; a member leaves only when every live blob is on enough others (`shard/work.rs` sees to
-//! that, as for any substituted member); one walk asks a bounded number of shards at once.
-//!
-//! Does not: move replicas of groups. A drained node goes on with those that it has.
+//! Invariants: a node is *drained* only if every shard has reported that no placement names it, no
+//! group names it, and no split was under way; that is withdrawn as soon as one names it again.
+//! Does not: move anything. The leader of each group moves its own data and replicas.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+use futures_util::future::join_all;
+use hedgerow_env::{Instant, event};
+use hedgerow_protocol::{
+    ClusterView, DRAINED_REASON, DrainProgress, DrainReport, GroupRecord, Liveness, NodeRecord,
+    NodeState, ReplicationReport, Roles, RootAnswer, RootCommand, RootQuery, ShardTable,
+    SplitRecord,
+};
 
 use super::Drivers;
 use super::health::without_silence;
 use crate::GroupReplica;
-use futures_util::future::join_all;
-use hedgerow_env::{ContainerId, ContainerIndex, Instant, NodeId, PlacementEpoch, StoreId, event};
-use hedgerow_protocol::{
-    DiskRecord, NodeRecord, NodeState, Placement, ROOT_GROUP, RootAnswer, RootCommand, RootQuery,
-    ShardRefusal, ShardReply, ShardRequest,
-};
+use crate::root::absence::{self, Holdings, counted, is_member};
 
-/// One question to a shard; a container of which nothing was heard counts as not drained.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two walks when all that drain are empty.
-const EMPTY_PAUSE: Duration = Duration::from_secs(10);
-/// Containers asked for at once, so that other duties of the shards have their turn.
-const AT_ONCE: usize = 32;
+/// A shard's leader must learn of the topology and finish a walk before it reports.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Between two rounds while every draining node is drained: little is ever placed on one.
+const DRAINED_PAUSE: Duration = Duration::from_secs(10);
+/// Between two changes of mere progress: each makes every node fetch the topology.
+const PROGRESS_PAUSE: Duration = Duration::from_secs(3);
+/// Shards asked at once, so that their reports do not crowd out other replies.
+const SHARDS_AT_ONCE: usize = 64;
+/// A group gives up a voter without a successor only if this many stay.
+const VOTERS_KEPT_MIN: usize = 3;
 
-/// What a walk over every container found, by draining node.
+/// What one round goes by.
+struct Survey {
+    view: ClusterView,
+    table: ShardTable,
+    split: Option<SplitRecord>,
+    /// Of the shards that answered.
+    reports: Vec<ReplicationReport>,
+}
+
+/// What is left on one draining node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Left {
-    /// Containers that the node is still a member of.
-    containers: u64,
-    /// Of those, how many no other node can take now.
-    stuck: u64,
-    /// Containers whose shard did not answer.
-    unheard: u64,
+struct Left {
+    holdings: Holdings,
+    /// Groups that it is a member of.
+    replicas: u64,
+    /// Those in which no other node can take its place.
+    blocked_replicas: u64,
+    /// Shards that did not report.
+    silent_shards: u64,
+    is_splitting: bool,
 }
 
 impl Left {
-    /// For the operator.
+    /// The reason of the node, for people.
     fn text(self) -> String {
-        let Self {
-            containers,
-            stuck,
-            unheard,
-        } = self;
-        if unheard > 0 {
-            return format!("{containers} containers left, {unheard} could not be asked for");
+        let containers = self.holdings.containers;
+        let mut parts = Vec::new();
+        if containers > 0 {
+            let left = format!("{} left", counted(containers, "container"));
+            parts.push(match self.holdings.blocked_containers {
+                0 => left,
+                blocked => format!("{left}, {blocked} {} another node", need(blocked)),
+            });
         }
-        match (containers, stuck) {
-            (0, _) => DRAINED.to_owned(),
-            (_, 0) => format!("{containers} containers left"),
-            _ => format!("{containers} containers left, {stuck} need another node"),
+        if self.silent_shards > 0 {
+            let shards = counted(self.silent_shards, "shard");
+            parts.push(format!("no report from {shards}"));
+        } else if containers == 0 && self.is_splitting {
+            parts.push("waiting for a shard split to end".to_owned());
+        } else if containers == 0 && self.replicas == 0 {
+            return DRAINED_REASON.to_owned();
+        } else if containers == 0 {
+            parts.push("holds no data".to_owned());
         }
+        let replicas = counted(self.replicas, "metadata replica");
+        let blocked = self.blocked_replicas;
+        let lacking = format!("{} another node with role pages", need(blocked));
+        match self.replicas {
+            0 => {}
+            all if all == blocked => parts.push(format!("{replicas} {lacking}")),
+            _ if blocked == 0 => parts.push(format!("{replicas} left")),
+            _ => parts.push(format!("{replicas} left, {blocked} {lacking}")),
+        }
+        parts.join("; ")
     }
 }
 
-/// The reason of a draining node that holds nothing any more.
-const DRAINED: &str = "drained: holds no data";
+fn need(count: u64) -> &'static str {
+    if count == 1 { "needs" } else { "need" }
+}
 
-/// What was heard of one container.
-enum Heard {
-    /// These nodes are among its members; whether no substitute could be had.
-    Members(Vec<NodeId>, bool),
-    Nothing,
+fn draining(view: &ClusterView) -> impl Iterator<Item = &NodeRecord> {
+    let nodes = view.topology.nodes.iter();
+    nodes.filter(|node| node.state == NodeState::Draining)
+}
+
+/// Below feature level 3 only the reason says so.
+fn is_drained(view: &ClusterView, record: &NodeRecord) -> bool {
+    let status = view.state.node(record.node);
+    without_silence(&record.reason) == DRAINED_REASON
+        && (!view.state.can_heal() || status.is_some_and(|status| status.drained))
+}
+
+impl Survey {
+    fn left(&self, record: &NodeRecord) -> Left {
+        let mut groups = absence::groups(&self.table, self.split.as_ref());
+        groups.retain(|group| is_member(group, record.node));
+        let blocked = groups.iter().filter(|group| self.is_blocked(group));
+        let count = |count: usize| u64::try_from(count).expect("usize fits 64 bits");
+        Left {
+            holdings: Holdings::of(&self.view, record, &self.reports),
+            replicas: count(groups.len()),
+            blocked_replicas: count(blocked.count()),
+            silent_shards: count(self.table.distinct().len() - self.reports.len()),
+            is_splitting: self.split.is_some(),
+        }
+    }
+
+    /// Whether a draining member of `group` has to wait for another node.
+    fn is_blocked(&self, group: &GroupRecord) -> bool {
+        let usable = self.view.topology.nodes.iter().filter(|node| {
+            node.roles.contains(Roles::PAGES)
+                && node.state == NodeState::Up
+                && self.view.liveness_of(node) == Liveness::Up
+        });
+        let (staying, spare): (Vec<_>, Vec<_>) =
+            usable.partition(|node| is_member(group, node.node));
+        spare.is_empty() && staying.len() < VOTERS_KEPT_MIN
+    }
+
+    /// What the root is to record. Changes of mere progress are left out unless `with_progress`.
+    fn changes(&self, with_progress: bool) -> Vec<DrainProgress> {
+        let changed = draining(&self.view).filter_map(|record| {
+            let left = self.left(record);
+            let is_named = left.holdings.containers > 0 || left.replicas > 0;
+            let was_drained = is_drained(&self.view, record);
+            // A silent shard or a split is no evidence that anything came back.
+            if was_drained && !is_named {
+                return None;
+            }
+            let reason = left.text();
+            let drained = reason == DRAINED_REASON;
+            let has_moved = with_progress && reason != without_silence(&record.reason);
+            (drained != was_drained || has_moved).then_some(DrainProgress {
+                node: record.node,
+                drained,
+                reason,
+            })
+        });
+        changed.collect()
+    }
+
+    fn commands(&self, nodes: Vec<DrainProgress>) -> Vec<RootCommand> {
+        if self.view.state.can_heal() {
+            return vec![RootCommand::ReportDrains(DrainReport {
+                topology_index: self.view.topology.index,
+                epoch: self.table.epoch,
+                nodes,
+            })];
+        }
+        let tell = |DrainProgress { node, reason, .. }| RootCommand::TellDraining { node, reason };
+        nodes.into_iter().map(tell).collect()
+    }
 }
 
 impl Drivers {
     /// The rounds of the root's leader.
     pub(super) async fn draining(self) {
-        let mut rests_until = Instant::default();
+        let (mut rests_until, mut progress_due) = (Instant::default(), Instant::default());
         loop {
             self.env.sleep(self.config.round).await;
-            let Some((replica, _)) = self.leading(ROOT_GROUP) else {
+            let Some((replica, _)) = self.leading_root() else {
                 continue;
             };
-            let Some(RootAnswer::Topology(topology)) =
-                self.root_answer(&replica, RootQuery::Topology).await
-            else {
+            let answer = self.root_answer(&replica, RootQuery::ClusterState).await;
+            let Some(RootAnswer::ClusterState(topology, state)) = answer else {
                 continue;
             };
-            let nodes = topology.nodes.into_iter();
-            let is_draining = |node: &NodeRecord| node.state == NodeState::Draining;
-            let draining: Vec<_> = nodes.filter(is_draining).collect();
-            if draining.is_empty() {
+            let view = ClusterView {
+                topology: Arc::new(topology),
+                state: state.into(),
+            };
+            let is_idle = draining(&view).all(|record| is_drained(&view, record));
+            if draining(&view).next().is_none() || (is_idle && self.env.now() < rests_until) {
                 continue;
             }
-            // Next to nothing is placed on a node that drains: what is empty mostly stays so.
-            if is_idle(&draining) && self.env.now() < rests_until {
+            let Some(survey) = self.survey_drains(&replica, view).await else {
+                continue;
+            };
+            let now = self.env.now();
+            rests_until = now + DRAINED_PAUSE;
+            let changes = survey.changes(now >= progress_due);
+            if changes.is_empty() {
                 continue;
             }
-            if let Some(RootAnswer::Disks(disks)) =
-                self.root_answer(&replica, RootQuery::Disks).await
-            {
-                self.drain(&replica, &draining, &disks).await;
+            progress_due = now + PROGRESS_PAUSE;
+            for DrainProgress { node, reason, .. } in &changes {
+                event!(self.env, Info, "pages", "draining {node}: {reason}");
             }
-            rests_until = self.env.now() + EMPTY_PAUSE;
+            self.propose_root(survey.commands(changes)).await;
         }
     }
 
-    /// Whether all of `draining` still drain.
-    async fn still_drain(&self, replica: &Arc<dyn GroupReplica>, draining: &[NodeRecord]) -> bool {
-        let answer = self.root_answer(replica, RootQuery::Topology).await;
-        let Some(RootAnswer::Topology(topology)) = answer else {
-            return false;
-        };
-        let drains = |one: &NodeRecord| {
-            let mut nodes = topology.nodes.iter();
-            nodes.any(|node| node.node == one.node && node.state == NodeState::Draining)
-        };
-        draining.iter().all(drains)
-    }
-
-    /// One walk over every container; it ends early when an operator takes a drain back.
-    async fn drain(
+    /// The table and the split that is under way.
+    async fn table_and_split(
         &self,
         replica: &Arc<dyn GroupReplica>,
-        draining: &[NodeRecord],
-        disks: &[DiskRecord],
-    ) {
-        let mut left: BTreeMap<NodeId, Left> = draining
-            .iter()
-            .map(|node| (node.node, Left::default()))
-            .collect();
-        for disk in disks {
-            for some in in_steps(containers(disk)) {
-                if !self.still_drain(replica, draining).await {
-                    return;
-                }
-                let asked = some
-                    .iter()
-                    .map(|container| self.drain_container(draining, disk, *container));
-                for heard in join_all(asked).await {
-                    note(&mut left, &heard);
-                }
-            }
+    ) -> Option<(ShardTable, Option<SplitRecord>)> {
+        let table = self.root_answer(replica, RootQuery::Table).await?;
+        match (table, self.root_answer(replica, RootQuery::Split).await?) {
+            (RootAnswer::Table(table), RootAnswer::Split(split)) => Some((table, split)),
+            _ => None,
         }
-        let changed = draining.iter().filter_map(|node| {
-            let reason = left[&node.node].text();
-            // The word on its silence stays while nothing else changes.
-            (reason != without_silence(&node.reason)).then(|| {
-                event!(self.env, Info, "pages", "{}: {reason}", node.name);
-                RootCommand::TellDraining {
-                    node: node.node,
-                    reason,
-                }
-            })
-        });
-        self.propose_root(changed.collect()).await;
     }
 
-    /// Has the members of one container that drain substituted.
-    async fn drain_container(
+    /// Asks every shard. `None` if the table or the split changed meanwhile: containers may then
+    /// have been in neither report.
+    async fn survey_drains(
         &self,
-        draining: &[NodeRecord],
-        disk: &DiskRecord,
-        container: ContainerId,
-    ) -> Heard {
-        // An epoch older than any: the placement is answered as it stands.
-        let asked = self.substitute(disk, container, PlacementEpoch(0), Vec::new());
-        let mut placement = match asked.await {
-            Some(ShardReply::Placed { placement }) => placement,
-            // Its new shard tells where it is, in a later walk.
-            Some(ShardReply::Refused(ShardRefusal::Moved { .. } | ShardRefusal::NotServing)) => {
-                return Heard::Nothing;
-            }
-            Some(ShardReply::Refused(_)) => return Heard::Members(Vec::new(), false),
-            _ => return Heard::Nothing,
+        replica: &Arc<dyn GroupReplica>,
+        view: ClusterView,
+    ) -> Option<Survey> {
+        let before = self.table_and_split(replica).await?;
+        // Any cluster state will do: who is a member does not depend on it.
+        let asked = ClusterView {
+            topology: Arc::clone(&view.topology),
+            state: Arc::default(),
         };
-        let mut is_stuck = false;
-        let leaving = writable_on(draining, &placement);
-        if !leaving.is_empty() {
-            match self
-                .substitute(disk, container, placement.epoch, leaving)
-                .await
-            {
-                Some(ShardReply::Placed { placement: next }) => placement = next,
-                Some(ShardReply::Refused(
-                    ShardRefusal::Moved { .. } | ShardRefusal::NotServing,
-                )) => return Heard::Nothing,
-                Some(ShardReply::Refused(refusal)) => {
-                    event!(self.env, Info, "pages", "{container}: draining: {refusal}");
-                    is_stuck = true;
-                }
-                _ => return Heard::Nothing,
-            }
+        let mut reports = Vec::new();
+        for shards in before.0.distinct().chunks(SHARDS_AT_ONCE) {
+            let ask = |shard: &&GroupRecord| {
+                let client = &self.client;
+                client.replication(shard.group, &asked, REPORT_TIMEOUT)
+            };
+            reports.extend(join_all(shards.iter().map(ask)).await.into_iter().flatten());
         }
-        let members = draining.iter().filter(|node| {
-            let mut members = placement.members.iter();
-            members.any(|member| has_store(node, member.store))
-        });
-        Heard::Members(members.map(|node| node.node).collect(), is_stuck)
+        let after = self.table_and_split(replica).await?;
+        let (table, split) = (after == before).then_some(after)?;
+        Some(Survey {
+            view,
+            table,
+            split,
+            reports,
+        })
     }
-
-    async fn substitute(
-        &self,
-        disk: &DiskRecord,
-        container: ContainerId,
-        epoch: PlacementEpoch,
-        unavailable: Vec<StoreId>,
-    ) -> Option<ShardReply> {
-        let group = self.client.directory().shard_of(container)?;
-        let request = ShardRequest::Substitute {
-            container,
-            generation: disk.generation,
-            policy: disk.policy.clone(),
-            epoch,
-            unavailable,
-        };
-        self.client.shard(group, request, ASK_TIMEOUT).await.ok()
-    }
-}
-
-/// Whether all that drain were told that they are empty. One that an operator has just asked for was not.
-fn is_idle(draining: &[NodeRecord]) -> bool {
-    let is_empty = |node: &NodeRecord| without_silence(&node.reason) == DRAINED;
-    draining.iter().all(is_empty)
-}
-
-fn note(left: &mut BTreeMap<NodeId, Left>, heard: &Heard) {
-    match heard {
-        Heard::Members(nodes, is_stuck) => {
-            for node in nodes {
-                let left = left.entry(*node).or_default();
-                left.containers += 1;
-                left.stuck += u64::from(*is_stuck);
-            }
-        }
-        Heard::Nothing => {
-            for left in left.values_mut() {
-                left.unheard += 1;
-            }
-        }
-    }
-}
-
-fn containers(disk: &DiskRecord) -> impl Iterator<Item = ContainerId> + use<> {
-    let (family, id) = (disk.family, disk.disk);
-    let count = disk.size_bytes.div_ceil(disk.container_bytes);
-    let count = u32::try_from(count).unwrap_or(u32::MAX);
-    (0..count).map(move |index| ContainerId {
-        family,
-        disk: id,
-        index: ContainerIndex(index),
-    })
-}
-
-/// [`AT_ONCE`] at a time, and none before its turn: a large disk may have millions.
-fn in_steps(
-    mut containers: impl Iterator<Item = ContainerId>,
-) -> impl Iterator<Item = Vec<ContainerId>> {
-    std::iter::from_fn(move || {
-        let some: Vec<ContainerId> = containers.by_ref().take(AT_ONCE).collect();
-        (!some.is_empty()).then_some(some)
-    })
-}
-
-fn has_store(node: &NodeRecord, store: StoreId) -> bool {
-    node.stores.iter().any(|record| record.store == store)
-}
-
-/// The stores of draining nodes that take new blobs.
-fn writable_on(draining: &[NodeRecord], placement: &Placement) -> Vec<StoreId> {
-    let drains = |store: StoreId| draining.iter().any(|node| has_store(node, store));
-    let members = placement.writable().map(|member| member.store);
-    members.filter(|store| drains(*store)).collect()
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::health::tests::node;
-    use super::*;
-
-    #[test]
-    fn a_drain_that_an_operator_asks_for_begins_while_others_are_done() {
-        let [mut done, asked_for] = [1, 2].map(|id| node(id, NodeState::Draining));
-        done.reason = Left::default().text();
-        assert!(is_idle(&[done.clone()]));
-        assert!(!is_idle(&[done, asked_for]));
-    }
-
-    #[test]
-    fn an_operator_reads_what_is_left_and_what_it_waits_for() {
-        let left = |containers, stuck, unheard| {
-            let left = Left {
-                containers,
-                stuck,
-                unheard,
-            };
-            left.text()
-        };
-        assert_eq!(left(0, 0, 0), "drained: holds no data");
-        assert_eq!(left(3, 0, 0), "3 containers left");
-        assert_eq!(left(3, 1, 0), "3 containers left, 1 need another node");
-        assert_eq!(left(0, 0, 2), "0 containers left, 2 could not be asked for");
-    }
-
-    #[test]
-    fn a_walk_holds_only_the_containers_of_its_step() {
-        let made = std::cell::Cell::new(0);
-        let containers = std::iter::repeat_with(|| {
-            made.set(made.get() + 1);
-            ContainerId::default()
-        });
-        let steps = in_steps(containers.take(AT_ONCE + 1));
-        let seen: Vec<(usize, usize)> = steps.map(|some| (some.len(), made.get())).collect();
-        assert_eq!(seen, [(AT_ONCE, AT_ONCE), (1, AT_ONCE + 1)]);
-    }
-}
+#[path = "drain_tests.rs"]
+mod tests;

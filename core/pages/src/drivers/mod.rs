@@ -2,7 +2,7 @@
 //! that are led here.
 //!
 //! `leases` and `health` decide when time is up; `growth` decides who joins and leaves a group;
-//! `drain` has members on nodes that drain substituted; `split` makes two shards of one;
+//! `drain` records what is left on draining nodes; `split` makes two shards of one;
 //! `root` and `shard` are the loops. `rejoin` alone runs for members that are retired.
 //!
 //! Invariants: whatever a driver proposes is conditional, so a leader of the past does no harm;

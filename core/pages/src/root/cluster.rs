@@ -12,8 +12,8 @@ use hedgerow_protocol::{
     RootRefusal, SLOTS_MAX, encode,
 };
 
-use super::keys;
 use super::tables::{self, Stop, invalid};
+use super::{keys, lifecycle, status};
 use crate::fields::{Put, Take};
 use crate::{StateError, Update};
 
@@ -56,6 +56,13 @@ fn check_node(record: &NodeRecord) -> Result<(), RootRefusal> {
     }
     if record.stores.len() > STORES_MAX {
         return Err(invalid(format!("more than {STORES_MAX} stores")));
+    }
+    Ok(())
+}
+
+pub(super) fn check_reason(reason: &str) -> Result<(), RootRefusal> {
+    if reason.len() > TEXT_BYTES_MAX {
+        return Err(invalid("the reason is too long"));
     }
     Ok(())
 }
@@ -109,7 +116,11 @@ pub(super) fn initialise(
     Ok(RootOutcome::Done)
 }
 
-fn put_node(state: &mut dyn Update, index: u64, record: &NodeRecord) -> Result<(), StateError> {
+pub(super) fn put_node(
+    state: &mut dyn Update,
+    index: u64,
+    record: &NodeRecord,
+) -> Result<(), StateError> {
     state.put(&keys::node(record.node), &encode(record))?;
     tables::write_number(state, &keys::topology_index(), index)
 }
@@ -125,8 +136,20 @@ pub(super) fn join(
     check_node(record)?;
     let mut record = record.clone();
     let known = tables::read::<NodeRecord>(state, &keys::node(record.node))?;
-    if let Some(start) = start {
-        note_start(state, &record, known.as_ref(), start)?;
+    let has_status = status::is_enabled(state)?;
+    if has_status {
+        lifecycle::check_may_join(state, &record)?;
+    }
+    let is_new_start = match start {
+        Some(start) => note_start(state, &record, known.as_ref(), start)?,
+        None => true,
+    };
+    if has_status {
+        // A delayed copy of a join is no sign of life: the node may have been replaced since.
+        if !is_new_start && known.as_ref().is_some_and(|known| is_alike(known, &record)) {
+            return Ok(RootOutcome::Done);
+        }
+        lifecycle::note_join(state, index, known.as_ref(), &record)?;
     }
     if let Some(known) = &known {
         if known.state == NodeState::Draining && !active(Mutant::JoinForgetsDraining) {
@@ -153,16 +176,26 @@ pub(super) fn join(
     Ok(RootOutcome::Done)
 }
 
+/// Whether two records differ at most in state and reason.
+fn is_alike(known: &NodeRecord, record: &NodeRecord) -> bool {
+    let joining = NodeRecord {
+        state: known.state,
+        reason: known.reason.clone(),
+        ..record.clone()
+    };
+    *known == joining
+}
+
 /// Refuses what an earlier start of the node said. A system store that was put back in the place of
-/// another has started anew since.
+/// another has started anew since. Returns whether this start was not known yet.
 fn note_start(
     state: &mut dyn Update,
     record: &NodeRecord,
     known: Option<&NodeRecord>,
     start: u64,
-) -> Result<(), Stop> {
+) -> Result<bool, Stop> {
     let Some(own) = system_store(record) else {
-        return Ok(());
+        return Ok(true);
     };
     let key = keys::start(record.node, own);
     let newest = tables::read_number(state, &key)?;
@@ -176,7 +209,7 @@ fn note_start(
     if newest != Some(start) {
         tables::write_number(state, &key, start)?;
     }
-    Ok(())
+    Ok(newest != Some(start))
 }
 
 fn system_store(record: &NodeRecord) -> Option<StoreId> {
@@ -192,9 +225,7 @@ pub(super) fn set_node_state(
     node_state: NodeState,
     reason: &str,
 ) -> Result<RootOutcome, Stop> {
-    if reason.len() > TEXT_BYTES_MAX {
-        return Err(invalid("the reason is too long").into());
-    }
+    check_reason(reason)?;
     let Some(mut record) = tables::read::<NodeRecord>(state, &keys::node(node))? else {
         return Err(RootRefusal::NoSuchNode {
             node: node.to_string(),
@@ -209,6 +240,9 @@ pub(super) fn set_node_state(
         check_others_suffice(state, &record)?;
         super::policy::check_data_centres_suffice(state, &record)?;
     }
+    if node_state != NodeState::Draining {
+        lifecycle::set_drained(state, index, node, false)?;
+    }
     if record.state != node_state || record.reason != reason {
         record.state = node_state;
         reason.clone_into(&mut record.reason);
@@ -220,7 +254,12 @@ pub(super) fn set_node_state(
 /// Refuses to have `record` emptied when its copies have nowhere to go.
 fn check_others_suffice(state: &dyn Update, record: &NodeRecord) -> Result<(), Stop> {
     let nodes = tables::nodes(state)?;
-    let keepers = nodes.iter().filter(|node| node.keeps_data());
+    // Below feature level 3 no node is failed.
+    let statuses = status::read(state)?;
+    let is_failed = |node: &NodeRecord| statuses.node(node.node).is_some_and(|row| row.failed);
+    let keepers = nodes
+        .iter()
+        .filter(|node| node.keeps_data() && !is_failed(node));
     let others = keepers.filter(|node| node.node != record.node);
     let (draining, left): (Vec<_>, Vec<_>) =
         others.partition(|node| node.state == NodeState::Draining);

@@ -244,6 +244,10 @@ pub(super) fn store_status(store: StoreId) -> Vec<u8> {
     Put::new(STORE_STATUS).u64(store.0).done()
 }
 
+pub(super) fn removed(node: NodeId) -> Vec<u8> {
+    Put::new(REMOVED).u64(node.0).done()
+}
+
 /// The zero byte, which no name contains, keeps a name from being a prefix of a longer one.
 pub(super) fn clients_of(name: &str) -> Vec<u8> {
     Put::new(23).bytes(name.as_bytes()).u8(0).done()

@@ -24,6 +24,7 @@ use crate::{StateError, Update};
 const REMEMBERED_SESSIONS: usize = 32;
 
 fn check_lease_not_ended(state: &dyn Update, session: ProxySession) -> Result<(), Stop> {
+    super::lifecycle::check_not_removed(state, session.node)?;
     match state.get(&keys::ended(session))? {
         Some(_) if active(Mutant::EndedSessionRenews) => Ok(()),
         Some(_) => Err(RootRefusal::LeaseEnded.into()),

@@ -6,7 +6,7 @@ use hedgerow_protocol::{
 };
 
 use super::tables::{self, Stop};
-use super::{clients, cluster, disks, keys, leases, options, split, status};
+use super::{clients, cluster, disks, keys, leases, lifecycle, options, settings, split, status};
 use crate::state::check_level;
 use crate::{Machine, StateError, Update, View};
 
@@ -111,17 +111,13 @@ fn apply_options(
     }
 }
 
-fn apply_one(
+/// The commands on settings and on the life of a node.
+fn apply_lifecycle(
     state: &mut dyn Update,
     index: u64,
     command: &RootCommand,
 ) -> Result<RootOutcome, Stop> {
     match command {
-        RootCommand::Initialise {
-            cluster,
-            nodes,
-            members,
-        } => cluster::initialise(state, index, *cluster, nodes, members),
         RootCommand::Join(record) => cluster::join(state, index, record, None),
         RootCommand::JoinAtStart { record, start } => {
             cluster::join(state, index, record, Some(*start))
@@ -141,6 +137,41 @@ fn apply_one(
             state: verdict,
             reason,
         } => cluster::judge_node(state, index, *node, (*seen, *verdict), reason),
+        RootCommand::SetSettings { revision, settings } => {
+            settings::set(state, index, *revision, settings)
+        }
+        RootCommand::SetMaintenance {
+            node,
+            seen,
+            duration_ms,
+        } => lifecycle::set_maintenance(state, index, *node, *seen, *duration_ms),
+        RootCommand::RemoveNode { node, seen } => lifecycle::remove(state, index, *node, *seen),
+        RootCommand::ReportDrains(report) => lifecycle::report_drains(state, index, report),
+        _ => unreachable!("called for these commands alone"),
+    }
+}
+
+fn apply_one(
+    state: &mut dyn Update,
+    index: u64,
+    command: &RootCommand,
+) -> Result<RootOutcome, Stop> {
+    match command {
+        RootCommand::Initialise {
+            cluster,
+            nodes,
+            members,
+        } => cluster::initialise(state, index, *cluster, nodes, members),
+        RootCommand::Join(_)
+        | RootCommand::JoinAtStart { .. }
+        | RootCommand::SetNodeState { .. }
+        | RootCommand::Drain(_)
+        | RootCommand::TellDraining { .. }
+        | RootCommand::JudgeNode { .. }
+        | RootCommand::SetSettings { .. }
+        | RootCommand::SetMaintenance { .. }
+        | RootCommand::RemoveNode { .. }
+        | RootCommand::ReportDrains(_) => apply_lifecycle(state, index, command),
         RootCommand::CreateShards { shards } => cluster::create_shards(state, shards),
         RootCommand::SetGroupMembers(record) => cluster::set_group_members(state, record),
         RootCommand::NextReplica { group, store } => cluster::next_replica(state, *group, *store),

@@ -1,20 +1,23 @@
 //! The root group's state machine and the questions to it.
 //!
-//! `machine` takes one log entry apart; `cluster`, `disks`, `options`, `clients`, `leases` and
-//! `split` hold one family of commands each; `query` answers.
+//! `machine` takes one log entry apart; `cluster`, `lifecycle`, `settings`, `disks`, `options`,
+//! `clients`, `leases` and `split` hold one family of commands each; `query` answers.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, Raft or the network; hold the authority over placements.
 
+pub mod absence;
 mod clients;
 mod cluster;
 mod disks;
 mod keys;
 mod leases;
+mod lifecycle;
 mod machine;
 mod options;
 mod policy;
 pub mod query;
+mod settings;
 mod sites;
 mod split;
 mod status;

@@ -17,6 +17,7 @@ use crate::{Machine, MemoryState, StateError};
 
 mod draining;
 mod leases;
+mod lifecycle;
 mod options;
 mod policy;
 

@@ -1,0 +1,263 @@
+//! Maintenance and removal of a node: checks what depends on it, then tells the root.
+//!
+//! Invariants: the root gets a command only if no node or store has come or gone since the check,
+//! and applies it only on that view; the check has heard every shard, with no split under way.
+//! Does not: decide what is safe (`hedgerow_pages::root::absence` does).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use hedgerow_env::{NodeId, StoreId};
+use hedgerow_pages::root::absence::{self, Holdings};
+use hedgerow_protocol::{
+    AdminReply, ClusterView, GroupRecord, LEVEL_HEALING, Liveness, NodeRecord, NodeReport,
+    NodeState, ReplicationReport, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal,
+    ShardTable, SplitRecord, ViewIndex, check_maintenance,
+};
+
+use crate::admin::naming::{self, Named};
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected, unexpected_answer};
+
+/// A shard's leader must learn of the view and finish a walk before it reports.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(8);
+/// No attempt begins later than this, so that the answer comes before the client gives up.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Views that one request reads: a check takes two, and each concurrent change one or two more.
+const ATTEMPTS: usize = 12;
+
+/// What an operator asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Remove,
+    Maintain { duration_ms: u64, force: bool },
+    EndMaintenance,
+}
+
+/// The part of a view that a check depends on. Progress texts and fill levels are not in it, since
+/// they change all the time.
+#[derive(Debug, PartialEq, Eq)]
+struct Availability {
+    /// With whether each is in maintenance.
+    nodes: Vec<(NodeId, NodeState, Liveness, bool)>,
+    stores: Vec<(StoreId, Liveness)>,
+}
+
+impl Availability {
+    fn of(view: &ClusterView) -> Self {
+        let node = |record: &NodeRecord| {
+            let status = view.state.node(record.node);
+            let in_maintenance = status.is_some_and(|status| status.maintenance.is_some());
+            let liveness = view.liveness_of(record);
+            (record.node, record.state, liveness, in_maintenance)
+        };
+        let records = view.topology.nodes.iter();
+        let stores = records.clone().flat_map(|record| &record.stores);
+        Self {
+            nodes: records.map(node).collect(),
+            stores: stores
+                .map(|store| (store.store, view.store_liveness(store.store)))
+                .collect(),
+        }
+    }
+}
+
+fn reply(report: NodeReport) -> AdminReply {
+    AdminReply::Node(Box::new(report))
+}
+
+impl AdminService {
+    /// The present view, if the cluster is at feature level 3 or higher.
+    pub(super) async fn healing_view(&self) -> Result<ClusterView, AdminError> {
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+        if view.state.can_heal() {
+            return Ok(view);
+        }
+        let needed = LEVEL_HEALING;
+        let committed = self.groups.feature_level(GROUP_TIMEOUT).await?;
+        Err(RootRefusal::FeatureLevel { needed, committed }.into())
+    }
+
+    /// Answers `ReportNode`.
+    pub(super) async fn report_node(&self, named: &str) -> Result<AdminReply, AdminError> {
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+        Ok(reply(naming::find(&view, named)?.report(&view)))
+    }
+
+    /// Answers `RemoveNode`.
+    pub(super) async fn remove_node(
+        &self,
+        named: &str,
+        check_only: bool,
+    ) -> Result<AdminReply, AdminError> {
+        let view = self.healing_view().await?;
+        match naming::find(&view, named)? {
+            Named::Member(record) if check_only => {
+                self.check_change(&view, record, Change::Remove).await?;
+                Ok(reply(Named::Member(record).report(&view)))
+            }
+            Named::Member(record) => self.change_node(record.node, Change::Remove).await,
+            removed @ Named::Removed(_) => Ok(reply(removed.report(&view))),
+        }
+    }
+
+    /// Answers `SetMaintenance`.
+    pub(super) async fn set_maintenance(
+        &self,
+        named: &str,
+        duration_ms: Option<u64>,
+        force: bool,
+    ) -> Result<AdminReply, AdminError> {
+        let change = match duration_ms {
+            Some(duration_ms) => {
+                check_maintenance(duration_ms).map_err(AdminError::invalid)?;
+                Change::Maintain { duration_ms, force }
+            }
+            None => Change::EndMaintenance,
+        };
+        let node = naming::member(&self.healing_view().await?, named)?.node;
+        self.change_node(node, change).await
+    }
+
+    /// Checks and proposes `change`, and does both again while other changes get in between.
+    async fn change_node(&self, node: NodeId, change: Change) -> Result<AdminReply, AdminError> {
+        let (id, deadline) = (naming::id_of(node), self.env.now() + PATIENCE);
+        let (mut checked, mut proposed_on) = (None, None);
+        for _ in 0..ATTEMPTS {
+            let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+            let report = naming::find(&view, &id)?.report(&view);
+            if change.is_done(&report, proposed_on) {
+                return Ok(reply(report));
+            }
+            if self.env.now() >= deadline {
+                break;
+            }
+            let availability = Some(Availability::of(&view));
+            if checked != availability {
+                let record = naming::member(&view, &id)?;
+                self.check_change(&view, record, change).await?;
+                checked = availability;
+                continue;
+            }
+            let seen = ViewIndex::of(&view);
+            proposed_on = Some(seen);
+            match self.command(change.command(node, seen)).await? {
+                RootOutcome::Done => return self.report_node(&id).await,
+                RootOutcome::Refused(RootRefusal::NodesChanged { .. }) => {}
+                RootOutcome::Refused(refusal) => return Err(refusal.into()),
+                other => return Err(unexpected(&other)),
+            }
+        }
+        let text = "nodes kept changing while the request was checked";
+        Err(AdminError::TryAgain(text.into()))
+    }
+
+    async fn check_change(
+        &self,
+        view: &ClusterView,
+        record: &NodeRecord,
+        change: Change,
+    ) -> Result<(), AdminError> {
+        match change {
+            Change::Remove => self.check_removal(view, record).await,
+            Change::Maintain { force: false, .. } if view.liveness_of(record) == Liveness::Up => {
+                self.check_stop(view, record).await
+            }
+            Change::Maintain { .. } | Change::EndMaintenance => Ok(()),
+        }
+    }
+
+    async fn check_stop(&self, view: &ClusterView, record: &NodeRecord) -> Result<(), AdminError> {
+        let (table, split) = self.table_and_split().await?;
+        let groups = absence::groups(&table, split.as_ref());
+        let check = |holdings| absence::check_stop(view, &groups, record, holdings);
+        // The groups first: that needs no shard to answer.
+        check(Holdings::default()).map_err(AdminError::invalid)?;
+        let reports = self.complete_reports(view, &table, split.as_ref()).await?;
+        check(Holdings::of(view, record, &reports)).map_err(AdminError::invalid)
+    }
+
+    async fn check_removal(
+        &self,
+        view: &ClusterView,
+        record: &NodeRecord,
+    ) -> Result<(), AdminError> {
+        let (table, split) = self.table_and_split().await?;
+        let groups = absence::groups(&table, split.as_ref());
+        absence::check_removal(view, &groups, record).map_err(AdminError::invalid)?;
+        let reports = self.complete_reports(view, &table, split.as_ref()).await?;
+        let disks = reports.iter().flat_map(|report| &report.disks);
+        let lacking = disks.filter(|disk| disk.unavailable_bytes > 0);
+        let lacking: BTreeSet<_> = lacking.map(|disk| disk.disk).collect();
+        let disks = self.disks().await?.into_iter();
+        let names: Vec<String> = disks
+            .filter_map(|disk| lacking.contains(&disk.disk).then_some(disk.name))
+            .collect();
+        let holdings = Holdings::of(view, record, &reports);
+        absence::check_removal_of_data(view, record, holdings, &names).map_err(AdminError::invalid)
+    }
+
+    async fn table_and_split(&self) -> Result<(ShardTable, Option<SplitRecord>), AdminError> {
+        let ask = |query| self.groups.root_query(query, GROUP_TIMEOUT);
+        match (ask(RootQuery::Table).await?, ask(RootQuery::Split).await?) {
+            (RootAnswer::Table(table), RootAnswer::Split(split)) => {
+                self.groups.directory().learn_table(table.clone());
+                Ok((table, split))
+            }
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    /// Reports that cover every container. During a split some may be in no shard's report.
+    async fn complete_reports(
+        &self,
+        view: &ClusterView,
+        table: &ShardTable,
+        split: Option<&SplitRecord>,
+    ) -> Result<Vec<ReplicationReport>, AdminError> {
+        let splitting = || {
+            let text = "a shard is being split, so what depends on the node cannot be checked";
+            AdminError::TryAgain(text.into())
+        };
+        if split.is_some() {
+            return Err(splitting());
+        }
+        let ask = |shard: &GroupRecord| self.groups.replication(shard.group, view, REPORT_TIMEOUT);
+        let asked: Vec<_> = table.distinct().into_iter().map(ask).collect();
+        let reports = try_join_all(asked).await.map_err(|error| {
+            AdminError::TryAgain(format!("cannot check what depends on the node: {error}"))
+        })?;
+        let (after, split) = self.table_and_split().await?;
+        if split.is_some() || after.distinct().len() != reports.len() {
+            return Err(splitting());
+        }
+        Ok(reports)
+    }
+}
+
+impl Change {
+    fn command(self, node: NodeId, seen: ViewIndex) -> RootCommand {
+        let duration_ms = match self {
+            Self::Remove => return RootCommand::RemoveNode { node, seen },
+            Self::Maintain { duration_ms, .. } => Some(duration_ms),
+            Self::EndMaintenance => None,
+        };
+        RootCommand::SetMaintenance {
+            node,
+            seen,
+            duration_ms,
+        }
+    }
+
+    /// Whether it has taken effect. A command whose reply was lost is sent again, and that copy is
+    /// refused because the first one changed the view.
+    fn is_done(self, node: &NodeReport, proposed_on: Option<ViewIndex>) -> bool {
+        match (self, &node.status.maintenance, proposed_on) {
+            (Self::Remove, ..) => node.record.is_none(),
+            (Self::Maintain { duration_ms, .. }, Some(maintenance), Some(seen)) => {
+                maintenance.began > seen.state && maintenance.duration_ms == duration_ms
+            }
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! Reads and changes the settings of the cluster.
+
+use hedgerow_protocol::{AdminReply, RootCommand, RootOutcome, Settings, SettingsRow};
+
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected};
+
+impl AdminService {
+    /// Answers `ReportSettings`.
+    pub(super) async fn report_settings(&self) -> Result<AdminReply, AdminError> {
+        let state = self.groups.cluster_view(GROUP_TIMEOUT).await?.state;
+        Ok(AdminReply::Settings {
+            row: state.settings.clone(),
+            feature_level: self.groups.feature_level(GROUP_TIMEOUT).await?,
+        })
+    }
+
+    /// Answers `SetSettings`.
+    pub(super) async fn set_settings(
+        &self,
+        revision: u64,
+        settings: Settings,
+    ) -> Result<AdminReply, AdminError> {
+        settings.check().map_err(AdminError::invalid)?;
+        let feature_level = self.healing_view().await?.state.feature_level;
+        let row = SettingsRow {
+            revision: revision.saturating_add(1),
+            settings: settings.clone(),
+        };
+        let command = RootCommand::SetSettings { revision, settings };
+        match self.command(command).await? {
+            RootOutcome::Done => Ok(AdminReply::Settings { row, feature_level }),
+            RootOutcome::Refused(refusal) => Err(refusal.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
