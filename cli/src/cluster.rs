@@ -6,11 +6,49 @@ use hedgerow_admin::{FeatureLevels, NodeLevel};
 use crate::client::Session;
 use crate::out::say;
 use crate::render::Column::Left;
-use crate::{confirm, render};
+use crate::{confirm, lifecycle, render, settings};
 
 /// `hedgerow cluster ...`
 #[derive(Subcommand, Debug)]
 pub(crate) enum ClusterCommand {
+    /// Show the settings with their defaults, or the value of one
+    Get {
+        /// rebuild-after, background-rate, rebalance or split-after
+        key: Option<String>,
+    },
+    /// Change a setting of the whole cluster
+    Set {
+        /// rebuild-after, background-rate, rebalance or split-after
+        key: String,
+        /// rebuild-after: 1s to 30d. background-rate, for each node: 1MiB/s or more, or
+        /// `unlimited`. rebalance: `on` or `off`. split-after: 8 blobs or more, or `never`.
+        /// `default` resets any of them
+        #[arg(allow_hyphen_values = true)]
+        value: String,
+    },
+    /// Hold the rebuild of a node off, for a planned stop. Refused if stopping the node now would
+    /// lose a quorum or the last live copy
+    Maintenance {
+        /// The node's name or id
+        node: String,
+        /// When it ends by itself, from 1s to 7d [default: 1h]
+        #[arg(long = "for", value_name = "DURATION", allow_hyphen_values = true)]
+        duration: Option<String>,
+        /// Accept that disks are unavailable while the node is stopped
+        #[arg(long)]
+        force: bool,
+        /// End the maintenance now
+        #[arg(long, conflicts_with_all = ["duration", "force"])]
+        off: bool,
+    },
+    /// Remove a drained or dead node for ever. Refused if it holds a last copy, or a quorum needs it
+    Remove {
+        /// The node's name or id
+        node: String,
+        /// Do not ask for confirmation (only a terminal is asked)
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Show each node's feature level, and raise the cluster's once every node supports a higher
     /// one. After that, nodes cannot be downgraded
     Upgrade {
@@ -28,11 +66,33 @@ pub(crate) enum ClusterCommand {
 
 /// Runs a cluster command.
 pub(crate) async fn run(session: &Session, command: ClusterCommand) -> anyhow::Result<()> {
-    let ClusterCommand::Upgrade {
-        check,
-        ignore_down,
-        yes,
-    } = command;
+    match command {
+        ClusterCommand::Get { key } => settings::get(session, key.as_deref()).await,
+        ClusterCommand::Set { key, value } => settings::set(session, &key, &value).await,
+        ClusterCommand::Maintenance {
+            node, off: true, ..
+        } => lifecycle::end_maintenance(session, &node).await,
+        ClusterCommand::Maintenance {
+            node,
+            duration,
+            force,
+            off: false,
+        } => lifecycle::begin_maintenance(session, &node, duration.as_deref(), force).await,
+        ClusterCommand::Remove { node, yes } => lifecycle::remove(session, &node, yes).await,
+        ClusterCommand::Upgrade {
+            check,
+            ignore_down,
+            yes,
+        } => upgrade(session, check, ignore_down, yes).await,
+    }
+}
+
+async fn upgrade(
+    session: &Session,
+    check: bool,
+    ignore_down: bool,
+    yes: bool,
+) -> anyhow::Result<()> {
     let (client, in_json) = (&session.client, session.options.json);
     let reading = client.feature_levels();
     let mut levels = session.wait("reading feature levels", reading).await?;

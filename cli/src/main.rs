@@ -12,8 +12,10 @@ mod config_file;
 mod confirm;
 mod dev;
 mod disk;
+mod duration;
 mod failure;
 mod jepsen;
+mod lifecycle;
 mod node_command;
 mod out;
 mod process;
@@ -22,6 +24,7 @@ mod progress;
 #[cfg(test)]
 mod reference;
 mod render;
+mod settings;
 mod shard;
 mod snitch;
 mod status;
@@ -87,7 +90,7 @@ enum Command {
         #[command(flatten)]
         options: ClientOptions,
     },
-    /// Move all data off a node
+    /// Move all data and metadata off a node
     Drain {
         #[command(flatten)]
         options: ClientOptions,
@@ -96,8 +99,11 @@ enum Command {
         /// Stop draining, so that the node takes data again
         #[arg(long)]
         undo: bool,
+        /// Show the progress until the node is drained. Interrupting this does not stop the drain
+        #[arg(long, conflicts_with = "undo")]
+        wait: bool,
     },
-    /// Upgrade the cluster's feature level
+    /// Change the cluster's settings, maintain or remove a node, or upgrade the feature level
     Cluster {
         #[command(flatten)]
         options: ClientOptions,
@@ -213,7 +219,11 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
             options,
             node,
             undo,
-        } => status::drain(&open(options)?, &node, !undo).await,
+            wait,
+        } => match wait {
+            true => lifecycle::drain_and_wait(&open(options)?, &node).await,
+            false => lifecycle::drain(&open(options)?, &node, !undo).await,
+        },
         Command::Cluster { options, command } => cluster::run(&open(options)?, command).await,
         Command::Shard { options, command } => shard::run(&open(options)?, command).await,
         Command::Jepsen { .. } => unreachable!("answered before the runtime was built"),

@@ -1,10 +1,9 @@
-//! The commands `hedgerow status` and `hedgerow drain`.
+//! The command `hedgerow status`.
 //!
 //! Invariant: a total that lacks some node or shard names it.
 
 use hedgerow_admin::{ClusterStatus, Health, NamedDiskHealth, Node, Pool, PoolState, Progress};
 use hedgerow_env::ByteCount;
-use serde_json::json;
 
 use crate::client::Session;
 use crate::out::say;
@@ -20,20 +19,6 @@ pub(crate) async fn run(session: &Session) -> anyhow::Result<()> {
         say!("{}", render::json(&status));
     } else {
         say!("{}", text(&status));
-    }
-    Ok(())
-}
-
-/// Runs `hedgerow drain`.
-pub(crate) async fn drain(session: &Session, node: &str, draining: bool) -> anyhow::Result<()> {
-    let request = session.client.set_draining(node, draining);
-    session.wait("changing the node's state", request).await?;
-    if session.options.json {
-        say!("{}", render::json(&json!({})));
-    } else if draining {
-        say!("draining; `hedgerow status` tells what is left");
-    } else {
-        say!("done");
     }
     Ok(())
 }

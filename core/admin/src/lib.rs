@@ -14,6 +14,8 @@ mod error;
 mod failover;
 mod healing;
 mod health;
+mod lifecycle;
+mod settings;
 mod shard;
 mod status;
 #[cfg(test)]
@@ -25,6 +27,8 @@ pub use disk::{ConnectedClient, Disk, DiskDetails, NewDisk};
 pub use error::{AdminError, ErrorCode};
 pub use healing::{DiskHealth, NamedDiskHealth, Progress};
 pub use health::{Health, USED_PERCENT_WARNING};
+pub use lifecycle::NodeLifecycle;
+pub use settings::{ClusterSettings, SettingValues};
 pub use shard::{Shard, ShardSummary, Shards, Split, SplitStage};
 pub use status::{ClusterStatus, Node, Pool, PoolState};
 pub use upgrade::{FeatureLevels, NodeLevel};

@@ -2,6 +2,7 @@
 
 mod healing;
 mod health;
+mod lifecycle;
 
 use std::sync::{Arc, Mutex};
 

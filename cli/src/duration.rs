@@ -1,0 +1,102 @@
+//! Durations as people type them: `10s`, `5min`, `1.5h`, `90 s`, `1h30m`.
+//!
+//! Invariant: what [`text`] prints, [`parse`] reads back exactly.
+
+use std::time::Duration;
+
+/// Each unit in milliseconds with its spellings, the largest first. The first spelling is printed.
+const UNITS: [(u64, &[&str]); 5] = [
+    (86_400_000, &["d", "day", "days"]),
+    (3_600_000, &["h", "hr", "hrs", "hour", "hours"]),
+    (60_000, &["m", "min", "mins", "minute", "minutes"]),
+    (1_000, &["s", "sec", "secs", "second", "seconds"]),
+    (1, &["ms"]),
+];
+/// Finer than a millisecond of a day, and keeps the arithmetic within 128 bits.
+const DECIMALS_MAX: usize = 9;
+
+/// Parses one or more numbers with a unit each. A bare number is refused: it could be any unit.
+pub(crate) fn parse(text: &str) -> Result<Duration, String> {
+    let wrong = || format!("{text:?} is not a duration such as 30s, 5m, 1.5h or 2d");
+    let lower = text.to_ascii_lowercase();
+    let (mut rest, mut total_ms) = (lower.trim(), 0_u64);
+    loop {
+        let (number, tail) = split(rest, |c| c.is_ascii_digit() || c == '.');
+        let (unit, tail) = split(tail.trim_start(), |c| c.is_ascii_alphabetic());
+        let found = UNITS.iter().find(|(_, names)| names.contains(&unit));
+        let part_ms = found.and_then(|(unit_ms, _)| scaled(number, *unit_ms));
+        total_ms = total_ms.saturating_add(part_ms.ok_or_else(wrong)?);
+        rest = tail.trim_start();
+        if rest.is_empty() {
+            return Ok(Duration::from_millis(total_ms));
+        }
+    }
+}
+
+/// The longest prefix whose characters all `fit`, and the rest.
+pub(crate) fn split(text: &str, fit: impl Fn(char) -> bool) -> (&str, &str) {
+    text.split_at(text.find(|c| !fit(c)).unwrap_or(text.len()))
+}
+
+/// A decimal `number` times `unit`, rounded down. It saturates, so that limits refuse a huge one.
+pub(crate) fn scaled(number: &str, unit: u64) -> Option<u64> {
+    let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
+    if whole.len() + decimals.len() == 0 || decimals.len() > DECIMALS_MAX {
+        return None;
+    }
+    let mut value = 0_u128;
+    for c in whole.chars().chain(decimals.chars()) {
+        let digit = u128::from(c.to_digit(10)?);
+        value = value.saturating_mul(10).saturating_add(digit);
+    }
+    let divisor = 10_u128.pow(u32::try_from(decimals.len()).ok()?);
+    let value = value.saturating_mul(unit.into()) / divisor;
+    Some(u64::try_from(value).unwrap_or(u64::MAX))
+}
+
+/// A duration in milliseconds, such as `5m` or `1h30m`.
+pub(crate) fn text(mut left_ms: u64) -> String {
+    let mut text = String::new();
+    for (unit_ms, names) in UNITS {
+        if left_ms >= unit_ms {
+            text.push_str(&format!("{}{}", left_ms / unit_ms, names[0]));
+            left_ms %= unit_ms;
+        }
+    }
+    if text.is_empty() { "0s".into() } else { text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_read_as_typed_and_printed_exactly() {
+        for (typed, ms, shown) in [
+            ("10s", 10_000, "10s"),
+            ("5m", 300_000, "5m"),
+            (" 5 Min ", 300_000, "5m"),
+            ("1.5h", 5_400_000, "1h30m"),
+            ("1h 30m", 5_400_000, "1h30m"),
+            ("90 s", 90_000, "1m30s"),
+            (".5d", 43_200_000, "12h"),
+            ("1500ms", 1_500, "1s500ms"),
+            ("0s", 0, "0s"),
+        ] {
+            assert_eq!(parse(typed), Ok(Duration::from_millis(ms)), "{typed}");
+            assert_eq!(text(ms), shown);
+            assert_eq!(parse(shown), parse(typed));
+        }
+        let huge = format!("{}d", "9".repeat(60));
+        assert_eq!(parse(&huge), Ok(Duration::from_millis(u64::MAX)));
+    }
+
+    #[test]
+    fn anything_else_is_refused() {
+        for typed in [
+            "", "10", "s", "-5s", "1,5h", "1.2.3s", "5 weeks", "1h30", ".s", "5µs",
+        ] {
+            assert!(parse(typed).unwrap_err().contains("such as 30s"), "{typed}");
+        }
+    }
+}

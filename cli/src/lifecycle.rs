@@ -1,0 +1,126 @@
+//! The commands that take a node out of service: `drain`, `cluster maintenance`, `cluster remove`.
+//!
+//! Invariant: a command of several requests resolves the name once, and then goes by the id.
+
+use std::time::Duration;
+
+use hedgerow_admin::{AdminError, ErrorCode, NodeLifecycle};
+use hedgerow_protocol::NodeState;
+use serde_json::json;
+
+use crate::client::Session;
+use crate::out::say;
+use crate::render::{self, printable};
+use crate::{confirm, duration};
+
+/// Outlasts a reboot with a firmware update.
+const MAINTENANCE_DEFAULT: Duration = Duration::from_secs(3600);
+
+fn print(session: &Session, node: &NodeLifecycle, text: &str) {
+    if session.options.json {
+        say!("{}", render::json(&json!({ "node": node })));
+    } else {
+        say!("{}", printable(text));
+    }
+}
+
+/// Runs `hedgerow drain`.
+pub(crate) async fn drain(session: &Session, node: &str, draining: bool) -> anyhow::Result<()> {
+    let request = session.client.set_draining(node, draining);
+    session.wait("changing the node's state", request).await?;
+    if session.options.json {
+        say!("{}", render::json(&json!({})));
+    } else if draining {
+        say!("draining; `hedgerow status` tells what is left");
+    } else {
+        say!("done");
+    }
+    Ok(())
+}
+
+/// Runs `hedgerow drain --wait`.
+pub(crate) async fn drain_and_wait(session: &Session, node: &str) -> anyhow::Result<()> {
+    let client = &session.client;
+    let node = session.wait("finding the node", client.node(node)).await?;
+    if node.state != Some(NodeState::Draining) {
+        let request = client.set_draining(&node.id, true);
+        session.wait("changing the node's state", request).await?;
+    }
+    let on_progress = |reason: &str| {
+        if !session.options.json {
+            say!(
+                "{}",
+                printable(&format!("draining {}: {reason}", node.name))
+            );
+        }
+    };
+    let drained = client.wait_until_drained(&node.id, on_progress).await?;
+    let arguments = format!("cluster remove {}", node.id);
+    let remove = session.options.command_line(&arguments);
+    let text = format!("{} is drained; to remove it, run `{remove}`", node.name);
+    print(session, &drained, &text);
+    Ok(())
+}
+
+/// Runs `hedgerow cluster maintenance`, without `--off`.
+pub(crate) async fn begin_maintenance(
+    session: &Session,
+    node: &str,
+    duration: Option<&str>,
+    force: bool,
+) -> anyhow::Result<()> {
+    let duration = duration.map_or(Ok(MAINTENANCE_DEFAULT), duration::parse);
+    let duration = duration.map_err(|text| AdminError::new(ErrorCode::Invalid, text))?;
+    let request = session.client.set_maintenance(node, Some(duration), force);
+    let node = session.wait("checking the cluster", request).await?;
+    let text = match node.maintenance_ms {
+        Some(duration_ms) => format!(
+            "{} is in maintenance for {}: it is not rebuilt while it is down. `--off` ends that \
+             sooner",
+            node.name,
+            duration::text(duration_ms)
+        ),
+        None => format!("the maintenance of {} has ended already", node.name),
+    };
+    print(session, &node, &text);
+    Ok(())
+}
+
+/// Runs `hedgerow cluster maintenance --off`.
+pub(crate) async fn end_maintenance(session: &Session, node: &str) -> anyhow::Result<()> {
+    let request = session.client.set_maintenance(node, None, false);
+    let node = session.wait("ending the maintenance", request).await?;
+    let text = format!("{} is not in maintenance", node.name);
+    print(session, &node, &text);
+    Ok(())
+}
+
+/// Runs `hedgerow cluster remove`.
+pub(crate) async fn remove(session: &Session, node: &str, yes: bool) -> anyhow::Result<()> {
+    let client = &session.client;
+    let node = session.wait("finding the node", client.node(node)).await?;
+    let (name, id) = (&node.name, &node.id);
+    let Some(address) = &node.address else {
+        print(
+            session,
+            &node,
+            &format!("{name} ({id}) was removed already"),
+        );
+        return Ok(());
+    };
+    if !yes && confirm::is_interactive() {
+        let checking = client.check_removal(id);
+        session.wait("checking the cluster", checking).await?;
+        let consequence = format!(
+            "Node {name} ({id}, at {address}) can never rejoin, and the data in its pools is never \
+             used again."
+        );
+        confirm::ask(&consequence, &format!("Remove {name}?"))?;
+    }
+    let removed = session.wait("removing", client.remove_node(id)).await?;
+    let text = format!(
+        "removed {name} ({id}); if no node listens at {address} any more, take it out of `seeds`"
+    );
+    print(session, &removed, &text);
+    Ok(())
+}

@@ -1,0 +1,256 @@
+//! The commands `hedgerow cluster get` and `hedgerow cluster set`.
+//!
+//! Invariant: a wrong key or value is refused before the cluster is asked.
+
+use hedgerow_admin::{AdminError, ClusterSettings, ErrorCode, SettingValues};
+use hedgerow_env::{ByteCount, parse_byte_count};
+use hedgerow_protocol::{LEVEL_HEALING, Settings};
+use serde_json::json;
+
+use crate::client::Session;
+use crate::out::say;
+use crate::render::Column::Left;
+use crate::{duration, render};
+
+/// A setting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Key {
+    RebuildAfter,
+    BackgroundRate,
+    Rebalance,
+    SplitAfter,
+}
+
+impl Key {
+    const ALL: [Self; 4] = [
+        Self::RebuildAfter,
+        Self::BackgroundRate,
+        Self::Rebalance,
+        Self::SplitAfter,
+    ];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::RebuildAfter => "rebuild-after",
+            Self::BackgroundRate => "background-rate",
+            Self::Rebalance => "rebalance",
+            Self::SplitAfter => "split-after",
+        }
+    }
+
+    fn meaning(self) -> &'static str {
+        match self {
+            Self::RebuildAfter => "how long a node is down before it is rebuilt elsewhere",
+            Self::BackgroundRate => "the limit on each node's background work",
+            Self::Rebalance => "whether data moves to even out the pools",
+            Self::SplitAfter => "how many blobs a shard holds before it is split",
+        }
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let name = text.to_ascii_lowercase().replace('_', "-");
+        let found = Self::ALL.into_iter().find(|key| key.name() == name);
+        found.ok_or_else(|| {
+            let names = Self::ALL.map(Self::name).join(", ");
+            format!("there is no setting {text:?}; the settings are {names}")
+        })
+    }
+
+    /// Its value, in a form that `cluster set` takes.
+    fn show(self, values: &SettingValues) -> String {
+        let rate = |bytes| format!("{}/s", ByteCount(bytes));
+        match self {
+            Self::RebuildAfter => duration::text(values.rebuild_after_ms),
+            Self::BackgroundRate => {
+                let limit = values.background_bytes_per_second;
+                limit.map_or_else(|| "unlimited".into(), rate)
+            }
+            Self::Rebalance => if values.rebalance { "on" } else { "off" }.into(),
+            Self::SplitAfter => {
+                let blobs = values.split_after_blobs;
+                blobs.map_or_else(|| "never".into(), |blobs| blobs.to_string())
+            }
+        }
+    }
+
+    /// The default settings, with this one set to `value`.
+    fn read(self, value: &str) -> Result<Settings, String> {
+        let mut settings = Settings::default();
+        let word = value.trim().to_ascii_lowercase();
+        match (self, word.as_str()) {
+            (_, "default") => {}
+            (Self::RebuildAfter, _) => {
+                let after_ms = duration::parse(value)?.as_millis();
+                settings.rebuild_after_ms = u64::try_from(after_ms).unwrap_or(u64::MAX);
+            }
+            (Self::BackgroundRate, "unlimited" | "none") => {
+                settings.background_bytes_per_second = None;
+            }
+            (Self::BackgroundRate, _) => settings.background_bytes_per_second = Some(rate(value)?),
+            (Self::Rebalance, "on" | "true" | "yes") => settings.rebalance = true,
+            (Self::Rebalance, "off" | "false" | "no") => settings.rebalance = false,
+            (Self::Rebalance, _) => return Err(format!("{value:?} is neither `on` nor `off`")),
+            (Self::SplitAfter, "never" | "off") => settings.split_after_blobs = None,
+            (Self::SplitAfter, _) => settings.split_after_blobs = Some(count(value)?),
+        }
+        settings.check()?;
+        Ok(settings)
+    }
+
+    fn copy(self, from: &Settings, to: &mut Settings) {
+        match self {
+            Self::RebuildAfter => to.rebuild_after_ms = from.rebuild_after_ms,
+            Self::BackgroundRate => {
+                to.background_bytes_per_second = from.background_bytes_per_second;
+            }
+            Self::Rebalance => to.rebalance = from.rebalance,
+            Self::SplitAfter => to.split_after_blobs = from.split_after_blobs,
+        }
+    }
+}
+
+/// Bytes a second. Units are binary, as for sizes.
+fn rate(text: &str) -> Result<u64, String> {
+    let (size, per) = text.split_once('/').unwrap_or((text, "s"));
+    let is_per_second = matches!(per.trim(), "s" | "S" | "sec" | "second");
+    match parse_byte_count(size) {
+        Ok(bytes) if is_per_second => Ok(bytes.0),
+        _ => Err(format!(
+            "{text:?} is not a rate such as 100MiB/s, or `unlimited`"
+        )),
+    }
+}
+
+/// A number of blobs; `k` and `M` are decimal.
+fn count(text: &str) -> Result<u64, String> {
+    let plain = text.trim().replace('_', "");
+    let (number, unit) = duration::split(&plain, |c| c.is_ascii_digit() || c == '.');
+    let unit = match unit.trim() {
+        "" | "blobs" if !number.contains('.') => Some(1),
+        "k" | "K" => Some(1_000),
+        "m" | "M" => Some(1_000_000),
+        _ => None,
+    };
+    let count = unit.and_then(|unit| duration::scaled(number, unit));
+    count
+        .filter(|count| *count < u64::MAX)
+        .ok_or_else(|| format!("{text:?} is not a number of blobs such as 4M, or `never`"))
+}
+
+fn invalid(message: String) -> AdminError {
+    AdminError::new(ErrorCode::Invalid, message)
+}
+
+/// All settings; with a key, also that setting as text.
+fn document(all: &ClusterSettings, key: Option<Key>) -> String {
+    let mut document = json!(all);
+    if let Some(key) = key {
+        document["key"] = key.name().into();
+        document["value"] = key.show(&all.settings).into();
+    }
+    render::json(&document)
+}
+
+/// Runs `hedgerow cluster get`.
+pub(crate) async fn get(session: &Session, key: Option<&str>) -> anyhow::Result<()> {
+    let key = key.map(Key::parse).transpose().map_err(invalid)?;
+    let reading = session.client.settings();
+    let all = session.wait("reading the settings", reading).await?;
+    match key {
+        _ if session.options.json => say!("{}", document(&all, key)),
+        Some(key) => say!("{}", key.show(&all.settings)),
+        None => say!("{}", table(&all)),
+    }
+    Ok(())
+}
+
+/// Runs `hedgerow cluster set`.
+pub(crate) async fn set(session: &Session, key: &str, value: &str) -> anyhow::Result<()> {
+    let key = Key::parse(key).map_err(invalid)?;
+    let wanted = key.read(value).map_err(invalid)?;
+    let changing = session.client.change_settings(|all| key.copy(&wanted, all));
+    let all = session.wait("changing the setting", changing).await?;
+    if session.options.json {
+        say!("{}", document(&all, Some(key)));
+    } else {
+        say!("{} is {}", key.name(), key.show(&all.settings));
+    }
+    Ok(())
+}
+
+fn table(all: &ClusterSettings) -> String {
+    let columns = [
+        Left("SETTING", 16),
+        Left("VALUE", 12),
+        Left("DEFAULT", 12),
+        Left("MEANING", 0),
+    ];
+    let row = |key: Key| {
+        let (value, default) = (key.show(&all.settings), key.show(&all.defaults));
+        [key.name().into(), value, default, key.meaning().into()]
+    };
+    let mut text = render::table(columns, Key::ALL.map(row));
+    if all.feature_level < LEVEL_HEALING {
+        text.push_str(&render::warnings(&[format!(
+            "settings need feature level {LEVEL_HEALING} and the cluster is at level {}: run \
+             `hedgerow cluster upgrade`",
+            all.feature_level
+        )]));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The value that is shown after `cluster set key value`, or the refusal.
+    fn check(key: &str, value: &str) -> Result<String, String> {
+        let key = Key::parse(key)?;
+        let mut settings = Settings {
+            rebuild_after_ms: 7_000,
+            ..Settings::default()
+        };
+        key.copy(&key.read(value)?, &mut settings);
+        assert!(key == Key::RebuildAfter || settings.rebuild_after_ms == 7_000);
+        Ok(key.show(&(&settings).into()))
+    }
+
+    #[test]
+    fn values_are_read_as_typed_and_shown_as_they_can_be_typed() {
+        for (key, value, shown) in [
+            ("rebuild-after", "90 s", "1m30s"),
+            ("rebuild_after", "default", "5m"),
+            ("background-rate", "100MiB", "100 MiB/s"),
+            ("background-rate", "1.5GB/s", "1.5 GiB/s"),
+            ("background-rate", "Unlimited", "unlimited"),
+            ("rebalance", "false", "off"),
+            ("rebalance", "ON", "on"),
+            ("split-after", "1.5M", "1500000"),
+            ("split-after", "4_000", "4000"),
+            ("split-after", "never", "never"),
+        ] {
+            assert_eq!(check(key, value).as_deref(), Ok(shown), "{key} {value}");
+            assert_eq!(check(key, shown).as_deref(), Ok(shown));
+        }
+    }
+
+    #[test]
+    fn a_refusal_says_what_is_allowed() {
+        for (key, value, text) in [
+            ("rebuild", "1s", "rebuild-after, background-rate"),
+            ("rebuild-after", "0s", "between 1 second and 30 days"),
+            ("rebuild-after", "31d", "between 1 second and 30 days"),
+            ("rebuild-after", "10", "such as 30s"),
+            ("background-rate", "0", "at least 1 MiB/s"),
+            ("background-rate", "1G/h", "such as 100MiB/s"),
+            ("rebalance", "maybe", "neither"),
+            ("split-after", "0", "at least 8"),
+            ("split-after", "10.5", "such as 4M"),
+            ("split-after", "99999999999999999999", "such as 4M"),
+        ] {
+            let refusal = check(key, value).unwrap_err();
+            assert!(refusal.contains(text), "{key} {value}: {refusal}");
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The settings of a cluster.
+//!
+//! Invariant: a change is made by compare-and-set, so it never undoes another operator's.
+
+use hedgerow_protocol::{AdminReply, AdminRequest, Settings};
+use serde::Serialize;
+
+use crate::{AdminClient, AdminError, ErrorCode};
+
+/// How often a change is tried while other operators get in between.
+const ATTEMPTS: u32 = 8;
+
+/// The value of each setting.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct SettingValues {
+    /// A node that has been down for so long is rebuilt elsewhere.
+    pub rebuild_after_ms: u64,
+    /// The limit on each node's background work; `None` for none.
+    pub background_bytes_per_second: Option<u64>,
+    /// Whether containers move to even out the pools.
+    pub rebalance: bool,
+    /// A shard with more live blobs than this is split; `None` for never.
+    pub split_after_blobs: Option<u64>,
+}
+
+impl From<&Settings> for SettingValues {
+    fn from(settings: &Settings) -> Self {
+        Self {
+            rebuild_after_ms: settings.rebuild_after_ms,
+            background_bytes_per_second: settings.background_bytes_per_second,
+            rebalance: settings.rebalance,
+            split_after_blobs: settings.split_after_blobs,
+        }
+    }
+}
+
+/// The settings of a cluster, and their defaults.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ClusterSettings {
+    /// The values in force.
+    pub settings: SettingValues,
+    /// The values of a new cluster.
+    pub defaults: SettingValues,
+    /// Counts the changes.
+    pub revision: u64,
+    /// The cluster's feature level. Below level 3 the settings cannot be changed.
+    pub feature_level: u16,
+    #[serde(skip)]
+    stored: Settings,
+}
+
+impl ClusterSettings {
+    fn of(reply: AdminReply) -> Result<Self, AdminError> {
+        match reply {
+            AdminReply::Settings { row, feature_level } => Ok(Self {
+                settings: (&row.settings).into(),
+                defaults: (&Settings::default()).into(),
+                revision: row.revision,
+                feature_level,
+                stored: row.settings,
+            }),
+            other => Err(AdminError::unexpected(&other)),
+        }
+    }
+}
+
+impl AdminClient {
+    /// The settings of the cluster.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NeedsUpgrade`] when only old nodes could be asked, or no answer.
+    pub async fn settings(&self) -> Result<ClusterSettings, AdminError> {
+        ClusterSettings::of(self.call(AdminRequest::ReportSettings).await?)
+    }
+
+    /// Applies `change` to the present settings, and again to newer ones if they change meanwhile.
+    ///
+    /// # Errors
+    /// [`ErrorCode::Invalid`] for a value beyond its limits, [`ErrorCode::NeedsUpgrade`] below
+    /// feature level 3, or no answer.
+    pub async fn change_settings(
+        &self,
+        change: impl Fn(&mut Settings),
+    ) -> Result<ClusterSettings, AdminError> {
+        let mut attempt = 1;
+        loop {
+            let present = self.settings().await?;
+            let (revision, mut settings) = (present.revision, present.stored);
+            change(&mut settings);
+            let request = AdminRequest::SetSettings { revision, settings };
+            match self.call(request).await {
+                Err(error) if error.code == ErrorCode::InUse && attempt < ATTEMPTS => attempt += 1,
+                result => return ClusterSettings::of(result?),
+            }
+        }
+    }
+}
