@@ -8,10 +8,13 @@
 //! as unknown, never as failed; every queue is bounded, and a full one is refused as busy.
 //! Does not: look for leaders elsewhere (clients do), or keep state of its own beyond the queues.
 
+mod demand;
 mod levels;
 mod placing;
+mod policies;
 mod proposals;
 mod reads;
+mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -30,6 +33,9 @@ use crate::{GroupReplica, Leadership, ProposeError, StateError, View, root};
 
 use proposals::{Proposals, RootKind, ShardKind};
 use reads::Reads;
+
+pub(crate) use policies::{Policies, PolicyCache};
+pub(crate) use reports::{Indexes, ReportDesk};
 
 /// Finds the replica of a group that runs on this node.
 pub trait Replicas: Send + Sync {
@@ -76,6 +82,7 @@ struct Front {
     /// What lies between log indices and positions, once a pull has seen it: a shard that serves
     /// never changes it.
     base: Arc<OnceLock<u64>>,
+    reports: Arc<ReportDesk>,
 }
 
 impl Front {
@@ -102,6 +109,7 @@ struct Inner {
     replicas: Arc<dyn Replicas>,
     directory: Arc<Directory>,
     fronts: Mutex<BTreeMap<GroupId, Front>>,
+    policies: PolicyCache,
     /// Members of groups led here whose numbers are retired, by their nodes' word.
     retired: Mutex<BTreeMap<GroupId, BTreeSet<MemberId>>>,
 }
@@ -147,6 +155,7 @@ impl GroupService {
             replicas,
             directory,
             fronts: Mutex::default(),
+            policies: PolicyCache::default(),
             retired: Mutex::default(),
         }))
     }
@@ -158,8 +167,19 @@ impl GroupService {
             shard: Proposals::new(self.0.env.clone()),
             reads: Reads::new(self.0.env.clone()),
             base: Arc::default(),
+            reports: Arc::default(),
         });
         front.clone()
+    }
+
+    /// The disks' policies as this node knows them.
+    pub(crate) fn policies(&self) -> &PolicyCache {
+        &self.0.policies
+    }
+
+    /// Where requests for the report of `group` wait for its reconciler.
+    pub(crate) fn reports(&self, group: GroupId) -> Arc<ReportDesk> {
+        self.front(group).reports
     }
 
     /// Remembers that `member` is retired, and so is every lower number of its store, as long as the
@@ -343,7 +363,10 @@ impl Asked<'_> {
                 self.front.note(index, position, &reply);
                 Ok(reply)
             }
-            ShardRequest::Replication { .. } => Err(Failure::Busy("no walk is complete".into())),
+            ShardRequest::Replication {
+                topology_index,
+                state_index,
+            } => self.replication(topology_index, state_index).await,
             other => {
                 self.read(move |view, index| ask_shard(view, index, other))
                     .await

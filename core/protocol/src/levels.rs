@@ -91,6 +91,7 @@ impl ShardCommand {
             | Self::Adopt { .. }
             | Self::Open
             | Self::Clear { .. } => 1,
+            Self::ForgetStore { .. } => LEVEL_HEALING,
         }
     }
 }

@@ -274,6 +274,12 @@ pub enum ShardCommand {
         /// The map epoch from which the table shows it.
         epoch: MapEpoch,
     },
+    /// One bounded step of deleting the news that waits for a store that was removed from the
+    /// cluster; answered [`ShardOutcome::Cleared`].
+    ForgetStore {
+        /// The store.
+        store: StoreId,
+    },
 }
 
 /// How an attempt ended.

@@ -3,6 +3,7 @@
 //!
 //! `leases` and `health` decide when time is up; `growth` decides who joins and leaves a group;
 //! `drain` records what is left on draining nodes; `split` makes two shards of one;
+//! `reconcile` restores the placement of containers;
 //! `root` and `shard` are the loops. `rejoin` alone runs for members that are retired.
 //!
 //! Invariants: whatever a driver proposes is conditional, so a leader of the past does no harm;
@@ -15,6 +16,7 @@ mod growth;
 mod health;
 mod leases;
 mod members;
+mod reconcile;
 mod rejoin;
 mod root;
 mod shard;
@@ -95,6 +97,12 @@ impl Drivers {
             let is_shard = |group| group != ROOT_GROUP;
             shards.each_group(is_shard, Self::shard_work).await;
         });
+        let shards = drivers.clone();
+        env.spawn("pages-reconcile", async move {
+            let is_shard = |group| group != ROOT_GROUP;
+            shards.each_group(is_shard, Self::reconcile).await;
+        });
+        env.spawn("pages-policies", drivers.clone().fetch_policies());
         env.spawn("pages-rejoin", drivers.clone().rejoin());
         env.spawn("pages-members", async move {
             drivers.each_group(|_| true, Self::members).await;

@@ -1,10 +1,9 @@
-//! The duties of a shard's leader: collect what is free, go on with feeds, let drained members go
-//! and take returned ones back.
+//! The housekeeping of a shard's leader: collect what is free, and go on with feeds.
 
 use std::sync::Arc;
 
-use hedgerow_env::{GroupId, StoreId, event};
-use hedgerow_protocol::{GroupBody, NodeState, ShardCommand, ShardRequest};
+use hedgerow_env::{GroupId, event};
+use hedgerow_protocol::{GroupBody, ShardCommand, ShardRequest};
 
 use super::Drivers;
 use crate::service::read_local;
@@ -16,34 +15,19 @@ const ROUND_COMMANDS: usize = 256;
 /// Steps of feeds that follow one another in one round, while there is nothing else to do.
 const SWEEP_STEPS: usize = 16;
 
-/// Where the walks over a shard's tables go on.
-#[derive(Debug, Clone, Default)]
-struct Cursors {
-    free: Cursor,
-    containers: Cursor,
-}
-
-impl Cursors {
-    fn are_at_the_beginning(&self) -> bool {
-        self.free.is_empty() && self.containers.is_empty()
-    }
-}
-
-/// What decides whether a shard's leader has anything to do: its term, the index that it applied
-/// last, and the topology's.
-type Standing = (u64, u64, u64);
+/// What decides whether there is anything to do: the term, and the index that was applied last.
+type Standing = (u64, u64);
 
 impl Drivers {
     /// The rounds of one shard, as long as it is led here.
     pub(super) async fn shard_work(self, group: GroupId) {
-        let mut cursors = Cursors::default();
+        let mut cursor = Cursor::new();
         let mut at_rest = None;
         while let Some((replica, term)) = self.leading(group) {
             // Taken before the state is read: an entry applied in between is looked at again.
-            let topology = self.client.directory().topology().index;
-            let standing: Standing = (term, replica.applied_index(), topology);
+            let standing: Standing = (term, replica.applied_index());
             if at_rest != Some(standing) {
-                let mut rests = self.work_on(group, &replica, &mut cursors).await;
+                let mut rests = self.collect(group, &replica, &mut cursor).await;
                 rests &= self.sweep(group, &replica).await;
                 at_rest = rests.then_some(standing);
             }
@@ -51,29 +35,20 @@ impl Drivers {
         }
     }
 
-    /// Whether the tables were walked from end to end and nothing was to be done.
-    async fn work_on(
+    /// Whether the free names were walked from end to end and nothing was to be done.
+    async fn collect(
         &self,
         group: GroupId,
         replica: &Arc<dyn GroupReplica>,
-        cursors: &mut Cursors,
+        cursor: &mut Cursor,
     ) -> bool {
-        let topology = self.client.directory().topology();
-        let from_the_beginning = cursors.are_at_the_beginning();
-        let mut at = std::mem::take(cursors);
-        let ask = move |view: &dyn View, _| {
-            let is_up = |store: StoreId| {
-                let node = topology.node_of(store);
-                node.is_some_and(|node| node.state == NodeState::Up)
-            };
-            let mut commands = work::collectable(view, &mut at.free)?;
-            commands.extend(work::resting(view, &mut at.containers, &is_up)?);
-            Ok((commands, at))
-        };
+        let from_the_beginning = cursor.is_empty();
+        let mut at = std::mem::take(cursor);
+        let ask = move |view: &dyn View, _| Ok((work::collectable(view, &mut at)?, at));
         match read_local(replica, ask).await {
             Ok((commands, at)) => {
-                *cursors = at;
-                let whole = from_the_beginning && cursors.are_at_the_beginning();
+                *cursor = at;
+                let whole = from_the_beginning && cursor.is_empty();
                 let rests = whole && commands.is_empty();
                 self.propose_shard(group, commands).await;
                 rests
@@ -103,7 +78,11 @@ impl Drivers {
     }
 
     /// Whether the first of them were proposed. What was lost is found again in a later round.
-    async fn propose_shard(&self, group: GroupId, mut commands: Vec<ShardCommand>) -> bool {
+    pub(super) async fn propose_shard(
+        &self,
+        group: GroupId,
+        mut commands: Vec<ShardCommand>,
+    ) -> bool {
         commands.truncate(ROUND_COMMANDS);
         if commands.is_empty() {
             return true;

@@ -4,16 +4,16 @@
 //! nodes that are up, or that drain where there are too few others; a substitution leaves W members
 //! that take new blobs on nodes that are not down and were not complained about; a resting member
 //! that is up is taken back before anyone new is named; nobody on a node that an operator empties is
-//! substituted for another or taken back.
+//! substituted for another or taken back; no store outside the disk's data centres is named.
 
 use std::collections::BTreeSet;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, NodeId, StoreId};
-use hedgerow_protocol::{
-    MemberState, NodeRecord, NodeState, Placement, PlacementMember, PlacementRule, Policy, Roles,
-    Topology,
-};
+use hedgerow_protocol::{MemberState, Placement, PlacementMember, Policy, Topology};
+
+use super::MEMBERS_MAX;
+use super::stores::{Fitness, Rules, Store, Stores};
 
 /// No placement is possible now: wait for nodes to return, or add some.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,17 +30,11 @@ pub struct Decision {
 }
 
 /// A store that could hold the container.
-#[derive(Clone)]
-struct Candidate<'a> {
-    node: &'a NodeRecord,
-    store: StoreId,
-    /// Not down, and nobody empties it.
-    is_up: bool,
-    drains: bool,
-    /// Whether the store is of the kind that the policy asks for.
-    fits_residence: bool,
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Candidate<'a> {
+    pub(crate) store: &'a Store,
     /// The higher, the sooner it is taken.
-    score: f64,
+    pub(crate) score: f64,
 }
 
 /// The rendezvous score of a store: a draw from (0, 1), raised to 1 / capacity. The logarithm keeps
@@ -60,108 +54,82 @@ fn score(container: ContainerId, store: StoreId, capacity_bytes: u64) -> f64 {
     uniform.ln() / f64::from(gibibytes)
 }
 
-fn candidates<'a>(
+/// Every store within the disk's data centres, whatever its state.
+pub(crate) fn candidates<'a>(
     container: ContainerId,
-    topology: &'a Topology,
-    policy: &Policy,
-    without: &BTreeSet<NodeId>,
+    stores: &'a Stores,
+    rules: &Rules,
 ) -> Vec<Candidate<'a>> {
-    let mut found = Vec::new();
-    for node in &topology.nodes {
-        if !node.roles.contains(Roles::HBLOCK) || without.contains(&node.node) {
-            continue;
-        }
-        for store in &node.stores {
-            found.push(Candidate {
-                node,
-                store: store.store,
-                is_up: node.state == NodeState::Up,
-                drains: node.state == NodeState::Draining,
-                fits_residence: store.residence == policy.residence
-                    || active(Mutant::PlacementIgnoresResidence),
-                score: score(container, store.store, store.capacity_bytes),
-            });
-        }
-    }
-    found
+    let allowed = stores.iter().filter(|store| rules.allows(store));
+    let scored = allowed.map(|store| Candidate {
+        store,
+        score: score(container, store.id, store.capacity_bytes),
+    });
+    scored.collect()
 }
 
-/// How often a domain of `node` is used by those chosen so far: data centres count before racks.
-fn crowding(rule: PlacementRule, node: &NodeRecord, chosen: &[&NodeRecord]) -> (usize, usize) {
-    let own = &node.location;
-    let count = |same: &dyn Fn(&NodeRecord) -> bool| chosen.iter().filter(|n| same(n)).count();
-    let in_centre = count(&|other| other.location.data_centre == own.data_centre);
-    let in_rack = count(&|other| other.location == *own);
-    match rule {
-        PlacementRule::Agnostic => (0, 0),
-        _ if active(Mutant::PlacementIgnoresDomains) => (0, 0),
-        PlacementRule::RackAware => (in_rack, 0),
-        PlacementRule::DataCentreAware => (in_centre, in_rack),
-    }
-}
-
-/// Takes up to `wanted` stores on distinct nodes: up before draining before down, of the right kind
-/// before others, in less used domains before more used ones, by score.
-fn pick<'a>(
+/// Takes up to `wanted` stores on distinct nodes: by `fitness`, then by how they suit the policy
+/// beside those `chosen`, then by score.
+pub(crate) fn pick<'a>(
     mut pool: Vec<Candidate<'a>>,
-    policy: &Policy,
-    mut chosen: Vec<&'a NodeRecord>,
+    rules: &Rules,
+    mut chosen: Vec<&'a Store>,
     wanted: usize,
-) -> Vec<Candidate<'a>> {
-    let mut picked: Vec<Candidate<'a>> = Vec::new();
+    fitness: fn(&Store) -> Fitness,
+) -> Vec<&'a Store> {
+    let mut picked = Vec::new();
     while picked.len() < wanted {
-        let best = pool.iter().enumerate().min_by(|(_, a), (_, b)| {
-            let rank = |candidate: &Candidate<'_>| {
-                (
-                    !candidate.is_up,
-                    !candidate.drains,
-                    !candidate.fits_residence,
-                    crowding(policy.placement, candidate.node, &chosen),
-                )
-            };
-            rank(a)
-                .cmp(&rank(b))
-                .then(b.score.total_cmp(&a.score))
-                .then(a.store.cmp(&b.store))
+        let ranked = pool.iter().map(|candidate| {
+            let store = candidate.store;
+            ((fitness(store), rules.misfit(store, &chosen)), candidate)
         });
-        let Some((at, _)) = best else {
+        let best = ranked.min_by(|(rank_a, a), (rank_b, b)| {
+            let by_score = b.score.total_cmp(&a.score);
+            rank_a
+                .cmp(rank_b)
+                .then(by_score)
+                .then(a.store.id.cmp(&b.store.id))
+        });
+        let Some(best) = best.map(|(_, candidate)| candidate.store) else {
             break;
         };
-        let best = pool.swap_remove(at);
-        pool.retain(|other| other.node.node != best.node.node);
-        chosen.push(best.node);
+        pool.retain(|other| other.store.node != best.node);
+        chosen.push(best);
         picked.push(best);
     }
     picked
 }
 
-fn member_of(candidate: &Candidate<'_>, state: MemberState) -> PlacementMember {
+fn member_of(store: &Store, state: MemberState) -> PlacementMember {
     PlacementMember {
-        store: candidate.store,
-        node: candidate.node.node,
+        store: store.id,
+        node: store.node,
         state,
     }
 }
 
-fn notes_on(picked: &[Candidate<'_>], policy: &Policy) -> Vec<String> {
+fn notes_on(picked: &[&Store], rules: &Rules) -> Vec<String> {
     let mut notes = Vec::new();
-    for candidate in picked {
-        if candidate.drains {
-            notes.push(format!(
-                "{} is draining, and there are too few other nodes",
-                candidate.node.name
-            ));
-        } else if !candidate.is_up {
-            notes.push(format!(
-                "{} is down and fills when it returns",
-                candidate.node.name
-            ));
+    for store in picked {
+        let name = &store.node_name;
+        match store.fitness() {
+            Fitness::Good => {}
+            Fitness::Avoided | Fitness::Full => notes.push(format!(
+                "{} of {name} is suspect or nearly full, and there are too few other nodes",
+                store.id
+            )),
+            Fitness::Draining => {
+                notes.push(format!(
+                    "{name} is draining, and there are too few other nodes"
+                ));
+            }
+            Fitness::Down | Fitness::Failed => {
+                notes.push(format!("{name} is down and fills when it returns"));
+            }
         }
-        if !candidate.fits_residence {
-            notes.push(format!(
-                "{} of {} is not of the kind {:?}",
-                candidate.store, candidate.node.name, policy.residence
-            ));
+        if !rules.has_residence(store) {
+            let (id, residence) = (store.id, rules.policy.residence);
+            notes.push(format!("{id} of {name} is not of the kind {residence:?}"));
         }
     }
     notes
@@ -179,50 +147,50 @@ pub fn place_new(
     topology: &Topology,
     policy: &Policy,
 ) -> Result<Decision, Unplaceable> {
-    let all = candidates(container, topology, policy, &BTreeSet::new());
-    let staying = all.iter().filter(|candidate| !candidate.drains).cloned();
-    place_on(staying.collect(), policy).or_else(|_| place_on(all, policy))
+    let (stores, rules) = (Stores::of_topology(topology), Rules::of_policy(policy));
+    place_among(container, &stores, &rules, policy.replication_factor)
 }
 
-fn place_on(pool: Vec<Candidate<'_>>, policy: &Policy) -> Result<Decision, Unplaceable> {
-    let copies = usize::from(policy.replication_factor);
-    let quorum = usize::from(policy.write_quorum());
-    let picked = pick(pool, policy, Vec::new(), copies);
-    if picked.len() < copies {
+/// [`place_new`] by a whole view. With fewer nodes than copies it names every node, if there are
+/// at least `fewest`.
+pub(crate) fn place_among(
+    container: ContainerId,
+    stores: &Stores,
+    rules: &Rules,
+    fewest: u8,
+) -> Result<Decision, Unplaceable> {
+    let all = candidates(container, stores, rules);
+    let staying = all.iter().filter(|candidate| {
+        !candidate.store.is_draining && candidate.store.fitness() != Fitness::Failed
+    });
+    let copies = rules.policy.replication_factor;
+    place_on(staying.copied().collect(), rules, copies).or_else(|_| place_on(all, rules, fewest))
+}
+
+fn place_on(pool: Vec<Candidate<'_>>, rules: &Rules, fewest: u8) -> Result<Decision, Unplaceable> {
+    let copies = usize::from(rules.policy.replication_factor);
+    let quorum = usize::from(rules.policy.write_quorum());
+    let picked = pick(pool, rules, Vec::new(), copies, Store::fitness);
+    let scope = rules.scope();
+    if picked.len() < usize::from(fewest) {
         return Err(Unplaceable(format!(
-            "{copies} copies need {copies} nodes with stores, there are {}",
+            "{copies} copies need {copies} nodes with stores{scope}, there are {}",
             picked.len()
         )));
     }
-    let serves = |candidate: &&Candidate<'_>| candidate.is_up || candidate.drains;
-    let serving = picked.iter().filter(serves).count();
+    let serving = picked.iter().filter(|store| store.is_up()).count();
     if serving < quorum {
         return Err(Unplaceable(format!(
-            "{quorum} of {copies} copies must be on nodes that are up, {serving} are"
+            "{quorum} of {copies} copies must be on nodes that are up{scope}, {serving} are"
         )));
     }
     let members = picked
         .iter()
-        .map(|candidate| member_of(candidate, MemberState::Active))
-        .collect();
+        .map(|store| member_of(store, MemberState::Active));
     Ok(Decision {
-        members,
-        notes: notes_on(&picked, policy),
+        members: members.collect(),
+        notes: notes_on(&picked, rules),
     })
-}
-
-fn is_up(topology: &Topology, member: &PlacementMember) -> bool {
-    let node = topology.node_of(member.store);
-    node.is_some_and(|node| node.state == NodeState::Up)
-}
-
-/// Whether a member's node is not down, and the member was not complained about. A node that an
-/// operator empties serves until it is empty.
-fn answers(topology: &Topology, member: &PlacementMember, unavailable: &[StoreId]) -> bool {
-    !unavailable.contains(&member.store)
-        && topology
-            .node_of(member.store)
-            .is_some_and(|node| node.state != NodeState::Down)
 }
 
 /// Members after those in `unavailable` were replaced, as far as there are substitutes.
@@ -240,40 +208,55 @@ pub fn substitute(
     unavailable: &[StoreId],
     barred: &[StoreId],
 ) -> Result<Decision, Unplaceable> {
+    let (stores, rules) = (Stores::of_topology(topology), Rules::of_policy(policy));
+    substitute_among(container, &stores, &rules, current, unavailable, barred)
+}
+
+/// [`substitute`] by a whole view. It never adds a second member to a node: one that does not
+/// answer a proxy is no better for having another store.
+pub(crate) fn substitute_among(
+    container: ContainerId,
+    stores: &Stores,
+    rules: &Rules,
+    current: &Placement,
+    unavailable: &[StoreId],
+    barred: &[StoreId],
+) -> Result<Decision, Unplaceable> {
     let mut members = current.members.clone();
-    let missing: Vec<StoreId> = current
-        .writable()
-        .filter(|member| unavailable.contains(&member.store))
-        .map(|member| member.store)
-        .collect();
+    let writable = current.writable().map(|member| member.store);
+    let missing: Vec<StoreId> = writable.filter(|id| unavailable.contains(id)).collect();
+    let is_usable = |store: &Store| {
+        store.fitness() < Fitness::Draining
+            && rules.allows(store)
+            && !unavailable.contains(&store.id)
+    };
     let mut places = missing.len();
+    let mut writing: BTreeSet<NodeId> = current.writable().map(|member| member.node).collect();
     for member in &mut members {
-        let rests = member.state == MemberState::Resting;
-        // One that an operator drains stays at rest.
-        let is_back = is_up(topology, member) && answers(topology, member, unavailable);
-        if rests && places > 0 && is_back {
+        let is_back = stores.get(member.store).is_some_and(is_usable);
+        if places > 0 && is_back && writing.insert(member.node) {
             member.state = MemberState::Filling;
             places -= 1;
         }
     }
+    let staying: Vec<&Store> = members
+        .iter()
+        .filter(|member| member.state != MemberState::Resting && !missing.contains(&member.store))
+        .filter(|_| !active(Mutant::SubstituteBesideAnybody))
+        .filter_map(|member| stores.get(member.store))
+        .collect();
     let mut used: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
     used.extend(
         members
             .iter()
-            .filter_map(|member| Some(topology.node_of(member.store)?.node)),
+            .filter_map(|member| Some(stores.get(member.store)?.node)),
     );
-    let staying: Vec<&NodeRecord> = members
-        .iter()
-        .filter(|member| member.state != MemberState::Resting && !missing.contains(&member.store))
-        .filter(|_| !active(Mutant::SubstituteBesideAnybody))
-        .filter_map(|member| topology.node_of(member.store))
-        .collect();
-    let mut pool = candidates(container, topology, policy, &used);
-    pool.retain(|candidate| {
-        let store = candidate.store;
-        candidate.is_up && !unavailable.contains(&store) && !barred.contains(&store)
+    let mut pool = candidates(container, stores, rules);
+    pool.retain(|Candidate { store, .. }| {
+        is_usable(store) && !used.contains(&store.node) && !barred.contains(&store.id)
     });
-    let picked = pick(pool, policy, staying, places);
+    let room = MEMBERS_MAX.saturating_sub(members.len());
+    let picked = pick(pool, rules, staying, places.min(room), Store::fitness);
     let replaced = missing.len() - (places - picked.len());
     if replaced == 0 {
         return Err(Unplaceable(format!(
@@ -284,14 +267,15 @@ pub fn substitute(
         let member = members.iter_mut().find(|member| member.store == *store);
         member.expect("taken from the members").state = MemberState::Resting;
     }
-    let substitutes = picked
-        .iter()
-        .map(|new| member_of(new, MemberState::Filling));
-    members.extend(substitutes);
+    members.extend(
+        picked
+            .iter()
+            .map(|new| member_of(new, MemberState::Filling)),
+    );
     let answering = members
         .iter()
         .filter(|member| member.state != MemberState::Resting)
-        .filter(|member| answers(topology, member, unavailable))
+        .filter(|member| stores.is_up(member.store) && !unavailable.contains(&member.store))
         .count();
     if answering < usize::from(current.write_quorum) && !active(Mutant::SubstituteBeyondQuorum) {
         return Err(Unplaceable(format!(
@@ -301,7 +285,7 @@ pub fn substitute(
     }
     Ok(Decision {
         members,
-        notes: notes_on(&picked, policy),
+        notes: notes_on(&picked, rules),
     })
 }
 

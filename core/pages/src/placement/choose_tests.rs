@@ -1,7 +1,9 @@
 //! Tests of the choice of members.
 
 use hedgerow_env::{ContainerIndex, FamilyId, Generation, PlacementEpoch, VirtualDiskId};
-use hedgerow_protocol::{Layout, Location, Residence, StoreRecord};
+use hedgerow_protocol::{
+    Layout, Location, NodeRecord, NodeState, PlacementRule, Residence, Roles, StoreRecord,
+};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! The placement rules: who holds a container, as pure functions of topology and policy.
 //!
-//! Invariants: one member a node; a decision depends on its arguments alone; the choice follows a
+//! Invariants: one writable member a node; a decision depends on its arguments alone; the choice follows a
 //! weighted rendezvous hash of (container, store), so that load spreads by capacity and a change of
 //! the topology moves as little as it must.
 //! Does not: know which blobs a member holds (the shard checks that when it applies PLACE).
@@ -8,7 +8,14 @@
 mod choose;
 mod groups;
 mod location;
+mod stores;
 
 pub use choose::{Decision, Unplaceable, place_new, substitute};
 pub use groups::{choose_group_members, replicas_wanted};
 pub use location::location_of_name;
+
+pub(crate) use choose::{Candidate, candidates, pick, place_among, substitute_among};
+pub(crate) use stores::{Fitness, Misfit, Rules, Store, Stores};
+
+/// Most members in all states: twice the most copies, so that each may rest beside its substitute.
+pub(crate) const MEMBERS_MAX: usize = 2 * hedgerow_protocol::REPLICATION_FACTOR_MAX as usize;

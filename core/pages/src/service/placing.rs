@@ -1,4 +1,4 @@
-//! *Ensure placed* and *substitute*: the placement rules on this node's copy of the topology, made
+//! *Ensure placed* and *substitute*: the placement rules on this node's view of the cluster, made
 //! into PLACE.
 //!
 //! Invariant: whatever the copy says, the shard checks the proposal when it applies it; a proposal
@@ -10,7 +10,7 @@ use hedgerow_protocol::{
 };
 
 use super::{Asked, Failure, reads};
-use crate::placement::{Decision, Unplaceable, place_new, substitute};
+use crate::placement::{Decision, Stores, Unplaceable, place_among, substitute_among};
 use crate::shard::{moving, query};
 
 /// A race is lost to another placement, which is then the answer; more are odd.
@@ -58,21 +58,27 @@ impl Asked<'_> {
             (None, Some(placement)) => return Ok(ShardReply::Placed { placement }),
             (None, None) => {}
         }
-        let topology = self.service.0.directory.topology();
-        let decision = match place_new(container, &topology, policy) {
+        let rules = self.rules(container.disk, policy).await;
+        let _deciding = self.front.reports.deciding();
+        let view = self.service.0.directory.view();
+        // Writes go on after a dead node was removed; the reconciler adds the other copies later.
+        let fewest = match view.state.can_heal() {
+            true => rules.policy.write_quorum(),
+            false => rules.policy.replication_factor,
+        };
+        let decision = match place_among(container, &Stores::of(&view), &rules, fewest) {
             Ok(decision) => decision,
             Err(error) => return Ok(unplaceable(error)),
         };
         self.note(container, &decision);
+        let copies = u8::try_from(decision.members.len()).expect("at most the replication factor");
         let command = ShardCommand::Place {
             container,
             generation,
             epoch: PlacementEpoch(1),
             members: decision.members,
-            layout: Layout::Replicated {
-                copies: policy.replication_factor,
-            },
-            write_quorum: policy.write_quorum(),
+            layout: Layout::Replicated { copies },
+            write_quorum: rules.policy.write_quorum(),
             lost: Vec::new(),
         };
         Ok(match self.place(command).await? {
@@ -101,11 +107,12 @@ impl Asked<'_> {
             if current.epoch > wish.known {
                 return Ok(ShardReply::Placed { placement: current });
             }
-            let topology = self.service.0.directory.topology();
-            let decided = substitute(
+            let rules = self.rules(container.disk, wish.policy).await;
+            let _deciding = self.front.reports.deciding();
+            let decided = substitute_among(
                 container,
-                &topology,
-                wish.policy,
+                &Stores::of(&self.service.0.directory.view()),
+                &rules,
                 &current,
                 wish.unavailable,
                 &retiring,
@@ -142,6 +149,7 @@ impl Asked<'_> {
         let _phase = self.service.0.env.phase(Phase::Placement);
         let replica = self.replica.clone();
         let mut outcomes = self.front.shard.propose(replica, vec![command]).await?;
+        self.front.reports.note_placement();
         let outcome = outcomes.pop().expect("one outcome for each command");
         Ok(match outcome {
             ShardOutcome::Placed(placement) => Fared::Answer(ShardReply::Placed { placement }),

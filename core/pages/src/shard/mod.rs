@@ -3,7 +3,8 @@
 //! `machine` takes one log entry apart; `place`, `fence`, `commit`, `relocate`, `blobs` and `drop`
 //! hold one family of commands each, `attempt` what commits and relocations share; `split` and
 //! `moving` make two shards of one; `query` answers;
-//! `work` finds what the leader's driver has to propose.
+//! `work` finds what the leader's driver has to propose, `survey` reads containers for the
+//! reconciler, and `forget` clears what a removed store leaves behind.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, nodes' liveness, Raft or the network.
@@ -14,6 +15,7 @@ mod blobs;
 mod commit;
 mod drop;
 mod fence;
+pub(crate) mod forget;
 pub mod inspect;
 mod keys;
 mod machine;
@@ -25,6 +27,7 @@ pub mod query;
 mod relocate;
 mod rows;
 pub mod split;
+pub(crate) mod survey;
 mod tables;
 pub mod usage;
 pub mod work;

@@ -3,7 +3,8 @@
 //! Invariants: epochs rise by one; a member leaves only when every live blob is held by W members
 //! that take new blobs, or its store is declared lost; a store that left is not named again before
 //! its RETIRE was confirmed; every member that lacks blobs comes to have them listed in its feed;
-//! no node has two members, resting ones included, so that one node's failure is one member's.
+//! no node has two writable members, so that a write quorum is as many nodes. Below feature level
+//! 3 no node has two members at all.
 //! Does not: check domains or liveness. Whoever proposes chose by the placement rules.
 
 use std::collections::BTreeSet;
@@ -11,17 +12,17 @@ use std::collections::BTreeSet;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, Generation, NodeId, PlacementEpoch, StoreId};
 use hedgerow_protocol::{
-    Layout, MemberState, PlacementMember, REPLICATION_FACTOR_MAX, ShardOutcome, ShardRefusal,
+    LEVEL_HEALING, Layout, MemberState, PlacementMember, REPLICATION_FACTOR_MAX, ShardOutcome,
+    ShardRefusal,
 };
 
+use super::ShardMachine;
 use super::apply::{Apply, Stop};
 use super::fence::check_not_deleted;
 use super::keys::{self, Position};
 use super::rows::{ContainerRow, FeedRow, MemberRow, PlacementRow, RetiringRow};
 use super::tables::{self, is_drained_to, standing_fence};
-
-/// Most members in all states: twice the most copies, so that each may rest beside its substitute.
-const MEMBERS_MAX: usize = 2 * REPLICATION_FACTOR_MAX as usize;
+use crate::placement::MEMBERS_MAX;
 
 /// A PLACE as it was proposed.
 pub(super) struct Proposal<'a> {
@@ -45,6 +46,7 @@ fn bad(reason: impl Into<String>, current: Option<&PlacementRow>) -> ShardRefusa
 fn check_members(
     proposal: &Proposal<'_>,
     current: Option<&PlacementRow>,
+    feature_level: u16,
 ) -> Result<(), ShardRefusal> {
     let Layout::Replicated { copies } = proposal.layout;
     if !(1..=REPLICATION_FACTOR_MAX).contains(&copies) {
@@ -69,8 +71,12 @@ fn check_members(
     if stores.len() != proposal.members.len() {
         return Err(bad("a store is named twice", current));
     }
-    let nodes: BTreeSet<NodeId> = proposal.members.iter().map(|member| member.node).collect();
-    if nodes.len() != proposal.members.len() {
+    let mut nodes = BTreeSet::<NodeId>::new();
+    let mut exclusive = proposal
+        .members
+        .iter()
+        .filter(|member| member.state != MemberState::Resting || feature_level < LEVEL_HEALING);
+    if !exclusive.all(|member| nodes.insert(member.node)) {
         return Err(bad("a node has two members", current));
     }
     let writable = proposal
@@ -123,7 +129,11 @@ pub(super) fn place(apply: &mut Apply<'_>, proposal: &Proposal<'_>) -> Result<Sh
         return Ok(ShardOutcome::Placed(placement.view()));
     }
     check_epoch(proposal, current)?;
-    check_members(proposal, current)?;
+    check_members(
+        proposal,
+        current,
+        ShardMachine::feature_level(apply.view())?,
+    )?;
     let joined = apply.position();
     let (next, slots) = successor(apply, proposal, &row, joined)?;
     check_leaving(apply, proposal, &row, &next)?;

@@ -149,6 +149,7 @@ fn container_of(command: &ShardCommand) -> Option<ContainerId> {
         | ShardCommand::Begin { .. }
         | ShardCommand::Adopt { .. }
         | ShardCommand::Open
+        | ShardCommand::ForgetStore { .. }
         | ShardCommand::Clear { .. } => None,
     }
 }

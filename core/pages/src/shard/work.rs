@@ -1,5 +1,5 @@
-//! What the leader's driver has to propose: names to collect, feeds to go on with, resting members
-//! to let go or to take back. Pure functions over a view; the machine checks each proposal again.
+//! What the leader's driver has to propose: names to collect, and feeds to go on with. Pure
+//! functions over a view; the machine checks each proposal again.
 //!
 //! Invariants: one call looks at a bounded number of rows and says where the next goes on; a member
 //! is taken back only when it lacks less than its substitute, so that two cannot swap for ever.
@@ -23,7 +23,7 @@ const STEP_ROWS: usize = 4096;
 /// Where a walk over a table goes on; empty at its beginning.
 pub type Cursor = Vec<u8>;
 
-fn page(
+pub(super) fn page(
     view: &dyn View,
     table: u8,
     cursor: &mut Cursor,
@@ -103,6 +103,9 @@ pub fn sweeping(view: &dyn View) -> Result<Vec<ShardCommand>, StateError> {
 ///
 /// # Errors
 /// [`StateError`].
+#[deprecated(
+    note = "it counts holders that are down; a shard's leader runs the reconciler instead"
+)]
 pub fn resting(
     view: &dyn View,
     cursor: &mut Cursor,

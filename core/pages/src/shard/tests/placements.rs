@@ -261,6 +261,7 @@ fn a_large_container_is_listed_for_its_new_member_in_bounded_steps() {
 }
 
 #[test]
+#[expect(deprecated, reason = "it stays public, so it stays tested")]
 fn the_driver_lets_drained_members_go_and_takes_returned_ones_back() {
     let mut shard = Shard::ready();
     for sequence in 1..=3 {

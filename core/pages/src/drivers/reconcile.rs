@@ -1,0 +1,362 @@
+//! The reconciler's loop in a shard's leader: walks the containers when something may have changed
+//! or a report is asked for, and proposes the steps that `crate::reconcile` plans.
+//!
+//! Invariants: a store that the view does not list counts as failed only after a linearizable view,
+//! read later than the placement that names it, lacks it too; while nothing changes, nothing is
+//! read, sent or proposed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hedgerow_env::{GroupId, Instant, StoreId, VirtualDiskId, event};
+use hedgerow_protocol::{ClusterView, Extensions, ReplicationReport, ShardCommand};
+
+use super::Drivers;
+use crate::placement::Stores;
+use crate::reconcile::{Cluster, FillLevels, Progress, Walk};
+use crate::service::{Indexes, Policies, ReportDesk, read_local};
+use crate::shard::work::Cursor;
+use crate::shard::{forget, survey};
+use crate::{GroupReplica, View};
+
+/// One question to the root; the walk goes on with what it knows if there is no answer.
+const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Between two attempts to reach the root, so that its absence does not slow every walk.
+const ROOT_RETRY: Duration = Duration::from_secs(2);
+/// Between two walks over a settled shard that only clients change.
+const SETTLED_PAUSE: Duration = Duration::from_secs(10);
+/// Commands of one proposal. Each PLACE lists up to 512 blobs for a member, and clients' commits
+/// wait behind the entry.
+const PROPOSAL_COMMANDS: usize = 8;
+/// Commands of one walk; what is left is planned again by a newer view.
+const WALK_COMMANDS: usize = 1024;
+/// Pause of a report that waits for placements in flight: about one Raft round trip.
+const DECISION_POLL: Duration = Duration::from_millis(5);
+
+/// What a walk depends on beside the shard's state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Inputs {
+    cluster: Arc<Cluster>,
+    view: Indexes,
+    placements: u64,
+}
+
+/// The last walk.
+struct Walked {
+    inputs: Inputs,
+    applied: u64,
+    at: Instant,
+    is_unsettled: bool,
+}
+
+/// The reconciler of one shard in one term.
+struct Reconciler {
+    drivers: Drivers,
+    group: GroupId,
+    replica: Arc<dyn GroupReplica>,
+    desk: Arc<ReportDesk>,
+    fill_levels: FillLevels,
+    progress: Progress,
+    /// Whether the view and the policies were fetched in this term.
+    is_synced: bool,
+    root_retry_at: Instant,
+    /// Members that a linearizable view did not list.
+    vanished: BTreeSet<StoreId>,
+    /// Disks with containers here that the root no longer lists.
+    deleted: BTreeSet<VirtualDiskId>,
+    /// `None` if the next round has to walk.
+    walked: Option<Walked>,
+}
+
+impl Drivers {
+    /// Reconciles one shard, as long as it is led here.
+    pub(super) async fn reconcile(self, group: GroupId) {
+        while let Some((replica, term)) = self.leading(group) {
+            let mut reconciler = Reconciler::new(self.clone(), group, replica);
+            while self.leading(group).is_some_and(|(_, now)| now == term) {
+                let pause = reconciler.round().await;
+                // A request for a report ends the pause.
+                self.env
+                    .timeout(pause, reconciler.desk.requests.asked())
+                    .await
+                    .ok();
+            }
+        }
+    }
+
+    /// Fetches the disks' policies whenever a shard that is led here asks for them.
+    pub(super) async fn fetch_policies(self) {
+        let cache = self.service.policies();
+        loop {
+            cache.refreshes.asked().await;
+            let requests = cache.refreshes.take();
+            if requests.is_empty() {
+                continue;
+            }
+            let state = self.client.directory().view().state;
+            if let Ok(entries) = self.client.disk_entries(None, ROOT_TIMEOUT).await {
+                cache.set(Policies::new(&state, entries));
+                for ((), done) in requests {
+                    // One that gave up does not want to know.
+                    done.send(()).ok();
+                }
+            }
+        }
+    }
+}
+
+impl Reconciler {
+    fn new(drivers: Drivers, group: GroupId, replica: Arc<dyn GroupReplica>) -> Self {
+        Self {
+            desk: drivers.service.reports(group),
+            drivers,
+            group,
+            replica,
+            fill_levels: FillLevels::default(),
+            progress: Progress::default(),
+            is_synced: false,
+            root_retry_at: Instant::default(),
+            vanished: BTreeSet::new(),
+            deleted: BTreeSet::new(),
+            walked: None,
+        }
+    }
+
+    /// Walks if there is a reason, and acts. Returns the pause before the next round.
+    async fn round(&mut self) -> Duration {
+        let (env, pause) = (self.drivers.env.clone(), self.drivers.config.round);
+        let requests = self.desk.requests.take();
+        let is_reporting = !requests.is_empty();
+        let view = self.drivers.client.directory().view();
+        let is_met = |wanted: &Indexes| wanted.are_met_by(view.topology.index, view.state.index);
+        if !requests.iter().all(|(wanted, _)| is_met(wanted)) {
+            self.fetch_view().await;
+        }
+        if !is_reporting && !self.is_due() {
+            return pause;
+        }
+        let began = env.now();
+        let Some((view, mut walk)) = self.informed_walk(is_reporting).await else {
+            self.walked = None;
+            return pause;
+        };
+        let took = env.now().since(began);
+        let report = Arc::new(self.report(&view, &walk));
+        if is_reporting && !walk.is_receiving {
+            self.desk.publish(env.now(), Arc::clone(&report));
+        }
+        for (_, answer) in requests {
+            // One that gave up finds the published report when it retries.
+            answer
+                .send((!walk.is_receiving).then(|| Arc::clone(&report)))
+                .ok();
+        }
+        let mut commands = std::mem::take(&mut walk.queue).admit();
+        commands.truncate(WALK_COMMANDS);
+        commands.extend(self.forgettable(&view, &walk).await);
+        for some in commands.chunks(PROPOSAL_COMMANDS) {
+            if !self.drivers.propose_shard(self.group, some.to_vec()).await {
+                self.walked = None;
+                break;
+            }
+        }
+        // While work advances, stores get the next containers soon. A large shard is walked for
+        // at most a third of the time.
+        let pause = if commands.is_empty() {
+            pause
+        } else {
+            pause / 4
+        };
+        pause.max(took * 2)
+    }
+
+    fn inputs(&mut self, view: &ClusterView, policies: &Policies) -> Inputs {
+        let stores = Stores::of(view).with_vanished(&self.vanished);
+        let moves_copies = view.state.can_heal();
+        let cluster = Cluster {
+            balance: self.fill_levels.observe(self.drivers.env.now(), &stores),
+            stores,
+            has_current_rules: self.is_synced && policies.is_current(&view.state),
+            moves_copies,
+            rebalances: moves_copies && view.state.settings.settings.rebalance,
+        };
+        Inputs {
+            cluster: Arc::new(cluster),
+            view: Indexes {
+                topology: view.topology.index,
+                state: view.state.index,
+            },
+            placements: self.desk.placements(),
+        }
+    }
+
+    /// Whether a walk could find something that the last one did not.
+    fn is_due(&mut self) -> bool {
+        let view = self.drivers.client.directory().view();
+        let inputs = self.inputs(&view, &self.drivers.service.policies().get());
+        self.walked.as_ref().is_none_or(|last| {
+            let is_time = self.drivers.env.now().since(last.at) >= SETTLED_PAUSE;
+            last.inputs != inputs
+                || last.applied != self.replica.applied_index() && (last.is_unsettled || is_time)
+        })
+    }
+
+    /// Walks; if that meets something which only the root can explain, asks it and walks again.
+    async fn informed_walk(&mut self, is_reporting: bool) -> Option<(ClusterView, Walk)> {
+        let (mut view, mut walk) = self.walk(is_reporting).await?;
+        if self.needs_root(&view, &walk) && self.sync(&walk).await {
+            (view, walk) = self.walk(is_reporting).await?;
+        }
+        if self.needs_root(&view, &walk) {
+            self.walked = None;
+        }
+        Some((view, walk))
+    }
+
+    fn needs_root(&self, view: &ClusterView, walk: &Walk) -> bool {
+        let is_current = self.is_synced
+            && self
+                .drivers
+                .service
+                .policies()
+                .get()
+                .is_current(&view.state);
+        !is_current && !walk.disks.is_empty()
+            || !walk.unknown_stores.is_empty()
+            || !walk.unknown_disks.is_subset(&self.deleted)
+    }
+
+    async fn fetch_view(&mut self) -> Option<ClusterView> {
+        let Drivers { env, client, .. } = &self.drivers;
+        if env.now() < self.root_retry_at {
+            return None;
+        }
+        let view = client.cluster_view(ROOT_TIMEOUT).await.ok();
+        if view.is_none() {
+            self.root_retry_at = env.now() + ROOT_RETRY;
+        }
+        view
+    }
+
+    /// Fetches the view and the policies. What `walk` did not know and they lack is gone.
+    async fn sync(&mut self, walk: &Walk) -> bool {
+        let Some(view) = self.fetch_view().await else {
+            return false;
+        };
+        self.vanished.extend(&walk.unknown_stores);
+        self.vanished.retain(|store| {
+            walk.stores.contains_key(store) && view.topology.node_of(*store).is_none()
+        });
+        let cache = self.drivers.service.policies();
+        if cache.refreshes.ask(()).await.is_some() {
+            self.deleted.clone_from(&walk.unknown_disks);
+            self.is_synced = true;
+        }
+        true
+    }
+
+    /// One pass over the containers; `None` if the state cannot be read, or not linearizably.
+    async fn walk(&mut self, is_reporting: bool) -> Option<(ClusterView, Walk)> {
+        let view = self.drivers.client.directory().view();
+        let policies = self.drivers.service.policies().get();
+        let inputs = self.inputs(&view, &policies);
+        if is_reporting {
+            self.catch_up().await?;
+        }
+        // Taken before the state is read: an entry applied in between is looked at again.
+        let applied = self.replica.applied_index();
+        let mut walk = Walk::new(Arc::clone(&inputs.cluster), policies, is_reporting);
+        let mut cursor = Cursor::new();
+        loop {
+            let shards = self
+                .drivers
+                .client
+                .directory()
+                .shards()
+                .into_iter()
+                .collect();
+            let step = move |state: &dyn View, _| {
+                survey::step(state, &mut cursor, &shards, &mut walk)?;
+                Ok((cursor, walk))
+            };
+            (cursor, walk) = match read_local(&self.replica, step).await {
+                Ok(stepped) => stepped,
+                Err(reason) => {
+                    event!(self.drivers.env, Warn, "pages", "{}: {reason}", self.group);
+                    return None;
+                }
+            };
+            if cursor.is_empty() {
+                break;
+            }
+        }
+        self.walked = Some(Walked {
+            inputs,
+            applied,
+            at: self.drivers.env.now(),
+            is_unsettled: walk.is_unsettled || walk.is_splitting,
+        });
+        Some((view, walk))
+    }
+
+    /// Waits until the state has every placement that was chosen by an older view, and everything
+    /// that was acknowledged.
+    async fn catch_up(&self) -> Option<()> {
+        let env = &self.drivers.env;
+        let undecided = self.desk.undecided();
+        let caught_up = async {
+            while undecided.iter().any(|guard| guard.strong_count() > 0) {
+                env.sleep(DECISION_POLL).await;
+            }
+            self.replica.linearize().await.ok()
+        };
+        env.timeout(self.drivers.config.round * 2, caught_up)
+            .await
+            .ok()?
+    }
+
+    fn report(&mut self, view: &ClusterView, walk: &Walk) -> ReplicationReport {
+        let is_current = walk.disks.is_empty() || walk.policies.is_current(&view.state);
+        ReplicationReport {
+            topology_index: view.topology.index,
+            state_index: if is_current {
+                view.state.index
+            } else {
+                walk.policies.state_index
+            },
+            disks: walk.disks.values().cloned().collect(),
+            stores: walk.stores.values().cloned().collect(),
+            activities: self.progress.update(self.drivers.env.now(), &walk.work),
+            extensions: Extensions::default(),
+        }
+    }
+
+    /// A step for each removed store that no placement names and that still has rows.
+    async fn forgettable(&mut self, view: &ClusterView, walk: &Walk) -> Vec<ShardCommand> {
+        let removed = view
+            .state
+            .removed
+            .iter()
+            .flat_map(|node| &node.stores)
+            .copied();
+        let stores: Vec<StoreId> = removed.filter(|id| !walk.stores.contains_key(id)).collect();
+        if stores.is_empty() || walk.is_splitting {
+            return Vec::new();
+        }
+        let ask = move |state: &dyn View, _| {
+            let mut commands = Vec::new();
+            for store in stores {
+                if forget::has_rows(state, store)? {
+                    commands.push(ShardCommand::ForgetStore { store });
+                }
+            }
+            Ok(commands)
+        };
+        let commands = read_local(&self.replica, ask).await.unwrap_or_default();
+        if let Some(walked) = &mut self.walked {
+            walked.is_unsettled |= !commands.is_empty();
+        }
+        commands
+    }
+}

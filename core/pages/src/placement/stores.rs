@@ -1,0 +1,212 @@
+//! [`Stores`]: one view of the cluster, indexed for placement; and [`Rules`], what a disk asks for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{NodeId, StoreId};
+use hedgerow_protocol::{
+    ClusterView, Liveness, Location, NodeState, PlacementRule, Policy, Residence, Roles, Topology,
+};
+
+/// A store this full gets new copies only where there is no other: the rest of its space is for
+/// the containers that it has, which grow as they are written.
+const NEARLY_FULL_PERCENT: u8 = 90;
+
+/// A store that keeps data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Store {
+    pub(crate) id: StoreId,
+    pub(crate) node: NodeId,
+    pub(crate) node_name: String,
+    pub(crate) location: Location,
+    pub(crate) residence: Residence,
+    pub(crate) capacity_bytes: u64,
+    pub(crate) used_percent: u8,
+    pub(crate) liveness: Liveness,
+    pub(crate) is_draining: bool,
+    pub(crate) is_suspect: bool,
+    pub(crate) in_maintenance: bool,
+}
+
+/// How fit a store is for a new copy; the best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fitness {
+    Good,
+    /// Suspect, or nearly full.
+    Avoided,
+    /// It refuses writes.
+    Full,
+    Draining,
+    Down,
+    Failed,
+}
+
+impl Store {
+    pub(crate) fn is_up(&self) -> bool {
+        self.liveness == Liveness::Up
+    }
+
+    pub(crate) fn fitness(&self) -> Fitness {
+        match self.liveness {
+            Liveness::Failed => Fitness::Failed,
+            Liveness::Down | Liveness::Unknown => Fitness::Down,
+            Liveness::Up if self.is_draining => Fitness::Draining,
+            Liveness::Up if self.used_percent >= 100 => Fitness::Full,
+            Liveness::Up if self.is_suspect || self.used_percent >= NEARLY_FULL_PERCENT => {
+                Fitness::Avoided
+            }
+            Liveness::Up => Fitness::Good,
+        }
+    }
+}
+
+/// Every store of one view of the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Stores {
+    listed: BTreeMap<StoreId, Store>,
+    /// Stores that are known to be out of service, and that no node lists for data.
+    gone: BTreeSet<StoreId>,
+}
+
+impl Stores {
+    pub(crate) fn of(view: &ClusterView) -> Self {
+        let state = &view.state;
+        let failed = state.stores.iter().filter(|row| row.failure.is_some());
+        let mut gone: BTreeSet<StoreId> = failed.map(|row| row.store).collect();
+        gone.extend(state.removed.iter().flat_map(|row| &row.stores));
+        let mut listed = BTreeMap::new();
+        for node in &view.topology.nodes {
+            if !node.roles.contains(Roles::HBLOCK) {
+                gone.extend(node.stores.iter().map(|record| record.store));
+                continue;
+            }
+            let status = state.node(node.node);
+            for record in &node.stores {
+                let own = state.store(record.store);
+                let store = Store {
+                    id: record.store,
+                    node: node.node,
+                    node_name: node.name.clone(),
+                    location: node.location.clone(),
+                    residence: record.residence,
+                    capacity_bytes: record.capacity_bytes,
+                    used_percent: own.map_or(0, |row| row.used_percent),
+                    liveness: match gone.contains(&record.store) {
+                        true => Liveness::Failed,
+                        false => view.liveness_of(node),
+                    },
+                    is_draining: node.state == NodeState::Draining,
+                    is_suspect: own.is_some_and(|row| row.suspect.is_some())
+                        || status.is_some_and(|row| row.suspect.is_some()),
+                    in_maintenance: status.is_some_and(|row| row.maintenance.is_some()),
+                };
+                listed.insert(store.id, store);
+            }
+        }
+        Self { listed, gone }
+    }
+
+    /// The stores of a topology whose nodes and stores all have the default status.
+    pub(crate) fn of_topology(topology: &Topology) -> Self {
+        Self::of(&ClusterView {
+            topology: Arc::new(topology.clone()),
+            state: Arc::default(),
+        })
+    }
+
+    /// Counts those of `vanished` as failed that no node lists.
+    pub(crate) fn with_vanished(mut self, vanished: &BTreeSet<StoreId>) -> Self {
+        self.gone.extend(vanished);
+        self
+    }
+
+    pub(crate) fn get(&self, store: StoreId) -> Option<&Store> {
+        self.listed.get(&store)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Store> {
+        self.listed.values()
+    }
+
+    pub(crate) fn liveness(&self, store: StoreId) -> Liveness {
+        match self.get(store) {
+            Some(store) => store.liveness,
+            None if self.gone.contains(&store) => Liveness::Failed,
+            None => Liveness::Unknown,
+        }
+    }
+
+    pub(crate) fn is_up(&self, store: StoreId) -> bool {
+        self.liveness(store) == Liveness::Up
+    }
+}
+
+/// What a disk asks of the placement of its containers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Rules {
+    pub(crate) policy: Policy,
+    /// Empty for any.
+    pub(crate) data_centres: Vec<String>,
+}
+
+/// How badly a store suits a policy beside the other copies: the lower, the better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Misfit {
+    wrong_residence: bool,
+    /// Other copies in its failure domains, the widest first.
+    crowding: (usize, usize),
+}
+
+impl Misfit {
+    /// Whether no store can suit better.
+    pub(crate) fn is_none(self) -> bool {
+        !self.wrong_residence && self.crowding == (0, 0)
+    }
+}
+
+impl Rules {
+    /// The rules of a disk that names no data centres.
+    pub(crate) fn of_policy(policy: &Policy) -> Self {
+        Self {
+            policy: policy.clone(),
+            data_centres: Vec::new(),
+        }
+    }
+
+    /// Whether `store` is within the disk's data centres.
+    pub(crate) fn allows(&self, store: &Store) -> bool {
+        self.data_centres.is_empty() || self.data_centres.contains(&store.location.data_centre)
+    }
+
+    pub(crate) fn has_residence(&self, store: &Store) -> bool {
+        store.residence == self.policy.residence || active(Mutant::PlacementIgnoresResidence)
+    }
+
+    pub(crate) fn misfit(&self, store: &Store, others: &[&Store]) -> Misfit {
+        let own = &store.location;
+        let locations = || others.iter().map(|other| &other.location);
+        let in_rack = || locations().filter(|other| *other == own).count();
+        let crowding = match self.policy.placement {
+            PlacementRule::Agnostic => (0, 0),
+            _ if active(Mutant::PlacementIgnoresDomains) => (0, 0),
+            PlacementRule::RackAware => (in_rack(), 0),
+            PlacementRule::DataCentreAware => {
+                let in_centre = locations().filter(|other| other.data_centre == own.data_centre);
+                (in_centre.count(), in_rack())
+            }
+        };
+        Misfit {
+            wrong_residence: !self.has_residence(store),
+            crowding,
+        }
+    }
+
+    /// ` in dc1, dc2`, for messages; empty if the disk names no data centres.
+    pub(crate) fn scope(&self) -> String {
+        match self.data_centres.is_empty() {
+            true => String::new(),
+            false => format!(" in {}", self.data_centres.join(", ")),
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! What the reconciler knows of one container, and which of its copies are live.
+//!
+//! Invariant: copies are counted by node, so two members of one node are one copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hedgerow_env::{ContainerId, NodeId, StoreId};
+use hedgerow_protocol::MemberState;
+
+use crate::placement::{MEMBERS_MAX, Stores};
+
+/// A member of a placement, with what it lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Member {
+    pub(crate) store: StoreId,
+    pub(crate) node: NodeId,
+    pub(crate) state: MemberState,
+    /// Live blobs that it does not hold.
+    pub(crate) missing: u64,
+    pub(crate) missing_bytes: u64,
+}
+
+impl Member {
+    pub(super) fn is_writable(&self) -> bool {
+        self.state != MemberState::Resting
+    }
+
+    pub(super) fn is_filling(&self) -> bool {
+        self.state == MemberState::Filling
+    }
+}
+
+/// A placed container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Container {
+    pub(crate) id: ContainerId,
+    pub(crate) members: Vec<Member>,
+    pub(crate) write_quorum: u8,
+    pub(crate) live_blobs: u64,
+    pub(crate) stored_bytes: u64,
+    /// Whether the shard's feature level lets a resting member share its node with another member.
+    pub(crate) may_share_node: bool,
+    /// Stores that left and have not confirmed their RETIRE.
+    pub(crate) barred: Vec<StoreId>,
+    /// Present where the counters imply it, or a decision or the report needs it.
+    pub(crate) census: Option<Census>,
+}
+
+/// The stored bytes of a container's blobs by their set of holders: bit `i` is member `i`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Census(pub(crate) BTreeMap<u16, u64>);
+
+const _: () = assert!(MEMBERS_MAX <= u16::BITS as usize);
+
+impl Census {
+    /// The set of the members for which `held` is true.
+    pub(crate) fn holders(held: impl Iterator<Item = bool>) -> u16 {
+        held.zip(0..)
+            .map(|(held, bit)| u16::from(held) << bit)
+            .sum()
+    }
+
+    /// The census without a look at the blobs: possible if all members but one hold all or nothing.
+    pub(crate) fn from_counters(container: &Container) -> Option<Self> {
+        let (members, blobs) = (container.members.iter(), container.live_blobs);
+        let mut partial = members
+            .clone()
+            .filter(|member| (1..blobs).contains(&member.missing));
+        let lacked_bytes = partial.next().map(|member| member.missing_bytes);
+        if partial.next().is_some() {
+            return None;
+        }
+        let mut sets = BTreeMap::new();
+        if let Some(bytes) = lacked_bytes {
+            let whole = Self::holders(members.clone().map(|member| member.missing == 0));
+            sets.insert(whole, bytes);
+        }
+        if blobs > 0 {
+            let any = Self::holders(members.map(|member| member.missing < blobs));
+            sets.insert(any, container.stored_bytes - lacked_bytes.unwrap_or(0));
+        }
+        Some(Self(sets))
+    }
+}
+
+impl Container {
+    pub(super) fn writable(&self) -> impl Iterator<Item = &Member> + Clone {
+        self.members.iter().filter(|member| member.is_writable())
+    }
+
+    pub(super) fn resting(&self) -> impl Iterator<Item = &Member> + Clone {
+        self.members.iter().filter(|member| !member.is_writable())
+    }
+
+    pub(super) fn held_bytes(&self, member: &Member) -> u64 {
+        self.stored_bytes - member.missing_bytes
+    }
+
+    /// Each set of holders of the census, with its bytes; nothing without a census.
+    fn holder_sets(&self) -> impl Iterator<Item = (Vec<&Member>, u64)> {
+        let sets = self.census.iter().flat_map(|census| &census.0);
+        sets.map(|(set, bytes)| {
+            let members = self.members.iter().zip(0..);
+            let holders = members.filter(|(_, bit)| (set >> bit) & 1 == 1);
+            (holders.map(|(member, _)| member).collect(), *bytes)
+        })
+    }
+
+    /// Whether every writable member holds all that `member` holds.
+    pub(super) fn is_covered(&self, member: &Member) -> bool {
+        let is_covered = |holders: Vec<&Member>| {
+            !holders.contains(&member) || self.writable().all(|other| holders.contains(&other))
+        };
+        self.writable().all(|other| other.missing == 0)
+            || self.census.is_some() && self.holder_sets().all(|(holders, _)| is_covered(holders))
+    }
+
+    /// Whether W writable members hold each blob, which PLACE demands before a member leaves.
+    pub(super) fn is_on_quorum(&self) -> bool {
+        let quorum = usize::from(self.write_quorum);
+        let writable =
+            |holders: Vec<&Member>| holders.iter().filter(|one| one.is_writable()).count();
+        self.writable().filter(|member| member.missing == 0).count() >= quorum
+            || self.census.is_some() && self.holder_sets().all(|(set, _)| writable(set) >= quorum)
+    }
+
+    /// Whether the counters show that each blob is on two nodes whose members are `live`. The
+    /// questions below need a census otherwise.
+    pub(super) fn is_redundant(&self, live: impl Fn(&Member) -> bool) -> bool {
+        let whole = self
+            .members
+            .iter()
+            .filter(|member| live(member) && member.missing == 0);
+        let nodes: BTreeSet<NodeId> = whole.map(|member| member.node).collect();
+        // While all members are active, each blob is on W of them.
+        let is_settled = self
+            .members
+            .iter()
+            .all(|member| member.state == MemberState::Active);
+        let others = self.members.iter().filter(|member| !live(member)).count();
+        nodes.len() >= 2 || is_settled && usize::from(self.write_quorum) >= others + 2
+    }
+
+    /// Whether `member` holds a blob that no `live` member on another node holds.
+    pub(super) fn has_last_copy(&self, member: &Member, live: impl Fn(&Member) -> bool) -> bool {
+        self.holder_sets().any(|(holders, _)| {
+            let is_elsewhere = |other: &&Member| other.node != member.node && live(other);
+            holders.contains(&member) && !holders.iter().any(is_elsewhere)
+        })
+    }
+
+    /// Bytes without a live copy.
+    pub(super) fn unavailable_bytes(&self, stores: &Stores) -> u64 {
+        let sets = self.holder_sets();
+        let dead = sets.filter(|(holders, _)| !holders.iter().any(|one| stores.is_up(one.store)));
+        dead.map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Bytes of the `wanted` copies that are not live. Without a census it is exact if no more
+    /// members than that are up, and else may be too high.
+    pub(super) fn under_replicated_bytes(&self, stores: &Stores, wanted: usize) -> u64 {
+        if self.census.is_none() {
+            let held = self
+                .live_bytes(stores)
+                .into_iter()
+                .chain(std::iter::repeat(0));
+            return held.take(wanted).map(|held| self.stored_bytes - held).sum();
+        }
+        let lacking = self.holder_sets().map(|(holders, bytes)| {
+            let live = holders.iter().filter(|member| stores.is_up(member.store));
+            let nodes: BTreeSet<NodeId> = live.map(|member| member.node).collect();
+            wanted.saturating_sub(nodes.len()) as u64 * bytes
+        });
+        lacking.sum()
+    }
+
+    /// Nodes that are up and hold most of the container.
+    pub(super) fn live_copies(&self, stores: &Stores) -> usize {
+        let held = self.live_bytes(stores).into_iter();
+        held.filter(|held| *held >= self.stored_bytes.div_ceil(2))
+            .count()
+    }
+
+    /// What each node that is up holds in its best member, the most first.
+    fn live_bytes(&self, stores: &Stores) -> Vec<u64> {
+        let mut by_node = BTreeMap::<NodeId, u64>::new();
+        for member in self
+            .members
+            .iter()
+            .filter(|member| stores.is_up(member.store))
+        {
+            let held = by_node.entry(member.node).or_default();
+            *held = self.held_bytes(member).max(*held);
+        }
+        let mut held: Vec<u64> = by_node.into_values().collect();
+        held.sort_unstable_by(|a, b| b.cmp(a));
+        held
+    }
+}

@@ -1,0 +1,194 @@
+//! [`Draft`]: a placement while it is being changed, and the search for stores to put into it.
+//!
+//! Invariants: a draft has at most [`MEMBERS_MAX`] members and one writable member a node; a member
+//! that it replaces rests, unless the draft itself added it.
+
+use std::cell::OnceCell;
+
+use hedgerow_env::StoreId;
+use hedgerow_protocol::MemberState;
+
+use super::{Cluster, Container, Member};
+use crate::placement::{Candidate, Fitness, MEMBERS_MAX, Misfit, Rules, Store, candidates, pick};
+
+pub(super) struct Draft<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) rules: &'a Rules,
+    pub(super) container: &'a Container,
+    pub(super) members: Vec<Member>,
+    /// Every store within the disk's data centres.
+    pub(super) pool: Vec<Candidate<'a>>,
+    ideal: OnceCell<Vec<&'a Store>>,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(cluster: &'a Cluster, rules: &'a Rules, container: &'a Container) -> Self {
+        Self {
+            cluster,
+            rules,
+            container,
+            members: container.members.clone(),
+            pool: candidates(container.id, &cluster.stores, rules),
+            ideal: OnceCell::new(),
+        }
+    }
+
+    pub(super) fn store(&self, member: &Member) -> Option<&'a Store> {
+        self.cluster.stores.get(member.store)
+    }
+
+    pub(super) fn is_up(&self, member: &Member) -> bool {
+        self.cluster.stores.is_up(member.store)
+    }
+
+    pub(super) fn writable(&self) -> Vec<Member> {
+        self.members
+            .iter()
+            .copied()
+            .filter(Member::is_writable)
+            .collect()
+    }
+
+    pub(super) fn resting(&self) -> Vec<Member> {
+        let members = self.members.iter().copied();
+        members.filter(|member| !member.is_writable()).collect()
+    }
+
+    pub(super) fn is_changed(&self) -> bool {
+        self.members != self.container.members
+    }
+
+    pub(super) fn is_new(&self, store: StoreId) -> bool {
+        self.container
+            .members
+            .iter()
+            .all(|member| member.store != store)
+    }
+
+    /// The stores of the writable members but `leaving`. A failed one protects no failure domain.
+    fn others(&self, leaving: Option<StoreId>) -> Vec<&'a Store> {
+        let members = self.members.iter();
+        let staying =
+            members.filter(|member| member.is_writable() && Some(member.store) != leaving);
+        let stores = staying.filter_map(|member| self.store(member));
+        stores
+            .filter(|store| store.fitness() != Fitness::Failed)
+            .collect()
+    }
+
+    /// How `store` would suit the policy in place of the writable member `leaving`.
+    pub(super) fn misfit(&self, store: &Store, leaving: StoreId) -> Misfit {
+        self.rules.misfit(store, &self.others(Some(leaving)))
+    }
+
+    /// Whether `store` may become writable in place of `leaving`, as far as its node goes.
+    pub(super) fn has_place_for(&self, store: &Store, leaving: Option<StoreId>) -> bool {
+        let mut on_node = self
+            .members
+            .iter()
+            .filter(|member| member.node == store.node);
+        on_node.all(|member| match member.store == store.id {
+            true => !member.is_writable(),
+            false => {
+                self.container.may_share_node
+                    && (!member.is_writable() || Some(member.store) == leaving)
+            }
+        })
+    }
+
+    /// The resting member that lacks least, of those that are up, `suitable`, and could take the
+    /// place of `leaving`.
+    pub(super) fn returnee(
+        &self,
+        leaving: Option<StoreId>,
+        suitable: impl Fn(&Store) -> bool,
+    ) -> Option<&'a Store> {
+        let resting = self.members.iter().filter(|member| !member.is_writable());
+        let stores = resting.filter_map(|member| Some((member.missing, self.store(member)?)));
+        let usable = stores.filter(|(_, store)| {
+            store.is_up() && self.rules.allows(store) && self.has_place_for(store, leaving)
+        });
+        let best = usable.filter(|(_, store)| suitable(store));
+        best.min_by_key(|(missing, store)| (*missing, store.id))
+            .map(|(_, store)| store)
+    }
+
+    /// Whether `store` could be added in place of `leaving`, whatever its state.
+    pub(super) fn can_add(&self, store: &Store, leaving: Option<StoreId>) -> bool {
+        self.members.len() < MEMBERS_MAX
+            && self.is_new(store.id)
+            && !self.container.barred.contains(&store.id)
+            && self.has_place_for(store, leaving)
+    }
+
+    /// The best `suitable` store that could be added in place of `leaving`.
+    pub(super) fn newcomer(
+        &self,
+        leaving: Option<StoreId>,
+        suitable: impl Fn(&Store) -> bool,
+    ) -> Option<&'a Store> {
+        let pool = self.pool.iter().copied();
+        let pool = pool.filter(|one| self.can_add(one.store, leaving) && suitable(one.store));
+        pick(
+            pool.collect(),
+            self.rules,
+            self.others(leaving),
+            1,
+            Store::fitness,
+        )
+        .pop()
+    }
+
+    /// The rendezvous choice. It ignores what passes: stores that are down, suspect or full.
+    pub(super) fn ideal(&self) -> &[&'a Store] {
+        self.ideal.get_or_init(|| {
+            let pool = self.pool.iter().copied().filter(|Candidate { store, .. }| {
+                !store.is_draining && store.fitness() != Fitness::Failed
+            });
+            let copies = usize::from(self.rules.policy.replication_factor);
+            pick(pool.collect(), self.rules, Vec::new(), copies, |_| {
+                Fitness::Good
+            })
+        })
+    }
+
+    pub(super) fn is_ideal(&self, store: StoreId) -> bool {
+        self.ideal().iter().any(|ideal| ideal.id == store)
+    }
+
+    /// Makes `store` writable: a resting member with what it has, or a new one with nothing.
+    pub(super) fn add(&mut self, store: &Store) {
+        match self
+            .members
+            .iter_mut()
+            .find(|member| member.store == store.id)
+        {
+            Some(member) => member.state = MemberState::Filling,
+            None => self.members.push(Member {
+                store: store.id,
+                node: store.node,
+                state: MemberState::Filling,
+                missing: self.container.live_blobs,
+                missing_bytes: self.container.stored_bytes,
+            }),
+        }
+    }
+
+    pub(super) fn rest(&mut self, store: StoreId) {
+        if self.is_new(store) {
+            self.members.retain(|member| member.store != store);
+        }
+        for member in self
+            .members
+            .iter_mut()
+            .filter(|member| member.store == store)
+        {
+            member.state = MemberState::Resting;
+        }
+    }
+
+    pub(super) fn replace(&mut self, leaving: StoreId, store: &Store) {
+        self.rest(leaving);
+        self.add(store);
+    }
+}

@@ -1,0 +1,28 @@
+//! The reconciler's decisions: compares each container's placement with its disk's rules and the
+//! state of the cluster, and plans the next change (docs/protocol/healing.md).
+//!
+//! `plan` decides one container with the operations of `draft`; `optimise` holds the moves of
+//! healthy containers, and `fill_levels` says which pools are too full; `queue` orders and limits
+//! the steps; `walk` sums up the report, and `progress` adds the rates.
+//!
+//! Invariants: everything here is a pure function of its arguments; a step is one PLACE, conditional
+//! on the epoch that was read; a copy is deleted only when every staying member is up and has it.
+//! Does not: read rows (`shard/survey.rs`) or propose (`drivers/reconcile.rs`).
+
+mod container;
+mod draft;
+mod fill_levels;
+mod optimise;
+mod plan;
+mod progress;
+mod queue;
+mod walk;
+
+pub(crate) use container::{Census, Container, Member};
+pub(crate) use fill_levels::{Balance, FillLevels};
+pub(crate) use plan::{Cluster, Step};
+pub(crate) use progress::Progress;
+pub(crate) use walk::Walk;
+
+#[cfg(test)]
+mod tests;

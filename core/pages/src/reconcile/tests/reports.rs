@@ -1,0 +1,88 @@
+//! The sums of a walk.
+
+use hedgerow_env::MapEpoch;
+use hedgerow_protocol::{Maintenance, ShardRange};
+
+use super::super::Progress;
+use super::*;
+
+#[test]
+fn dead_holders_are_not_copies() {
+    let mut world = three_and(0);
+    for holders in [[1, 2], [2, 3], [1, 3]] {
+        world.write(0, &holders);
+    }
+    let sums = |world: &mut World| {
+        let report = world.report();
+        let blobs = [report.under_replicated_bytes, report.unavailable_bytes].map(|b| b / BLOB);
+        (blobs, report.stalled_containers)
+    };
+    assert_eq!(sums(&mut world), ([3, 0], 0));
+    world.down(3);
+    assert_eq!(sums(&mut world), ([8, 0], 0));
+    world.down(2);
+    assert_eq!(sums(&mut world), ([13, 1], 1));
+    let holding = &world.walk(true).stores[&store(2)];
+    assert_eq!(
+        (holding.stored_bytes, holding.last_copy_containers),
+        (5 * BLOB, 1)
+    );
+}
+
+#[test]
+fn a_node_in_maintenance_is_not_counted_on_when_another_is_to_stop() {
+    let mut world = three_and(0);
+    let risks = |world: &mut World| {
+        let holding = &world.walk(true).stores[&store(1)];
+        (holding.quorum_containers, holding.last_copy_containers)
+    };
+    assert_eq!(risks(&mut world), (0, 0));
+    world.status(2).maintenance = Some(Maintenance::default());
+    assert_eq!(risks(&mut world), (1, 0));
+    world.down(3);
+    assert_eq!(risks(&mut world), (1, 1));
+}
+
+#[test]
+fn containers_that_a_split_hands_over_are_counted_until_the_table_shows_their_shard() {
+    let mut world = World::new(4);
+    world.place(40, 1);
+    let (stays, range) = ShardRange::default().halves();
+    let (to, epoch) = (GroupId(2), MapEpoch(2));
+    world.apply(ShardCommand::Split { to, range, epoch });
+    world.fail(1);
+    let stays = |index: u32| stays.contains(FamilyId(1), ContainerIndex(index));
+    assert!(world.reconcile().into_iter().all(stays));
+    assert_eq!(world.report().containers, 40);
+    world.shards.insert(to);
+    let own = (0..40).filter(|index| stays(*index)).count();
+    assert_eq!(world.report().containers, own as u64);
+}
+
+#[test]
+fn a_walk_of_several_steps_counts_each_container_once() {
+    let mut world = World::new(3);
+    world.place(1100, 0);
+    assert_eq!(world.report().containers, 1100);
+}
+
+#[test]
+fn progress_shows_what_is_done_what_is_left_and_the_rate() {
+    let mut world = three_and(1);
+    let mut progress = Progress::default();
+    world.fail(3);
+    let mut look = |world: &mut World| {
+        world.reconcile();
+        let work = world.walk(true).work;
+        let activities = progress.update(world.now, &work);
+        let sums = activities
+            .iter()
+            .map(|one| [one.done_bytes, one.left_bytes, one.bytes_per_second]);
+        sums.collect::<Vec<_>>()
+    };
+    assert_eq!(look(&mut world), [[0, 3 * BLOB, 0]]);
+    world.catch_up(store(4), 2);
+    assert_eq!(look(&mut world), [[2 * BLOB, BLOB, 2 * BLOB]]);
+    world.catch_up(store(4), 1);
+    assert!(look(&mut world).is_empty());
+}

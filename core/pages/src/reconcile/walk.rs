@@ -1,0 +1,151 @@
+//! [`Walk`]: one pass over a shard's containers by one view of the cluster. It gathers the steps to
+//! propose and the sums of the report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use hedgerow_env::{StoreId, VirtualDiskId};
+use hedgerow_protocol::{ActivityKind, DiskReplication, Liveness, StoreHolding};
+
+use super::plan::{self, Plan};
+use super::progress::Left;
+use super::queue::Queue;
+use super::{Cluster, Container, Member, Step};
+use crate::service::Policies;
+
+#[derive(Debug, Default)]
+pub(crate) struct Walk {
+    cluster: Arc<Cluster>,
+    pub(crate) policies: Arc<Policies>,
+    /// Whether the sums will be reported: only then are blobs read to make them exact.
+    is_exact: bool,
+    pub(crate) queue: Queue,
+    pub(crate) disks: BTreeMap<VirtualDiskId, DiskReplication>,
+    pub(crate) stores: BTreeMap<StoreId, StoreHolding>,
+    pub(crate) work: BTreeMap<ActivityKind, Left>,
+    /// Members that the view does not list.
+    pub(crate) unknown_stores: BTreeSet<StoreId>,
+    /// Disks without cached rules. Their containers are counted and left as they are.
+    pub(crate) unknown_disks: BTreeSet<VirtualDiskId>,
+    /// Whether a change of the shard's state alone can lead to a step.
+    pub(crate) is_unsettled: bool,
+    pub(crate) is_splitting: bool,
+    pub(crate) is_receiving: bool,
+}
+
+impl Walk {
+    pub(crate) fn new(cluster: Arc<Cluster>, policies: Arc<Policies>, is_exact: bool) -> Self {
+        Self {
+            cluster,
+            policies,
+            is_exact,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the blobs of `container` have to be read before it is visited.
+    pub(crate) fn needs_census(&self, container: &Container) -> bool {
+        let stores = &self.cluster.stores;
+        let is_inexact = || {
+            container.resting().any(|member| stores.is_up(member.store))
+                || !container.is_redundant(|member| self.is_dependable(member))
+        };
+        container.census.is_none()
+            && (plan::needs_census(stores, container) || self.is_exact && is_inexact())
+    }
+
+    /// Counts `container`, and returns its next step.
+    pub(crate) fn visit(&mut self, container: &Container) -> Option<Step> {
+        let plan = self.plan(container);
+        self.count_disk(container, plan.as_ref());
+        self.count_stores(container, plan.as_ref());
+        let Some(plan) = plan else {
+            self.unknown_disks.insert(container.id.disk);
+            return None;
+        };
+        self.is_unsettled |=
+            plan.step.is_some() || plan.work.is_some() || container.resting().next().is_some();
+        if let Some((kind, bytes)) = plan.work {
+            let left = self.work.entry(kind).or_default();
+            left.containers += 1;
+            left.bytes += bytes;
+            self.count_fills(container, kind);
+        }
+        plan.step
+    }
+
+    /// The next step of a container that was visited before its barred stores were known.
+    pub(crate) fn plan_again(&self, container: &Container) -> Option<Step> {
+        self.plan(container)?.step
+    }
+
+    fn plan(&self, container: &Container) -> Option<Plan> {
+        let rules = self.policies.disks.get(&container.id.disk)?;
+        Some(plan::plan(&self.cluster, rules, container))
+    }
+
+    /// Whether `member` is up, and not about to go down for maintenance.
+    fn is_dependable(&self, member: &Member) -> bool {
+        let store = self.cluster.stores.get(member.store);
+        store.is_some_and(|store| store.is_up() && !store.in_maintenance)
+    }
+
+    /// A fill that cannot advance is not counted: it would keep other containers waiting for ever.
+    fn count_fills(&mut self, container: &Container, kind: ActivityKind) {
+        let live = || {
+            container
+                .members
+                .iter()
+                .filter(|one| self.cluster.stores.is_up(one.store))
+        };
+        let least_missing = live().map(|member| member.missing).min().unwrap_or(0);
+        for member in live().filter(|one| one.is_filling() && one.missing > least_missing) {
+            self.queue
+                .note_fill(kind, member.store, member.missing_bytes);
+        }
+    }
+
+    fn count_disk(&mut self, container: &Container, plan: Option<&Plan>) {
+        let (id, stores) = (container.id.disk, &self.cluster.stores);
+        let wanted = match self.policies.disks.get(&id) {
+            Some(rules) => usize::from(rules.policy.replication_factor),
+            None => container.writable().count(),
+        };
+        let up = container
+            .writable()
+            .filter(|member| stores.is_up(member.store));
+        let disk = self.disks.entry(id).or_default();
+        disk.disk = id;
+        disk.containers += 1;
+        disk.stored_bytes += container.stored_bytes;
+        disk.under_replicated_bytes += container.under_replicated_bytes(stores, wanted);
+        disk.unavailable_bytes += container.unavailable_bytes(stores);
+        disk.stalled_containers += u64::from(up.count() < usize::from(container.write_quorum));
+        disk.misplaced_bytes += plan.map_or(0, |plan| plan.misplaced_bytes);
+        if let Some(reason) = plan.and_then(|plan| plan.blocked.as_ref()) {
+            disk.blocked_containers += 1;
+            disk.blocked_reason.get_or_insert_with(|| reason.clone());
+        }
+    }
+
+    fn count_stores(&mut self, container: &Container, plan: Option<&Plan>) {
+        for member in &container.members {
+            if self.cluster.stores.liveness(member.store) == Liveness::Unknown {
+                self.unknown_stores.insert(member.store);
+            }
+            let has_last_copy = container.has_last_copy(member, |other| self.is_dependable(other));
+            let others = container
+                .writable()
+                .filter(|other| other.node != member.node);
+            let others = others.filter(|other| self.is_dependable(other)).count();
+            let is_blocked = plan.is_some_and(|plan| plan.irreplaceable.contains(&member.store));
+            let holding = self.stores.entry(member.store).or_default();
+            holding.store = member.store;
+            holding.containers += 1;
+            holding.stored_bytes += container.held_bytes(member);
+            holding.last_copy_containers += u64::from(has_last_copy);
+            holding.quorum_containers += u64::from(others < usize::from(container.write_quorum));
+            holding.blocked_containers += u64::from(is_blocked);
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Reads a shard's containers for the reconciler, and makes its steps into PLACE commands.
+//!
+//! Invariant: one step reads a bounded number of rows, plus the blobs of one container.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hedgerow_env::{ContainerId, GroupId, PlacementEpoch};
+use hedgerow_protocol::{LEVEL_HEALING, Layout, ShardCommand};
+
+use super::rows::{BlobRow, ContainerRow, PlacementRow};
+use super::split::Stage;
+use super::tables::{self, standing_fence};
+use super::work::{Cursor, page};
+use super::{ShardMachine, keys, query};
+use crate::reconcile::{Census, Container, Member, Step, Walk};
+use crate::{StateError, View};
+
+/// Containers of one step.
+const STEP_CONTAINERS: usize = 1024;
+/// A step ends after the container in which it has read this many blobs.
+const STEP_BLOBS: u64 = 65_536;
+
+/// Gives `walk` the containers from `cursor` on, and moves the cursor; it is empty after the last.
+///
+/// Containers that a split hands over are counted, not changed, until their new shard is among
+/// `shards`: so they are in some report of whoever asks the shards of the root's table.
+pub(crate) fn step(
+    view: &dyn View,
+    cursor: &mut Cursor,
+    shards: &BTreeSet<GroupId>,
+    walk: &mut Walk,
+) -> Result<(), StateError> {
+    let shard = tables::shard(view)?;
+    let stage = shard.as_ref().map_or(&Stage::Serves, |row| &row.stage);
+    walk.is_splitting |= *stage != Stage::Serves;
+    if matches!(stage, Stage::Receives { .. }) {
+        walk.is_receiving = true;
+        cursor.clear();
+        return Ok(());
+    }
+    let counts_moved = matches!(stage, Stage::HandsOver { to, .. } if !shards.contains(to));
+    let may_share_node = ShardMachine::feature_level(view)? >= LEVEL_HEALING;
+    let mut blobs = 0;
+    for (key, value) in page(view, keys::CONTAINER, cursor, STEP_CONTAINERS)? {
+        if blobs >= STEP_BLOBS {
+            *cursor = key;
+            break;
+        }
+        let id = keys::container_of_key(&key)?;
+        let is_own = shard.as_ref().is_none_or(|row| row.refusal(id).is_none());
+        let row = ContainerRow::decode(&value)?;
+        let Some(placement) = row.placement.as_ref().filter(|_| is_own || counts_moved) else {
+            continue;
+        };
+        let mut container = describe(id, &row, placement, may_share_node);
+        if walk.needs_census(&container) {
+            container.census = Some(census(view, id, placement)?);
+            blobs += row.live_blobs;
+        }
+        let Some(mut planned) = walk.visit(&container).filter(|_| is_own) else {
+            continue;
+        };
+        container.barred = query::retiring(view, id)?;
+        if planned
+            .targets
+            .iter()
+            .any(|(store, _)| container.barred.contains(store))
+        {
+            match walk.plan_again(&container) {
+                Some(other) => planned = other,
+                None => continue,
+            }
+        }
+        if let Some(command) = command(view, id, &row, placement, &planned)? {
+            walk.queue.push(&planned, command);
+        }
+    }
+    Ok(())
+}
+
+fn describe(
+    id: ContainerId,
+    row: &ContainerRow,
+    placement: &PlacementRow,
+    may_share_node: bool,
+) -> Container {
+    let members = placement.members.iter().map(|member| Member {
+        store: member.store,
+        node: member.node,
+        state: member.state,
+        missing: member.missing,
+        missing_bytes: member.missing_bytes,
+    });
+    let mut container = Container {
+        id,
+        members: members.collect(),
+        write_quorum: placement.write_quorum,
+        live_blobs: row.live_blobs,
+        stored_bytes: row.stored_bytes,
+        may_share_node,
+        barred: Vec::new(),
+        census: None,
+    };
+    container.census = Census::from_counters(&container);
+    container
+}
+
+fn census(
+    view: &dyn View,
+    id: ContainerId,
+    placement: &PlacementRow,
+) -> Result<Census, StateError> {
+    let mut bytes_by_holders = BTreeMap::new();
+    tables::walk(view, &keys::blobs_of(id), None, |(_, value)| {
+        let blob = BlobRow::decode(value)?;
+        let held = placement
+            .members
+            .iter()
+            .map(|member| blob.is_held_by(member.slot));
+        *bytes_by_holders.entry(Census::holders(held)).or_default() += u64::from(blob.stored_bytes);
+        Ok(true)
+    })?;
+    Ok(Census(bytes_by_holders))
+}
+
+/// `None` if the disk was deleted.
+fn command(
+    view: &dyn View,
+    container: ContainerId,
+    row: &ContainerRow,
+    placement: &PlacementRow,
+    step: &Step,
+) -> Result<Option<ShardCommand>, StateError> {
+    let floor = tables::floor(view, container.disk)?;
+    if floor.as_ref().is_some_and(|floor| floor.deleted) {
+        return Ok(None);
+    }
+    let fence = standing_fence(floor.as_ref(), Some(row));
+    Ok(Some(ShardCommand::Place {
+        container,
+        generation: fence.map_or(placement.generation, |fence| fence.generation),
+        epoch: PlacementEpoch(placement.epoch.0 + 1),
+        members: step.members.clone(),
+        layout: Layout::Replicated {
+            copies: step.copies,
+        },
+        write_quorum: step.write_quorum,
+        lost: step.lost.clone(),
+    }))
+}
