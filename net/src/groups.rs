@@ -74,7 +74,7 @@ pub struct GroupClient {
 }
 
 /// Renewals of leases go ahead of bulk data: a lease that lapses because a slow link is busy with
-/// writes would send every read to its shard, over the same link.
+/// writes would send every read to its shard, over the same link. Watchers' reports do, too.
 fn lane_of(body: &GroupBody) -> Lane {
     match body {
         GroupBody::Root(RootRequest::Propose(commands))
@@ -84,6 +84,7 @@ fn lane_of(body: &GroupBody) -> Lane {
         {
             Lane::Control
         }
+        GroupBody::Watched(_) => Lane::Control,
         _ => Lane::Data,
     }
 }

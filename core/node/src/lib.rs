@@ -21,6 +21,7 @@ mod service;
 mod stores;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 pub use bootstrap::decision::{Seed, Step, decide};
 pub use config::background_knobs::BackgroundKnobs;

@@ -32,6 +32,7 @@ use crate::rollback::exchange;
 use crate::rollback::peers::Peers;
 use crate::service::{NodeEndpoint, NodeService};
 use crate::stores::Stores;
+use crate::watch;
 
 /// The first disk has to show that it answers this often. While it does not the node leads groups in which nothing is
 /// done; what lies on other disks has copies elsewhere, which are used meanwhile.
@@ -197,6 +198,24 @@ impl Node {
         let directory = Arc::clone(inner.groups.directory());
         let removal = removal::halt_when_removed(inner.env.clone(), directory, inner.own.node);
         inner.env.spawn("removal", removal);
+        let watching = watch::watch_peers(
+            inner.env.clone(),
+            inner.groups.clone(),
+            Arc::clone(&inner.stores),
+            inner.config.scale.drivers(1).down_after,
+        );
+        inner.env.spawn("watch-peers", watching);
+    }
+
+    fn spawn_store_reports(&self) {
+        let inner = &self.0;
+        let reporting = watch::stores::keep_reported(
+            inner.env.clone(),
+            inner.groups.clone(),
+            Arc::clone(&inner.stores),
+            inner.own.clone(),
+        );
+        inner.env.spawn("store-reports", reporting);
     }
 
     async fn main(&self, mut recoveries: Vec<Recovery>) -> Result<(), RolesError> {
@@ -239,6 +258,7 @@ impl Node {
             inner.env.halt(reason);
             return Ok(());
         }
+        self.spawn_store_reports();
         let admin = inner
             .running
             .start_data(&inner.config, &inner.stores, pools)

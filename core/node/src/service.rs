@@ -114,6 +114,9 @@ impl NodeService {
                     .await
             }
             NodeRequest::Heartbeat { .. } => NodeReply::Alive,
+            NodeRequest::Vitals => {
+                NodeReply::Vitals(crate::watch::vitals(&self.stores, &self.directory))
+            }
             NodeRequest::Health => NodeReply::Healthy {
                 damaged: self.running.damaged(),
             },

@@ -15,6 +15,7 @@ mod policies;
 mod proposals;
 mod reads;
 mod reports;
+mod watch_reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -24,7 +25,7 @@ use hedgerow_env::{BoxFuture, Env, GroupId, Instant};
 use hedgerow_net::{Caller, Directory, Message, Refusal, RefusalCode, Service, VersionRange};
 use hedgerow_protocol::{
     GroupBody, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer, RootReply, RootRequest,
-    ShardRefusal, ShardReply, ShardRequest, decode, encode,
+    ShardRefusal, ShardReply, ShardRequest, WatchReport, decode, encode,
 };
 
 use crate::root::RootMachine;
@@ -33,6 +34,7 @@ use crate::{GroupReplica, Leadership, ProposeError, StateError, View, root};
 
 use proposals::{Proposals, RootKind, ShardKind};
 use reads::Reads;
+use watch_reports::WatchReports;
 
 pub(crate) use policies::{Policies, PolicyCache};
 pub(crate) use reports::{Indexes, ReportDesk};
@@ -112,6 +114,7 @@ struct Inner {
     policies: PolicyCache,
     /// Members of groups led here whose numbers are retired, by their nodes' word.
     retired: Mutex<BTreeMap<GroupId, BTreeSet<MemberId>>>,
+    watch_reports: WatchReports,
 }
 
 /// How a request ended without an answer of the state machine.
@@ -157,6 +160,7 @@ impl GroupService {
             fronts: Mutex::default(),
             policies: PolicyCache::default(),
             retired: Mutex::default(),
+            watch_reports: WatchReports::default(),
         }))
     }
 
@@ -199,6 +203,11 @@ impl GroupService {
     pub(crate) fn retired(&self, group: GroupId) -> BTreeSet<MemberId> {
         let retired = self.0.retired.lock().expect("no panic under this lock");
         retired.get(&group).cloned().unwrap_or_default()
+    }
+
+    /// The watchers' reports that have arrived since the last call, with their times of arrival.
+    pub(crate) fn take_watch_reports(&self) -> Vec<(Instant, WatchReport)> {
+        self.0.watch_reports.take()
     }
 
     /// Answers a request to a group; also for callers within the process.
@@ -253,6 +262,10 @@ impl GroupService {
                     service: self,
                 };
                 asked.answer_shard(request).await.map(GroupReply::Shard)
+            }
+            GroupBody::Watched(report) if group == ROOT_GROUP => {
+                self.0.watch_reports.put(self.0.env.now(), report);
+                Ok(GroupReply::Noted)
             }
             _ => Err(Failure::Busy(format!("{group} is of the other kind"))),
         };

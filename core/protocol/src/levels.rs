@@ -65,6 +65,7 @@ impl RootCommand {
             | Self::SetMaintenance { .. }
             | Self::RemoveNode { .. }
             | Self::ReportDrains(_) => LEVEL_HEALING,
+            Self::Judge(_) | Self::ReportStores(_) => LEVEL_HEALING,
         }
     }
 }
@@ -103,7 +104,10 @@ impl GroupBody {
         let highest = match self {
             Self::Root(RootRequest::Propose(all)) => all.iter().map(RootCommand::level).max(),
             Self::Shard(ShardRequest::Propose(all)) => all.iter().map(ShardCommand::level).max(),
-            Self::Root(RootRequest::Query(_)) | Self::Shard(_) | Self::Retired(_) => None,
+            Self::Root(RootRequest::Query(_))
+            | Self::Shard(_)
+            | Self::Retired(_)
+            | Self::Watched(_) => None,
         };
         highest.unwrap_or(1)
     }
@@ -142,6 +146,7 @@ impl GroupBody {
             | Self::Retired(_) => 1,
             Self::Root(RootRequest::Query(RootQuery::FeatureLevel | RootQuery::Entries { .. }))
             | Self::Shard(ShardRequest::Usage { .. }) => 4,
+            Self::Watched(_) => 5,
             Self::Root(RootRequest::Query(RootQuery::ClusterState))
             | Self::Shard(ShardRequest::Replication { .. }) => 5,
         }

@@ -29,6 +29,7 @@ mod root;
 mod services;
 mod shard;
 mod topology;
+mod watch;
 
 pub use admin::*;
 pub use admin_reports::*;
@@ -55,6 +56,7 @@ pub use root::*;
 pub use services::*;
 pub use shard::*;
 pub use topology::*;
+pub use watch::*;
 
 #[expect(deprecated, reason = "former names stay exported")]
 pub use codec::MAXIMUM_ENCODED_BYTES;

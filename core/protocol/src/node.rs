@@ -81,6 +81,8 @@ pub enum NodeRequest {
         /// The index of the cluster state that the asker has.
         state: u64,
     },
+    /// A watcher's heartbeat. Since protocol version 5.
+    Vitals,
 }
 
 impl NodeRequest {
@@ -91,7 +93,7 @@ impl NodeRequest {
             Self::News { .. } => 2,
             Self::Relay { .. } => 3,
             Self::FeatureLevel | Self::Pools | Self::Clients => 4,
-            Self::Updates { .. } => 5,
+            Self::Updates { .. } | Self::Vitals => 5,
             _ => 1,
         }
     }
@@ -175,6 +177,8 @@ pub enum NodeReply {
         /// The cluster's state.
         state: Option<Box<crate::ClusterState>>,
     },
+    /// The reply to a watcher's heartbeat.
+    Vitals(crate::Vitals),
 }
 
 envelope! {

@@ -330,6 +330,10 @@ pub enum RootCommand {
     },
     /// Records how far nodes have drained, unless the topology or the table has changed since.
     ReportDrains(crate::DrainReport),
+    /// The leader's verdict on a node, if the node is still as the leader saw it.
+    Judge(Box<crate::Verdict>),
+    /// A node's report on its stores, unless it has started or reported again.
+    ReportStores(crate::StoresReport),
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -605,6 +609,8 @@ pub enum GroupBody {
     /// From a member's node to the leader: this number is retired for ever, as is every lower one
     /// of its store. Let them go, and take the store in again under a new one.
     Retired(MemberId),
+    /// From a watcher to the root's leader, which keeps it in memory. Since protocol version 5.
+    Watched(crate::WatchReport),
 }
 
 /// The reply of a group.
@@ -640,6 +646,8 @@ pub enum GroupReply {
         /// Else: ask again later.
         is_gone: bool,
     },
+    /// To `Watched`: the leader has the report.
+    Noted,
 }
 
 /// A batch of root commands: one log entry.

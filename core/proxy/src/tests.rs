@@ -403,7 +403,7 @@ impl Service for Groups {
         let reply = match request.body {
             GroupBody::Root(request) => GroupReply::Root(self.0.root(request)),
             GroupBody::Shard(request) => GroupReply::Shard(self.0.shard(request)),
-            other @ GroupBody::Retired(_) => panic!("not asked here: {other:?}"),
+            other => panic!("not asked here: {other:?}"),
         };
         let is_slow = proposes && self.0.with(|state| state.slow_root);
         Box::pin(async move {

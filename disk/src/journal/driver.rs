@@ -137,7 +137,9 @@ fn begin(
         } => {
             let writers = writers_of(&shared, current, segment);
             Box::pin(async move {
+                shared.latency().issued(sequence, shared.env.now());
                 write(&shared, &writers, offset, parts, sequence).await?;
+                shared.latency().synced(sequence, shared.env.now());
                 shared.is_answered();
                 shared.core().written(sequence);
                 shared.changed.notify_waiters();

@@ -13,6 +13,7 @@
 mod core;
 mod driver;
 mod format;
+mod latency;
 mod open;
 mod record;
 mod recovery;
@@ -178,6 +179,7 @@ struct Shared {
     answers: AtomicU64,
     /// Whether a disk that answers nothing stops the journal.
     must_answer: AtomicBool,
+    latency: Mutex<latency::SyncLatency>,
 }
 
 const UNPOISONED: &str = "nobody panics while holding the journal's locks";
@@ -189,6 +191,10 @@ impl Shared {
 
     fn file(&self, segment: u64) -> Option<Arc<dyn File>> {
         self.files.lock().expect(UNPOISONED).get(&segment).cloned()
+    }
+
+    fn latency(&self) -> std::sync::MutexGuard<'_, latency::SyncLatency> {
+        self.latency.lock().expect(UNPOISONED)
     }
 
     fn is_answered(&self) {
@@ -461,8 +467,20 @@ impl Journal {
     /// an idle one writes another mark, since a disk that hangs while nothing is written would never be found out.
     pub fn probe(&self) {
         self.shared.must_answer.store(true, Ordering::Relaxed);
+        self.measure();
+    }
+
+    /// Has an idle journal write another mark, so that [`Journal::sync_latency`] has a recent value.
+    pub fn measure(&self) {
         self.shared.core().want_mark();
         self.shared.work.notify_one();
+    }
+
+    /// How long recent frames took to be written and synced, or how long the oldest one in flight
+    /// has waited if that is longer. `None` if nothing was written for 15 s.
+    #[must_use]
+    pub fn sync_latency(&self) -> Option<std::time::Duration> {
+        self.shared.latency().value(self.shared.env.now())
     }
 
     /// Stops it because something else of the pool failed (a sync of the extent store).

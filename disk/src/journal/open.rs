@@ -138,6 +138,7 @@ impl Opening {
             stopped: Arc::new(Mutex::new(None)),
             answers: AtomicU64::new(0),
             must_answer: AtomicBool::new(false),
+            latency: std::sync::Mutex::default(),
         });
         let task = self.env.spawn("journal", driver::run(Arc::clone(&shared)));
         let journal = Journal {

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use hedgerow_env::GroupId;
 use hedgerow_protocol::{
-    ClusterView, ROOT_GROUP, ReplicationReport, RootAnswer, RootQuery, ShardReply, ShardRequest,
+    ClusterView, GroupBody, GroupReply, ROOT_GROUP, ReplicationReport, RootAnswer, RootQuery,
+    ShardReply, ShardRequest, WatchReport,
 };
 
 use super::{GroupClient, GroupError};
@@ -28,6 +29,24 @@ impl GroupClient {
             topology: Arc::new(topology),
             state: Arc::new(state),
         })
+    }
+
+    /// Sends a watcher's report to the root's leader.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub async fn report_watched(
+        &self,
+        report: WatchReport,
+        timeout: Duration,
+    ) -> Result<(), GroupError> {
+        match self
+            .ask(ROOT_GROUP, GroupBody::Watched(report), timeout)
+            .await?
+        {
+            GroupReply::Noted => Ok(()),
+            _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
+        }
     }
 
     /// The report of one shard, from a walk that went by `view` or a newer one.

@@ -59,7 +59,7 @@ fn fallback(body: &GroupBody) -> GroupBody {
             query(name.clone().map_or(RootQuery::Disks, RootQuery::DiskByName))
         }
         GroupBody::Root(RootRequest::Query(RootQuery::ClusterState)) => query(RootQuery::Topology),
-        GroupBody::Root(_) => query(RootQuery::Cluster),
+        GroupBody::Root(_) | GroupBody::Watched(_) => query(RootQuery::Cluster),
         GroupBody::Shard(_) | GroupBody::Retired(_) => GroupBody::Shard(ShardRequest::Names {
             store: StoreId(0),
             names: Vec::new(),

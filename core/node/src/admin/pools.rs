@@ -43,7 +43,7 @@ async fn report_one(env: &Env, pool: &PoolConfig, stores: &[Store]) -> PoolRepor
 }
 
 /// Counts blobs and not segment files, which are preallocated: the figure then follows each write.
-fn used_bytes(usage: Usage) -> u64 {
+pub(crate) fn used_bytes(usage: Usage) -> u64 {
     usage.live + usage.dead + usage.journal_capacity + usage.others
 }
 

@@ -211,7 +211,7 @@ impl Service for Played {
         let reply = match decode::<GroupRequest>(&request.head).unwrap().body {
             GroupBody::Root(request) => GroupReply::Root(state.root(request)),
             GroupBody::Shard(request) => GroupReply::Shard(state.shard(request)),
-            other @ GroupBody::Retired(_) => panic!("not asked here: {other:?}"),
+            other => panic!("not asked here: {other:?}"),
         };
         Box::pin(async move { Ok(Message::new(encode(&reply), Bytes::new())) })
     }

@@ -1,4 +1,5 @@
-//! Verdicts on nodes: who answers is up, who did not for a while is down.
+//! Verdicts on nodes below feature level 3: a node that answers the leader's probe is up, and one
+//! that has not for a while is down.
 //!
 //! Invariants: a verdict is about silence in this leader's own term; it holds for the state that was
 //! judged, so an operator's decision is never overruled, however late the verdict comes. A node that

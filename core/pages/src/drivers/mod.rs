@@ -4,6 +4,7 @@
 //! `leases` and `health` decide when time is up; `growth` decides who joins and leaves a group;
 //! `drain` records what is left on draining nodes; `split` makes two shards of one;
 //! `reconcile` restores the placement of containers;
+//! `verdicts` takes over from `health` at feature level 3;
 //! `root` and `shard` are the loops. `rejoin` alone runs for members that are retired.
 //!
 //! Invariants: whatever a driver proposes is conditional, so a leader of the past does no harm;
@@ -21,6 +22,7 @@ mod rejoin;
 mod root;
 mod shard;
 mod split;
+mod verdicts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,6 +91,7 @@ impl Drivers {
         };
         env.spawn("pages-leases", drivers.clone().leases());
         env.spawn("pages-health", drivers.clone().health());
+        env.spawn("pages-verdicts", drivers.clone().verdicts());
         env.spawn("pages-root-work", drivers.clone().root_work());
         env.spawn("pages-drain", drivers.clone().draining());
         env.spawn("pages-split", drivers.clone().splitting());

@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use hedgerow_env::{GroupId, NodeId, Phase, VirtualDiskId, event};
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
-    DiskRecord, GroupBody, GroupRecord, MemberId, NodeReply, NodeRequest, PendingShardWork,
-    ROOT_GROUP, RootAnswer, RootCommand, RootQuery, RootRequest, ShardCommand, ShardOutcome,
-    ShardRefusal, ShardRequest, ShardTable, Topology,
+    DiskRecord, GroupBody, GroupRecord, LEVEL_HEALING, MemberId, NodeReply, NodeRequest,
+    PendingShardWork, ROOT_GROUP, RootAnswer, RootCommand, RootQuery, RootRequest, ShardCommand,
+    ShardOutcome, ShardRefusal, ShardRequest, ShardTable, Topology,
 };
 
 use super::Drivers;
@@ -112,15 +112,20 @@ impl Drivers {
         }
     }
 
-    /// Probes every node, and tells the root who is up or down.
+    /// Probes every node, and tells the root who is up or down, until feature level 3 brings
+    /// watching by peers.
     pub(super) async fn health(self) {
         let mut watch = HealthWatch::default();
-        let mut kept = None;
+        let (mut kept, mut kept_level) = (None, None);
         loop {
             self.env.sleep(self.config.round).await;
             let Some((replica, term)) = self.leading_root() else {
                 continue;
             };
+            let level = self.kept_answer(&replica, RootQuery::FeatureLevel, &mut kept_level);
+            if let Some(RootAnswer::FeatureLevel(LEVEL_HEALING..)) = level.await {
+                return;
+            }
             let answer = self.kept_answer(&replica, RootQuery::Topology, &mut kept);
             let Some(RootAnswer::Topology(topology)) = answer.await else {
                 continue;
@@ -156,7 +161,7 @@ impl Drivers {
         }
     }
 
-    fn own_node(&self, replica: &Arc<dyn GroupReplica>) -> NodeId {
+    pub(super) fn own_node(&self, replica: &Arc<dyn GroupReplica>) -> NodeId {
         let own = replica.member();
         let members = replica.leadership().members;
         let own = members.iter().find(|member| member.member == own);

@@ -9,10 +9,12 @@ mod choose;
 mod groups;
 mod location;
 mod stores;
+pub(crate) mod watchers;
 
 pub use choose::{Decision, Unplaceable, place_new, substitute};
 pub use groups::{choose_group_members, replicas_wanted};
 pub use location::location_of_name;
+pub use watchers::{WATCHERS, WatchRing};
 
 pub(crate) use choose::{Candidate, candidates, pick, place_among, substitute_among};
 pub(crate) use stores::{Fitness, Misfit, Rules, Store, Stores};

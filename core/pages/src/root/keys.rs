@@ -31,6 +31,8 @@
 //! | 27 node status | node | node status |
 //! | 28 store status | store | store status |
 //! | 29 removed | node | tombstone |
+//! | 32 timers | node | milliseconds of silence; log index and milliseconds of its maintenance |
+//! | 33 newest report | node | start count, sequence number of its report on its stores |
 
 use hedgerow_env::{GroupId, NodeId, StoreId, VirtualDiskId};
 use hedgerow_protocol::ProxySession;
@@ -246,6 +248,14 @@ pub(super) fn store_status(store: StoreId) -> Vec<u8> {
 
 pub(super) fn removed(node: NodeId) -> Vec<u8> {
     Put::new(REMOVED).u64(node.0).done()
+}
+
+pub(super) fn timers(node: NodeId) -> Vec<u8> {
+    Put::new(32).u64(node.0).done()
+}
+
+pub(super) fn newest_report(node: NodeId) -> Vec<u8> {
+    Put::new(33).u64(node.0).done()
 }
 
 /// The zero byte, which no name contains, keeps a name from being a prefix of a longer one.

@@ -242,6 +242,7 @@ pub(super) fn remove(
         state.delete(&keys::store_status(*store))?;
     }
     state.delete(&keys::node_status(node))?;
+    super::verdicts::forget(state, node)?;
     state.delete(&keys::node(node))?;
     state.put(&keys::removed(node), &encode(&tombstone))?;
     tables::write_number(state, &keys::topology_index(), index)?;

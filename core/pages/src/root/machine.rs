@@ -6,7 +6,9 @@ use hedgerow_protocol::{
 };
 
 use super::tables::{self, Stop};
-use super::{clients, cluster, disks, keys, leases, lifecycle, options, settings, split, status};
+use super::{
+    clients, cluster, disks, keys, leases, lifecycle, options, settings, split, status, verdicts,
+};
 use crate::state::check_level;
 use crate::{Machine, StateError, Update, View};
 
@@ -146,6 +148,8 @@ fn apply_lifecycle(
             duration_ms,
         } => lifecycle::set_maintenance(state, index, *node, *seen, *duration_ms),
         RootCommand::RemoveNode { node, seen } => lifecycle::remove(state, index, *node, *seen),
+        RootCommand::Judge(verdict) => verdicts::judge(state, index, verdict),
+        RootCommand::ReportStores(report) => verdicts::report_stores(state, index, report),
         RootCommand::ReportDrains(report) => lifecycle::report_drains(state, index, report),
         _ => unreachable!("called for these commands alone"),
     }
@@ -171,6 +175,8 @@ fn apply_one(
         | RootCommand::SetSettings { .. }
         | RootCommand::SetMaintenance { .. }
         | RootCommand::RemoveNode { .. }
+        | RootCommand::Judge(_)
+        | RootCommand::ReportStores(_)
         | RootCommand::ReportDrains(_) => apply_lifecycle(state, index, command),
         RootCommand::CreateShards { shards } => cluster::create_shards(state, shards),
         RootCommand::SetGroupMembers(record) => cluster::set_group_members(state, record),

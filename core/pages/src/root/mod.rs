@@ -22,6 +22,7 @@ mod sites;
 mod split;
 mod status;
 mod tables;
+pub(crate) mod verdicts;
 
 pub use disks::{CONTAINER_BYTES, DESCRIPTION_BYTES_MAX};
 pub use machine::RootMachine;

@@ -71,6 +71,7 @@ impl Kind for RootKind {
             RootCommand::AdmitClients { clients, .. } => {
                 2048 + 256 * clients.iter().flatten().count()
             }
+            RootCommand::ReportStores(report) => 2048 + 640 * report.stores.len(),
             _ => 2048,
         }
     }
