@@ -33,7 +33,7 @@ pub struct RpcConfig {
     pub keep_alive_interval: Duration,
     /// A connection on which nothing arrived for so long is half-open and is closed.
     pub keep_alive_timeout: Duration,
-    /// An outgoing connection without calls for so long is closed.
+    /// An outgoing connection without calls for so long is closed: each one costs a ping a second.
     pub idle_limit: Duration,
     /// First pause after a failed connection; doubles with each further failure.
     pub back_off_first: Duration,
@@ -57,7 +57,7 @@ impl Default for RpcConfig {
             handshake_timeout: Duration::from_millis(700),
             keep_alive_interval: Duration::from_secs(1),
             keep_alive_timeout: Duration::from_secs(4),
-            idle_limit: Duration::from_secs(300),
+            idle_limit: Duration::from_secs(30),
             back_off_first: Duration::from_millis(20),
             back_off_limit: Duration::from_secs(1),
             drain_limit: Duration::from_millis(500),

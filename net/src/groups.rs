@@ -69,8 +69,8 @@ pub struct GroupClient {
     env: Env,
     rpc: Rpc,
     directory: Arc<Directory>,
-    /// Held while somebody asks for a newer table.
-    refreshing: Arc<tokio::sync::Mutex<()>>,
+    /// Held while somebody asks for a newer table. Counts the nodes that were asked.
+    refreshing: Arc<tokio::sync::Mutex<u64>>,
 }
 
 /// Renewals of leases go ahead of bulk data: a lease that lapses because a slow link is busy with

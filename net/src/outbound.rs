@@ -22,6 +22,10 @@ use crate::{CallError, CallOptions, Message, RefusalCode, RpcConfig, ServiceId, 
 
 type Outcome = Result<Message, CallError>;
 
+/// A connection that has never carried a call was opened for its handshake. It stays long enough
+/// to measure one round trip: a node meets every other in turn, and must not ping them all.
+const UNUSED_LIMIT: Duration = Duration::from_secs(2);
+
 /// The calling side of one connection.
 pub(crate) struct Outbound {
     inner: Weak<Inner>,
@@ -241,7 +245,11 @@ impl Handler for Outbound {
             return Some(CloseReason::Retired);
         }
         let used = Instant::from_nanoseconds(self.used_ns.load(Ordering::Relaxed));
-        (now.since(used) >= self.idle_limit).then_some(CloseReason::Idle)
+        let limit = match begun {
+            0 => self.idle_limit.min(UNUSED_LIMIT),
+            _ => self.idle_limit,
+        };
+        (now.since(used) >= limit).then_some(CloseReason::Idle)
     }
 
     fn closed(&self, link: &Link, reason: &CloseReason) {

@@ -186,6 +186,7 @@ impl Node {
         let fresh = refresh::keep_fresh(
             inner.env.clone(),
             inner.groups.clone(),
+            inner.own.node,
             inner.running.root_finder(),
         );
         inner.env.spawn("directory", fresh);

@@ -1,14 +1,17 @@
-//! Keeping the directory fresh: nodes with a root replica read it, others ask those. And keeping to
-//! it: a replica that the table wants here and that was never started is started.
+//! Keeps the directory fresh, and starts the replicas that its table names on this node.
+//!
+//! Nodes with a root replica read it. From feature level 3 on the others form a tree below them and
+//! each polls its parent, so no node is polled by more than [`CHILDREN`]. A node without a parent
+//! that answers polls the root's members in turn. Watchers' heartbeats reveal a stale parent.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::{Env, event};
+use hedgerow_env::{Env, NodeId, event};
 use hedgerow_net::{Directory, GroupClient, Peer};
 use hedgerow_pages::GroupReplica;
 use hedgerow_pages::root::query::{cluster_state, table, topology};
-use hedgerow_protocol::{MemberId, NodeReply};
+use hedgerow_protocol::{ClusterView, GroupRecord, Liveness, MemberId, NodeReply};
 
 use crate::roles::{RootReplica, Running};
 
@@ -21,10 +24,26 @@ const OTHERS_TURN: usize = 8;
 /// A node answers from memory.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Children of one node in the tree: five root members reach 365 nodes in two steps.
+const CHILDREN: usize = 8;
+
+/// The parent of `own`. `None` for a root member, and for a node that is not recorded as up.
+fn parent_of(own: NodeId, view: &ClusterView, root: &GroupRecord) -> Option<NodeId> {
+    let records = view.topology.nodes.iter();
+    let up = records.filter(|record| view.liveness_of(record) == Liveness::Up);
+    let is_member = |node: &NodeId| root.members.iter().any(|member| member.node == *node);
+    let (members, others): (Vec<_>, Vec<_>) = up.map(|record| record.node).partition(is_member);
+    let position = others.iter().position(|node| *node == own)?;
+    let parent = members.iter().chain(&others).nth(position / CHILDREN);
+    parent.copied().filter(|_| !members.is_empty())
+}
+
 /// Refreshes the directory for as long as the node lives.
-pub(crate) async fn keep_fresh(env: Env, groups: GroupClient, root: RootReplica) {
+pub(crate) async fn keep_fresh(env: Env, groups: GroupClient, node: NodeId, root: RootReplica) {
     let mut turn = 0_usize;
     let mut learned = None;
+    // With the epoch and indices that it was computed from.
+    let mut parent = (None, None);
     loop {
         let directory = Arc::clone(groups.directory());
         let own = root();
@@ -39,7 +58,13 @@ pub(crate) async fn keep_fresh(env: Env, groups: GroupClient, root: RootReplica)
         if let Some(replica) = own {
             read_own(&directory, &*replica, &mut learned).await;
         }
-        if !is_named || turn.is_multiple_of(OTHERS_TURN) {
+        let view = directory.view();
+        let basis = Some((directory.epoch(), view.topology.index, view.state.index));
+        if view.state.can_heal() && parent.0 != basis {
+            parent = (basis, parent_of(node, &view, &directory.table().root));
+        }
+        let is_due = !is_named || turn.is_multiple_of(OTHERS_TURN);
+        if is_due && !ask_parent(&groups, parent.1).await {
             ask_another(&groups, &directory, turn).await;
         }
         turn = turn.wrapping_add(1);
@@ -122,6 +147,15 @@ async fn read_own(
     *learned = heard.await.is_ok().then_some(standing);
 }
 
+/// Whether there is a parent, and it answered.
+async fn ask_parent(groups: &GroupClient, parent: Option<NodeId>) -> bool {
+    let peer = parent.and_then(|node| Some(Peer::new(groups.directory().address_of(node)?, node)));
+    let Some(peer) = peer else {
+        return false;
+    };
+    groups.try_refresh_from(&peer, ASK_TIMEOUT).await.is_some()
+}
+
 async fn ask_another(groups: &GroupClient, directory: &Arc<Directory>, turn: usize) {
     let members = directory.table().root.members;
     if members.is_empty() {
@@ -135,4 +169,45 @@ async fn ask_another(groups: &GroupClient, directory: &Arc<Directory>, turn: usi
     groups
         .refresh_from(&Peer::new(address, member.node), ASK_TIMEOUT)
         .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use hedgerow_protocol::{GroupMember, NodeState, Topology};
+
+    use super::*;
+    use crate::watch::testing::record;
+
+    #[test]
+    fn three_hundred_nodes_are_two_steps_from_the_root_and_none_has_many_children() {
+        let mut nodes: Vec<_> = (0..300).map(record).collect();
+        nodes[1].state = NodeState::Down;
+        let view = ClusterView {
+            topology: Arc::new(Topology { index: 1, nodes }),
+            state: Arc::default(),
+        };
+        let members = [3, 50, 120, 200, 299].map(NodeId);
+        let member = |node| GroupMember {
+            node,
+            ..GroupMember::default()
+        };
+        let root = GroupRecord {
+            members: members.map(member).to_vec(),
+            ..GroupRecord::default()
+        };
+        let parent = |node: &NodeId| parent_of(*node, &view, &root);
+        let mut children = BTreeMap::<NodeId, usize>::new();
+        for node in (0..300).filter(|id| *id != 1).map(NodeId) {
+            let path: Vec<_> = std::iter::successors(Some(node), parent).take(3).collect();
+            assert!(members.contains(path.last().unwrap()), "{path:?}");
+            if let Some(parent) = path.get(1) {
+                *children.entry(*parent).or_default() += 1;
+            }
+        }
+        assert_eq!(children.values().max(), Some(&CHILDREN));
+        assert_eq!((children.get(&NodeId(1)), parent(&NodeId(1))), (None, None));
+        assert_eq!(parent(&NodeId(777)), None, "a removed node asks the root");
+    }
 }

@@ -18,21 +18,32 @@ use crate::{CallError, CallOptions, Message, Peer, RefusalCode, ServiceId};
 
 /// A node that is asked for its table answers from memory.
 const TABLE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Nodes asked in one refresh; the next one continues with others. Every client refreshes during an
+/// election, and asking all nodes would cost the square of their number.
+const REFRESH_PEERS: usize = 8;
 
 impl GroupClient {
     /// Asks acquaintances for a newer table and topology until one has news. Who comes while somebody
     /// else asks waits for what that finds: all who miss a leader come at once.
     pub async fn refresh(&self, deadline: Instant) {
-        let Ok(_alone) = self.refreshing.try_lock() else {
+        let Ok(mut next) = self.refreshing.try_lock() else {
             let limit = deadline.since(self.env.now());
             drop(self.env.timeout(limit, self.refreshing.lock()).await);
             return;
         };
-        for peer in self.directory.acquaintances() {
+        let mut peers = self.directory.acquaintances();
+        if peers.len() > REFRESH_PEERS {
+            // The node's id makes different nodes begin with different peers.
+            let first = self.rpc.identity().node.0.wrapping_add(*next) % peers.len() as u64;
+            peers.rotate_left(usize::try_from(first).expect("below the length"));
+            peers.truncate(REFRESH_PEERS);
+        }
+        for peer in peers {
             let now = self.env.now();
             if now >= deadline {
                 return;
             }
+            *next += 1;
             let limit = deadline.since(now).min(TABLE_TIMEOUT);
             if self.refresh_from(&peer, limit).await {
                 return;
@@ -47,6 +58,11 @@ impl GroupClient {
 
     /// Asks one node for a newer table and topology. True when it had a newer table.
     pub async fn refresh_from(&self, peer: &Peer, limit: Duration) -> bool {
+        self.try_refresh_from(peer, limit).await == Some(true)
+    }
+
+    /// As [`GroupClient::refresh_from`]; `None` when the node did not answer.
+    pub async fn try_refresh_from(&self, peer: &Peer, limit: Duration) -> Option<bool> {
         let known = self.directory.view();
         let request = NodeRequest::Updates {
             table: self.directory.epoch(),
@@ -65,12 +81,12 @@ impl GroupClient {
                 (table, topology)
             }
             Err(CallError::Older { .. }) => self.news(peer, limit).await,
-            _ => return false,
+            _ => return None,
         };
         if let Some(topology) = topology {
             self.directory.learn_topology(topology);
         }
-        table.is_some_and(|table| self.directory.learn_table(table))
+        Some(table.is_some_and(|table| self.directory.learn_table(table)))
     }
 
     /// What is new, of a node that knows no cluster state.

@@ -181,6 +181,19 @@ async fn a_connection_that_nobody_uses_is_closed_and_reopened_when_needed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_connection_that_was_opened_for_its_handshake_is_measured_and_closed() {
+    let cluster = Cluster::new();
+    let (_server, to) = cluster.serving(1, Arc::new(Echo::default())).await;
+    let client = cluster.node(2).await;
+    client.renew(&to).await.unwrap();
+    cluster.sleep(4 * SECOND).await;
+    assert!(client.latency(&to.node.unwrap()).is_some());
+    let quiet = cluster.network.fates().writes;
+    cluster.sleep(10 * SECOND).await;
+    assert_eq!(cluster.network.fates().writes, quiet, "not even pings");
+}
+
+#[tokio::test(start_paused = true)]
 async fn whoever_speaks_another_protocol_is_told_and_dropped() {
     let cluster = Cluster::new();
     let echo = Arc::new(Echo::default());

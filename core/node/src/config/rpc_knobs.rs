@@ -34,7 +34,7 @@ knobs! {
     /// After so many of these without a word a connection is closed.
     silent_intervals: u32 = [2, 4, 4];
     /// Milliseconds after which a connection without calls is closed.
-    idle_ms: u64 = [1_000, 300_000, 300_000];
+    idle_ms: u64 = [1_000, 30_000, 300_000];
     /// Milliseconds of the first pause after a failed connection.
     back_off_first_ms: u64 = [2, 20, 200];
     /// Milliseconds of the longest such pause.

@@ -19,25 +19,31 @@ use hedgerow_protocol::Topology;
 const PERIOD: Duration = Duration::from_secs(5);
 /// The same until each node was met once since the start.
 const FIRST_PERIOD: Duration = Duration::from_millis(500);
+/// Nodes tried for one meeting, so that a lost rack causes no burst of connections.
+const TRIES: usize = 8;
 
 /// Who was met.
 #[derive(Debug, Default)]
 struct Round {
     last: Option<NodeId>,
+    /// Nodes that have had their turn since the start.
+    turns: usize,
     /// Whether every node was met since the start, or found away.
     complete: bool,
 }
 
 impl Round {
-    /// The node after the one of last time, by id and around, but not `own`.
+    /// The node after the one of last time, by id and around, but not `own`. The first is the one
+    /// after `own`, so that nodes which start together do not all call the same one.
     fn next(&mut self, topology: &Topology, own: NodeId) -> Option<Peer> {
         let others = || topology.nodes.iter().filter(|record| record.node != own);
-        let after = self.last;
-        let later = others().filter(|record| Some(record.node) > after);
-        let next = later.min_by_key(|record| record.node).or_else(|| {
-            self.complete = true;
-            others().min_by_key(|record| record.node)
-        })?;
+        let after = self.last.unwrap_or(own);
+        let later = others().filter(|record| record.node > after);
+        let next = later.min_by_key(|record| record.node);
+        let next = next.or_else(|| others().min_by_key(|record| record.node));
+        self.complete |= self.turns >= others().count();
+        let next = next?;
+        self.turns += 1;
         self.last = Some(next.node);
         Some(Peer::new(next.address.clone(), next.node))
     }
@@ -62,7 +68,7 @@ pub(crate) async fn keep_known(
         show();
         let topology = directory.topology();
         // One that is away is passed over, so that somebody is told each time.
-        for _ in 0..topology.nodes.len() {
+        for _ in 0..topology.nodes.len().min(TRIES) {
             let Some(peer) = round.next(&topology, own) else {
                 break;
             };
@@ -106,7 +112,7 @@ mod tests {
             let peer = round.next(&topology(&[7, 3, 9, 1]), NodeId(3)).unwrap();
             met.push(peer.node.unwrap().0);
         }
-        assert_eq!(met, [1, 7, 9, 1, 7]);
+        assert_eq!(met, [7, 9, 1, 7, 9]);
         let (soon, later) = (FIRST_PERIOD, PERIOD);
         assert_eq!(paused, [soon, soon, soon, soon, later]);
     }

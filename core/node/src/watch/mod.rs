@@ -111,3 +111,28 @@ fn send(env: &Env, groups: &GroupClient, report: WatchReport) {
         }
     });
 }
+
+#[cfg(test)]
+pub(crate) mod testing {
+    use hedgerow_env::{NodeId, StoreId};
+    use hedgerow_protocol::{Location, NodeRecord, NodeState, Residence, Roles, StoreRecord};
+
+    /// A node that is up, with the store `10 * id`.
+    pub(crate) fn record(id: u64) -> NodeRecord {
+        NodeRecord {
+            node: NodeId(id),
+            name: format!("node{id}"),
+            address: format!("node{id}:1"),
+            roles: Roles::ALL,
+            location: Location::default(),
+            stores: vec![StoreRecord {
+                store: StoreId(id * 10),
+                capacity_bytes: 1 << 40,
+                residence: Residence::Hdd,
+                system: true,
+            }],
+            state: NodeState::Up,
+            reason: String::new(),
+        }
+    }
+}

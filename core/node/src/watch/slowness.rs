@@ -153,8 +153,8 @@ fn compare(subject: Subject, samples: &[Sample<'_>]) -> Option<(Duration, Durati
 mod tests {
     use hedgerow_protocol::NodeStatus;
 
-    use super::super::watcher::tests::record;
     use super::*;
+    use crate::watch::testing::record;
 
     #[derive(Default)]
     struct Scene {

@@ -133,31 +133,13 @@ impl Watcher {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use std::sync::Arc;
 
-    use hedgerow_env::StoreId;
-    use hedgerow_protocol::{Location, NodeState, Residence, Roles, StoreRecord, Topology};
+    use hedgerow_protocol::{NodeState, Topology};
 
     use super::*;
-
-    pub(in crate::watch) fn record(id: u64) -> NodeRecord {
-        NodeRecord {
-            node: NodeId(id),
-            name: format!("node{id}"),
-            address: format!("node{id}:1"),
-            roles: Roles::ALL,
-            location: Location::default(),
-            stores: vec![StoreRecord {
-                store: StoreId(id * 10),
-                capacity_bytes: 1 << 40,
-                residence: Residence::Hdd,
-                system: true,
-            }],
-            state: NodeState::Up,
-            reason: String::new(),
-        }
-    }
+    use crate::watch::testing::record;
 
     /// Node 1's findings at `second`, when node 2 answers and node 3 is in `state`.
     fn round(

@@ -32,6 +32,9 @@ use crate::{Proxy, VirtualDisk};
 
 /// The disk list is fetched at least this often: a resize or a deletion is noticed within it.
 const LIST_PERIOD: Duration = Duration::from_secs(1);
+/// A node that serves no disk skips one period for every so many nodes of the cluster, so that all
+/// idle nodes together ask the root at most this often a second. A login fetches the list anyway.
+const IDLE_LISTS_PER_SECOND: usize = 16;
 /// The pause between two lists, however many clients ask for one. It bounds the load that a flood
 /// of logins puts on the root.
 const LIST_GAP: Duration = Duration::from_millis(25);
@@ -190,10 +193,23 @@ impl Volumes {
                 }
             }
             env.sleep(LIST_GAP).await;
-            let _wanted_or_due = env
-                .deadline(next_sweep, self.0.list_wanted.notified())
-                .await;
+            let wanted = || self.0.list_wanted.notified();
+            let mut skipped = 0;
+            while env.deadline(next_sweep, wanted()).await.is_err() && self.may_skip(skipped) {
+                skipped += 1;
+                next_sweep = env.now() + LIST_PERIOD;
+            }
         }
+    }
+
+    /// Whether the list may stay as it is for another period, after `skipped` such periods.
+    fn may_skip(&self, skipped: usize) -> bool {
+        let nodes = self.0.proxy.groups().directory().topology().nodes.len();
+        let is_idle = |volume: &Arc<Volume>| !volume.is_used() && volume.clients().is_empty();
+        skipped < nodes / IDLE_LISTS_PER_SECOND
+            && !self.is_cut_off()
+            && self.volumes().iter().all(is_idle)
+            && self.state().last_reports.is_empty()
     }
 
     /// Brings the list up to date for those who wait; false when the root did not answer.
