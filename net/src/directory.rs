@@ -46,6 +46,10 @@ struct Told {
 }
 
 impl DirectoryState {
+    fn is_removed(&self, node: NodeId) -> bool {
+        self.cluster.removed_node(node).is_some()
+    }
+
     fn address_of(&self, node: NodeId) -> Option<String> {
         let mut records = self.topology.nodes.iter();
         let known = records.find(|record| record.node == node);
@@ -238,6 +242,13 @@ impl Directory {
             let mut peers: Vec<Peer> = known
                 .map(|record| Peer::new(record.address.clone(), record.node))
                 .collect();
+            // The nodes that called this one may be all that is left of what it knew.
+            for (node, told) in &state.told {
+                let is_listed = peers.iter().any(|peer| peer.node == Some(*node));
+                if !is_listed && !told.address.is_empty() && !state.is_removed(*node) {
+                    peers.push(Peer::new(told.address.clone(), *node));
+                }
+            }
             for seed in &state.seeds {
                 if !peers.iter().any(|peer| peer.address == *seed) {
                     peers.push(Peer::anyone_at(seed.clone()));

@@ -12,6 +12,7 @@ mod cluster;
 mod directory_update;
 mod disks;
 mod levels;
+mod members;
 mod relay;
 
 use std::sync::Arc;

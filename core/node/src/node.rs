@@ -83,7 +83,7 @@ impl Node {
         let directory = Arc::new(Directory::new(config.seeds.clone()));
         let peers = Peers::start(env.clone(), Arc::clone(&stores), Arc::clone(&directory));
         rpc.on_peer(peers);
-        if let Some(root) = bootstrap::kept_root(&stores) {
+        if let Some(root) = bootstrap::contacts::known_root(&stores) {
             directory.bootstrap_root(root);
         }
         let groups = GroupClient::new(env.clone(), rpc.clone(), Arc::clone(&directory));
@@ -199,6 +199,15 @@ impl Node {
         let directory = Arc::clone(inner.groups.directory());
         let removal = removal::halt_when_removed(inner.env.clone(), directory, inner.own.node);
         inner.env.spawn("removal", removal);
+        let admin_state = Arc::clone(&inner.admin_state);
+        let contacts = bootstrap::contacts::keep(
+            inner.env.clone(),
+            Arc::clone(&inner.stores),
+            inner.groups.clone(),
+            inner.config.seeds.clone(),
+            move || admin_state.waits_for().is_some(),
+        );
+        inner.env.spawn("contacts", contacts);
         let watching = watch::watch_peers(
             inner.env.clone(),
             inner.groups.clone(),
@@ -326,7 +335,9 @@ impl Node {
     async fn run_root(&self) -> Result<(), RolesError> {
         let inner = &self.0;
         if let Some(root) = bootstrap::kept_root(&inner.stores) {
-            inner.groups.directory().bootstrap_root(root.clone());
+            let newest = bootstrap::contacts::known_root(&inner.stores);
+            let newest = newest.unwrap_or_else(|| root.clone());
+            inner.groups.directory().bootstrap_root(newest);
             inner.running.start_root(&inner.stores, &root).await?;
         }
         Ok(())

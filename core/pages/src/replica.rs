@@ -1,5 +1,8 @@
 //! One replica of a Raft group, as services and drivers see it: no openraft type appears here.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, GroupId};
 use hedgerow_protocol::{GroupMember, MemberId};
@@ -22,6 +25,14 @@ pub struct Leadership {
     /// While a change of the voters is under way: those that it leads to. Until then a majority of the former ones has to
     /// agree, too.
     pub changes_to: Option<Vec<MemberId>>,
+}
+
+impl Leadership {
+    /// Whether `members` include a majority of the voters.
+    pub(crate) fn is_majority(&self, members: &BTreeSet<MemberId>) -> bool {
+        let voters = self.voters.iter();
+        voters.filter(|voter| members.contains(voter)).count() * 2 > self.voters.len()
+    }
 }
 
 /// An applied proposal.
@@ -80,7 +91,8 @@ pub trait GroupReplica: Send + Sync {
     fn describe(&self) -> String;
     /// Runs a job on a consistent view of the local state, away from the async threads.
     fn read(&self, job: ReadJob) -> BoxFuture<'static, ()>;
-    /// Adds a learner, waits for it to catch up, and makes `voters` the voters (joint consensus).
+    /// Adds learners and makes `voters` the voters (joint consensus). It does not wait for a learner
+    /// to catch up: see [`GroupReplica::in_sync`].
     fn change_voters(
         &self,
         add: Vec<GroupMember>,
@@ -88,4 +100,22 @@ pub trait GroupReplica: Send + Sync {
     ) -> BoxFuture<'static, Result<(), ProposeError>>;
     /// Takes out a member that is no voter, which no change of the voters does.
     fn remove_learner(&self, learner: MemberId) -> BoxFuture<'static, Result<(), ProposeError>>;
+    /// Those of `members` that, within `limit`, acknowledge this leader and all of its present log.
+    /// Empty if this replica does not lead. Wakes a quiescent group.
+    fn in_sync(
+        &self,
+        members: BTreeSet<MemberId>,
+        _limit: Duration,
+    ) -> BoxFuture<'static, BTreeSet<MemberId>> {
+        Box::pin(async { members })
+    }
+    /// Starts a leadership transfer to the voter `to`, which should be in sync. This replica takes
+    /// no further proposal in its term.
+    fn transfer_leadership(&self, _to: MemberId) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+    /// The round-trip time from this replica to a majority of the voters, if it has been measured.
+    fn quorum_latency(&self) -> Option<Duration> {
+        None
+    }
 }

@@ -10,6 +10,7 @@
 
 mod demand;
 mod levels;
+mod members;
 mod placing;
 mod policies;
 mod proposals;
@@ -53,6 +54,10 @@ pub trait Replicas: Send + Sync {
     fn forget(&self, _group: GroupId, _member: MemberId) -> BoxFuture<'static, ()> {
         Box::pin(async {})
     }
+    /// Its group has removed this running member: stops it for good and frees what it holds.
+    fn leave(&self, _group: GroupId, _member: MemberId) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
 }
 
 impl Replicas for crate::raft::PagesHost {
@@ -72,6 +77,12 @@ impl Replicas for crate::raft::PagesHost {
         let forgetting = Self::forget(self, group, member);
         // What a failing disk keeps is tried again later, and belongs to nobody meanwhile.
         Box::pin(async move { drop(forgetting.await) })
+    }
+
+    fn leave(&self, group: GroupId, member: MemberId) -> BoxFuture<'static, ()> {
+        let leaving = Self::leave(self, group, member);
+        // After a failure the replica still runs or counts as retired; either is tried again.
+        Box::pin(async move { drop(leaving.await) })
     }
 }
 
@@ -224,6 +235,9 @@ impl GroupService {
                 epoch: self.0.directory.epoch(),
             };
         };
+        if let Some(reply) = members::answer(&*replica, &body).await {
+            return reply;
+        }
         let leadership = replica.leadership();
         if !leadership.is_leader {
             return GroupReply::NotLeader {

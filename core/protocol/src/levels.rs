@@ -107,7 +107,10 @@ impl GroupBody {
             Self::Root(RootRequest::Query(_))
             | Self::Shard(_)
             | Self::Retired(_)
-            | Self::Watched(_) => None,
+            | Self::Watched(_)
+            | Self::Members
+            | Self::FindLeader { .. }
+            | Self::QuorumLatency => None,
         };
         highest.unwrap_or(1)
     }
@@ -144,9 +147,9 @@ impl GroupBody {
                 | ShardRequest::Moving { .. },
             )
             | Self::Retired(_) => 1,
+            Self::Watched(_) | Self::Members | Self::FindLeader { .. } | Self::QuorumLatency => 5,
             Self::Root(RootRequest::Query(RootQuery::FeatureLevel | RootQuery::Entries { .. }))
             | Self::Shard(ShardRequest::Usage { .. }) => 4,
-            Self::Watched(_) => 5,
             Self::Root(RootRequest::Query(RootQuery::ClusterState))
             | Self::Shard(ShardRequest::Replication { .. }) => 5,
         }

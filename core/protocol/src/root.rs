@@ -611,6 +611,17 @@ pub enum GroupBody {
     Retired(MemberId),
     /// From a watcher to the root's leader, which keeps it in memory. Since protocol version 5.
     Watched(crate::WatchReport),
+    /// To the leader: the voters and learners, confirmed by a majority.
+    Members,
+    /// To any replica: the caller gets no answer from this node, which it takes for the leader.
+    /// The replica checks on the leader and campaigns if it is gone. The reply is `NotLeader`, which
+    /// may name the replica itself.
+    FindLeader {
+        /// The node that does not answer.
+        silent: NodeId,
+    },
+    /// To any replica: how long it would take to reach a majority if it led.
+    QuorumLatency,
 }
 
 /// The reply of a group.
@@ -648,6 +659,13 @@ pub enum GroupReply {
     },
     /// To `Watched`: the leader has the report.
     Noted,
+    /// To `Members`.
+    Members(Vec<MemberId>),
+    /// To `QuorumLatency`.
+    QuorumLatency {
+        /// The round-trip time; `None` if too few voters have been measured.
+        microseconds: Option<u64>,
+    },
 }
 
 /// A batch of root commands: one log entry.

@@ -56,6 +56,15 @@ impl GroupClient {
         self.refresh(self.env.now() + limit).await;
     }
 
+    /// Asks the acquaintance whose `turn` it is. Unlike [`GroupClient::refresh`], repeated calls reach
+    /// all of them however many do not answer.
+    pub async fn refresh_in_turn(&self, turn: usize) {
+        let peers = self.directory.acquaintances();
+        if let Some(position) = turn.checked_rem(peers.len()) {
+            self.refresh_from(&peers[position], TABLE_TIMEOUT).await;
+        }
+    }
+
     /// Asks one node for a newer table and topology. True when it had a newer table.
     pub async fn refresh_from(&self, peer: &Peer, limit: Duration) -> bool {
         self.try_refresh_from(peer, limit).await == Some(true)

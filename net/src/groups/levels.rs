@@ -60,7 +60,11 @@ fn fallback(body: &GroupBody) -> GroupBody {
         }
         GroupBody::Root(RootRequest::Query(RootQuery::ClusterState)) => query(RootQuery::Topology),
         GroupBody::Root(_) | GroupBody::Watched(_) => query(RootQuery::Cluster),
-        GroupBody::Shard(_) | GroupBody::Retired(_) => GroupBody::Shard(ShardRequest::Names {
+        GroupBody::Shard(_)
+        | GroupBody::Retired(_)
+        | GroupBody::Members
+        | GroupBody::FindLeader { .. }
+        | GroupBody::QuorumLatency => GroupBody::Shard(ShardRequest::Names {
             store: StoreId(0),
             names: Vec::new(),
         }),

@@ -4,6 +4,7 @@
 //! goes out: a crash in its middle goes on with the same cluster. Claims are durable at each seed
 //! before they are answered.
 
+pub(crate) mod contacts;
 pub(crate) mod decision;
 pub(crate) mod empty_pool;
 pub(crate) mod marker;

@@ -1,11 +1,11 @@
-//! Who joins a group and who leaves it: the shards' first members, further replicas as nodes join,
-//! and members whose numbers are retired.
+//! The steps of a group's membership that every feature level has: the shards' first members, growth
+//! as nodes join, and removal of retired members. Pure. From level 3 on, `voters` decides the rest.
 //!
-//! Invariants: a retired member goes before another comes, one at a time, and only while those who
-//! live are a majority of the voters; a decision names one step, and the next is decided on what came of it; members of a
-//! new group are numbered from 1 on; what a former leader left half changed is finished before anything else is added.
+//! Invariants: retired members are removed before any other change, one at a time, and only while the
+//! others are a majority; a joint configuration is finished before anything is added; the members of
+//! a new group are numbered from 1 on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{GroupId, NodeId, ReplicaNumber, StoreId};
@@ -14,17 +14,8 @@ use hedgerow_protocol::{
 };
 
 use crate::Leadership;
+use crate::placement::replica_plan::load_of;
 use crate::placement::{choose_group_members, replicas_wanted};
-
-/// How many replicas each node holds, by the table.
-pub(super) fn load_of(table: &ShardTable) -> BTreeMap<NodeId, usize> {
-    let mut load = BTreeMap::new();
-    let groups = std::iter::once(&table.root).chain(table.distinct());
-    for member in groups.flat_map(|group| &group.members) {
-        *load.entry(member.node).or_default() += 1;
-    }
-    load
-}
 
 fn pages_nodes(topology: &Topology) -> usize {
     let nodes = topology.nodes.iter();
@@ -91,18 +82,20 @@ pub(super) fn member(
 pub(super) enum Step {
     /// Nothing is to be done.
     Rest,
-    /// Make these the voters: a learner was left behind.
+    /// Make these the voters: the last is a learner.
     Promote(Vec<MemberId>),
     /// Make these the voters: a former leader was lost when it had half done so.
     Finish(Vec<MemberId>),
-    /// Make these the voters: a member's number is retired.
+    /// Make these the voters: one is retired, leaves, or is one too many.
     Remove(Vec<MemberId>),
-    /// Take out one whose number was retired before it became a voter.
+    /// Take out a learner.
     RemoveLearner(MemberId),
     /// Start a replica there and let it join.
     Add(NodeId, StoreId),
     /// Tell the root who the members are.
     Record(GroupRecord),
+    /// Transfer leadership to this voter: the leader is the one to be removed.
+    Transfer(MemberId),
 }
 
 /// The voters without one member that is retired. Whoever is retired never votes again, so the group
@@ -126,7 +119,16 @@ fn without_retired(leadership: &Leadership, retired: &BTreeSet<MemberId>) -> Opt
     })
 }
 
-/// The next step of `group`, which is led here and of which these members are `retired`.
+/// The step that comes before any other: removing a retired member, or leaving a joint configuration.
+pub(super) fn urgent_step(leadership: &Leadership, retired: &BTreeSet<MemberId>) -> Option<Step> {
+    without_retired(leadership, retired).or_else(|| {
+        let voters = leadership.changes_to.clone()?;
+        (!active(Mutant::HalfChangedVotersLeft)).then_some(Step::Finish(voters))
+    })
+}
+
+/// The next step below feature level 3 of `group`, which is led here and of which these members are
+/// `retired`.
 pub(super) fn next_step(
     group: GroupId,
     leadership: &Leadership,
@@ -139,13 +141,8 @@ pub(super) fn next_step(
         let mut nodes = topology.nodes.iter();
         nodes.any(|record| record.node == node && record.state == NodeState::Up)
     };
-    if let Some(step) = without_retired(leadership, retired) {
+    if let Some(step) = urgent_step(leadership, retired) {
         return step;
-    }
-    if let Some(voters) = &leadership.changes_to
-        && !active(Mutant::HalfChangedVotersLeft)
-    {
-        return Step::Finish(voters.clone());
     }
     let wanted = replicas_wanted(pages_nodes(topology), most);
     let learner = leadership
@@ -165,6 +162,15 @@ pub(super) fn next_step(
             return Step::Add(*node, *store);
         }
     }
+    record_step(group, leadership, table).unwrap_or(Step::Rest)
+}
+
+/// Brings the root's table up to date, if it lists the group with other voters.
+pub(super) fn record_step(
+    group: GroupId,
+    leadership: &Leadership,
+    table: &ShardTable,
+) -> Option<Step> {
     // Voters alone: whoever is recorded has a log, so that starting a group never begins it anew.
     let mut members = leadership.members.clone();
     if !active(Mutant::GroupRecordsLearners) {
@@ -174,12 +180,8 @@ pub(super) fn next_step(
     let ids = |members: &[GroupMember]| -> BTreeSet<MemberId> {
         members.iter().map(|known| known.member).collect()
     };
-    match table.group(group) {
-        Some(record) if ids(&record.members) != ids(&members) => {
-            Step::Record(GroupRecord { group, members })
-        }
-        _ => Step::Rest,
-    }
+    let is_stale = ids(&table.group(group)?.members) != ids(&members);
+    is_stale.then_some(Step::Record(GroupRecord { group, members }))
 }
 
 /// Who joins after a node was asked to start `asked`. A store's replica that runs under another number was
@@ -202,6 +204,8 @@ pub(super) fn joining(asked: GroupMember, reply: Option<&NodeReply>) -> Option<G
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use hedgerow_protocol::{Location, NodeRecord, ROOT_GROUP, Residence, StoreRecord};
 
     use super::*;

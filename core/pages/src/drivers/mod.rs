@@ -12,9 +12,12 @@
 //! group run in a task of its own.
 //! Does not: keep anything that must survive the leader.
 
+mod auto_split;
+mod departures;
 mod drain;
 mod growth;
 mod health;
+mod leaders;
 mod leases;
 mod members;
 mod reconcile;
@@ -23,6 +26,7 @@ mod root;
 mod shard;
 mod split;
 mod verdicts;
+mod voters;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -70,6 +74,7 @@ pub struct Drivers {
     config: DriverConfig,
     /// The index of the root's state here from which the directory has learned; 0: none.
     learned: Arc<AtomicU64>,
+    shared: Arc<members::Shared>,
 }
 
 impl Drivers {
@@ -88,6 +93,7 @@ impl Drivers {
             client,
             config,
             learned: Arc::default(),
+            shared: Arc::default(),
         };
         env.spawn("pages-leases", drivers.clone().leases());
         env.spawn("pages-health", drivers.clone().health());
@@ -107,6 +113,8 @@ impl Drivers {
         });
         env.spawn("pages-policies", drivers.clone().fetch_policies());
         env.spawn("pages-rejoin", drivers.clone().rejoin());
+        env.spawn("pages-departures", drivers.clone().departures());
+        env.spawn("pages-auto-split", drivers.clone().auto_split());
         env.spawn("pages-members", async move {
             drivers.each_group(|_| true, Self::members).await;
         });

@@ -363,19 +363,23 @@ impl Drivers {
             "starting {group} of map {}",
             table.epoch
         );
+        // First members are numbered from 1 on. Any other record is of a group that has begun.
+        let numbers = shard.members.iter().map(|member| member.member.replica.0);
+        let may_begin = numbers.max() <= u32::try_from(shard.members.len()).ok();
         let starts = shard.members.iter().map(|member| {
             let mut nodes = topology.nodes.iter();
             let record = nodes.find(|record| record.node == member.node);
             let address = record.map_or(&member.address, |record| &record.address);
             let peer = Peer::new(address.clone(), member.node);
             let is_first = shard.members.first().map(|first| first.member) == Some(member.member);
+            let is_first = is_first && may_begin;
             async move {
                 let started = self.start_member(shard, member.member, &peer, is_first);
                 (member.member, peer.clone(), started.await)
             }
         });
         let started = join_all(starts).await;
-        let begun = matches!(started.first(), Some((_, _, Ok(()))));
+        let begun = !may_begin || matches!(started.first(), Some((_, _, Ok(()))));
         let other = started.iter().find(|(_, _, started)| started.is_ok());
         if let (false, Some((member, peer, _))) = (begun, other)
             && let Err(reason) = self.start_member(shard, *member, peer, true).await

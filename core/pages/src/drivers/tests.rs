@@ -316,6 +316,7 @@ async fn a_shard_whose_first_member_lost_its_disk_is_begun_by_another() {
     } = Cluster::start().await;
     let directory = Arc::clone(client.directory());
     let drivers = Drivers {
+        shared: Arc::default(),
         service: GroupService::new(env.clone(), replicas.clone(), Arc::clone(&directory)),
         env,
         replicas: replicas.clone(),

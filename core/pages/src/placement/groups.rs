@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use hedgerow_env::{GroupId, NodeId, StoreId};
 use hedgerow_protocol::{NodeRecord, NodeState, Roles, Topology};
 
+use super::hosts::tie_break;
+
 /// How many replicas a group should have with so many Pages nodes: three, or five where five nodes
 /// make it worth it and `most` allows it.
 #[must_use]
@@ -55,14 +57,11 @@ pub fn choose_group_members(
             let own = &node.location;
             let same_centre = |other: &&&NodeRecord| other.location.data_centre == own.data_centre;
             let same_rack = |other: &&&NodeRecord| other.location == *own;
-            let mut key = [0_u8; 12];
-            key[..4].copy_from_slice(&group.0.to_le_bytes());
-            key[4..].copy_from_slice(&node.node.0.to_le_bytes());
             (
                 chosen.iter().filter(same_centre).count(),
                 chosen.iter().filter(same_rack).count(),
                 load.get(&node.node).copied().unwrap_or(0),
-                xxhash_rust::xxh3::xxh3_64(&key),
+                tie_break(group, node.node),
             )
         });
         let Some((at, _)) = best else {

@@ -7,7 +7,9 @@
 
 mod choose;
 mod groups;
+pub(crate) mod hosts;
 mod location;
+pub(crate) mod replica_plan;
 mod stores;
 pub(crate) mod watchers;
 

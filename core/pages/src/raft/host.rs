@@ -126,7 +126,8 @@ impl HostState {
         ReplicaLife::leave(&self.env, group, me.member, log.promises());
         let storage = LogHandle(Arc::clone(&log));
         let (id, config, machine) = (me.member, Arc::new(config), state.clone());
-        let starting = async move { Raft::new(id, config, network, storage, machine).await };
+        let clients = network.clone();
+        let starting = async move { Raft::new(id, config, clients, storage, machine).await };
         // openraft finds its node in the task; whoever polls this may be no task of the node.
         let env = self.env.with_looks(self.timing.looks());
         let raft = with_current_env(env, Box::pin(starting))
@@ -151,6 +152,7 @@ impl HostState {
             raft,
             state,
             log,
+            network,
             quiet: Quiescence::default(),
             _tasks: [copying.abort_on_drop(), watching],
         });

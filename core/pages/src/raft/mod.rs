@@ -18,6 +18,7 @@ mod log_repair;
 mod log_repair_core;
 mod machine;
 mod network;
+mod peers;
 mod quiesce;
 mod recovery;
 mod registry;

@@ -96,6 +96,13 @@ impl Quiescence {
         state.stirred += 1;
         state.tick(raft);
     }
+
+    /// A leader that hands over sends no heartbeats. Its members must keep ticking, so that they
+    /// elect another if the transfer fails.
+    pub(crate) fn hold_off(&self, raft: &TypedRaft, until: Instant) {
+        self.stir(raft);
+        self.state().not_before = until;
+    }
 }
 
 impl State {

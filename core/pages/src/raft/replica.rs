@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
@@ -18,6 +19,7 @@ use openraft::{ChangeMembers, Raft, ReadPolicy, ServerState};
 
 use super::log::Log;
 use super::machine::StateHandle;
+use super::network::Network;
 use super::quiesce::Quiescence;
 use super::types::{Batch, LogId, Types, Vote};
 use crate::replica::ReadJob;
@@ -33,6 +35,7 @@ pub(crate) struct Replica {
     pub(crate) raft: TypedRaft,
     pub(crate) state: StateHandle,
     pub(crate) log: Arc<Log>,
+    pub(crate) network: Network,
     pub(crate) quiet: Quiescence,
     pub(crate) _tasks: [AbortOnDrop; 2],
 }
@@ -121,7 +124,7 @@ impl Replica {
         let _phase = self.env.phase(Phase::Membership);
         self.quiet.stir(&self.raft);
         for member in add {
-            // Returns once the learner has nearly caught up.
+            // Returns at the learner's first acknowledgement, or after half a second.
             let added = self.raft.add_learner(member.member, member, true).await;
             added.map_err(write_error)?;
         }
@@ -259,6 +262,24 @@ impl GroupReplica for ReplicaHandle {
             let changed = replica.raft.change_membership(change, false).await;
             changed.map(drop).map_err(write_error)
         })
+    }
+
+    fn in_sync(
+        &self,
+        members: BTreeSet<MemberId>,
+        limit: Duration,
+    ) -> BoxFuture<'static, BTreeSet<MemberId>> {
+        let replica = Arc::clone(&self.0);
+        self.inside(async move { replica.in_sync(&members, limit).await })
+    }
+
+    fn transfer_leadership(&self, to: MemberId) -> BoxFuture<'static, ()> {
+        let replica = Arc::clone(&self.0);
+        self.inside(async move { replica.transfer_leadership(to).await })
+    }
+
+    fn quorum_latency(&self) -> Option<Duration> {
+        self.0.quorum_latency()
     }
 }
 

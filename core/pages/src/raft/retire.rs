@@ -95,6 +95,33 @@ impl HostState {
         }
     }
 
+    /// Stops the replica `member`, which its group has removed, retires its number and frees its
+    /// log and state.
+    async fn leave(&self, group: GroupId, member: MemberId) -> Result<(), HostError> {
+        let _changing = self.changing.lock().await;
+        let found = self.running(group);
+        let Some(replica) = found.filter(|replica| replica.me.member == member) else {
+            return Ok(());
+        };
+        // Durable first: if this fails the replica runs on, and the caller tries again.
+        let record = ReplicaRecord {
+            group,
+            member: replica.me.clone(),
+            retired: true,
+        };
+        self.registry.write(record).await?;
+        self.all_running().remove(&group);
+        stop(replica).await;
+        event!(
+            self.env,
+            Info,
+            "raft",
+            "{group}: {member} has left the group"
+        );
+        self.depart(group, member);
+        self.forget(group, member).await
+    }
+
     /// Keeps what a retired replica has left until [`HostState::forget`].
     pub(crate) fn depart(&self, group: GroupId, member: MemberId) {
         self.all_unjudged().remove(&group);
@@ -145,6 +172,20 @@ impl PagesHost {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Stops the replica `member`, which `group` has removed, and frees its log and state. Its number
+    /// never runs again. Harmless when it does not run.
+    ///
+    /// # Errors
+    /// [`HostError`]: try again.
+    pub fn leave(
+        &self,
+        group: GroupId,
+        member: MemberId,
+    ) -> BoxFuture<'static, Result<(), HostError>> {
+        let shared = Arc::clone(&self.0);
+        Box::pin(async move { shared.leave(group, member).await })
     }
 
     /// The retired replicas that have no successor here.

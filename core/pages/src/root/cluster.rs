@@ -380,6 +380,12 @@ pub(super) fn set_group_members(
         }
         tables::note_replicas(state, record)?;
         tables::write_table(state, table)?;
+        if tables::feature_level(state)? >= hedgerow_protocol::LEVEL_HEALING {
+            // The offer was taken. A store that leaves retires its number, and needs a new one.
+            for member in &record.members {
+                state.delete(&keys::offered(record.group, member.member.store))?;
+            }
+        }
     }
     Ok(RootOutcome::Done)
 }

@@ -9,6 +9,7 @@ mod logs;
 mod quiesce;
 mod registrations;
 mod rejoin;
+mod replacing;
 mod reserve;
 mod runtime;
 mod states;

@@ -22,8 +22,8 @@ use crate::drivers::{DriverConfig, Drivers};
 use crate::service::{GroupService, Replicas};
 use crate::{StateError, View};
 
-const SHARD: GroupId = GroupId(1);
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const SHARD: GroupId = GroupId(1);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Virtual time for a verdict, a removal, an addition and a snapshot.
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -57,6 +57,15 @@ impl Service for NodeService {
                     table: directory.newer_table(table),
                     topology: directory.newer_topology(topology),
                 },
+                NodeRequest::Updates {
+                    table,
+                    topology,
+                    state,
+                } => NodeReply::Updates {
+                    table: directory.newer_table(table),
+                    topology: directory.newer_topology(topology),
+                    state: directory.newer_state(state),
+                },
                 NodeRequest::Describe => NodeReply::Refused("not asked here".into()),
                 NodeRequest::StartReplica {
                     group,
@@ -85,7 +94,7 @@ impl Service for NodeService {
     }
 }
 
-fn record(member: &GroupMember) -> NodeRecord {
+pub(super) fn record(member: &GroupMember) -> NodeRecord {
     NodeRecord {
         node: member.node,
         name: member.node.to_string(),
@@ -104,7 +113,7 @@ fn record(member: &GroupMember) -> NodeRecord {
 }
 
 /// Starts the services and duties of a node.
-fn serve(node: &Node, root: &GroupRecord) -> GroupClient {
+pub(super) fn serve(node: &Node, root: &GroupRecord) -> GroupClient {
     let env = node.env().clone();
     let seeds = root.members.iter().map(|member| member.address.clone());
     let directory = Arc::new(Directory::new(seeds.collect()));
@@ -137,7 +146,7 @@ fn serve(node: &Node, root: &GroupRecord) -> GroupClient {
 }
 
 /// A cluster of three with a root and one shard, all of three replicas.
-async fn founded(seed: u64) -> (Cluster, GroupRecord, Vec<GroupClient>) {
+pub(super) async fn founded(seed: u64) -> (Cluster, GroupRecord, Vec<GroupClient>) {
     let cluster = Cluster::blank(3, seed).await;
     let members: Vec<GroupMember> = cluster.nodes.iter().map(|node| node.member(1)).collect();
     let root = GroupRecord {
@@ -176,7 +185,7 @@ async fn founded(seed: u64) -> (Cluster, GroupRecord, Vec<GroupClient>) {
     (cluster, root, clients)
 }
 
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let wait = async {
         while !holds() {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -187,7 +196,7 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// The voters of `group`, by store, as its leader knows them.
-fn voters(cluster: &Cluster, group: GroupId) -> BTreeMap<StoreId, u32> {
+pub(super) fn voters(cluster: &Cluster, group: GroupId) -> BTreeMap<StoreId, u32> {
     let running = cluster.nodes.iter().filter(|node| node.runs());
     let replicas = running.filter_map(|node| node.host().replica(group));
     let mut leaders = replicas.map(|replica| replica.leadership());
