@@ -58,6 +58,15 @@ impl Session {
         let what = || format!("{activity} through {}", self.client.current_address());
         progress::shown(&self.env, what, request).await
     }
+
+    /// Awaits long work. A terminal shows what `line` returns, once a second.
+    pub(crate) async fn show<T>(
+        &self,
+        line: impl Fn() -> String,
+        work: impl Future<Output = T>,
+    ) -> T {
+        progress::shown(&self.env, line, work).await
+    }
 }
 
 impl ClientOptions {

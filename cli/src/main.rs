@@ -24,6 +24,7 @@ mod progress;
 #[cfg(test)]
 mod reference;
 mod render;
+mod scrub;
 mod settings;
 mod shard;
 mod snitch;
@@ -110,6 +111,13 @@ enum Command {
         #[command(subcommand)]
         command: cluster::ClusterCommand,
     },
+    /// Check every stored copy now, and repair those that are damaged
+    Scrub {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(flatten)]
+        scrub: scrub::ScrubOptions,
+    },
     /// List or split metadata shards
     Shard {
         #[command(flatten)]
@@ -134,6 +142,7 @@ impl Command {
             | Self::Status { options }
             | Self::Drain { options, .. }
             | Self::Cluster { options, .. }
+            | Self::Scrub { options, .. }
             | Self::Shard { options, .. } => options.json,
             Self::Jepsen { .. } => false,
         }
@@ -225,6 +234,7 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
             false => lifecycle::drain(&open(options)?, &node, !undo).await,
         },
         Command::Cluster { options, command } => cluster::run(&open(options)?, command).await,
+        Command::Scrub { options, scrub } => scrub::run(&open(options)?, scrub).await,
         Command::Shard { options, command } => shard::run(&open(options)?, command).await,
         Command::Jepsen { .. } => unreachable!("answered before the runtime was built"),
     }

@@ -25,6 +25,7 @@ pub mod superblock;
 pub mod testing;
 mod thread_shares;
 pub mod verified;
+mod verify;
 
 pub use extent::ExtentConfig;
 pub use incarnation::Incarnation;

@@ -182,7 +182,7 @@ fn is_damage(error: &JournalReadError) -> bool {
 }
 
 /// Remembers that a blob's only copy here is damaged.
-fn lose(inner: &Inner, meta: &Meta, from: Location) {
+pub(crate) fn lose(inner: &Inner, meta: &Meta, from: Location) {
     let kept = match from {
         Location::Extent(place) => Some(place),
         Location::Journal | Location::Lost(_) => None,

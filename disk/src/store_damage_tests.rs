@@ -455,3 +455,44 @@ fn a_note_of_lost_names_outlives_a_kill_and_then_a_loss_of_power() {
         }
     });
 }
+
+#[test]
+fn verifying_by_name_finds_rot_in_an_extent() {
+    let world = World::new(5);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        let store = filled(&env).await;
+        let (path, at) = find(&disk, "pool/extents/", &payload(13, 0)[..64]);
+        disk.rot(&path, at + 10, 1);
+        assert_eq!(store.verify_blob(name(12)).await, Ok(()));
+        let damaged = Err(ReadError::Damaged(name(13)));
+        assert_eq!(store.verify_blob(name(13)).await, damaged);
+        assert_eq!(store.verify_blob(name(13)).await, damaged, "known already");
+        assert_eq!(store.damaged_blobs(), [name(13)]);
+        let missing = Err(ReadError::Missing(name(99)));
+        assert_eq!(store.verify_blob(name(99)).await, missing);
+    });
+}
+
+#[test]
+fn verifying_by_name_finds_rot_in_the_journal_and_restores_the_blob_from_memory() {
+    let world = World::new(5);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        let (store, _) = open(&env).await;
+        put(&env, &store, 13, 0).await;
+        let between = store.journal().end();
+        put(&env, &store, 14, 0).await;
+        assert!(store.was_put_before(name(13), between));
+        assert!(!store.was_put_before(name(14), between));
+        assert_eq!(store.payload_place(name(13)), None, "not flushed yet");
+        assert_eq!(store.verify_blob(name(13)).await, Ok(()));
+
+        let (path, at) = find(&disk, "pool/journal/", &payload(13, 0)[..64]);
+        disk.rot(&path, at + 10, 1);
+        let damaged = Err(ReadError::Damaged(name(13)));
+        assert_eq!(store.verify_blob(name(13)).await, damaged);
+        assert_eq!(store.verify_blob(name(13)).await, Ok(()));
+        check(&store, 13, 0).await;
+    });
+}

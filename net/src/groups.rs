@@ -11,6 +11,7 @@
 mod cluster;
 mod directory_update;
 mod disks;
+mod hints;
 mod levels;
 mod members;
 mod relay;

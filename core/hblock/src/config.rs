@@ -27,11 +27,11 @@ pub struct HBlockConfig {
     pub forward_limit: Duration,
     /// One question to a shard.
     pub shard_timeout: Duration,
-    /// One fetch of a blob from another member.
+    /// One fetch from another member.
     pub fetch_timeout: Duration,
-    /// Blobs being fetched at a time, by the whole node.
+    /// Fetches of about 1 MiB at a time, by the whole node, for each of three priorities.
     pub fetches: u32,
-    /// Rate of fetching for catch-up and repair, by the whole node.
+    /// A fixed limit on fetching by the whole node, beside the cap that the operator sets.
     pub fetch_bytes_per_second: u64,
     /// The reading of feeds.
     pub feed: FeedConfig,
@@ -41,7 +41,7 @@ pub struct HBlockConfig {
     pub sweep_pause: Duration,
     /// From the start to the first scrub: a node that just started has better things to do.
     pub scrub_delay: Duration,
-    /// Rate of scrubbing, for each store.
+    /// Rate of the periodic scrub, for each store.
     pub scrub_bytes_per_second: u64,
     /// From the end of one scrub of a store to the next.
     pub scrub_interval: Duration,
@@ -61,8 +61,8 @@ impl Default for HBlockConfig {
             forward_limit: Duration::from_secs(2),
             shard_timeout: Duration::from_secs(3),
             fetch_timeout: Duration::from_secs(2),
-            fetches: 4,
-            fetch_bytes_per_second: 64 << 20,
+            fetches: 8,
+            fetch_bytes_per_second: u64::MAX,
             feed: FeedConfig::default(),
             sweep_interval: Duration::from_secs(1800),
             sweep_pause: Duration::from_millis(100),

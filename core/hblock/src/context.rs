@@ -2,26 +2,20 @@
 //!
 //! Does not: decide anything.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use bytes::Bytes;
-use hedgerow_env::{BlobName, Env, Instant, StoreId, event};
-use hedgerow_protocol::{
-    BlobHeader, HBlockRefusal, HBlockReply, HBlockRequest, NameState, ShardReply, ShardRequest,
-};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use hedgerow_env::{BlobName, Env, StoreId, event};
+use hedgerow_protocol::{HBlockRefusal, NameState, ShardReply, ShardRequest};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use crate::HBlockConfig;
+use crate::background::Background;
 use crate::budget::Budget;
+use crate::catch_up::Priority;
 use crate::config::{room_for, room_of};
-use crate::ports::{Destination, Members, Shards};
-use crate::verify::verify_blob;
-
-/// How long a source that gave no answer is asked last.
-const SILENCE: Duration = Duration::from_secs(5);
+use crate::ports::{Members, Shards};
+use crate::sources::Sources;
 
 /// Room for one kind of work, counted in bytes.
 pub(crate) struct Room {
@@ -67,11 +61,11 @@ pub(crate) struct Context {
     pub(crate) stores: Room,
     pub(crate) late: Room,
     pub(crate) reads: Arc<Semaphore>,
-    fetches: Semaphore,
+    pub(crate) background: Background,
+    /// For each [`Priority`].
+    fetch_slots: [Semaphore; 3],
     fetch_budget: Mutex<Budget>,
-    /// Sources that gave no answer, and until when they are asked last. As many as there are
-    /// stores.
-    silent: Mutex<BTreeMap<StoreId, Instant>>,
+    sources: Mutex<Sources>,
     stopping: AtomicBool,
 }
 
@@ -85,15 +79,16 @@ impl Context {
         let permits = |count: u32| usize::try_from(count.max(1)).expect("32 bits fit usize here");
         let budget = Budget::new(config.fetch_bytes_per_second, env.now());
         Arc::new(Self {
+            background: Background::new(env.clone(), Arc::clone(&shards)),
             members,
             shards,
             writes: Room::new(config.write_bytes),
             stores: Room::new(config.store_bytes),
             late: Room::new(config.late_bytes),
             reads: Arc::new(Semaphore::new(permits(config.reads))),
-            fetches: Semaphore::new(permits(config.fetches)),
+            fetch_slots: std::array::from_fn(|_| Semaphore::new(permits(config.fetches))),
             fetch_budget: Mutex::new(budget),
-            silent: Mutex::default(),
+            sources: Mutex::default(),
             stopping: AtomicBool::new(false),
             env,
             config,
@@ -123,80 +118,41 @@ impl Context {
         })
     }
 
-    /// Fetches a blob from one of `sources`, within the node's budget. Only a copy whose every unit
-    /// has its digest is answered.
-    pub(crate) async fn fetch(
-        &self,
-        name: BlobName,
-        sources: &[StoreId],
-    ) -> Option<(BlobHeader, Bytes)> {
-        let permit = self.fetches.acquire().await;
-        let _permit = permit.expect("the semaphore is never closed");
-        for source in self.in_turn(name, sources) {
-            let Some((header, payload)) = self.fetch_from(name, source).await else {
-                continue;
-            };
-            let bytes = u64::try_from(payload.len()).expect("usize fits 64 bits");
-            let now = self.env.now();
-            let free_at = {
-                let mut budget = self.fetch_budget.lock().expect("no panic under this lock");
-                budget.spend(now, bytes)
-            };
-            self.env.sleep_until(free_at).await;
-            return Some((header, payload));
-        }
-        None
-    }
-
-    /// The sources, spread over by name, those that lately gave no answer last.
-    fn in_turn(&self, name: BlobName, sources: &[StoreId]) -> Vec<StoreId> {
-        let mut sources = sources.to_vec();
-        let count = u64::try_from(sources.len().max(1)).expect("usize fits 64 bits");
-        let first = usize::try_from(name.sequence.0 % count).expect("less than a usize");
-        sources.rotate_left(first);
-        let now = self.env.now();
-        let silent = self.silent.lock().expect("no panic under this lock");
-        sources.sort_by_key(|source| silent.get(source).is_some_and(|until| *until > now));
-        sources
-    }
-
-    async fn fetch_from(&self, name: BlobName, source: StoreId) -> Option<(BlobHeader, Bytes)> {
-        let request = HBlockRequest::Fetch {
-            store: source,
-            name,
+    /// Waits for one of the node's fetch slots.
+    pub(crate) async fn fetch_slot(&self, priority: Priority) -> SemaphorePermit<'_> {
+        let [recent, last_copy, bulk] = &self.fetch_slots;
+        let slots = match priority {
+            Priority::Recent => recent,
+            Priority::LastCopy => last_copy,
+            Priority::Bulk => bulk,
         };
-        let timeout = self.config.fetch_timeout;
-        let to = Destination::Store(source);
-        match self.members.call(to, request, Bytes::new(), timeout).await {
-            Ok((HBlockReply::Blob(header), payload)) => {
-                let sound = header.name == name && verify_blob(&header, &payload).is_ok();
-                if !sound {
-                    event!(self.env, Warn, "hblock", "{source} sent a damaged {name}");
-                }
-                sound.then_some((header, payload))
-            }
-            Ok((reply, _)) => {
-                event!(
-                    self.env,
-                    Debug,
-                    "hblock",
-                    "fetch of {name} from {source}: {reply:?}"
-                );
-                None
-            }
-            Err(fault) => {
-                event!(
-                    self.env,
-                    Debug,
-                    "hblock",
-                    "fetch of {name} from {source}: {fault}"
-                );
-                let until = self.env.now() + SILENCE;
-                let mut silent = self.silent.lock().expect("no panic under this lock");
-                silent.insert(source, until);
-                None
-            }
+        let slot = slots.acquire().await;
+        slot.expect("the semaphore is never closed")
+    }
+
+    /// Waits until `bytes` that were fetched fit the configured limit.
+    pub(crate) async fn pace_fetch(&self, bytes: u64) {
+        let now = self.env.now();
+        let free_at = {
+            let mut budget = self.fetch_budget.lock().expect("no panic under this lock");
+            budget.spend(now, bytes)
+        };
+        if free_at > now {
+            self.env.sleep_until(free_at).await;
         }
+    }
+
+    /// See [`Sources::choose`].
+    pub(crate) fn choose_source(&self, own: StoreId, candidates: &[StoreId]) -> Option<StoreId> {
+        let view = self.shards.view();
+        let mut sources = self.sources.lock().expect("no panic under this lock");
+        sources.choose(self.env.now(), &view, own, candidates)
+    }
+
+    /// See [`Sources::ended`].
+    pub(crate) fn source_ended(&self, source: StoreId, answered: bool) {
+        let mut sources = self.sources.lock().expect("no panic under this lock");
+        sources.ended(self.env.now(), source, answered);
     }
 
     /// What the shard of `names`, all of one container, knows of them; `None` without an answer.

@@ -20,7 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::context::Context;
 use crate::local::{LocalStore, Storing};
-use crate::ports::{Destination, MemberFault};
+use crate::ports::Destination;
 use crate::write::{Acknowledgements, TargetOutcome, Verdict};
 
 /// Pauses between attempts at one member that was not reached: a broken connection is replaced
@@ -172,7 +172,7 @@ async fn forward(
                 );
                 return TargetOutcome::Unknown;
             }
-            Err(MemberFault::Unreachable(_) | MemberFault::Unknown(_)) => TargetOutcome::Unknown,
+            Err(_) => TargetOutcome::Unknown,
         };
         let again = matches!(
             outcome,

@@ -21,7 +21,7 @@ use hedgerow_env::{BlobName, Instant, PlacementEpoch, StoreId};
 pub struct FeedConfig {
     /// Pause between pulls while there is news: long enough that changes gather into batches.
     pub active_pause: Duration,
-    /// The pause doubles up to this while there is none.
+    /// The pause doubles up to this while there is none, and further if the shard sends hints.
     pub idle_pause: Duration,
     /// Pause between two pulls that are asked for at once: reasons that follow one another closely
     /// must not become a pull each.
@@ -69,6 +69,9 @@ pub const UNKNOWN_LIMIT: u32 = 3;
 /// How often a position that moved without any change is made durable and reported. The report also
 /// lets the shard go on with listing what the store lacks.
 const IDLE_PERSIST_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The longest pause between pulls while the shard's leader sends hints: the delay if a hint is lost.
+const HINTED_IDLE_PAUSE: Duration = Duration::from_secs(15);
 
 /// The longest that a driver waits without anything being due.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -146,6 +149,8 @@ pub struct Feed {
     soon_from: Instant,
     persist_at: Instant,
     held: bool,
+    /// The shard's leader says when there is news.
+    hinted: bool,
 }
 
 impl Feed {
@@ -171,6 +176,7 @@ impl Feed {
             soon_from: now,
             persist_at: now,
             held: false,
+            hinted: false,
         }
     }
 
@@ -186,6 +192,16 @@ impl Feed {
     pub fn pull_soon(&mut self, now: Instant) {
         self.pull_at = self.pull_at.min(now.max(self.soon_from));
         self.pause = self.config.active_pause;
+    }
+
+    /// Whether the shard's leader sends hints, so that an idle feed can be pulled rarely.
+    pub(crate) fn set_hinted(&mut self, hinted: bool) {
+        self.hinted = hinted;
+    }
+
+    /// How many blobs wait for their CONFIRM to be sent.
+    pub(crate) fn ready(&self) -> usize {
+        self.ready.len()
     }
 
     /// The pull failed; the next one comes after the longest pause.
@@ -204,10 +220,10 @@ impl Feed {
         more: bool,
     ) {
         let news = applied > 0 || !expected.is_empty();
-        self.pause = if news {
-            self.config.active_pause
-        } else {
-            (self.pause * 2).min(self.config.idle_pause)
+        self.pause = match (news, self.hinted) {
+            (true, _) => self.config.active_pause,
+            (false, true) => (self.pause * 2).min(HINTED_IDLE_PAUSE),
+            (false, false) => (self.pause * 2).min(self.config.idle_pause),
         };
         self.pull_at = match (more, news) {
             (true, true) => now,

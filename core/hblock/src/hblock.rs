@@ -10,14 +10,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{Env, GroupId, Instant, StoreId, TaskHandle, event};
-use hedgerow_protocol::{CodecError, HBlockReply, HBlockRequest, decode};
+use hedgerow_protocol::{
+    CodecError, HBlockReply, HBlockRequest, ScrubAction, ScrubProgress, decode,
+};
 
+use crate::background::Background;
 use crate::context::Context;
 use crate::durability_audit::StorePromises;
 use crate::local::LocalStore;
 use crate::member::{ContainerRecord, Member};
 use crate::ports::{BlobStore, ControlKey, Members, Shards, StoreFault, StoreUsage};
 use crate::pull::{FeedRecord, Place, Reader};
+use crate::scrub_now::Scrubber;
 use crate::service::{Front, Locals};
 use crate::{HBlockConfig, repair, scrub, sweep};
 
@@ -69,6 +73,7 @@ pub struct HBlock(Arc<Inner>);
 struct Inner {
     context: Arc<Context>,
     front: Front,
+    scrubbers: BTreeMap<StoreId, Arc<Scrubber>>,
     tasks: Mutex<Vec<TaskHandle>>,
 }
 
@@ -112,9 +117,13 @@ impl HBlock {
             locals.insert(id, local);
         }
         let mut tasks = Vec::new();
+        let mut scrubbers = BTreeMap::new();
         for (id, local) in &locals {
             let handled = positions.remove(id).unwrap_or_default();
             tasks.extend(start_store(&context, local, handled));
+            let scrubber = Scrubber::new(Arc::clone(&context), Arc::clone(local));
+            tasks.push(env.spawn("hblock-scrub-now", Arc::clone(&scrubber).run()));
+            scrubbers.insert(*id, scrubber);
         }
         let front = Front {
             context: Arc::clone(&context),
@@ -123,6 +132,7 @@ impl HBlock {
         Ok(Self(Arc::new(Inner {
             context,
             front,
+            scrubbers,
             tasks: Mutex::new(tasks),
         })))
     }
@@ -154,6 +164,19 @@ impl HBlock {
                 }
             })
             .collect()
+    }
+
+    /// Performs an operator's `action` on `store`, and returns how far the scrub that covers it is;
+    /// `None` if there has been no such scrub since this HBlock started.
+    #[must_use]
+    pub fn scrub(&self, store: StoreId, action: ScrubAction) -> Option<ScrubProgress> {
+        self.0.scrubbers.get(&store)?.answer(action)
+    }
+
+    /// The scheduler of this node's background work.
+    #[must_use]
+    pub fn background(&self) -> Background {
+        self.0.context.background.clone()
     }
 
     /// Room of all stores together.

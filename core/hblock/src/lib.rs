@@ -5,19 +5,23 @@
 //! under an epoch or generation only after it made that durable; bytes are stored and returned only
 //! when every unit has its digest; only what a shard calls collected or retired is deleted.
 //!
-//! Layout: `member`, `write`, `feed`, `repair_queue`, `ranges`, `budget` and `verify` are pure cores;
-//! `local`, `coordinate`, `service`, `pull`, `repair`, `sweep` and `scrub` are drivers over the
+//! Layout: `member`, `write`, `feed`, `repair_queue`, `ranges`, `budget`, `throttle`, `sources`,
+//! `recent_writes`, `scrub_job` and `verify` are pure cores; `local`, `coordinate`, `service`, `pull`,
+//! `catch_up`, `fetch`, `background`, `repair`, `sweep`, `scrub` and `scrub_now` are drivers over the
 //! `ports`; `adapters` binds the ports to the disk, RPC and the shards.
 //!
 //! Does not: place containers, commit maps, or decide what is free (the shards do).
 
 mod adapters;
+mod background;
 mod budget;
+mod catch_up;
 mod config;
 mod context;
 mod coordinate;
 mod durability_audit;
 mod feed;
+mod fetch;
 mod hblock;
 mod holdings;
 mod local;
@@ -25,19 +29,25 @@ mod member;
 mod ports;
 mod pull;
 mod ranges;
+mod recent_writes;
 mod repair;
 mod repair_queue;
 mod scrub;
+mod scrub_job;
+mod scrub_now;
 mod service;
+mod sources;
 mod sweep;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod verify;
 mod write;
 
 pub use adapters::DiskStore;
+pub use background::Background;
 pub use budget::Budget;
 pub use config::HBlockConfig;
 pub use durability_audit::StorePromises;

@@ -6,13 +6,13 @@
 //! Does not: talk to other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
-    BlobName, ContainerId, Env, Generation, HaltReason, Phase, PlacementEpoch, Sequence, StoreId,
-    WriterId, event,
+    BlobName, ContainerId, Env, Generation, GroupId, HaltReason, Phase, PlacementEpoch, Sequence,
+    StoreId, WriterId, event,
 };
 use hedgerow_protocol::{BlobHeader, Digest, HBlockRefusal, NAMES_MAX, UnitRecord, encode};
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
@@ -20,6 +20,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use crate::durability_audit::StorePromises;
 use crate::member::{Finished, Member, RecordVersion, StoreDecision};
 use crate::ports::{BlobStore, ControlKey, StoreFault};
+use crate::recent_writes::RecentWrites;
 use crate::repair_queue::{RepairCounters, RepairQueue};
 use crate::verify::{BlobFault, verify_blob, verify_units};
 
@@ -37,6 +38,9 @@ struct State {
     repair_queue: RepairQueue,
     waiters: BTreeMap<BlobName, Vec<oneshot::Sender<StoreResult>>>,
     quarantined: BTreeSet<BlobName>,
+    recent_writes: RecentWrites,
+    /// Wakes the reader of each feed.
+    feed_bells: BTreeMap<GroupId, Weak<Notify>>,
     stopped: Option<String>,
 }
 
@@ -127,6 +131,7 @@ impl LocalStore {
             StoreDecision::Join(version) => (version, false),
             StoreDecision::Proceed(version) => (version, true),
         };
+        state.recent_writes.note(self.env.now(), name);
         let (sender, appended) = oneshot::channel();
         if !proceed && active(Mutant::JoinedStoreAnswersAtOnce) {
             drop(sender.send(Ok(())));
@@ -452,6 +457,31 @@ impl LocalStore {
 
     pub(crate) fn with_wounds<T>(&self, act: impl FnOnce(&mut RepairQueue) -> T) -> T {
         act(&mut self.lock().repair_queue)
+    }
+
+    /// The repair queue has changed.
+    pub(crate) fn wake_repair(&self) {
+        self.wounded.notify_one();
+    }
+
+    /// See [`RecentWrites::contains`].
+    pub(crate) fn is_recent_write(&self, name: BlobName) -> bool {
+        self.lock().recent_writes.contains(self.env.now(), name)
+    }
+
+    /// A new bell that [`LocalStore::hint`] rings for `group`.
+    pub(crate) fn feed_bell(&self, group: GroupId) -> Arc<Notify> {
+        let bell = Arc::default();
+        self.lock().feed_bells.insert(group, Arc::downgrade(&bell));
+        bell
+    }
+
+    /// The feed of `group` has new entries. A reader that starts later pulls at once anyway.
+    pub(crate) fn hint(&self, group: GroupId) {
+        let bell = self.lock().feed_bells.get(&group).and_then(Weak::upgrade);
+        if let Some(bell) = bell {
+            bell.notify_one();
+        }
     }
 
     /// Completes when a wound was found since the last time.

@@ -9,8 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::{BlobName, BoxFuture, ContainerId, GroupId, StoreId};
 use hedgerow_protocol::{
-    BlobHeader, HBlockReply, HBlockRequest, ShardReply, ShardRequest, UnitRecord, WriteTarget,
+    BlobHeader, ClusterView, HBlockReply, HBlockRequest, ShardReply, ShardRequest, UnitRecord,
+    WriteTarget,
 };
+
+use crate::verify::verify_blob;
 
 /// Why a store did not do what it was asked to.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -125,6 +128,27 @@ pub trait BlobStore: Send + Sync {
     fn records(&self) -> BoxFuture<'static, Result<Vec<(ControlKey, Bytes)>, StoreFault>>;
     /// Checks the next stretch of the store, at most about `bytes`.
     fn scrub(&self, bytes: u64) -> BoxFuture<'static, Result<ScrubStretch, StoreFault>>;
+    /// Reads the copy of a blob from the device, past any copy in the store's memory, and checks it.
+    fn verify(&self, name: BlobName) -> BoxFuture<'static, Result<(), StoreFault>> {
+        let read = self.read_blob(name);
+        Box::pin(async move {
+            let (header, payload) = read.await?;
+            verify_blob(&header, &payload).map_err(|_| StoreFault::Damaged)
+        })
+    }
+    /// A mark between the puts so far and all later ones.
+    fn write_mark(&self) -> u64 {
+        0
+    }
+    /// False if the blob was put after [`BlobStore::write_mark`] returned `mark`. A store that does
+    /// not know says true.
+    fn was_put_before(&self, _name: BlobName, _mark: u64) -> bool {
+        true
+    }
+    /// Whether puts come faster than the store moves them to their final place.
+    fn is_backlogged(&self) -> bool {
+        false
+    }
 }
 
 /// Whom to call.
@@ -145,6 +169,9 @@ pub enum MemberFault {
     /// It may have acted.
     #[error("outcome unknown: {0}")]
     Unknown(String),
+    /// Nothing was sent: the member's version does not know the request.
+    #[error("the member is too old for the request")]
+    TooOld,
 }
 
 /// The HBlocks of other nodes.
@@ -170,6 +197,10 @@ pub trait Shards: Send + Sync {
     fn groups(&self) -> Vec<GroupId>;
     /// The shard of a container.
     fn shard_of(&self, container: ContainerId) -> Option<GroupId>;
+    /// The nodes, their status and the cluster's settings, as far as they are known here.
+    fn view(&self) -> ClusterView {
+        ClusterView::default()
+    }
     /// Asks a shard.
     fn ask(
         &self,

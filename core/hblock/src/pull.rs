@@ -4,9 +4,8 @@
 //!
 //! Invariants: changes other than `Incomplete` are applied in the feed's order, and durably before
 //! the batch is handed to the [`Feed`]; a blob is confirmed only while it is held durably, under an
-//! epoch that is durable here; a fetched blob is stored only after every unit passed its digest;
-//! the position is durable here before it is reported.
-//! Does not: decide what is due (the feed core does).
+//! epoch that is durable here; the position is durable here before it is reported.
+//! Does not: decide what is due (the feed core does), or copy blobs (`catch_up` does).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
-    AbortOnDrop, BlobName, ContainerId, GroupId, Phase, PlacementEpoch, StoreId, event,
+    AbortOnDrop, BlobName, ContainerId, GroupId, Instant, Phase, PlacementEpoch, event,
 };
 use hedgerow_protocol::{
     Change, Envelope, HBlockRefusal, NAMES_MAX, NameState, ShardCommand, ShardOutcome,
@@ -24,16 +23,14 @@ use hedgerow_protocol::{
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, mpsc};
 
+use crate::catch_up::{self, Attempts};
 use crate::context::Context;
-use crate::feed::{Attempt, Expected, Feed};
+use crate::feed::{Attempt, Expected, Feed, LISTED_MAX};
 use crate::holdings;
 use crate::local::LocalStore;
 use crate::member::RecordVersion;
 use crate::ports::ControlKey;
 use crate::sweep;
-
-/// Blobs of one feed that are looked for at a time; the node's own limit on fetches is lower.
-const LOOKED_FOR: usize = 32;
 
 /// How far a store has handled a shard's feed, durably (docs/format/hblock-records.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +72,7 @@ pub(crate) struct Reader {
     local: Arc<LocalStore>,
     group: GroupId,
     place: Place,
-    /// Rung when the comparison has ended: what it found is to be looked for at once.
+    /// Rung by a hint, and when the comparison has ended.
     bell: Arc<Notify>,
     feed: Feed,
     /// The last pull was part of a full listing.
@@ -90,8 +87,10 @@ pub(crate) struct Reader {
     nudge: bool,
     /// Containers left in these epochs, to be reported.
     retired: Vec<(ContainerId, PlacementEpoch)>,
-    attempts: mpsc::Receiver<(BlobName, Attempt)>,
-    attempted: mpsc::Sender<(BlobName, Attempt)>,
+    /// Until then held blobs gather: each CONFIRM costs the shard a log entry.
+    confirm_at: Instant,
+    attempts: mpsc::Receiver<Attempts>,
+    attempted: mpsc::Sender<Attempts>,
 }
 
 impl Reader {
@@ -106,14 +105,15 @@ impl Reader {
             Place::After(position) => position,
         };
         let feed = Feed::new(context.config.feed, handled, context.env.now());
-        // Never full: at most `LOOKED_FOR` attempts are under way.
-        let (attempted, attempts) = mpsc::channel(LOOKED_FOR);
+        // Every listed blob may have an attempt under way.
+        let (attempted, attempts) = mpsc::channel(LISTED_MAX);
         Self {
+            bell: local.feed_bell(group),
+            confirm_at: context.env.now(),
             context,
             local,
             group,
             place,
-            bell: Arc::default(),
             feed,
             listing: false,
             compared: Arc::new(AtomicBool::new(handled != 0)),
@@ -140,7 +140,9 @@ impl Reader {
                     "hblock",
                     "{store}: feed of {group}: {refusal}"
                 );
-                self.feed.pull_failed(self.context.env.now());
+                let now = self.context.env.now();
+                self.feed.pull_failed(now);
+                self.confirm_at = now + self.context.config.feed.idle_pause;
             }
             self.wait().await;
         }
@@ -190,26 +192,29 @@ impl Reader {
         left.last().copied()
     }
 
-    /// Waits for an attempt's end, the comparison's, or the next time that something is due.
+    /// Waits for the end of an attempt, for the bell, or until something is due.
     async fn wait(&mut self) {
         let env = &self.context.env;
-        let compared = {
-            let wake_at = env.sleep_until(self.feed.wake_at(env.now(), LOOKED_FOR));
+        let mut wake_at = self.feed.wake_at(env.now(), LISTED_MAX);
+        if self.feed.ready() > 0 {
+            wake_at = wake_at.min(self.confirm_at);
+        }
+        let mut attempts = {
             let bell = std::pin::pin!(self.bell.notified());
-            let attempt = std::pin::pin!(self.attempts.recv());
-            match select(attempt, select(bell, wake_at)).await {
-                Either::Left((Some((name, attempt)), _)) => {
-                    self.feed.attempted(env.now(), name, attempt);
-                    false
+            let attempts = std::pin::pin!(self.attempts.recv());
+            match select(bell, select(attempts, env.sleep_until(wake_at))).await {
+                Either::Left(_) => {
+                    self.feed.pull_soon(env.now());
+                    Attempts::new()
                 }
-                Either::Left((None, _)) | Either::Right((Either::Right(_), _)) => false,
-                Either::Right((Either::Left(_), _)) => true,
+                Either::Right((Either::Left((attempts, _)), _)) => attempts.unwrap_or_default(),
+                Either::Right((Either::Right(_), _)) => Attempts::new(),
             }
         };
-        if compared {
-            self.feed.pull_soon(env.now());
+        while let Ok(more) = self.attempts.try_recv() {
+            attempts.extend(more);
         }
-        while let Ok((name, attempt)) = self.attempts.try_recv() {
+        for (name, attempt) in attempts {
             self.feed.attempted(env.now(), name, attempt);
         }
     }
@@ -254,6 +259,8 @@ impl Reader {
         self.nudge = more && count == 0;
         let applied = count - expected.len();
         let now = self.context.env.now();
+        let hinted = self.context.shards.view().state.can_heal();
+        self.feed.set_hinted(hinted);
         self.feed.batch(now, applied, expected, next, more);
         Ok(())
     }
@@ -357,24 +364,29 @@ impl Reader {
         Ok(())
     }
 
-    /// Looks for the blobs that are due; each look is a task of its own.
+    /// Starts an attempt for each blob that is due. The node's fetch slots bound the copying.
     fn look(&mut self) {
         let now = self.context.env.now();
-        for (expected, patient) in self.feed.begin(now, LOOKED_FOR) {
-            if self.is_elsewhere(expected.name.container) {
-                self.feed.attempted(now, expected.name, Attempt::Gone);
-                continue;
-            }
-            let context = Arc::clone(&self.context);
-            let local = Arc::clone(&self.local);
-            let attempted = self.attempted.clone();
-            self.context.env.spawn("hblock-catch-up", async move {
-                let name = expected.name;
-                let attempt = look_for(&context, &local, expected, patient).await;
-                // A reader that ended wants no answer.
-                let _gone = attempted.send((name, attempt)).await;
-            });
+        let due = self.feed.begin(now, LISTED_MAX).into_iter();
+        let (elsewhere, due): (Vec<_>, Vec<_>) =
+            due.partition(|(expected, _)| self.is_elsewhere(expected.name.container));
+        for (expected, _) in elsewhere {
+            self.feed.attempted(now, expected.name, Attempt::Gone);
         }
+        catch_up::start(&self.context, &self.local, &due, &self.attempted);
+    }
+
+    /// The blobs to confirm now.
+    fn confirmable(&mut self) -> Vec<(BlobName, PlacementEpoch)> {
+        let now = self.context.env.now();
+        if self.feed.ready() == 0 || now < self.confirm_at {
+            return Vec::new();
+        }
+        let names = self.feed.confirmable(NAMES_MAX);
+        if self.feed.ready() == 0 {
+            self.confirm_at = now + self.context.config.feed.soon_pause;
+        }
+        names
     }
 
     /// Whether the container is another shard's by now: the feed of that one, which is read from its
@@ -398,7 +410,7 @@ impl Reader {
 
     /// Proposes what there is to propose, as one batch.
     async fn propose(&mut self) -> Result<(), HBlockRefusal> {
-        let names = self.feed.confirmable(NAMES_MAX);
+        let names = self.confirmable();
         let names = match self.under_durable_epochs(names).await {
             Ok(names) => names,
             Err((names, refusal)) => {
@@ -566,53 +578,6 @@ impl Reader {
                 event!(self.context.env, Debug, "hblock", "{group}: {fault}");
                 None
             }
-        }
-    }
-}
-
-/// Makes sure that an expected blob is held, if it is still wanted.
-async fn look_for(
-    context: &Context,
-    local: &Arc<LocalStore>,
-    expected: Expected,
-    patient: bool,
-) -> Attempt {
-    let name = expected.name;
-    if !local.with_member(|member| member.wants(name)) {
-        return Attempt::Gone;
-    }
-    match local.holds(name).await {
-        Ok(true) => return Attempt::Held,
-        Ok(false) if !patient => return Attempt::Lacking,
-        Ok(false) => {}
-        Err(_) => return Attempt::Lacking,
-    }
-    let own = local.id();
-    let sources: Vec<StoreId> = expected
-        .sources
-        .into_iter()
-        .filter(|source| *source != own)
-        .collect();
-    let Some((header, payload)) = context.fetch(name, &sources).await else {
-        if active(Mutant::CatchUpConfirmsLacking) {
-            return Attempt::Held;
-        }
-        return Attempt::Lacking;
-    };
-    match local.store_copy(header, payload).await {
-        Ok(true) => Attempt::Held,
-        // Under way by another hand, or not wanted any more: the next look tells which.
-        Ok(false) | Err(HBlockRefusal::Collected | HBlockRefusal::StaleEpoch { .. }) => {
-            Attempt::Lacking
-        }
-        Err(refusal) => {
-            event!(
-                context.env,
-                Debug,
-                "hblock",
-                "{own}: catch-up of {name}: {refusal}"
-            );
-            Attempt::Lacking
         }
     }
 }

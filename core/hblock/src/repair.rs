@@ -12,7 +12,9 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, Phase, StoreId, event};
 use hedgerow_protocol::{HBlockRefusal, NameState};
 
+use crate::catch_up;
 use crate::context::Context;
+use crate::fetch::{Fetch, payload_bytes};
 use crate::local::LocalStore;
 
 /// Repairs the copies of one store, one at a time, for as long as the task lives.
@@ -67,8 +69,9 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
         // an answer nothing is known. Either way it stays listed.
         _ => return,
     }
-    let sources = sources(local, name);
-    let Some((header, payload)) = context.fetch(name, &sources).await else {
+    let mut fetch = Fetch::new(context, local.id(), vec![name], sources(local, name), false);
+    let blobs = fetch.next().await.unwrap_or_default().blobs;
+    if blobs.is_empty() {
         event!(
             context.env,
             Debug,
@@ -76,13 +79,14 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
             "no sound copy of {name} found yet"
         );
         return;
-    };
+    }
     if active(Mutant::RepairSettlesUnwritten) {
         local.with_wounds(|repair_queue| repair_queue.repaired(name));
         return;
     }
-    let bytes = header.payload_bytes();
-    match local.store_copy(header, payload).await {
+    let bytes = payload_bytes(&blobs);
+    let stored = catch_up::store(context, local, blobs, false).await.pop();
+    match stored.expect("one blob was stored").1 {
         Ok(true) => {
             local.with_wounds(|repair_queue| repair_queue.settled(name));
             let store = local.id();
@@ -101,15 +105,10 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
     }
 }
 
-/// The other members of the blob's container, as the shard last told.
+/// The members of the blob's container, as the shard last told.
 fn sources(local: &LocalStore, name: BlobName) -> Vec<StoreId> {
-    let own = local.id();
-    let mut members = local.with_member(|member| {
-        member
-            .record(name.container)
-            .map(|record| record.members.clone())
-            .unwrap_or_default()
-    });
-    members.retain(|store| *store != own);
-    members
+    local.with_member(|member| {
+        let record = member.record(name.container);
+        record.map_or_else(Vec::new, |record| record.members.clone())
+    })
 }

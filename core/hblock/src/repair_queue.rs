@@ -75,6 +75,25 @@ impl RepairQueue {
         Some(name)
     }
 
+    /// The copies that are known to be damaged.
+    pub(crate) fn names(&self) -> Vec<BlobName> {
+        self.listed.keys().copied().collect()
+    }
+
+    /// How many repairs of `name` have begun; `None` if it is not listed.
+    pub(crate) fn attempts(&self, name: BlobName) -> Option<u32> {
+        self.listed.get(&name).map(|(_, attempts)| *attempts)
+    }
+
+    /// Resets the backoff of `name`, if it is listed.
+    pub(crate) fn retry_now(&mut self, now: Instant, name: BlobName) {
+        if let Some((at, attempts)) = self.listed.get_mut(&name) {
+            self.due.remove(&(*at, name));
+            (*at, *attempts) = (now, 0);
+            self.due.insert((now, name));
+        }
+    }
+
     /// When [`RepairQueue::next`] will answer again; `None` when nothing is listed.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {

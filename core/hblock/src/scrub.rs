@@ -1,7 +1,7 @@
-//! The scrub: reads everything that a store holds, on a budget, and lists what is damaged, as well as
+//! The periodic scrub: reads everything that a store holds, on a budget, and lists what is damaged, as well as
 //! what the store meets by itself.
 //!
-//! Invariant: reading is spaced by the configured rate, so that it never competes with clients.
+//! Invariant: reading is spaced by the configured rate, and scheduled like all background work.
 //! Does not: check digests (the store does) or repair.
 
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use hedgerow_env::event;
 
+use crate::background::Direction;
 use crate::budget::Budget;
 use crate::context::Context;
 use crate::local::LocalStore;
@@ -38,7 +39,13 @@ async fn scrub(context: &Context, local: &LocalStore) {
     env.sleep(context.config.scrub_delay).await;
     let mut budget = Budget::new(context.config.scrub_bytes_per_second, env.now());
     loop {
-        let stretch = match local.store().scrub(STRETCH_BYTES).await {
+        let background = &context.background;
+        let step = background
+            .step(Direction::Local, STRETCH_BYTES, false)
+            .await;
+        let scrubbed = local.store().scrub(STRETCH_BYTES).await;
+        drop(step);
+        let stretch = match scrubbed {
             Ok(stretch) => stretch,
             Err(fault) => {
                 let store = local.id();

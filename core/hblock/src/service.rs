@@ -10,11 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{BlobName, Generation, Instant, PlacementEpoch, StoreId};
-use hedgerow_protocol::{BlobHeader, HBlockRefusal, HBlockReply, HBlockRequest, NAMES_MAX};
+use hedgerow_env::{BlobName, ContainerId, Generation, Instant, PlacementEpoch, StoreId};
+use hedgerow_protocol::{
+    BlobHeader, Digest, FETCH_NAMES_MAX, HBlockRefusal, HBlockReply, HBlockRequest, NAMES_MAX,
+};
 
 use crate::context::Context;
 use crate::coordinate::{self, Write};
+use crate::fetch;
 use crate::local::LocalStore;
 use crate::verify::{UNITS_MAX, verify_blob};
 
@@ -50,6 +53,7 @@ impl Front {
                 reason: "stopping".to_owned(),
             });
         }
+        let _client = is_for_a_client(&request).then(|| self.context.background.client_request());
         match request {
             HBlockRequest::Write {
                 store,
@@ -82,24 +86,19 @@ impl Front {
                 epoch,
                 container,
                 names,
-            } => {
-                let foreign = names.iter().any(|(name, _)| name.container != container);
-                if foreign || names.len() > NAMES_MAX {
-                    return Err(malformed("names of one container, within the limit"));
-                }
-                let local = self.local(store)?;
-                let held = local.acknowledge(container, epoch, names).await?;
-                Ok((HBlockReply::Held(held), Bytes::new()))
-            }
+            } => self.acknowledge(store, container, epoch, names).await,
             HBlockRequest::Read { store, name, units } => self.read(store, name, units).await,
-            HBlockRequest::Fetch { store, name } => {
-                let local = self.local(store)?;
-                let _permit = self.read_permit().await?;
-                let (header, payload) = local.read_blob(name).await?;
-                Ok((HBlockReply::Blob(header), payload))
-            }
+            HBlockRequest::Fetch { store, name } => self.fetch(store, name, by).await,
+            HBlockRequest::FetchMany {
+                store,
+                names,
+                urgent,
+            } => self.fetch_many(store, &names, urgent, by).await,
             HBlockRequest::Suspect { store, name } => self.suspect(store, name).await,
-            HBlockRequest::Hint { .. } => Err(malformed("members ask their shards by themselves")),
+            HBlockRequest::Hint { group, store } => {
+                self.local(store)?.hint(group);
+                done()
+            }
         }
     }
 
@@ -150,6 +149,48 @@ impl Front {
         Ok((HBlockReply::Units(records), payload))
     }
 
+    async fn acknowledge(
+        &self,
+        store: StoreId,
+        container: ContainerId,
+        epoch: PlacementEpoch,
+        names: Vec<(BlobName, Digest)>,
+    ) -> Answer {
+        let foreign = names.iter().any(|(name, _)| name.container != container);
+        if foreign || names.len() > NAMES_MAX {
+            return Err(malformed("names of one container, within the limit"));
+        }
+        let local = self.local(store)?;
+        let held = local.acknowledge(container, epoch, names).await?;
+        Ok((HBlockReply::Held(held), Bytes::new()))
+    }
+
+    async fn fetch(&self, store: StoreId, name: BlobName, deadline: Instant) -> Answer {
+        let local = self.local(store)?;
+        let (_, bytes) = fetch::first_step(local.store().as_ref(), &[name]);
+        let _step = fetch::wait_for_turn(&self.context, bytes, false, deadline).await?;
+        let _permit = self.read_permit().await?;
+        let (header, payload) = local.read_blob(name).await?;
+        Ok((HBlockReply::Blob(header), payload))
+    }
+
+    async fn fetch_many(
+        &self,
+        store: StoreId,
+        names: &[BlobName],
+        urgent: bool,
+        deadline: Instant,
+    ) -> Answer {
+        if names.is_empty() || names.len() > FETCH_NAMES_MAX {
+            return Err(malformed("some names, within the limit"));
+        }
+        let local = self.local(store)?;
+        let (names, bytes) = fetch::first_step(local.store().as_ref(), names);
+        let _step = fetch::wait_for_turn(&self.context, bytes, urgent, deadline).await?;
+        let _permit = self.read_permit().await?;
+        fetch::read_many(local, names).await
+    }
+
     /// Verifies the suspected copy; reading it lists it for repair when it is damaged.
     async fn suspect(&self, store: StoreId, name: BlobName) -> Answer {
         let local = self.local(store)?;
@@ -184,6 +225,17 @@ impl Front {
             }),
         }
     }
+}
+
+/// Whether a client waits for the answer, or for that of a request that caused it.
+fn is_for_a_client(request: &HBlockRequest) -> bool {
+    matches!(
+        request,
+        HBlockRequest::Write { .. }
+            | HBlockRequest::Store { .. }
+            | HBlockRequest::Acknowledge { .. }
+            | HBlockRequest::Read { .. }
+    )
 }
 
 fn verify(header: &BlobHeader, payload: &Bytes) -> Result<(), HBlockRefusal> {

@@ -384,7 +384,11 @@ impl BlobStore for StoreHandle {
 pub(crate) struct FakeNetwork {
     nodes: Mutex<BTreeMap<StoreId, HBlock>>,
     cut: Mutex<BTreeSet<StoreId>>,
+    /// Blobs asked for.
     fetches: Mutex<u64>,
+    fetch_requests: Mutex<u64>,
+    /// Stores that do not know requests of protocol version 5.
+    old: Mutex<BTreeSet<StoreId>>,
 }
 
 impl FakeNetwork {
@@ -394,6 +398,14 @@ impl FakeNetwork {
 
     pub(crate) fn heal(&self, store: StoreId) {
         self.cut.lock().unwrap().remove(&store);
+    }
+
+    pub(crate) fn make_old(&self, store: StoreId) {
+        self.old.lock().unwrap().insert(store);
+    }
+
+    pub(crate) fn fetch_requests(&self) -> u64 {
+        *self.fetch_requests.lock().unwrap()
     }
 
     pub(crate) fn fetches(&self) -> u64 {
@@ -418,9 +430,16 @@ impl Members for MembersHandle {
             Destination::Store(store) => store,
         };
         Box::pin(async move {
-            if matches!(request, HBlockRequest::Fetch { .. }) {
-                *network.fetches.lock().unwrap() += 1;
+            if request.since_version() > 1 && network.old.lock().unwrap().contains(&store) {
+                return Err(MemberFault::TooOld);
             }
+            let fetched = match &request {
+                HBlockRequest::Fetch { .. } => 1,
+                HBlockRequest::FetchMany { names, .. } => u64::try_from(names.len()).unwrap(),
+                _ => 0,
+            };
+            *network.fetches.lock().unwrap() += fetched;
+            *network.fetch_requests.lock().unwrap() += fetched.min(1);
             if network.cut.lock().unwrap().contains(&store) {
                 env.sleep(timeout).await;
                 return Err(MemberFault::Unknown("cut off".to_owned()));

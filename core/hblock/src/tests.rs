@@ -1,5 +1,6 @@
 //! Stories about cores and drivers, told on fakes of the ports.
 
+mod background;
 mod comparison;
 mod disk;
 mod driver;
@@ -7,4 +8,5 @@ mod feed;
 mod member;
 mod network;
 mod records;
+mod scrub;
 mod write;

@@ -343,6 +343,10 @@ impl Running {
         })
     }
 
+    pub(crate) fn hblock(&self) -> Option<HBlock> {
+        self.with(|parts| parts.hblock.clone())
+    }
+
     pub(crate) fn damaged(&self) -> u64 {
         self.with(|parts| parts.hblock.as_ref().map_or(0, HBlock::damaged))
     }

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
-use hedgerow_protocol::{NodeRecord, NodeReply, NodeRequest, ShardTable, decode, encode};
+use hedgerow_protocol::{
+    NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub, ScrubAction, ShardTable, decode,
+    encode,
+};
 use tokio::sync::Notify;
 
 use crate::admin::pools;
@@ -128,9 +131,25 @@ impl NodeService {
             NodeRequest::Pools => {
                 NodeReply::Pools(pools::report(&self.env, &self.pools, &self.stores.all).await)
             }
+            NodeRequest::Scrub(action) => self.scrub(action).await,
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
         }
+    }
+
+    async fn scrub(&self, action: ScrubAction) -> NodeReply {
+        let Some(hblock) = self.running.hblock() else {
+            return NodeReply::Refused("the data service is not running".into());
+        };
+        let pools = pools::report(&self.env, &self.pools, &self.stores.all).await;
+        let scrub = |pool: PoolReport| PoolScrub {
+            progress: pool.store.and_then(|store| hblock.scrub(store, action)),
+            directory: pool.directory,
+            store: pool.store,
+            failure: pool.failure,
+            ..PoolScrub::default()
+        };
+        NodeReply::Scrub(pools.into_iter().map(scrub).collect())
     }
 
     async fn claim(

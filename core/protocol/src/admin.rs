@@ -194,6 +194,13 @@ pub enum AdminRequest {
         /// Only check that it could be removed.
         check_only: bool,
     },
+    /// Start or report a scrub; answered [`AdminReply::Scrub`]. Since protocol version 5.
+    Scrub {
+        /// What to do.
+        action: crate::ScrubAction,
+        /// A node's name, or its id in hexadecimal; `None` for every node that stores data.
+        node: Option<String>,
+    },
 }
 
 impl AdminRequest {
@@ -223,7 +230,7 @@ impl AdminRequest {
             | Self::AdmitClients { .. }
             | Self::ReportLevels
             | Self::Finalise { .. } => 4,
-            Self::SetPolicy(_) | Self::CreateDiskInDataCentres { .. } => 5,
+            Self::SetPolicy(_) | Self::CreateDiskInDataCentres { .. } | Self::Scrub { .. } => 5,
             Self::ReportHealth => 5,
             Self::ReportSettings
             | Self::SetSettings { .. }
@@ -239,6 +246,10 @@ impl AdminRequest {
         matches!(
             self,
             Self::ListDisks
+                | Self::Scrub {
+                    action: crate::ScrubAction::Follow { .. } | crate::ScrubAction::Latest,
+                    ..
+                }
                 | Self::ShowDisk { .. }
                 | Self::Status
                 | Self::StatusInFull
@@ -403,6 +414,8 @@ pub enum AdminReply {
     },
     /// To `ReportNode`, `SetMaintenance` and `RemoveNode`.
     Node(Box<crate::NodeReport>),
+    /// To `Scrub`, by name.
+    Scrub(Vec<crate::NodeScrub>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

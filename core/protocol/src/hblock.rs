@@ -14,6 +14,10 @@ pub const NAMES_MAX: usize = 1024;
 #[deprecated(note = "renamed to `NAMES_MAX`")]
 pub const MAXIMUM_NAMES: usize = NAMES_MAX;
 
+/// Most blobs in one [`HBlockRequest::FetchMany`]. Enough to spread the cost of a round trip and an
+/// fsync over small blobs; few enough that a hard disk reads them well within the time-out.
+pub const FETCH_NAMES_MAX: usize = 64;
+
 /// A request to a node's HBlock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HBlockRequest {
@@ -82,14 +86,34 @@ pub enum HBlockRequest {
         /// The blob.
         name: BlobName,
     },
-    /// A shard has news for this store. Nobody sends it and it is refused: a shard's leader acts
-    /// once a second, and as often each member asks by itself. Its number stays reserved.
+    /// From a shard's leader: the store's feed has new entries. Sent from feature level 3 on;
+    /// earlier builds refuse it.
     Hint {
         /// The shard.
         group: GroupId,
         /// The store.
         store: StoreId,
     },
+    /// Fetch several whole blobs; answered [`HBlockReply::Blobs`]. Since protocol version 5.
+    FetchMany {
+        /// The store at this node.
+        store: StoreId,
+        /// 1 to [`FETCH_NAMES_MAX`] blobs.
+        names: Vec<BlobName>,
+        /// They complete recent client writes, so the read does not yield to clients.
+        urgent: bool,
+    },
+}
+
+impl HBlockRequest {
+    /// The protocol version that brought this request: older nodes cannot decode it.
+    #[must_use]
+    pub const fn since_version(&self) -> u16 {
+        match self {
+            Self::FetchMany { .. } => 5,
+            _ => 1,
+        }
+    }
 }
 
 /// The answer of an HBlock.
@@ -112,6 +136,10 @@ pub enum HBlockReply {
     Done,
     /// Refused.
     Refused(HBlockRefusal),
+    /// The first of the blobs that were asked for: at least one, and as many as fit the size of
+    /// the largest blob. `None` for one that is missing or damaged. Payload: those of the others,
+    /// in order.
+    Blobs(Vec<Option<BlobHeader>>),
 }
 
 /// Why an HBlock refused; nothing was changed by the refused request at this member.

@@ -83,6 +83,8 @@ pub enum NodeRequest {
     },
     /// A watcher's heartbeat. Since protocol version 5.
     Vitals,
+    /// Start or report a scrub of this node's pools. Since protocol version 5.
+    Scrub(crate::ScrubAction),
 }
 
 impl NodeRequest {
@@ -93,7 +95,7 @@ impl NodeRequest {
             Self::News { .. } => 2,
             Self::Relay { .. } => 3,
             Self::FeatureLevel | Self::Pools | Self::Clients => 4,
-            Self::Updates { .. } | Self::Vitals => 5,
+            Self::Updates { .. } | Self::Vitals | Self::Scrub(_) => 5,
             _ => 1,
         }
     }
@@ -179,6 +181,8 @@ pub enum NodeReply {
     },
     /// The reply to a watcher's heartbeat.
     Vitals(crate::Vitals),
+    /// To `Scrub`: every configured pool.
+    Scrub(Vec<crate::PoolScrub>),
 }
 
 envelope! {

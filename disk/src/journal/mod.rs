@@ -315,14 +315,20 @@ impl Journal {
     /// # Errors
     /// See [`JournalReadError`].
     pub async fn read(&self, position: Position) -> Result<Record, JournalReadError> {
-        let live = {
-            let core = self.shared.core();
-            if let Some(record) = core.in_memory(position) {
-                return Ok(Record::clone(&record));
-            }
-            core.live(position)
-                .ok_or(JournalReadError::Missing(position))?
-        };
+        let in_memory = self.shared.core().in_memory(position);
+        match in_memory {
+            Some(record) => Ok(Record::clone(&record)),
+            None => self.read_from_device(position).await,
+        }
+    }
+
+    /// As [`Journal::read`], of a durable record, ignoring any copy in memory.
+    pub(crate) async fn read_from_device(
+        &self,
+        position: Position,
+    ) -> Result<Record, JournalReadError> {
+        let live = self.shared.core().live(position);
+        let live = live.ok_or(JournalReadError::Missing(position))?;
         let (segment, offset) = format::locate(position.0, self.shared.config.segment_bytes);
         let file = self
             .shared

@@ -17,6 +17,7 @@ mod old_store;
 mod power;
 mod process;
 pub(crate) mod qemu;
+mod scrub;
 mod suites;
 mod unsynced;
 
@@ -62,6 +63,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "lifecycle",
         claim: "every node is replaced, the cluster grows and shrinks, and no client sees an error",
         tell: lifecycle::tell,
+    },
+    Scenario {
+        name: "scrub",
+        claim: "a scrub finds and repairs a flipped byte, and names a node that it could not check",
+        tell: scrub::tell,
     },
     Scenario {
         name: "process",

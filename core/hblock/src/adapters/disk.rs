@@ -407,6 +407,24 @@ impl BlobStore for DiskStore {
             })
         })
     }
+
+    fn verify(&self, name: BlobName) -> BoxFuture<'static, Result<(), StoreFault>> {
+        let store = self.shared.store.clone();
+        Box::pin(async move { store.verify_blob(name).await.map_err(read_fault) })
+    }
+
+    fn write_mark(&self) -> u64 {
+        self.shared.journal().end().0
+    }
+
+    fn was_put_before(&self, name: BlobName, mark: u64) -> bool {
+        self.shared.store.was_put_before(name, Position(mark))
+    }
+
+    fn is_backlogged(&self) -> bool {
+        let journal = self.shared.journal().usage();
+        journal.live_data_bytes > journal.capacity_bytes / 2
+    }
 }
 
 /// The record of a feed that is read from its beginning.

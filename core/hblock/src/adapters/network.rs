@@ -10,11 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, ContainerId, GroupId, Instant};
 use hedgerow_net::{
-    CallError, Caller, Directory, GroupClient, Message, Peer, Refusal, RefusalCode, Rpc, Service,
-    ServiceId,
+    CallError, CallOptions, Caller, Directory, GroupClient, Message, Peer, Refusal, RefusalCode,
+    Rpc, Service, ServiceId,
 };
 use hedgerow_protocol::{
-    HBlockReply, HBlockRequest, SERVICE_HBLOCK, ShardReply, ShardRequest, decode, encode,
+    ClusterView, HBlockReply, HBlockRequest, SERVICE_HBLOCK, ShardReply, ShardRequest, decode,
+    encode,
 };
 
 use crate::HBlock;
@@ -58,8 +59,12 @@ impl Members for RpcMembers {
     ) -> BoxFuture<'static, Result<(HBlockReply, Bytes), MemberFault>> {
         let call = self.peer(to).map(|peer| {
             let message = Message::new(encode(&request), payload);
+            let options = CallOptions {
+                least_version: request.since_version(),
+                ..CallOptions::within(timeout)
+            };
             self.rpc
-                .call(&peer, ServiceId(SERVICE_HBLOCK), message, timeout)
+                .call_with(&peer, ServiceId(SERVICE_HBLOCK), message, options)
         });
         Box::pin(async move {
             match call?.await {
@@ -67,11 +72,10 @@ impl Members for RpcMembers {
                     Ok(reply) => Ok((reply, message.payload)),
                     Err(error) => Err(MemberFault::Unknown(error.to_string())),
                 },
-                Err(
-                    error @ (CallError::Unreachable { .. }
-                    | CallError::Foreign { .. }
-                    | CallError::Older { .. }),
-                ) => Err(MemberFault::Unreachable(error.to_string())),
+                Err(CallError::Older { .. }) => Err(MemberFault::TooOld),
+                Err(error @ (CallError::Unreachable { .. } | CallError::Foreign { .. })) => {
+                    Err(MemberFault::Unreachable(error.to_string()))
+                }
                 Err(error) => Err(MemberFault::Unknown(error.to_string())),
             }
         })
@@ -94,6 +98,10 @@ impl Shards for GroupShards {
 
     fn shard_of(&self, container: ContainerId) -> Option<GroupId> {
         self.0.directory().shard_of(container)
+    }
+
+    fn view(&self) -> ClusterView {
+        self.0.directory().view()
     }
 
     fn ask(
@@ -122,7 +130,7 @@ impl HBlockService {
 impl Service for HBlockService {
     fn call(
         &self,
-        _caller: Caller,
+        caller: Caller,
         request: Message,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
@@ -134,6 +142,11 @@ impl Service for HBlockService {
             let decoded = decode::<HBlockRequest>(&request.head);
             let body =
                 decoded.map_err(|error| Refusal::new(RefusalCode::Malformed, error.to_string()))?;
+            if body.since_version() > caller.version {
+                // As a node of that version refuses it, which cannot decode the request.
+                let text = format!("not a request of protocol version {}", caller.version);
+                return Err(Refusal::new(RefusalCode::Malformed, text));
+            }
             let (reply, payload) = hblock.answer(body, request.payload, deadline).await;
             Ok(Message::new(encode(&reply), payload))
         })

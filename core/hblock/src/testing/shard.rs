@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use hedgerow_env::{BlobName, BoxFuture, ContainerId, Env, GroupId, PlacementEpoch, StoreId};
 use hedgerow_protocol::{
-    Change, NameState, Placement, ShardCommand, ShardOutcome, ShardReply, ShardRequest,
+    Change, ClusterState, ClusterView, NameState, Placement, ShardCommand, ShardOutcome,
+    ShardReply, ShardRequest,
 };
 
 use super::SHARD;
@@ -26,6 +27,7 @@ struct Board {
     full: bool,
     hidden: Vec<(StoreId, Change)>,
     forget_answers: u64,
+    state: Arc<ClusterState>,
 }
 
 /// One shard, reduced to what an HBlock sees of it.
@@ -74,6 +76,11 @@ impl FakeShard {
     /// The shard no longer expects `name` at `store`; CONFIRMs of it are answered *unknown*.
     pub(crate) fn unlist(&self, store: StoreId, name: BlobName) {
         self.board().incomplete.remove(&(store, name));
+    }
+
+    /// Changes the cluster state that every node sees.
+    pub(crate) fn change_cluster(&self, change: impl FnOnce(&mut ClusterState)) {
+        change(Arc::make_mut(&mut self.board().state));
     }
 
     pub(crate) fn set_silent(&self, silent: bool) {
@@ -240,6 +247,13 @@ impl Shards for ShardHandle {
 
     fn shard_of(&self, _container: ContainerId) -> Option<GroupId> {
         Some(SHARD)
+    }
+
+    fn view(&self) -> ClusterView {
+        ClusterView {
+            state: Arc::clone(&self.1.board().state),
+            ..ClusterView::default()
+        }
     }
 
     fn ask(

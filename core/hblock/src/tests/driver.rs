@@ -42,7 +42,7 @@ pub(super) fn placed(epoch: u64, members: &[u64]) -> Change {
     }
 }
 
-fn incomplete(sequence: u64, epoch: u64, sources: &[u64]) -> Change {
+pub(super) fn incomplete(sequence: u64, epoch: u64, sources: &[u64]) -> Change {
     Change::Incomplete {
         blob: name(sequence),
         epoch: PlacementEpoch(epoch),
@@ -432,7 +432,7 @@ async fn a_damaged_source_is_passed_over() {
     cluster.stop_node(StoreId(3)).await;
     written(cluster.write(blob(1, 1), 1, vec![]).await);
     cluster.sleep(1_000).await;
-    cluster.store(2).damage(name(1));
+    cluster.store(1).damage(name(1));
     cluster.shard.tell(StoreId(3), incomplete(1, 1, &[1, 2]));
     cluster.start_node(StoreId(3)).await;
     cluster
@@ -440,7 +440,7 @@ async fn a_damaged_source_is_passed_over() {
         .await;
     assert!(cluster.store(3).sound(name(1)));
     assert_eq!(
-        cluster.node(2).damaged(),
+        cluster.node(1).damaged(),
         1,
         "the source knows of its damage now"
     );

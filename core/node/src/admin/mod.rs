@@ -13,6 +13,7 @@ mod policy;
 pub(crate) mod pools;
 mod report;
 pub(crate) mod resize;
+mod scrub;
 mod settings;
 pub(crate) mod split;
 pub(crate) mod status;
@@ -171,6 +172,7 @@ impl AdminService {
             AdminRequest::SetDraining { node, draining } => {
                 self.set_draining(&node, draining).await
             }
+            AdminRequest::Scrub { action, node } => self.scrub(action, node.as_deref()).await,
             AdminRequest::ShowSplit => Ok(AdminReply::Split(self.split_under_way().await?)),
             AdminRequest::ListShards => self.list_shards().await,
             AdminRequest::SplitShard { group, epoch } => self.split_shard(group, epoch).await,

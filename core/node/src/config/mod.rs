@@ -209,6 +209,9 @@ impl StoreScale {
                 sweep_interval: Duration::from_secs(7),
                 scrub_delay: Duration::from_secs(5),
                 scrub_interval: Duration::from_secs(11),
+                // A simulated node has no CPU that would limit a rebuild.
+                fetches: 4,
+                fetch_bytes_per_second: 64 << 20,
                 ..config
             },
             Self::Extreme(extremes) => {

@@ -17,6 +17,7 @@ mod departures;
 mod drain;
 mod growth;
 mod health;
+mod hints;
 mod leaders;
 mod leases;
 mod members;
@@ -112,6 +113,11 @@ impl Drivers {
             shards.each_group(is_shard, Self::reconcile).await;
         });
         env.spawn("pages-policies", drivers.clone().fetch_policies());
+        let hinting = drivers.clone();
+        env.spawn("pages-hints", async move {
+            let is_shard = |group| group != ROOT_GROUP;
+            hinting.each_group(is_shard, Self::hints).await;
+        });
         env.spawn("pages-rejoin", drivers.clone().rejoin());
         env.spawn("pages-departures", drivers.clone().departures());
         env.spawn("pages-auto-split", drivers.clone().auto_split());

@@ -14,6 +14,7 @@ mod attempt;
 mod blobs;
 mod commit;
 mod drop;
+pub(crate) mod feeds;
 mod fence;
 pub(crate) mod forget;
 pub mod inspect;

@@ -1,0 +1,148 @@
+//! The command `hedgerow scrub`.
+//!
+//! Invariant: the report is printed whatever the exit code.
+
+use std::cell::RefCell;
+
+use anyhow::bail;
+use clap::Args;
+use hedgerow_admin::{Scrub, ScrubCounts, ScrubState, ScrubbedPool};
+use hedgerow_env::ByteCount;
+
+use crate::client::Session;
+use crate::out::say;
+use crate::render::Column::{Left, Right};
+use crate::render::{self, printable};
+
+/// `hedgerow scrub`
+#[derive(Args, Debug)]
+pub(crate) struct ScrubOptions {
+    /// Only this node's pools: its name or id
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    /// Start the scrub and return
+    #[arg(long)]
+    no_wait: bool,
+    /// Show the running or last scrub; start nothing
+    #[arg(long, conflicts_with = "no_wait")]
+    status: bool,
+}
+
+/// Starts or shows a scrub. Fails if damage remains or a pool was not checked.
+pub(crate) async fn run(session: &Session, options: ScrubOptions) -> anyhow::Result<()> {
+    let (client, node) = (&session.client, options.node.as_deref());
+    let scrub = if options.status {
+        let reading = client.scrub_status(node);
+        session.wait("reading the scrub", reading).await?
+    } else {
+        let starting = client.start_scrub(node);
+        let started = session.wait("starting the scrub", starting).await?;
+        if options.no_wait {
+            started.report()
+        } else {
+            let line = RefCell::new(String::new());
+            let observe = |scrub: &Scrub| drop(line.replace(progress(&scrub.counts)));
+            let waiting = client.wait_for_scrub(started, observe);
+            session.show(|| line.borrow().clone(), waiting).await?
+        }
+    };
+    if session.options.json {
+        say!("{}", render::json(&scrub));
+    } else {
+        say!("{}", text(&scrub));
+        if scrub.running && !options.status {
+            say!(
+                "follow it: {}",
+                session.options.command_line("scrub --status")
+            );
+        }
+    }
+    // Before the first scrub there is no result to judge.
+    if options.status && !has_begun(&scrub) {
+        return Ok(());
+    }
+    match (scrub.counts.unrepaired, scrub.not_checked) {
+        (0, 0) => Ok(()),
+        (0, _) => bail!("the scrub is incomplete: {}", not_checked(&scrub)),
+        (unrepaired, _) => bail!(
+            "damaged copies that could not be repaired: {unrepaired}. No sound copy could be \
+             fetched or stored; the repair is retried in the background"
+        ),
+    }
+}
+
+fn has_begun(scrub: &Scrub) -> bool {
+    scrub.pools.iter().any(|pool| pool.started.is_some())
+}
+
+fn not_checked(scrub: &Scrub) -> String {
+    let pools = scrub.pools.iter();
+    let pools = pools.filter(|pool| pool.state == ScrubState::NotChecked);
+    let mut nodes: Vec<String> = pools.map(|pool| printable(&pool.node)).collect();
+    nodes.dedup();
+    format!("not everything on {} was checked", nodes.join(", "))
+}
+
+fn progress(counts: &ScrubCounts) -> String {
+    let percent = (counts.blobs_checked * 100).checked_div(counts.blobs_total);
+    let percent = percent.unwrap_or(0).min(100);
+    format!("scrubbing: {percent}%, {}", findings(counts))
+}
+
+fn findings(counts: &ScrubCounts) -> String {
+    format!(
+        "{} checked, {} damaged, {} repaired, {} not repaired",
+        ByteCount(counts.bytes_checked),
+        counts.damaged,
+        counts.repaired,
+        counts.unrepaired
+    )
+}
+
+fn text(scrub: &Scrub) -> String {
+    let columns = [
+        Left("NODE", 9),
+        Left("POOL", 9),
+        Left("STATE", 11),
+        Right("CHECKED", 10),
+        Right("BLOBS", 8),
+        Right("DAMAGED", 8),
+        Right("REPAIRED", 9),
+        Right("UNREPAIRED", 11),
+    ];
+    let table = render::table(columns, scrub.pools.iter().map(row));
+    let warnings: Vec<String> = scrub.pools.iter().flat_map(warnings).collect();
+    let started = scrub.pools.iter().filter_map(|pool| pool.started.as_ref());
+    let summary = match (started.min(), scrub.running) {
+        (None, _) => "no scrub to report".to_owned(),
+        (Some(_), true) => progress(&scrub.counts),
+        (Some(started), false) => format!("scrub of {started}: {}", findings(&scrub.counts)),
+    };
+    format!("{table}\n{}\n{summary}", render::warnings(&warnings))
+}
+
+fn row(pool: &ScrubbedPool) -> [String; 8] {
+    let figure = |of: fn(ScrubCounts) -> String| pool.counts.map_or("-".into(), of);
+    [
+        pool.node.clone(),
+        pool.directory.as_deref().unwrap_or("-").to_owned(),
+        render::word(pool.state).replace('_', " "),
+        figure(|counts| ByteCount(counts.bytes_checked).to_string()),
+        figure(|counts| counts.blobs_checked.to_string()),
+        figure(|counts| counts.damaged.to_string()),
+        figure(|counts| counts.repaired.to_string()),
+        figure(|counts| counts.unrepaired.to_string()),
+    ]
+}
+
+fn warnings(pool: &ScrubbedPool) -> Vec<String> {
+    let place = match pool.directory.as_deref() {
+        Some(name) => format!("{name} of {}", pool.node),
+        None => pool.node.clone(),
+    };
+    let reason = pool.reason.iter();
+    let reason = reason.map(|reason| format!("{place} was not checked: {reason}"));
+    let blobs = pool.unrepaired_blobs.iter();
+    let blobs = blobs.map(|blob| format!("{place} still has a damaged copy of {blob}"));
+    reason.chain(blobs).collect()
+}

@@ -1,0 +1,188 @@
+//! Copies the blobs that a feed lists and the store lacks: catch-up and rebuild.
+//!
+//! Invariants: every blob gets exactly one [`Attempt`], unless the reader has ended; a blob that is
+//! here already never waits behind a throttled copy; at most `fetches` replies of each [`Priority`]
+//! are in memory.
+//! Does not: retry or confirm (the feed's reader does).
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, select};
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BlobName, StoreId, event};
+use hedgerow_protocol::{ClusterView, FETCH_NAMES_MAX, HBlockRefusal};
+use tokio::sync::mpsc;
+
+use crate::background::Direction;
+use crate::context::Context;
+use crate::feed::{Attempt, Expected};
+use crate::fetch::{self, Blob, Fetch};
+use crate::local::LocalStore;
+use crate::sources::is_down;
+
+/// Pause while the store's flush is behind.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(10);
+/// Such pauses before one step at most: clients alone may keep the flush behind.
+const BACKLOG_PAUSES_MAX: usize = 100;
+
+/// The outcomes of some attempts.
+pub(crate) type Attempts = Vec<(BlobName, Attempt)>;
+
+/// Each has fetch slots of its own, so that it does not queue behind a long rebuild.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Priority {
+    /// A client has just written it, and it did not arrive. It does not yield to clients: their
+    /// writes would otherwise outrun the copies that complete them.
+    Recent,
+    /// At most one live member holds it.
+    LastCopy,
+    /// Anything else.
+    Bulk,
+}
+
+/// Starts an attempt for each of `due`, with whether it may be fetched yet. They end with the
+/// receiver of `attempted`.
+pub(crate) fn start(
+    context: &Arc<Context>,
+    local: &Arc<LocalStore>,
+    due: &[(Expected, bool)],
+    attempted: &mpsc::Sender<Attempts>,
+) {
+    for batch in due.chunks(FETCH_NAMES_MAX) {
+        let batch = batch.to_vec();
+        let task = CatchUp {
+            context: Arc::clone(context),
+            local: Arc::clone(local),
+            attempted: attempted.clone(),
+        };
+        context.env.spawn("hblock-catch-up", async move {
+            select(pin!(task.attempted.closed()), pin!(task.run(batch))).await;
+        });
+    }
+}
+
+struct CatchUp {
+    context: Arc<Context>,
+    local: Arc<LocalStore>,
+    attempted: mpsc::Sender<Attempts>,
+}
+
+impl CatchUp {
+    async fn run(&self, batch: Vec<(Expected, bool)>) {
+        let view = self.context.shards.view();
+        let mut attempts = Attempts::new();
+        let mut lacking = BTreeMap::<(Priority, Vec<StoreId>), Vec<BlobName>>::new();
+        for (expected, patient) in batch {
+            let name = expected.name;
+            if !self.wants(name) {
+                attempts.push((name, Attempt::Gone));
+                continue;
+            }
+            match self.local.holds(name).await {
+                Ok(true) => attempts.push((name, Attempt::Held)),
+                Ok(false) if patient => {
+                    let key = (self.priority(&view, &expected), expected.sources);
+                    lacking.entry(key).or_default().push(name);
+                }
+                Ok(false) | Err(_) => attempts.push((name, Attempt::Lacking)),
+            }
+        }
+        self.report(attempts).await;
+        let groups = lacking.into_iter();
+        join_all(groups.map(|((priority, sources), names)| self.copy(priority, names, sources)))
+            .await;
+    }
+
+    fn wants(&self, name: BlobName) -> bool {
+        self.local.with_member(|member| member.wants(name))
+    }
+
+    fn priority(&self, view: &ClusterView, expected: &Expected) -> Priority {
+        let sources = expected.sources.iter();
+        if self.local.is_recent_write(expected.name) {
+            Priority::Recent
+        } else if sources.filter(|store| !is_down(view, **store)).count() <= 1 {
+            Priority::LastCopy
+        } else {
+            Priority::Bulk
+        }
+    }
+
+    async fn copy(&self, priority: Priority, names: Vec<BlobName>, sources: Vec<StoreId>) {
+        let _slot = self.context.fetch_slot(priority).await;
+        // The wait may have been long.
+        let (names, gone): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| self.wants(*name));
+        self.report(all(gone, Attempt::Gone)).await;
+        if names.is_empty() {
+            return;
+        }
+        let urgent = priority == Priority::Recent;
+        let mut fetch = Fetch::new(&self.context, self.local.id(), names, sources, urgent);
+        while let Some(round) = fetch.next().await {
+            let mut attempts = match active(Mutant::CatchUpConfirmsLacking) {
+                true => all(round.unavailable, Attempt::Held),
+                false => all(round.unavailable, Attempt::Lacking),
+            };
+            for (name, stored) in store(&self.context, &self.local, round.blobs, urgent).await {
+                match stored {
+                    Ok(true) => attempts.push((name, Attempt::Held)),
+                    // Under way by another hand, or not wanted any more: the next look tells which.
+                    Ok(false)
+                    | Err(HBlockRefusal::Collected | HBlockRefusal::StaleEpoch { .. }) => {
+                        attempts.push((name, Attempt::Lacking));
+                    }
+                    // The store is full, overloaded or stopped: the rest would be fetched in vain.
+                    Err(refusal) => {
+                        let (env, own) = (&self.context.env, self.local.id());
+                        event!(env, Debug, "hblock", "{own}: catch-up of {name}: {refusal}");
+                        attempts.push((name, Attempt::Lacking));
+                        attempts.extend(all(fetch.abandon(), Attempt::Lacking));
+                    }
+                }
+            }
+            self.report(attempts).await;
+        }
+    }
+
+    async fn report(&self, attempts: Attempts) {
+        if !attempts.is_empty() {
+            // A reader that ended wants no answer.
+            let _gone = self.attempted.send(attempts).await;
+        }
+    }
+}
+
+fn all(names: Vec<BlobName>, attempt: Attempt) -> Attempts {
+    names.into_iter().map(|name| (name, attempt)).collect()
+}
+
+/// Stores fetched blobs as one step of background work, so that they share an fsync. The results
+/// are those of [`LocalStore::store_copy`].
+pub(crate) async fn store(
+    context: &Context,
+    local: &Arc<LocalStore>,
+    blobs: Vec<Blob>,
+    urgent: bool,
+) -> Vec<(BlobName, Result<bool, HBlockRefusal>)> {
+    if blobs.is_empty() {
+        return Vec::new();
+    }
+    // The rest of the journal is for clients.
+    for _ in 0..BACKLOG_PAUSES_MAX {
+        if urgent || !local.store().is_backlogged() {
+            break;
+        }
+        context.env.sleep(BACKLOG_PAUSE).await;
+    }
+    let bytes = fetch::payload_bytes(&blobs);
+    let step = context.background.step(Direction::Local, bytes, urgent);
+    let _step = step.await;
+    let store = |(header, payload): Blob| async move {
+        let name = header.name;
+        (name, local.store_copy(header, payload).await)
+    };
+    join_all(blobs.into_iter().map(store)).await
+}
