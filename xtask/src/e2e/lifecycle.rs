@@ -132,9 +132,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Runs a command at whichever of the first nodes answers.
     fn ask(&self, arguments: &[&str]) -> anyhow::Result<Value> {
-        ask_node(&self.addresses[..FIRST_NODES].join(","), arguments)
+        ask_node(&self.addresses[0], arguments)
     }
 
     /// The first status that is as `wanted`.
