@@ -1,7 +1,7 @@
 //! `hedgerow disk set`: changes the policy and options of a disk.
 
 use clap::{ArgAction, ArgGroup, Args};
-use hedgerow_admin::{AdminError, DiskDetails, ErrorCode};
+use hedgerow_admin::DiskDetails;
 use hedgerow_protocol::{Policy, PolicyChange};
 
 use super::{DATA_CENTRES_ALIASES, Placement, ResidenceName, print_details, show, trimmed};
@@ -10,6 +10,7 @@ use crate::client::Session;
 /// `hedgerow disk set`
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("setting").required(true).multiple(true)))]
+#[command(override_usage = "hedgerow disk set <NAME> <OPTION>...")]
 pub(crate) struct SetDisk {
     /// The disk's name
     name: String,
@@ -43,19 +44,18 @@ pub(crate) struct SetDisk {
     #[arg(long, group = "setting", action = ArgAction::Set, value_name = "BOOL")]
     protect: Option<bool>,
     /// Accepted only to explain that it cannot change.
-    #[arg(long, group = "setting", hide = true)]
+    #[arg(long, hide = true, value_parser = refuse_block_size)]
     block_size: Option<String>,
 }
 
+fn refuse_block_size(_: &str) -> Result<String, &'static str> {
+    Err("the block size of a disk cannot change: create a new disk and copy the data")
+}
+
 impl SetDisk {
-    fn into_change(self) -> Result<PolicyChange, AdminError> {
-        if self.block_size.is_some() {
-            let message = "the block size of a disk cannot change, because hosts have formatted it \
-                           with that size: create a new disk and copy the data";
-            return Err(AdminError::new(ErrorCode::Invalid, message));
-        }
+    fn into_change(self) -> PolicyChange {
         let named = self.data_centres.as_deref().map(trimmed);
-        Ok(PolicyChange {
+        PolicyChange {
             replication_factor: self.replication_factor,
             placement: self.placement.map(Into::into),
             residence: self.residence.map(Into::into),
@@ -64,14 +64,14 @@ impl SetDisk {
             data_centres: named.or(self.any_data_centre.then(Vec::new)),
             protected: self.protect,
             ..PolicyChange::default()
-        })
+        }
     }
 }
 
 pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<()> {
     const ACTIVITY: &str = "changing the disk";
     let name = options.name.clone();
-    let change = options.into_change()?;
+    let change = options.into_change();
     let before = show(session, &name).await?;
     let client = &session.client;
     let after = match only_protection(&change) {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     fn change(flags: &[&str]) -> PolicyChange {
-        parse(flags).unwrap().into_change().unwrap()
+        parse(flags).unwrap().into_change()
     }
 
     #[test]
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn no_setting_and_the_block_size_are_refused() {
         assert_eq!(parse(&[]).err(), Some(ErrorKind::MissingRequiredArgument));
-        let error = parse(&["--block-size", "4096"]).unwrap().into_change();
-        assert!(error.unwrap_err().message.contains("create a new disk"));
+        let error = Command::try_parse_from(["set", "db", "--block-size", "4096"]).err();
+        assert!(error.unwrap().to_string().contains("create a new disk"));
     }
 }

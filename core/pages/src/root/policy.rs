@@ -161,8 +161,8 @@ pub(super) fn check_data_centres_suffice(view: &dyn View, node: &NodeRecord) -> 
         let (copies, left) = (disk.policy.replication_factor, sites.count(&data_centres));
         if data_centres.contains(&node.location.data_centre) && left < usize::from(copies) {
             return Err(invalid(format!(
-                "{} cannot drain: the {copies} copies of disk {name} stay within {}, where {left} \
-                 other nodes would be left: add a node there first, or move the disk with \
+                "{} cannot drain: the {copies} copies of disk {name} stay within {}, which would \
+                 keep {left} of {copies} nodes: add a node there first, or move the disk with \
                  `hedgerow disk set {name} --data-centres`",
                 node.name,
                 sites::place(&data_centres),

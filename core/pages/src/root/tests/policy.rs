@@ -246,7 +246,7 @@ fn a_drain_leaves_a_restricted_disk_a_node_for_each_copy() {
         reason: String::new(),
     };
     assert_eq!(root.run(drain(4)), RootOutcome::Done);
-    check_refused(&mut root, drain(3), "within data centre a, where 2 other");
+    check_refused(&mut root, drain(3), "centre a, which would keep 2 of 3");
     assert_eq!(root.run(drain(6)), RootOutcome::Done);
     root.disk(set(&root, |change| change.data_centres = Some(Vec::new())));
     assert_eq!(root.run(drain(3)), RootOutcome::Done);
