@@ -1,5 +1,7 @@
 //! The leaders' duties on one node in virtual time: real RPC and service, groups in memory.
 
+mod reconciling;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -26,7 +26,7 @@ use super::{Cluster, FillLevels, Walk};
 use crate::MemoryState;
 use crate::placement::{Rules, Stores, place_among};
 use crate::service::Policies;
-use crate::shard::{ShardMachine, inspect, query, survey};
+use crate::shard::{ShardMachine, inspect, query, survey, work};
 
 const DISK: VirtualDiskId = VirtualDiskId(1);
 const BLOB_BYTES: u32 = 4096;
@@ -304,6 +304,9 @@ impl World {
     /// One second and one walk; returns the containers that it changed.
     fn reconcile(&mut self) -> Vec<u32> {
         self.now = self.now + Duration::from_secs(1);
+        while let Some(step) = work::sweeping(&self.shard).unwrap().pop() {
+            self.apply(step);
+        }
         let commands = self.walk(false).queue.admit();
         let changed = commands.into_iter().map(|command| {
             let ShardCommand::Place { container, .. } = command else {
