@@ -29,8 +29,8 @@ use crate::store::{Inner, ScrubReport, StoreError};
 
 /// Payload copied and synced at once by flush and compaction.
 const COPY_BATCH_BYTES: u64 = 4 << 20;
-/// Segments compacted in one round, so that a flush never waits long.
-const COMPACTIONS_PER_ROUND: usize = 4;
+/// Segments compacted in a round that flushed nothing, so that a flush never waits long.
+const COMPACTIONS_PER_ROUND: u64 = 4;
 
 /// Pause after a round that found no space. Whoever is refused asks for a round, which frees nothing
 /// by itself: without a pause a full disk would be a busy one.
@@ -90,12 +90,15 @@ pub(crate) async fn flush_all(inner: &Inner) -> Result<(), StoreError> {
 
 /// Everything that is due. A full disk is no error here: the journal keeps what could not be moved.
 async fn round(inner: &Inner, _worker: &mut Worker) -> Result<(), DiskError> {
+    // A compaction frees half a segment or more, so a round can free as much as it flushes.
+    let segments = inner.index().unflushed_bytes() / inner.config.extent.segment_bytes;
+    let compactions = COMPACTIONS_PER_ROUND + 2 * segments;
     let flushed = tolerate_full(flush(inner).await)?;
     sync_deletions(inner).await?;
     // Whole dead segments first: they give space without needing any.
     inner.extents.remove_dead().await?;
     let before = inner.extents.progress();
-    let compacted = tolerate_full(compact(inner).await)?;
+    let compacted = tolerate_full(compact(inner, compactions).await)?;
     if inner.extents.progress() != before {
         // What was copied dies on disk only now: nothing but the note tells of copies that never arrived.
         let noted = inner.journal.noted().await;
@@ -122,11 +125,12 @@ fn tolerate_full(outcome: Result<(), DiskError>) -> Result<bool, DiskError> {
     }
 }
 
-/// Moves every blob that is durable in the journal to the extents, oldest first.
+/// Moves every blob that is durable in the journal now to the extents, oldest first. Later ones wait
+/// for the next round: otherwise a steady writer would keep deletions and compaction from running.
 async fn flush(inner: &Inner) -> Result<(), DiskError> {
     let _phase = inner.env.phase(Phase::Flush);
+    let durable = inner.journal.durable();
     loop {
-        let durable = inner.journal.durable();
         let metas = inner.index().oldest_unflushed(COPY_BATCH_BYTES, durable);
         if metas.is_empty() {
             return Ok(());
@@ -242,10 +246,10 @@ fn positions(tombstones: Tombstones) -> impl Iterator<Item = Position> {
     tombstones.into_iter().map(|(position, _)| position)
 }
 
-/// Moves what lives out of mostly dead segments.
-async fn compact(inner: &Inner) -> Result<(), DiskError> {
+/// Moves what lives out of at most `segments` mostly dead segments.
+async fn compact(inner: &Inner, segments: u64) -> Result<(), DiskError> {
     let (mut last, mut emptied, mut kept) = (None, 0, BTreeSet::new());
-    while emptied < COMPACTIONS_PER_ROUND {
+    while emptied < segments {
         let Some((segment, live)) = inner.extents.to_compact(inner.is_full(0), &kept) else {
             return Ok(());
         };

@@ -313,6 +313,36 @@ fn mostly_dead_segments_are_compacted_and_removed() {
     });
 }
 
+/// The journal holds many segments, and no segment dies whole.
+#[test]
+fn compaction_keeps_up_with_a_writer_that_never_pauses() {
+    let world = World::new(4);
+    let env = world.env();
+    world.run(async move {
+        let mut config = config();
+        config.journal.segments = 32;
+        config.extent.segment_bytes = 64 << 10;
+        let (store, _) = Store::open(&env, "pool", config).await.unwrap();
+        let empty = store.usage().used;
+        for first in (0..2000).step_by(40) {
+            let puts = (first..first + 40).map(|sequence| put(&env, &store, sequence, 0));
+            futures_util::future::join_all(puts).await;
+            // Old enough to be flushed.
+            let old = first.saturating_sub(240)..first.saturating_sub(200);
+            for sequence in old.filter(|sequence| sequence % 5 != 0) {
+                while store.delete_blob(name(sequence)).is_err() {
+                    env.sleep(Duration::from_millis(1)).await;
+                }
+            }
+            let usage = store.usage();
+            assert!(
+                usage.used - empty <= 2 * usage.live + (4 << 20),
+                "{usage:?}"
+            );
+        }
+    });
+}
+
 #[test]
 fn a_full_disk_refuses_data_loses_nothing_and_deletions_make_room() {
     let world = World::new(6);
