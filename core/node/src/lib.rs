@@ -8,6 +8,7 @@
 
 mod admin;
 mod bootstrap;
+mod compaction;
 mod config;
 mod error;
 mod gateways;

@@ -273,6 +273,7 @@ impl Node {
             .running
             .start_data(&inner.config, &inner.stores, pools)
             .await?;
+        inner.running.start_compaction();
         inner.admin_state.open(Arc::new(admin));
         event!(
             inner.env,

@@ -19,7 +19,7 @@ use hedgerow_protocol::{
     Export, GroupMember, GroupRecord, MemberId, NodeRecord, NodeReply, ROOT_GROUP, Roles,
     RootCommand, RootOutcome, SERVICE_GROUP,
 };
-use hedgerow_proxy::{Proxy, Volumes};
+use hedgerow_proxy::{Compactor, Proxy, Volumes};
 
 use crate::admin::AdminService;
 use crate::admin::resize::Clearing;
@@ -267,6 +267,20 @@ impl Running {
             }
         }
         Ok(admin)
+    }
+
+    /// Starts compacting the detached disks of the shards that this node leads.
+    pub(crate) fn start_compaction(self: &Arc<Self>) {
+        let (env, groups) = (self.env.clone(), self.groups.clone());
+        let compactor = match self.proxy() {
+            Some(proxy) => proxy.compactor(),
+            None => Compactor::new(env.clone(), self.rpc.clone(), groups.clone()),
+        };
+        if let Some(background) = self.with(|parts| parts.hblock.as_ref().map(HBlock::background)) {
+            compactor.share_limit(Box::new(move |bytes| background.reserve(bytes)));
+        }
+        let compacting = crate::compaction::run(env, groups, Arc::clone(self), compactor);
+        self.env.spawn("compactor", compacting);
     }
 
     /// The store whose replicas run here; none before Pages is open.

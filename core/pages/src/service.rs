@@ -30,7 +30,7 @@ use hedgerow_protocol::{
 };
 
 use crate::root::RootMachine;
-use crate::shard::{ShardMachine, moving, query, split, usage};
+use crate::shard::{ShardMachine, garbage, moving, query, split, usage};
 use crate::{GroupReplica, Leadership, ProposeError, StateError, View, root};
 
 use proposals::{Proposals, RootKind, ShardKind};
@@ -437,6 +437,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
             disk,
             after,
         } => usage::page(view, family, disk, after),
+        ShardRequest::Garbage { container, after } => garbage::count(view, container, after),
         ShardRequest::Moving { to, from } => moving::page(view, to, &from),
         ShardRequest::Propose(_)
         | ShardRequest::EnsurePlaced { .. }

@@ -66,6 +66,7 @@ impl RootCommand {
             | Self::RemoveNode { .. }
             | Self::ReportDrains(_) => LEVEL_HEALING,
             Self::Judge(_) | Self::ReportStores(_) => LEVEL_HEALING,
+            Self::GrantCompactor { .. } => LEVEL_HEALING,
         }
     }
 }
@@ -93,6 +94,7 @@ impl ShardCommand {
             | Self::Open
             | Self::Clear { .. } => 1,
             Self::ForgetStore { .. } => LEVEL_HEALING,
+            Self::FenceCompactor { .. } => LEVEL_HEALING,
         }
     }
 }
@@ -151,7 +153,7 @@ impl GroupBody {
             Self::Root(RootRequest::Query(RootQuery::FeatureLevel | RootQuery::Entries { .. }))
             | Self::Shard(ShardRequest::Usage { .. }) => 4,
             Self::Root(RootRequest::Query(RootQuery::ClusterState))
-            | Self::Shard(ShardRequest::Replication { .. }) => 5,
+            | Self::Shard(ShardRequest::Replication { .. } | ShardRequest::Garbage { .. }) => 5,
         }
     }
 }

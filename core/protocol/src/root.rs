@@ -334,6 +334,12 @@ pub enum RootCommand {
     Judge(Box<crate::Verdict>),
     /// A node's report on its stores, unless it has started or reported again.
     ReportStores(crate::StoresReport),
+    /// Grants a new writer id for relocating blobs of a disk that nobody has attached. The disk's
+    /// record does not change, so there is nothing to release, and a repeat only skips an id.
+    GrantCompactor {
+        /// The disk.
+        disk: VirtualDiskId,
+    },
 }
 
 /// What [`RootCommand::Drain`] asks for.

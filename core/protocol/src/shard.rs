@@ -280,6 +280,18 @@ pub enum ShardCommand {
         /// The store.
         store: StoreId,
     },
+    /// Admits a compactor to an existing container of a detached disk, or releases it. It may
+    /// relocate but not write, until a later generation or a later compactor fences it.
+    FenceCompactor {
+        /// The container.
+        container: ContainerId,
+        /// The generation of the compactor's grant.
+        generation: Generation,
+        /// The compactor.
+        writer: WriterId,
+        /// False releases it for good, so that its uncommitted blobs are collected.
+        admitted: bool,
+    },
 }
 
 /// How an attempt ended.
@@ -641,6 +653,13 @@ pub enum ShardRequest {
         /// The index of the cluster state.
         state_index: u64,
     },
+    /// One page of the live and reclaimable bytes of a container.
+    Garbage {
+        /// The container.
+        container: ContainerId,
+        /// Where the page before ended.
+        after: Option<BlobName>,
+    },
 }
 
 /// Counters of a shard.
@@ -727,6 +746,13 @@ pub enum ShardReply {
     },
     /// To `Replication`.
     Replication(crate::ReplicationReport),
+    /// To `Garbage`.
+    Garbage {
+        /// The sums of this page.
+        count: crate::GarbageCount,
+        /// Where to go on; `None` after the last page.
+        next: Option<BlobName>,
+    },
 }
 
 /// A batch of shard commands: one log entry.

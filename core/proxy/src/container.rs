@@ -29,8 +29,6 @@ pub(crate) struct ContainerState {
     pub(crate) sequences: Sequences,
     /// The low-water mark that the shard was last told.
     pub(crate) told_low_water: Sequence,
-    /// The low-water mark when it was last walked for mostly dead blobs.
-    pub(crate) walked: Option<Sequence>,
     /// When a read last checked whether the placement should be looked up again.
     pub(crate) placement_checked: Option<Instant>,
     /// Why it could not be placed, as last told in the log.
@@ -48,7 +46,6 @@ impl Container {
                 cache: Metacache::new(CACHED_EXTENTS),
                 sequences: Sequences::default(),
                 told_low_water: Sequence(1),
-                walked: None,
                 placement_checked: None,
                 waiting: None,
             }),

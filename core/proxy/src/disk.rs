@@ -25,8 +25,10 @@ use hedgerow_protocol::{
 };
 use tokio::sync::Notify;
 
+use crate::budget::Budget;
 use crate::change::WriteRequest;
 use crate::commit::Committers;
+use crate::compaction::Compaction;
 use crate::container::Container;
 use crate::hedge::HedgeDelay;
 use crate::inflight::{InflightOperations, Operation, OperationTag};
@@ -99,6 +101,7 @@ pub(crate) struct Attachment {
     pub(crate) hedge_delay: Mutex<HedgeDelay>,
     pub(crate) generation: Generation,
     pub(crate) writer: WriterId,
+    pub(crate) compaction: Compaction,
     size_bytes: AtomicU64,
     containers: Mutex<BTreeMap<ContainerIndex, Arc<Container>>>,
     /// Every container that existed at the attach is fenced.
@@ -140,7 +143,7 @@ impl VirtualDisk {
         grant: Grant,
     ) -> Self {
         let size_bytes = AtomicU64::new(grant.disk.size_bytes);
-        let disk = Self(Arc::new(Attachment {
+        Self(Arc::new(Attachment {
             env,
             rpc,
             groups,
@@ -152,6 +155,7 @@ impl VirtualDisk {
             hedge_delay: Mutex::default(),
             record: grant.disk,
             size_bytes,
+            compaction: Compaction::default(),
             containers: Mutex::default(),
             inflight,
             fenced_all: AtomicBool::new(false),
@@ -162,14 +166,14 @@ impl VirtualDisk {
             following: AtomicBool::new(false),
             under_way: AtomicU64::new(0),
             idle_signal: Notify::new(),
-        }));
-        let shared = Arc::clone(&disk.0);
-        disk.0
-            .env
-            .spawn("proxy-fence", async move { shared.fence_existing().await });
-        let shared = Arc::clone(&disk.0);
-        disk.0.env.spawn("proxy-relocate", shared.relocate());
-        disk
+        }))
+    }
+
+    /// Starts the tasks of a client's attachment.
+    pub(crate) fn start(&self, budget: Arc<Budget>) {
+        let (env, shared) = (&self.0.env, Arc::clone(&self.0));
+        env.spawn("proxy-fence", async move { shared.fence_existing().await });
+        env.spawn("proxy-relocate", Arc::clone(&self.0).compact(budget));
     }
 
     /// The disk as it stood when it was attached.
@@ -441,7 +445,7 @@ impl Attachment {
 
     pub(crate) fn lose(&self, reason: &str) {
         let name = &self.record.name;
-        if self.end() {
+        if self.end() && !self.compaction.is_background() {
             event!(self.env, Warn, "proxy", "{name} lost: {reason}");
         }
     }

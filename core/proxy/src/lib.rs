@@ -4,9 +4,10 @@
 //! `metacache` (which cached map entries may be used), `sequences` (names and low-water marks),
 //! `range_locks` (which changes wait for which), `ack_tracker` (when the acknowledgements of several members
 //! are enough), `suspects` (which copies are silently missing), `nearest` (which member is asked first),
-//! `hedge` (when a read asks a second one).
+//! `hedge` (when a read asks a second one), `pacer` (what is compacted when).
 //! Drivers: [`Proxy`] (attach, renew, detach; changes that outlast an attachment) and [`VirtualDisk`]
-//! (read, write, zero). [`Volumes`] serves disks to gateways through the block port.
+//! (read, write, zero). [`Volumes`] serves disks to gateways through the block port; [`Compactor`] compacts
+//! detached disks.
 //!
 //! Invariants: a write is acknowledged only after its map commit; nothing of a container is read or
 //! cached before it is fenced under this attachment; a cached entry answers only while the lease
@@ -15,8 +16,11 @@
 
 mod ack_tracker;
 mod allocation;
+mod budget;
 mod change;
 mod commit;
+mod compaction;
+mod compactor;
 mod container;
 mod disk;
 mod hedge;
@@ -25,6 +29,7 @@ mod inflight;
 mod lease;
 mod metacache;
 mod nearest;
+mod pacer;
 mod pieces;
 mod policy;
 mod proxy;
@@ -40,7 +45,9 @@ mod write;
 #[cfg(test)]
 mod tests;
 
+pub use budget::SharedLimit;
 pub use change::{ChangeError, WriteRequest};
+pub use compactor::{CompactError, Compacted, Compactor};
 pub use disk::{IoError, VirtualDisk};
 pub use inflight::OperationTag;
 pub use lease::Lease;

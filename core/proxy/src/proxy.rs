@@ -13,7 +13,9 @@ use hedgerow_protocol::{
     RootRefusal,
 };
 
+use crate::budget::Budget;
 use crate::commit::Committers;
+use crate::compactor::Compactor;
 use crate::disk::VirtualDisk;
 use crate::in_doubt::InDoubt;
 use crate::inflight::InflightOperations;
@@ -67,6 +69,7 @@ struct Inner {
     rpc: Rpc,
     groups: GroupClient,
     committers: Arc<Committers>,
+    budget: Arc<Budget>,
     config: ProxyConfig,
     state: Mutex<State>,
 }
@@ -104,6 +107,7 @@ impl Proxy {
         };
         let committers = Arc::new(Committers::new(env.clone(), groups.clone()));
         let proxy = Self(Arc::new(Inner {
+            budget: Budget::new(env.clone(), Arc::clone(groups.directory())),
             env: env.clone(),
             rpc,
             groups,
@@ -150,6 +154,17 @@ impl Proxy {
                 fresh
             })
         })
+    }
+
+    /// A compactor for detached disks, under one limit with the compaction of attached ones.
+    #[must_use]
+    pub fn compactor(&self) -> Compactor {
+        let (env, rpc, groups) = (
+            self.env().clone(),
+            self.0.rpc.clone(),
+            self.groups().clone(),
+        );
+        Compactor::with_budget(env, rpc, groups, Arc::clone(&self.0.budget))
     }
 
     /// The present session.
@@ -325,6 +340,7 @@ impl Proxy {
             inflight,
             grant,
         );
+        disk.start(Arc::clone(&self.0.budget));
         let (replaced, current) = self.with(|state| {
             (
                 state.disks.insert(id, disk.clone()),
@@ -361,6 +377,7 @@ impl Proxy {
                 return Err(AttachError::TryAgain(text));
             }
         }
+        disk.0.stop_compaction().await;
         // What was overwritten under marks that no commit carried could not be freed before somebody
         // attaches the disk again, if anybody does. A shard that gives no answer is not waited for.
         let told = disk.tell_low_water();

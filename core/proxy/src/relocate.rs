@@ -2,48 +2,42 @@
 //!
 //! Invariants: the bytes that are written are those that were read under the digests of the map;
 //! the shard moves only entries that still refer to what was read, whatever was written meanwhile;
-//! at most one blob ([`BLOB_BYTES_MAX`]) is on its way for an attachment, and at most one in
-//! [`STEP_PAUSE`]; it gives way to clients: a step begins only while none of their operations is
-//! under way, and one that cannot end soon is made void, so that it never holds the low-water mark.
-//! It ends with the attachment.
+//! a step moves at most one blob's worth, and one that is cancelled or cannot end soon is made void,
+//! so that it does not hold the low-water mark.
 //!
-//! Does not: choose blobs (the shard does, by its accounts), or hold up a detach.
+//! Does not: choose blobs (the shard does, by its accounts), or decide when a step is taken
+//! (`compaction` does for an attached disk, `compactor` for a detached one).
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::pin::pin;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::{Either, select};
 use hedgerow_env::mutants::Mutant;
-use hedgerow_env::{AbortOnDrop, BLOCK_UNIT_BYTES, BlobName, ContainerIndex, Phase, event};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Phase, event};
+use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     BlobHeader, MapTarget, Move, MovedRange, ShardReply, ShardRequest, UNIT_BYTES_MAX, UnitRecord,
     Version,
 };
 
-use crate::container::{Container, ContainerState, known_extents};
+use crate::container::{Container, known_extents};
 use crate::disk::{Attachment, IoError};
-use crate::inflight::Operation;
 use crate::metacache::KnownExtent;
-use crate::read::{Units, unit_to_copy};
+use crate::pacer::Outcome;
+use crate::read::{FetchError, Units, unit_to_copy};
 use crate::unit::encode_units;
 use crate::write::{Attempt, Ended, Frame, MapUpdate};
 
-/// Pause between two steps of one attachment: with a blob of at most 1 MiB in each, relocation reads
-/// and writes half a MiB a second at most, beside clients that move hundreds.
-const STEP_PAUSE: Duration = Duration::from_secs(2);
 /// A question to the shard.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A relocation that has not ended by then is made void: nobody waits for it, and while it is open it
 /// keeps the low-water mark down.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How far the walk over the containers of an attachment has come.
-#[derive(Debug, Default)]
-struct Walk {
-    container: ContainerIndex,
-    first_block: u32,
-}
+/// Ranges read at once. Each may need a whole unit, so that 2 MiB are ahead of clients' reads.
+const RANGES_AT_ONCE: usize = 32;
 
 /// A new blob put together from pieces of others, under no name yet.
 struct Packed {
@@ -53,80 +47,79 @@ struct Packed {
     moves: Vec<Move>,
 }
 
+/// Asks the shard for one page of a container's garbage.
+pub(crate) async fn count_garbage(
+    groups: &GroupClient,
+    container: ContainerId,
+    after: Option<BlobName>,
+) -> Outcome {
+    let Some(group) = groups.directory().shard_of(container) else {
+        return Outcome::Failed;
+    };
+    let request = ShardRequest::Garbage { container, after };
+    match groups.shard(group, request, ASK_TIMEOUT).await {
+        Ok(ShardReply::Garbage { count, next }) => Outcome::Counted { count, next },
+        // The answer to the fallback that an older leader gets.
+        Ok(ShardReply::Names(_)) => Outcome::Uncounted,
+        Ok(_) | Err(_) => Outcome::Failed,
+    }
+}
+
 impl Attachment {
-    /// Relocates until the attachment ends.
-    pub(crate) async fn relocate(self: Arc<Self>) {
-        let mut walk = Walk::default();
-        loop {
-            let mut wait = STEP_PAUSE;
-            self.pause(&mut wait, None).await;
-            if self.is_lost() {
-                return;
-            }
-            if self.is_idle() && self.relocate_step(&mut walk).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Looks at one page of one container's map, and moves what it finds there.
-    async fn relocate_step(self: &Arc<Self>, walk: &mut Walk) -> Result<(), IoError> {
-        let Some(container) = self.next_to_walk(walk) else {
-            *walk = Walk::default();
-            return Ok(());
+    /// Moves what one page of the container's map has in mostly dead blobs. Also returns the bytes
+    /// that it read and wrote.
+    pub(crate) async fn relocate(
+        &self,
+        container: &Container,
+        first_block: u32,
+    ) -> Result<(Outcome, u64), IoError> {
+        self.ensure_fenced(container).await?;
+        let Some((listed, next)) = self.ask_sparse(container, first_block).await? else {
+            return Ok((Outcome::Failed, 0));
         };
-        self.ensure_fenced(&container).await?;
-        let mark = container.with(|state| state.sequences.low_water());
-        let Some((extents, next)) = self.ask_sparse(&container, walk.first_block).await? else {
-            return Ok(());
+        let _phase = (!listed.is_empty()).then(|| self.env.phase(Phase::Relocation));
+        let Some((extents, units)) = self.fetch_intact(container, &listed).await else {
+            return Ok((Outcome::Failed, 0));
         };
-        if walk.first_block == 0 {
-            container.with(|state| state.walked = Some(mark));
-        }
-        if let Some(next) = next {
-            walk.first_block = next;
-        } else {
-            walk.container = ContainerIndex(container.id.index.0.saturating_add(1));
-            walk.first_block = 0;
-        }
+        let blocks: u32 = extents.iter().map(|extent| extent.blocks).sum();
+        let moved = Outcome::Moved {
+            bytes: u64::from(blocks) * BLOCK_UNIT_BYTES,
+            next,
+            skipped: extents.len() < listed.len(),
+        };
         if extents.is_empty() {
-            return Ok(());
+            return Ok((moved, 0));
         }
-        let _phase = self.env.phase(Phase::Relocation);
-        let lacking = Mutex::default();
-        let Ok(units) = self.fetch_units(&container, &extents, &lacking).await else {
-            // It is walked again.
-            container.with(|state| state.walked = None);
-            return Ok(());
-        };
         let packed = pack(&extents, &units, self.policy().compression);
-        self.move_to_new(&container, packed).await
+        let transferred = packed.payload.len() + units.values().map(Bytes::len).sum::<usize>();
+        drop(units);
+        let unmoved = self.move_to_new(container, packed).await?;
+        Ok((unmoved.unwrap_or(moved), transferred as u64))
     }
 
-    /// The container to go on with, and where; none when the walk has come to its end. A container
-    /// is walked once after the attach, and again when something was written to it.
-    fn next_to_walk(&self, walk: &mut Walk) -> Option<Arc<Container>> {
-        for container in self.known_containers() {
-            let index = container.id.index;
-            if index < walk.container {
-                continue;
-            }
-            if index > walk.container {
-                *walk = Walk {
-                    container: index,
-                    first_block: 0,
-                };
-            }
-            if walk.first_block > 0 {
-                return Some(container);
-            }
-            let is_new = |state: &ContainerState| state.walked != Some(state.sequences.low_water());
-            if container.with(|state| is_new(state)) {
-                return Some(container);
-            }
-            walk.container = ContainerIndex(index.0.saturating_add(1));
+    /// Reads `listed`, less the ranges of blobs without an intact copy: they were overwritten and freed
+    /// meanwhile, or are damaged. None: a member did not answer.
+    async fn fetch_intact(
+        &self,
+        container: &Container,
+        listed: &[KnownExtent],
+    ) -> Option<(Vec<KnownExtent>, Units)> {
+        let (mut extents, mut units) = (Vec::new(), Units::new());
+        for some in listed.chunks(RANGES_AT_ONCE) {
+            let mut some = some.to_vec();
+            let fetched = loop {
+                match self.fetch_units(container, &some, &Mutex::default()).await {
+                    Ok(fetched) => break fetched,
+                    Err(FetchError::Unreachable) => return None,
+                    Err(FetchError::NoIntactCopy(gone)) => some.retain(|extent| {
+                        !matches!(extent.target, MapTarget::Data { blob, .. } if blob == gone)
+                    }),
+                }
+            };
+            units.extend(fetched);
+            extents.extend(some);
         }
-        None
+        Some((extents, units))
     }
 
     /// Asks what refers to mostly dead blobs. None: not now.
@@ -144,6 +137,10 @@ impl Attachment {
             first_block,
         };
         match self.groups.shard(group, request, ASK_TIMEOUT).await {
+            Ok(ShardReply::Sparse { view, .. }) if view.generation > Some(self.generation) => {
+                self.lose_fenced("the container is fenced under a newer generation");
+                Err(IoError::Fenced)
+            }
             Ok(ShardReply::Sparse { view, next }) => {
                 for (id, placement) in &view.placements {
                     container.learn(*id, placement.clone());
@@ -159,14 +156,14 @@ impl Attachment {
         }
     }
 
-    /// Stores the new blob and proposes the moves, under one name.
+    /// Stores the new blob and proposes the moves, under one name. Returns why not, if nothing moved.
     async fn move_to_new(
-        self: &Arc<Self>,
-        container: &Arc<Container>,
+        &self,
+        container: &Container,
         packed: Packed,
-    ) -> Result<(), IoError> {
-        let Some(sequence) = container.with(|state| state.sequences.begin()) else {
-            return Ok(());
+    ) -> Result<Option<Outcome>, IoError> {
+        let Some((sequence, operation)) = self.compaction.open_move(container) else {
+            return Ok(Some(Outcome::Failed));
         };
         let name = BlobName {
             container: container.id,
@@ -186,7 +183,6 @@ impl Attachment {
             key: 0,
             moved: packed.moved,
         };
-        let operation = Arc::new(Operation::default());
         let attempt = Attempt {
             container,
             operation: &operation,
@@ -205,9 +201,7 @@ impl Attachment {
                 .map(|range| state.cache.begin_commit(range))
                 .collect()
         });
-        let limit = self.cancel_later(&operation);
-        let ended = self.run_attempt(&attempt).await;
-        drop(limit);
+        let ended = self.run_or_void(&attempt).await;
         container.with(|state| {
             for token in tokens {
                 state.cache.end_commit(token, Vec::new());
@@ -216,28 +210,36 @@ impl Attachment {
                 state.sequences.settle(sequence);
             }
         });
-        if let Ended::Applied = ended?.0 {
+        self.compaction.close_move();
+        let unmoved = ended?;
+        if unmoved.is_none() {
             let blobs: BTreeSet<BlobName> = moves.iter().map(|one| one.from).collect();
             let blocks: u32 = moves.iter().map(|one| one.blocks).sum();
-            let count = blobs.len();
-            event!(
-                self.env,
-                Debug,
-                "proxy",
-                "{blocks} blocks of {count} blobs move to {name}"
-            );
+            let text = format!("{blocks} blocks of {} blobs move to {name}", blobs.len());
+            event!(self.env, Debug, "proxy", "{text}");
         }
-        Ok(())
+        Ok(unmoved)
     }
 
-    /// Cancels `operation` when its time is up, unless what is answered is dropped before.
-    fn cancel_later(&self, operation: &Arc<Operation>) -> AbortOnDrop {
-        let (env, operation) = (self.env.clone(), Arc::clone(operation));
-        let wait = async move {
-            env.sleep(MOVE_TIMEOUT).await;
-            operation.cancel();
+    /// Drives a move to its end. When it is cancelled or overdue, the calls in flight are not waited
+    /// for: the shard's answer to VOID decides.
+    async fn run_or_void(&self, attempt: &Attempt<'_>) -> Result<Option<Outcome>, IoError> {
+        let otherwise = {
+            let cancelled = pin!(attempt.operation.cancelled());
+            let racing = pin!(self.run_attempt(attempt));
+            let raced = self.env.timeout(MOVE_TIMEOUT, select(cancelled, racing));
+            match raced.await {
+                Ok(Either::Right((ended, _))) => {
+                    let is_applied = matches!(ended?.0, Ended::Applied);
+                    return Ok((!is_applied).then_some(Outcome::Failed));
+                }
+                Ok(Either::Left(_)) => Outcome::Yielded,
+                Err(_) => Outcome::Failed,
+            }
         };
-        self.env.spawn("proxy-relocate-limit", wait).abort_on_drop()
+        attempt.operation.cancel();
+        let is_applied = matches!(self.run_attempt(attempt).await?.0, Ended::Applied);
+        Ok((!is_applied).then_some(otherwise))
     }
 }
 

@@ -2,6 +2,7 @@
 //! time.
 
 mod changes;
+mod compaction;
 mod leases;
 mod reads;
 mod sites;
@@ -123,6 +124,7 @@ struct State {
     relocated: Vec<Relocate>,
     /// The newest blob that was written.
     header: Option<BlobHeader>,
+    compaction: compaction::Played,
 }
 
 /// The node that plays everybody else.
@@ -167,6 +169,7 @@ impl Other {
         };
         let outcome = |command: &RootCommand| match command {
             RootCommand::Attach { .. } => self.grant(),
+            RootCommand::GrantCompactor { .. } => self.grant_compactor(),
             RootCommand::Detach { .. } => {
                 self.with(|state| state.detached = true);
                 RootOutcome::Done
@@ -197,6 +200,9 @@ impl Other {
     }
 
     fn shard(&self, request: ShardRequest) -> ShardReply {
+        if let Some(reply) = self.answer_compaction(&request) {
+            return reply;
+        }
         match request {
             ShardRequest::Propose(commands) => {
                 ShardReply::Outcomes(commands.iter().map(|command| self.apply(command)).collect())

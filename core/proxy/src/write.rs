@@ -111,6 +111,7 @@ impl Attachment {
         data: Option<Bytes>,
         operation: &Operation,
     ) -> Result<(), IoError> {
+        let changed = self.admit(piece, data.is_some(), operation).await;
         let container = self.container(piece.index);
         let units = data.map(|data| encode_units(&data, self.policy().compression));
         let range = piece.first_block..piece.first_block + piece.blocks;
@@ -143,6 +144,9 @@ impl Attachment {
                     state.sequences.settle(sequence);
                 }
             });
+            if matches!(ended, Ok((Ended::Applied, _))) {
+                self.compaction.note(piece.index, sequence, changed);
+            }
             match ended?.0 {
                 Ended::Applied
                     if operation.is_cancelled() && active(Mutant::AppliedTakenForCancelled) =>

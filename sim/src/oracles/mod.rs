@@ -8,6 +8,7 @@ pub mod copies;
 pub mod damage;
 pub mod durability_audit;
 pub mod electorates;
+pub mod garbage;
 pub mod invariants;
 pub mod leaders;
 pub mod leases;

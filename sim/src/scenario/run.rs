@@ -378,6 +378,7 @@ async fn judge(
     oracles::copies::check(world, cluster, &disks, lost_disks, PATIENCE).await?;
     final_reads(world, cluster, agents).await?;
     other_disks::final_reads(world, cluster, agents, &disks).await?;
+    oracles::garbage::check(world, cluster, &disks, lost_disks).await?;
     // A write that a client gave up may have ended until the last reader fenced it: it has its copies
     // made, too, before they are looked at.
     converge(world, cluster).await?;

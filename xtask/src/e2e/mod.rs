@@ -18,6 +18,7 @@ mod power;
 mod process;
 pub(crate) mod qemu;
 mod scrub;
+mod space;
 mod suites;
 mod unsynced;
 
@@ -68,6 +69,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "scrub",
         claim: "a scrub finds and repairs a flipped byte, and names a node that it could not check",
         tell: scrub::tell,
+    },
+    Scenario {
+        name: "space",
+        claim: "mostly discarded data is freed while no client is connected",
+        tell: space::tell,
     },
     Scenario {
         name: "process",

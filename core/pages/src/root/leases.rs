@@ -171,6 +171,24 @@ fn note_attach(
     tables::write_number(state, &keys::newest_attach(disk, session), nonce)
 }
 
+/// `GrantCompactor`. Every attach raises the generation, so no client is ever admitted under that of
+/// a detached disk, and the next client outranks the compactor in both generation and writer id.
+pub(super) fn grant_compactor(
+    state: &mut dyn Update,
+    disk: VirtualDiskId,
+) -> Result<RootOutcome, Stop> {
+    let record = ready(state, disk)?;
+    if let Some(held) = record.attachments.first() {
+        let holder = held.session;
+        return Err(RootRefusal::Held { holder }.into());
+    }
+    let writer = WriterId(tables::next_number(state, Counter::Writer)?);
+    Ok(RootOutcome::Granted(Grant {
+        disk: record,
+        writer,
+    }))
+}
+
 /// Detach.
 pub(super) fn detach(
     state: &mut dyn Update,

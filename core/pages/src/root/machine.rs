@@ -204,6 +204,7 @@ fn apply_one(
             nonce,
         } => leases::attach(state, index, *disk, *session, *nonce),
         RootCommand::Detach { disk, writer } => leases::detach(state, *disk, *writer),
+        RootCommand::GrantCompactor { disk } => leases::grant_compactor(state, *disk),
         RootCommand::Renew(session) => leases::renew(state, index, *session),
         RootCommand::ExpireLease {
             session,

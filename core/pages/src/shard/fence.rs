@@ -1,8 +1,9 @@
 //! FENCE and FLOOR: who may commit, from which generation on.
 //!
-//! Invariants: generations only rise; within one generation the admitted writers never change; a
-//! writer that was fenced never returns (ids rise, so an id at or below the highest one admitted
-//! must be admitted still).
+//! Invariants: generations only rise; within one generation the writers that may write never change
+//! (under that of a detached disk there are none, and compactors succeed each other); a writer that
+//! was fenced never returns (ids rise, so an id at or below the highest one admitted must be admitted
+//! still).
 
 use std::cmp::Ordering;
 
@@ -20,6 +21,9 @@ pub(super) const WRITERS_MAX: usize = 256;
 
 /// The generation of a deleted disk's floor.
 const HIGHEST: Generation = Generation(u64::MAX);
+
+/// The layer of a compactor's fence. No disk has it, so every COMMIT is refused.
+const NO_LAYER: LayerId = LayerId(0);
 
 /// Refuses anything about a deleted disk.
 pub(super) fn check_not_deleted(floor: Option<&FloorRow>) -> Result<(), ShardRefusal> {
@@ -123,6 +127,58 @@ pub(super) fn fence(
         last_change: row.last_change,
         placement: row.placement.as_ref().map(super::rows::PlacementRow::view),
     })
+}
+
+/// `FenceCompactor`.
+pub(super) fn compactor(
+    apply: &mut Apply<'_>,
+    container: ContainerId,
+    generation: Generation,
+    writer: WriterId,
+    admitted: bool,
+) -> Result<ShardOutcome, Stop> {
+    let floor = apply.floor(container.disk)?;
+    check_not_deleted(floor.as_ref())?;
+    let mut row = apply.container(container)?.ok_or(ShardRefusal::NotPlaced)?;
+    let highest = highest_writer(floor.as_ref(), Some(&row));
+    let standing = standing_fence(floor.as_ref(), Some(&row));
+    check_compactor(standing, highest, generation, writer)?;
+    let writers = admitted.then_some(writer);
+    let fence = sorted_fence(generation, writers.as_slice(), NO_LAYER);
+    drop_marks_of_fenced(apply, container, &fence)?;
+    row.highest_writer = writer;
+    row.fence = Some(fence);
+    apply.set_container(container, Some(row));
+    Ok(ShardOutcome::Done)
+}
+
+/// Refuses a compactor that was superseded or released, or that would displace a client.
+fn check_compactor(
+    standing: Option<&Fence>,
+    highest: WriterId,
+    generation: Generation,
+    writer: WriterId,
+) -> Result<(), ShardRefusal> {
+    let standing = standing.ok_or(ShardRefusal::NotFenced)?;
+    let has_client = !standing.writers.is_empty() && !admits_compactor(standing);
+    let current = standing.generation;
+    if generation < current || (generation == current && has_client) {
+        return Err(ShardRefusal::StaleGeneration { current });
+    }
+    if generation == HIGHEST {
+        let reason = "the highest generation is kept for deleted disks".into();
+        return Err(ShardRefusal::Malformed { reason });
+    }
+    if writer > highest || (admits_compactor(standing) && standing.admits(writer)) {
+        Ok(())
+    } else {
+        Err(ShardRefusal::NotAdmitted)
+    }
+}
+
+/// Whether this is the fence of a compactor that was not released.
+pub(super) fn admits_compactor(fence: &Fence) -> bool {
+    fence.layer == NO_LAYER && !fence.writers.is_empty()
 }
 
 /// A fenced writer can commit nothing: its names that nothing refers to are free by definition.

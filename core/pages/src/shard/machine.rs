@@ -103,6 +103,12 @@ fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutco
             writers,
             layer,
         } => fence::floor(apply, *disk, *generation, writers, *layer),
+        ShardCommand::FenceCompactor {
+            container,
+            generation,
+            writer,
+            admitted,
+        } => fence::compactor(apply, *container, *generation, *writer, *admitted),
         ShardCommand::Commit(commit) => commit::commit(apply, commit),
         ShardCommand::Void {
             container,

@@ -4,7 +4,8 @@
 //! hold one family of commands each, `attempt` what commits and relocations share; `split` and
 //! `moving` make two shards of one; `query` answers;
 //! `work` finds what the leader's driver has to propose, `survey` reads containers for the
-//! reconciler, and `forget` clears what a removed store leaves behind.
+//! reconciler, and `forget` clears what a removed store leaves behind. `garbage` finds what
+//! is to be compacted.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, nodes' liveness, Raft or the network.
@@ -17,6 +18,7 @@ mod drop;
 pub(crate) mod feeds;
 mod fence;
 pub(crate) mod forget;
+pub mod garbage;
 pub mod inspect;
 mod keys;
 mod machine;

@@ -120,6 +120,7 @@ pub fn refusal_of(
         ShardRequest::EnsurePlaced { container, .. }
         | ShardRequest::Substitute { container, .. }
         | ShardRequest::Lookup { container, .. }
+        | ShardRequest::Garbage { container, .. }
         | ShardRequest::Sparse { container, .. } => vec![*container],
         // Without names it asks for a sign of life alone.
         ShardRequest::Names { names, .. } => names.iter().map(|name| name.container).collect(),

@@ -132,7 +132,7 @@ fn view_of(
 
 /// Whether the blob costs far more than what of it is still referred to. Plain bytes are compared
 /// with stored ones: of a compressed blob less must be left.
-fn is_sparse(blob: &BlobRow) -> bool {
+pub(super) fn is_sparse(blob: &BlobRow) -> bool {
     let live = u64::from(blob.live_blocks) * BLOCK_UNIT_BYTES;
     live * SPARSE_SHARE <= u64::from(blob.stored_bytes)
 }

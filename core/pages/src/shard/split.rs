@@ -135,6 +135,7 @@ fn container_of(command: &ShardCommand) -> Option<ContainerId> {
     match command {
         ShardCommand::Place { container, .. }
         | ShardCommand::Fence { container, .. }
+        | ShardCommand::FenceCompactor { container, .. }
         | ShardCommand::Void { container, .. }
         | ShardCommand::Collect { container, .. }
         | ShardCommand::Retired { container, .. } => Some(*container),

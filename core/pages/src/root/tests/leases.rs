@@ -196,3 +196,24 @@ fn ended_sessions_are_remembered_and_their_number_is_bounded() {
     let remembered = root.state.0.keys().filter(|key| key[0] == 11).count();
     assert_eq!(remembered, 32);
 }
+
+#[test]
+fn a_compactor_gets_a_writer_id_and_leaves_the_disk_free() {
+    let mut root = Root::ready();
+    let disk = root.disk(create(1, "demo"));
+    let compactor = || RootCommand::GrantCompactor { disk: disk.disk };
+    let first = root.granted(compactor());
+    let second = root.granted(compactor());
+    assert!(first.writer < second.writer);
+    // Neither in use nor changed: a resize that saw it before still applies.
+    assert_eq!((&second.disk, &root.named("demo")), (&disk, &disk));
+
+    let holder = session(1, 7);
+    let client = root.granted(attach(&disk, holder, 1));
+    assert!(client.writer > second.writer && client.disk.generation > disk.generation);
+    assert_eq!(root.refused(compactor()), RootRefusal::Held { holder });
+
+    root.run(RootCommand::DeleteDisk { disk: disk.disk });
+    let refusal = root.refused(compactor());
+    assert!(matches!(refusal, RootRefusal::NoSuchDisk { .. }));
+}

@@ -4,6 +4,7 @@
 mod audit;
 mod blobs;
 mod commits;
+mod compactors;
 mod feeds;
 mod fences;
 mod model;

@@ -6,7 +6,13 @@ use super::*;
 
 /// Moves `blocks` blocks at `first_block` from the beginning of blob `from` on, where its range
 /// began at `began`, to the beginning of a new blob.
-fn moves(sequence: u64, from: u64, began: u32, first_block: u32, blocks: u32) -> Relocate {
+pub(super) fn moves(
+    sequence: u64,
+    from: u64,
+    began: u32,
+    first_block: u32,
+    blocks: u32,
+) -> Relocate {
     Relocate {
         container: home(),
         layer: LayerId(1),

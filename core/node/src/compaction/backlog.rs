@@ -1,0 +1,136 @@
+//! [`Backlog`]: the containers of one shard that have changed and are not known to be free of garbage.
+//!
+//! Invariants: a container stays until it was compacted or its disk is gone; one that fails is retried
+//! with backoff, so that a damaged blob does not keep an idle cluster busy.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hedgerow_env::{ContainerId, Instant, VirtualDiskId};
+use hedgerow_pages::shard::garbage::Candidate;
+
+/// Pause after the first failure of a container; an election is over by then.
+const RETRY_FIRST: Duration = Duration::from_secs(2);
+/// The pause doubles up to this. Each try writes a few log entries.
+const RETRY_MAX: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Default)]
+struct Waiting {
+    has_compactor: bool,
+    not_before: Instant,
+    pause: Duration,
+}
+
+/// What is left to do in one shard.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// The replica's applied index before the last scan.
+    scanned: Option<u64>,
+    /// Changes up to this position of the shard's log were taken in.
+    position: u64,
+    waiting: BTreeMap<ContainerId, Waiting>,
+}
+
+impl Backlog {
+    /// The position to scan from, unless nothing was applied since the last scan.
+    pub(super) fn scan_from(&self, applied_index: u64) -> Option<u64> {
+        (self.scanned != Some(applied_index)).then_some(self.position)
+    }
+
+    /// Takes in a whole scan, whose first page reflected `position`.
+    pub(super) fn scanned(&mut self, applied_index: u64, position: u64, found: Vec<Candidate>) {
+        (self.scanned, self.position) = (Some(applied_index), position);
+        for candidate in found {
+            let waiting = self.waiting.entry(candidate.container).or_default();
+            waiting.has_compactor |= candidate.has_compactor;
+        }
+    }
+
+    pub(super) fn has_due(&self, now: Instant) -> bool {
+        self.waiting.values().any(|one| one.not_before <= now)
+    }
+
+    /// The containers to compact now. `attached` has every disk, from a list newer than the scan.
+    pub(super) fn due(
+        &mut self,
+        now: Instant,
+        attached: &BTreeMap<VirtualDiskId, bool>,
+    ) -> Vec<Candidate> {
+        let mut due = Vec::new();
+        self.waiting.retain(|container, waiting| {
+            let is_attached = attached.get(&container.disk);
+            match is_attached {
+                Some(true) => waiting.pause = Duration::ZERO,
+                Some(false) if waiting.not_before <= now => due.push(Candidate {
+                    container: *container,
+                    has_compactor: waiting.has_compactor,
+                }),
+                Some(false) | None => {}
+            }
+            is_attached.is_some()
+        });
+        due
+    }
+
+    pub(super) fn done(&mut self, container: ContainerId) {
+        self.waiting.remove(&container);
+    }
+
+    pub(super) fn failed(&mut self, container: ContainerId, now: Instant) {
+        let waiting = self.waiting.entry(container).or_default();
+        waiting.pause = (waiting.pause * 2).clamp(RETRY_FIRST, RETRY_MAX);
+        waiting.not_before = now + waiting.pause;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::{ContainerIndex, FamilyId};
+
+    use super::*;
+
+    fn of_disk(disk: u64) -> Candidate {
+        Candidate {
+            container: ContainerId {
+                family: FamilyId(disk),
+                disk: VirtualDiskId(disk),
+                index: ContainerIndex(0),
+            },
+            has_compactor: false,
+        }
+    }
+
+    fn disks(list: &[(u64, bool)]) -> BTreeMap<VirtualDiskId, bool> {
+        let list = list.iter();
+        list.map(|(disk, held)| (VirtualDiskId(*disk), *held))
+            .collect()
+    }
+
+    #[test]
+    fn a_container_waits_for_the_detach_and_then_the_shard_is_left_alone() {
+        let (mut backlog, now) = (Backlog::default(), Instant::default());
+        assert_eq!(backlog.scan_from(7), Some(0), "data from before the start");
+        backlog.scanned(7, 107, vec![of_disk(1), of_disk(2)]);
+        assert_eq!(backlog.due(now, &disks(&[(1, true)])), []);
+        assert_eq!(backlog.due(now, &disks(&[(1, false)])), [of_disk(1)]);
+        backlog.done(of_disk(1).container);
+        assert!(!backlog.has_due(now), "the other disk was deleted");
+        assert_eq!(backlog.scan_from(7), None);
+        assert_eq!(backlog.scan_from(8), Some(107));
+    }
+
+    #[test]
+    fn a_container_that_always_fails_is_tried_ever_more_rarely() {
+        let (mut backlog, mut tries) = (Backlog::default(), 0);
+        for second in 0..3600 {
+            let now = Instant::default() + Duration::from_secs(second);
+            // Each try changes the container, and so brings it up again.
+            backlog.scanned(second, second, vec![of_disk(1)]);
+            for due in backlog.due(now, &disks(&[(1, false)])) {
+                backlog.failed(due.container, now);
+                tries += 1;
+            }
+        }
+        assert_eq!(tries, 14);
+    }
+}

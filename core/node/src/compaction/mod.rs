@@ -1,0 +1,135 @@
+//! Compaction of detached disks: the node that leads a shard compacts that shard's containers.
+//!
+//! It finds them in its own replica, and only after the replica has applied something, so an idle
+//! cluster neither scans nor sends anything for it. While a changed container belongs to an attached
+//! disk, the node reads the disk list once a round, to learn of the detach.
+//!
+//! Does not: run below feature level 3, or keep anything durable. A new leader counts the garbage of
+//! each container once.
+
+mod backlog;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hedgerow_env::{Env, GroupId, VirtualDiskId, event};
+use hedgerow_net::GroupClient;
+use hedgerow_pages::GroupReplica;
+use hedgerow_pages::shard::garbage::{self, Candidate};
+use hedgerow_protocol::{ROOT_GROUP, RootAnswer, RootQuery};
+use hedgerow_proxy::{Compacted, Compactor};
+
+use crate::roles::Running;
+use backlog::Backlog;
+
+/// Pause between two rounds: about as long as a disk without sessions stays attached.
+const ROUND_PAUSE: Duration = Duration::from_secs(3);
+/// A shard begins no further container after this long in one round, so that the others get a turn.
+const TURN: Duration = Duration::from_secs(30);
+/// One try to read the disk list.
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Compacts detached disks for as long as the node lives.
+pub(crate) async fn run(
+    env: Env,
+    groups: GroupClient,
+    running: Arc<Running>,
+    compactor: Compactor,
+) {
+    let mut backlogs = BTreeMap::<GroupId, Backlog>::new();
+    loop {
+        env.sleep(ROUND_PAUSE).await;
+        if !groups.directory().view().state.can_heal() {
+            continue;
+        }
+        let mut shards = running.replicas();
+        backlogs.retain(|group, _| shards.iter().any(|replica| replica.group() == *group));
+        shards.retain(|replica| replica.group() != ROOT_GROUP && replica.leadership().is_leader);
+        let mut has_due = false;
+        for replica in &shards {
+            let backlog = backlogs.entry(replica.group()).or_default();
+            scan(&**replica, backlog).await;
+            has_due |= backlog.has_due(env.now());
+        }
+        if !has_due {
+            continue;
+        }
+        let Some(attached) = list_disks(&groups).await else {
+            continue;
+        };
+        for replica in &shards {
+            let backlog = backlogs.entry(replica.group()).or_default();
+            let due = backlog.due(env.now(), &attached);
+            take_turn(&env, &compactor, &**replica, backlog, due).await;
+        }
+    }
+}
+
+/// Adds the containers that have changed. A scan that fails is repeated in the next round.
+async fn scan(replica: &dyn GroupReplica, backlog: &mut Backlog) -> Option<()> {
+    let applied_index = replica.applied_index();
+    let since = backlog.scan_from(applied_index)?;
+    let (mut found, mut after, mut position) = (Vec::new(), None, u64::MAX);
+    loop {
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        let read = replica.read(Box::new(move |view, index| {
+            let page = view.and_then(|view| garbage::candidates(view, index, since, after));
+            // The node may be stopping.
+            answer.send(page).ok();
+        }));
+        read.await;
+        let page = answered.await.ok()?.ok()??;
+        found.extend(page.found);
+        (after, position) = (page.next, position.min(page.position));
+        if after.is_none() {
+            backlog.scanned(applied_index, position, found);
+            return Some(());
+        }
+    }
+}
+
+/// For each disk, whether it is attached.
+async fn list_disks(groups: &GroupClient) -> Option<BTreeMap<VirtualDiskId, bool>> {
+    let answer = groups.root_query(RootQuery::Disks, LIST_TIMEOUT).await;
+    let Ok(RootAnswer::Disks(disks)) = answer else {
+        return None;
+    };
+    let attached = disks
+        .iter()
+        .map(|one| (one.disk, !one.attachments.is_empty()));
+    Some(attached.collect())
+}
+
+async fn take_turn(
+    env: &Env,
+    compactor: &Compactor,
+    replica: &dyn GroupReplica,
+    backlog: &mut Backlog,
+    due: Vec<Candidate>,
+) {
+    let end = env.now() + TURN;
+    let mut in_use = None;
+    for candidate in due {
+        let container = candidate.container;
+        if env.now() >= end || !replica.leadership().is_leader {
+            return;
+        }
+        if in_use == Some(container.disk) {
+            continue;
+        }
+        match compactor.compact(container, candidate.has_compactor).await {
+            Ok(Compacted::Done) => backlog.done(container),
+            Ok(Compacted::InUse) => in_use = Some(container.disk),
+            Err(error) => {
+                event!(
+                    env,
+                    Info,
+                    "compactor",
+                    "{container} is left for later: {error}"
+                );
+                backlog.failed(container, env.now());
+            }
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! Compaction of an attached disk: takes the steps that the [`Pacer`] plans, and makes writers wait
+//! when it says so.
+//!
+//! Invariants: one step at a time; the operator's limit holds unless writers wait; a writer waits only
+//! while steps succeed, and never longer than [`WRITE_DELAY_MAX`]; a move is withdrawn before it would
+//! keep a client from getting a sequence, and at a detach. It ends with the attachment.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::{Either, MaybeDone, maybe_done, select};
+use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerIndex, Instant, Sequence};
+use hedgerow_protocol::MARKS_MAX;
+use tokio::sync::Notify;
+
+use crate::budget::Budget;
+use crate::container::Container;
+use crate::disk::{Attachment, IoError};
+use crate::inflight::Operation;
+use crate::pacer::{Changed, Outcome, Pace, Pacer, Step};
+use crate::pieces::Piece;
+use crate::relocate::count_garbage;
+
+/// Pause between two steps while there is little garbage: with at most 1 MiB in each, half a MiB a
+/// second beside clients that move hundreds.
+const GENTLE_PAUSE: Duration = Duration::from_secs(2);
+/// Writers stop waiting for a step that has run this long: some node that it needs does not answer.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest that one write waits for compaction; initiators time out after 30 s or more.
+const WRITE_DELAY_MAX: Duration = Duration::from_secs(10);
+/// How long a detach waits for the shard to void a move; it answers in milliseconds.
+const STOP_TIMEOUT: Duration = Duration::from_millis(300);
+/// A move is withdrawn when clients are this far ahead of it: three quarters of the sequences that
+/// they can have above the low-water mark.
+const OVERTAKEN_SEQUENCES: u64 = MARKS_MAX as u64 * 3 / 8;
+
+/// A move that has a sequence, and so holds the low-water mark.
+struct OpenMove {
+    index: ContainerIndex,
+    sequence: Sequence,
+    operation: Arc<Operation>,
+}
+
+#[derive(Default)]
+struct State {
+    pacer: Pacer,
+    open: Option<OpenMove>,
+    step_began: Option<Instant>,
+    stopped: bool,
+}
+
+/// What compaction and the clients of one attachment share.
+#[derive(Default)]
+pub(crate) struct Compaction {
+    state: Mutex<State>,
+    /// The attachment is a compactor's: losing it to a client is routine.
+    is_background: AtomicBool,
+    pace_raised: Notify,
+    progress: Notify,
+}
+
+impl Compaction {
+    fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
+        act(&mut self.state.lock().expect("no panic under this lock"))
+    }
+
+    pub(crate) fn set_background(&self) {
+        self.is_background.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_background(&self) -> bool {
+        self.is_background.load(Ordering::SeqCst)
+    }
+
+    /// A client's change was committed under `sequence`.
+    pub(crate) fn note(&self, index: ContainerIndex, sequence: Sequence, changed: Changed) {
+        let is_raised = self.with(|state| {
+            if let Some(open) = &state.open
+                && open.index == index
+                && sequence.0 >= open.sequence.0 + OVERTAKEN_SEQUENCES
+            {
+                open.operation.cancel();
+            }
+            state.pacer.note(index, changed)
+        });
+        if is_raised {
+            self.pace_raised.notify_one();
+        }
+    }
+
+    /// Takes a sequence for a move, unless there is none or the disk is being detached.
+    pub(crate) fn open_move(&self, container: &Container) -> Option<(Sequence, Arc<Operation>)> {
+        self.with(|state| {
+            if state.stopped {
+                return None;
+            }
+            let sequence = container.with(|container| container.sequences.begin())?;
+            let operation = Arc::<Operation>::default();
+            state.open = Some(OpenMove {
+                index: container.id.index,
+                sequence,
+                operation: Arc::clone(&operation),
+            });
+            Some((sequence, operation))
+        })
+    }
+
+    pub(crate) fn close_move(&self) {
+        self.with(|state| state.open = None);
+        self.progress.notify_waiters();
+    }
+
+    /// Until when writers wait at most; `None` if they need not.
+    fn delay_until(&self, now: impl FnOnce() -> Instant) -> Option<Instant> {
+        self.with(|state| {
+            let waits = state.pacer.is_over_limit() && !state.stopped;
+            waits.then(|| state.step_began.unwrap_or_else(now) + STALL_TIMEOUT)
+        })
+    }
+}
+
+impl Attachment {
+    /// Compacts until the attachment ends.
+    pub(crate) async fn compact(self: Arc<Self>, budget: Arc<Budget>) {
+        select(pin!(self.wait_lost()), pin!(self.take_steps(&budget))).await;
+    }
+
+    async fn take_steps(&self, budget: &Budget) -> Result<(), IoError> {
+        let compaction = &self.compaction;
+        let (mut ended, mut took) = (self.env.now(), Duration::ZERO);
+        let mut payment = MaybeDone::Done(());
+        while !compaction.with(|state| state.stopped) {
+            let raised = pin!(compaction.pace_raised.notified());
+            let Some((index, pace)) = self.plan() else {
+                let _raised_or_due = self.env.timeout(GENTLE_PAUSE, raised).await;
+                continue;
+            };
+            if pace != Pace::Full {
+                let pause = if pace == Pace::Brisk {
+                    took
+                } else {
+                    GENTLE_PAUSE
+                };
+                let rested = pin!(async {
+                    self.env.sleep_until(ended + pause).await;
+                    (&mut payment).await;
+                });
+                if let Either::Left(_) = select(raised, rested).await {
+                    continue;
+                }
+            }
+            // At full pace what is owed is forgiven; it must not keep its place in a shared queue.
+            payment = MaybeDone::Done(());
+            let began = self.env.now();
+            let transferred_bytes = self.take_step(index).await?;
+            ended = self.env.now();
+            took = ended.since(began).min(GENTLE_PAUSE);
+            if pace != Pace::Full {
+                payment = maybe_done(budget.pay(transferred_bytes));
+            }
+        }
+        Ok(())
+    }
+
+    fn plan(&self) -> Option<(ContainerIndex, Pace)> {
+        let (now, is_idle) = (self.env.now(), self.is_idle());
+        let plan = self.compaction.with(|state| state.pacer.plan(now, is_idle));
+        if plan.is_some_and(|(_, pace)| pace > Pace::Gentle) {
+            return plan;
+        }
+        let containers = self.known_containers();
+        self.compaction.with(|state| {
+            for container in containers {
+                state.pacer.know(container.id.index);
+            }
+            state.pacer.plan(now, is_idle)
+        })
+    }
+
+    /// Returns the bytes that it read and wrote.
+    async fn take_step(&self, index: ContainerIndex) -> Result<u64, IoError> {
+        let (container, began) = (self.container(index), self.env.now());
+        let step = self.compaction.with(|state| {
+            state.step_began = Some(began);
+            state.pacer.begin(index)
+        });
+        let (outcome, transferred_bytes) = match step {
+            Step::Count { after } => (count_garbage(&self.groups, container.id, after).await, 0),
+            Step::Move { first_block } => self.relocate(&container, first_block).await?,
+        };
+        if outcome == Outcome::Failed {
+            // The container may have moved to another shard.
+            self.refresh_directory().await;
+        }
+        let now = self.env.now();
+        self.compaction.with(|state| {
+            state.step_began = None;
+            state.pacer.end(index, outcome, now);
+        });
+        self.compaction.progress.notify_waiters();
+        Ok(transferred_bytes)
+    }
+
+    /// Returns when a client may change `piece`, with what to note once it has. Discards never wait.
+    pub(crate) async fn admit(
+        &self,
+        piece: &Piece,
+        has_data: bool,
+        operation: &Operation,
+    ) -> Changed {
+        let bytes = u64::from(piece.blocks) * BLOCK_UNIT_BYTES;
+        if !has_data {
+            return Changed::Discarded(bytes);
+        }
+        self.wait_for_compaction(operation).await;
+        Changed::Written(bytes)
+    }
+
+    /// Delays a write while the disk has more garbage than its bound allows.
+    async fn wait_for_compaction(&self, operation: &Operation) {
+        let delay_until = || self.compaction.delay_until(|| self.env.now());
+        if delay_until().is_none() {
+            return;
+        }
+        let below_limit = pin!(async {
+            loop {
+                let progress = self.compaction.progress.notified();
+                let Some(until) = delay_until() else { return };
+                if self.env.deadline(until, progress).await.is_err() {
+                    return;
+                }
+            }
+        });
+        let (cancelled, lost) = (pin!(operation.cancelled()), pin!(self.wait_lost()));
+        let over = select(select(cancelled, lost), below_limit);
+        let _over_or_overdue = self.env.timeout(WRITE_DELAY_MAX, over).await;
+    }
+
+    /// Ends compaction before a detach. A move in progress is voided, so that the last low-water mark
+    /// covers it; if the shard is silent, the next fence frees its blob.
+    pub(crate) async fn stop_compaction(&self) {
+        let is_open = || {
+            self.compaction.with(|state| {
+                state.stopped = true;
+                let open = state.open.as_ref();
+                open.inspect(|open| open.operation.cancel()).is_some() && !self.is_lost()
+            })
+        };
+        let closed = async {
+            loop {
+                let progress = self.compaction.progress.notified();
+                if !is_open() {
+                    return;
+                }
+                progress.await;
+            }
+        };
+        let _closed_or_overdue = self.env.timeout(STOP_TIMEOUT, closed).await;
+    }
+}

@@ -1,0 +1,210 @@
+//! [`Compactor`]: compacts containers of disks that nobody has attached.
+//!
+//! A compactor is no attachment: it has no lease and no session, and the root keeps no record of it.
+//! It gets a writer id under the generation of the detached disk, and a fence that admits RELOCATE
+//! alone. Any attach, shrink or delete raises the generation, and so fences it without waiting.
+//!
+//! Invariant: a container without garbage costs no log entry.
+//! Does not: choose containers or exclude other compactors; of two, the later one fences the earlier.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hedgerow_env::{ContainerId, Env, event};
+use hedgerow_net::{GroupClient, GroupError, Rpc};
+use hedgerow_protocol::{Grant, RootCommand, RootOutcome, RootRefusal, ShardCommand, ShardOutcome};
+
+use crate::budget::{Budget, SharedLimit};
+use crate::commit::Committers;
+use crate::disk::{Attachment, IoError, VirtualDisk};
+use crate::pacer::Outcome;
+use crate::relocate::count_garbage;
+
+/// A command to the root or a shard; an election ends within it.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+/// A step that takes longer is abandoned: its shard does not answer, and other containers wait.
+const STEP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// What became of a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Compacted {
+    /// It has no garbage, or no longer.
+    Done,
+    /// Its disk is attached, and the holder compacts it.
+    InUse,
+}
+
+/// Why garbage may be left in a container. Try again later in every case.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CompactError {
+    /// The root or the shard did not answer.
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    /// A client or a later compactor took over, or a step did not succeed.
+    #[error("{0}")]
+    Interrupted(String),
+}
+
+fn interrupted(reason: impl ToString) -> CompactError {
+    CompactError::Interrupted(reason.to_string())
+}
+
+/// Compacts detached disks. It needs no other role on its node.
+pub struct Compactor {
+    env: Env,
+    rpc: Rpc,
+    groups: GroupClient,
+    /// Its own, so that clients' commits never queue behind a relocation.
+    committers: Arc<Committers>,
+    budget: Arc<Budget>,
+}
+
+impl Compactor {
+    /// The compactor of a node without a proxy; see [`crate::Proxy::compactor`].
+    #[must_use]
+    pub fn new(env: Env, rpc: Rpc, groups: GroupClient) -> Self {
+        let budget = Budget::new(env.clone(), Arc::clone(groups.directory()));
+        Self::with_budget(env, rpc, groups, budget)
+    }
+
+    pub(crate) fn with_budget(
+        env: Env,
+        rpc: Rpc,
+        groups: GroupClient,
+        budget: Arc<Budget>,
+    ) -> Self {
+        Self {
+            committers: Arc::new(Committers::new(env.clone(), groups.clone())),
+            env,
+            rpc,
+            groups,
+            budget,
+        }
+    }
+
+    /// Counts all compaction of this node against `limit`, together with other background work.
+    pub fn share_limit(&self, limit: SharedLimit) {
+        self.budget.share(limit);
+    }
+
+    /// Makes one pass over `container`, unless it has no garbage. With `has_compactor` it is fenced in
+    /// any case, which frees what an earlier compactor left uncommitted.
+    ///
+    /// # Errors
+    /// [`CompactError`].
+    pub async fn compact(
+        &self,
+        container: ContainerId,
+        has_compactor: bool,
+    ) -> Result<Compacted, CompactError> {
+        if !has_compactor && !self.has_garbage(container).await? {
+            return Ok(Compacted::Done);
+        }
+        let disk = container.disk;
+        let command = RootCommand::GrantCompactor { disk };
+        let grant = match self.groups.root_command(command, COMMAND_TIMEOUT).await? {
+            RootOutcome::Granted(grant) => grant,
+            RootOutcome::Refused(RootRefusal::Held { .. }) => return Ok(Compacted::InUse),
+            RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => return Ok(Compacted::Done),
+            other => return Err(interrupted(format!("the root answered {other:?}"))),
+        };
+        let attachment = self.attachment(grant);
+        self.fence(&attachment, container, true).await?;
+        let moved = self.relocate_all(&attachment, container).await;
+        let released = match attachment.is_lost() {
+            true => Ok(()),
+            false => self.fence(&attachment, container, false).await,
+        };
+        let (name, moved_bytes) = (&attachment.record.name, moved?);
+        released?;
+        let text = format!("{container} of detached disk {name}: moved {moved_bytes} live bytes");
+        event!(self.env, Debug, "compactor", "{text}");
+        Ok(Compacted::Done)
+    }
+
+    async fn has_garbage(&self, container: ContainerId) -> Result<bool, CompactError> {
+        let mut after = None;
+        loop {
+            let began = self.env.now();
+            let counted = count_garbage(&self.groups, container, after).await;
+            let Outcome::Counted { count, next } = counted else {
+                return Err(interrupted("the shard did not count its garbage"));
+            };
+            self.env.sleep(self.env.now().since(began)).await;
+            if count.garbage_bytes > 0 || next.is_none() {
+                return Ok(count.garbage_bytes > 0);
+            }
+            after = next;
+        }
+    }
+
+    /// The write path under `grant`, with a lease that never holds and no tasks of its own.
+    fn attachment(&self, grant: Grant) -> Arc<Attachment> {
+        let VirtualDisk(attachment) = VirtualDisk::new(
+            self.env.clone(),
+            self.rpc.clone(),
+            self.groups.clone(),
+            Arc::clone(&self.committers),
+            Arc::default(),
+            Arc::default(),
+            grant,
+        );
+        attachment.compaction.set_background();
+        attachment
+    }
+
+    async fn fence(
+        &self,
+        attachment: &Attachment,
+        container: ContainerId,
+        admitted: bool,
+    ) -> Result<(), CompactError> {
+        let group = self.groups.directory().shard_of(container);
+        let group = group.ok_or_else(|| interrupted("the shard table is not known"))?;
+        let command = vec![ShardCommand::FenceCompactor {
+            container,
+            generation: attachment.generation,
+            writer: attachment.writer,
+            admitted,
+        }];
+        let outcomes = self.groups.shard_commands(group, command, COMMAND_TIMEOUT);
+        match outcomes.await?.pop() {
+            Some(ShardOutcome::Done) => Ok(()),
+            Some(ShardOutcome::Refused(refusal)) => Err(interrupted(refusal)),
+            _ => Err(GroupError::Unexpected { group }.into()),
+        }
+    }
+
+    /// Returns the bytes moved. After each step it pauses for as long as the step took.
+    async fn relocate_all(
+        &self,
+        attachment: &Attachment,
+        container: ContainerId,
+    ) -> Result<u64, CompactError> {
+        let container = attachment.container(container.index);
+        container.with(|state| state.fenced = true);
+        let (mut at, mut moved_bytes, mut is_whole) = (Some(0), 0, true);
+        while let Some(first_block) = at {
+            let began = self.env.now();
+            let step = attachment.relocate(&container, first_block);
+            let step = self.env.timeout(STEP_TIMEOUT, step).await;
+            let step = step.map_err(interrupted)?;
+            let (outcome, transferred_bytes) =
+                step.map_err(|_: IoError| interrupted("a later writer took over"))?;
+            let Outcome::Moved {
+                bytes,
+                next,
+                skipped,
+            } = outcome
+            else {
+                return Err(interrupted("a move did not succeed"));
+            };
+            (at, moved_bytes, is_whole) = (next, moved_bytes + bytes, is_whole && !skipped);
+            let payment = self.budget.pay(transferred_bytes);
+            self.env.sleep(self.env.now().since(began)).await;
+            payment.await;
+        }
+        let whole = is_whole.then_some(moved_bytes);
+        whole.ok_or_else(|| interrupted("some blob has no intact copy"))
+    }
+}

@@ -1,0 +1,299 @@
+//! [`Pacer`]: which container of an attached disk is compacted next, and how fast.
+//!
+//! A *pass* over a container counts its garbage and, if there is any, moves the live parts of its
+//! mostly dead blobs. Every written byte is *debt* until a pass has found it live or has freed as much.
+//!
+//! Invariants: a pass leaves at most four stored bytes for each live one, so the disk stores at most
+//! 4 x live + debt; writers wait while debt exceeds live + [`DEBT_BYTES_MAX`]; discards are no debt,
+//! so they never make a writer wait; neither does a container whose compaction fails.
+//! Does not: perform I/O, or know the operator's limit on background work.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hedgerow_env::{BlobName, ContainerIndex, Instant};
+use hedgerow_protocol::GarbageCount;
+
+/// Possible garbage beyond half of the live bytes that makes compaction brisk. A count reads a row
+/// for each blob, so the half keeps its cost in proportion to the writes.
+const BRISK_BYTES: u64 = 16 << 20;
+/// Debt beyond the live bytes at which writers wait. At full speed they write the difference to
+/// [`BRISK_BYTES`] in the time of many counts, so plain overwrites do not reach it.
+pub(crate) const DEBT_BYTES_MAX: u64 = 64 << 20;
+/// Moving one byte out of a mostly dead blob frees at least so many: the shard lists only blobs of
+/// which a quarter or less is live.
+const FREED_PER_MOVED: u64 = 3;
+/// Pause before a container whose step failed is tried again; an election takes about as long.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// How soon the next step follows the last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pace {
+    /// After a long pause.
+    Gentle,
+    /// After as long as the last step took.
+    Brisk,
+    /// At once, for writers wait.
+    Full,
+}
+
+/// One bounded step of a pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Count a page of blobs.
+    Count { after: Option<BlobName> },
+    /// Move what a page of the map has in mostly dead blobs.
+    Move { first_block: u32 },
+}
+
+/// How a step ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Counted {
+        count: GarbageCount,
+        next: Option<BlobName>,
+    },
+    /// The shard's leader is of a release that cannot count.
+    Uncounted,
+    Moved {
+        bytes: u64,
+        next: Option<u32>,
+        /// Some blob stays, because no member had an intact copy.
+        skipped: bool,
+    },
+    /// The move was withdrawn in favour of clients.
+    Yielded,
+    Failed,
+}
+
+/// What a client did to a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Changed {
+    Written(u64),
+    Discarded(u64),
+}
+
+/// A pass in progress.
+#[derive(Debug, Clone, Copy)]
+struct Pass {
+    step: Step,
+    counted: GarbageCount,
+    /// The part of the debt that it settles.
+    debt_bytes: u64,
+    /// What it is expected to free.
+    garbage_bytes: u64,
+}
+
+/// The account of one container.
+#[derive(Debug, Default)]
+struct Account {
+    pass: Option<Pass>,
+    /// Nothing has changed since the newest pass began.
+    is_unchanged: bool,
+    /// As last counted.
+    live_bytes: u64,
+    debt_bytes: u64,
+    /// Since the newest pass began.
+    discarded_bytes: u64,
+    is_uncounted: bool,
+    /// Set while its last step failed.
+    retry_at: Option<Instant>,
+    /// When its last step was, counted in steps.
+    turn: u64,
+}
+
+impl Account {
+    /// The most garbage that it may have gained.
+    fn suspected_bytes(&self) -> u64 {
+        if self.is_uncounted {
+            return 0;
+        }
+        let in_pass = self.pass.map_or(0, |pass| pass.garbage_bytes);
+        self.debt_bytes + self.discarded_bytes + in_pass
+    }
+
+    fn excess_bytes(&self) -> u64 {
+        self.suspected_bytes().saturating_sub(self.live_bytes / 2)
+    }
+
+    /// The debt that writers may be made to wait for.
+    fn enforced_bytes(&self) -> u64 {
+        let is_stuck = self.is_uncounted || self.retry_at.is_some();
+        if is_stuck { 0 } else { self.debt_bytes }
+    }
+
+    fn counted(&mut self, mut pass: Pass, count: GarbageCount, next: Option<BlobName>) {
+        pass.counted += count;
+        if next.is_some() {
+            pass.step = Step::Count { after: next };
+            self.pass = Some(pass);
+            return;
+        }
+        self.is_uncounted = false;
+        self.live_bytes = pass.counted.live_bytes;
+        pass.garbage_bytes = pass.counted.garbage_bytes;
+        let settled = pass.debt_bytes.saturating_sub(pass.garbage_bytes);
+        pass.debt_bytes -= settled;
+        self.debt_bytes -= settled;
+        pass.step = Step::Move { first_block: 0 };
+        self.pass = (pass.garbage_bytes > 0).then_some(pass);
+    }
+
+    fn moved(&mut self, mut pass: Pass, bytes: u64, next: Option<u32>) {
+        let freed = bytes * FREED_PER_MOVED;
+        self.debt_bytes = self.debt_bytes.saturating_sub(freed);
+        pass.debt_bytes = pass.debt_bytes.saturating_sub(freed);
+        pass.garbage_bytes = pass.garbage_bytes.saturating_sub(freed);
+        self.pass = next.map(|first_block| Pass {
+            step: Step::Move { first_block },
+            ..pass
+        });
+        if next.is_none() {
+            self.debt_bytes -= pass.debt_bytes;
+        }
+    }
+}
+
+/// Sums over all accounts.
+#[derive(Debug, Default)]
+struct Totals {
+    live_bytes: u64,
+    suspected_bytes: u64,
+    enforced_bytes: u64,
+}
+
+/// The accounts of one attachment.
+#[derive(Debug, Default)]
+pub(crate) struct Pacer {
+    accounts: BTreeMap<ContainerIndex, Account>,
+    totals: Totals,
+    steps: u64,
+}
+
+impl Pacer {
+    /// Makes sure that the container gets one pass: earlier holders may have left garbage.
+    pub(crate) fn know(&mut self, index: ContainerIndex) {
+        self.accounts.entry(index).or_default();
+    }
+
+    /// Notes a committed change; true when it raises the pace.
+    pub(crate) fn note(&mut self, index: ContainerIndex, changed: Changed) -> bool {
+        self.know(index);
+        let before = self.pressure(&self.accounts[&index]);
+        self.update(index, |account| {
+            account.is_unchanged = false;
+            match changed {
+                Changed::Written(bytes) => account.debt_bytes += bytes,
+                Changed::Discarded(bytes) => account.discarded_bytes += bytes,
+            }
+        });
+        self.pressure(&self.accounts[&index]) > before
+    }
+
+    /// Whether writers have to wait.
+    pub(crate) fn is_over_limit(&self) -> bool {
+        self.totals.enforced_bytes > self.totals.live_bytes + DEBT_BYTES_MAX
+    }
+
+    /// The container whose turn it is, and the pace. `is_idle`: no client's operation is under way.
+    pub(crate) fn plan(&self, now: Instant, is_idle: bool) -> Option<(ContainerIndex, Pace)> {
+        let has_work = |account: &Account| account.pass.is_some() || !account.is_unchanged;
+        let may_try = |account: &Account| account.retry_at.is_none_or(|at| at <= now);
+        let due = self.accounts.iter();
+        let due = due.filter(|(_, account)| has_work(account) && may_try(account));
+        let ranked = due.map(|(index, account)| {
+            let pressure = self.pressure(account);
+            let urgency = match pressure {
+                Pace::Full => account.debt_bytes.saturating_sub(account.live_bytes),
+                Pace::Brisk => account.excess_bytes(),
+                Pace::Gentle => 0,
+            };
+            let pass = account.pass.filter(|_| account.retry_at.is_none());
+            let pace = match pass.map(|pass| pass.step) {
+                // The count and the first move are one turn.
+                Some(Step::Move { first_block: 0 }) => pressure.max(Pace::Brisk),
+                Some(Step::Move { .. }) if is_idle && !account.is_uncounted => {
+                    pressure.max(Pace::Brisk)
+                }
+                _ => pressure,
+            };
+            let longest_wait = std::cmp::Reverse((account.turn, *index));
+            ((pace, urgency, pass.is_some(), longest_wait), *index)
+        });
+        ranked.max().map(|((pace, ..), index)| (index, pace))
+    }
+
+    /// The container's next step, which is about to be taken.
+    pub(crate) fn begin(&mut self, index: ContainerIndex) -> Step {
+        self.steps += 1;
+        let turn = self.steps;
+        self.update(index, |account| {
+            account.turn = turn;
+            let pass = account.pass.get_or_insert_with(|| {
+                account.is_unchanged = true;
+                Pass {
+                    step: Step::Count { after: None },
+                    counted: GarbageCount::default(),
+                    debt_bytes: account.debt_bytes,
+                    garbage_bytes: std::mem::take(&mut account.discarded_bytes),
+                }
+            });
+            pass.step
+        })
+    }
+
+    /// Takes in the outcome of the step that was begun.
+    pub(crate) fn end(&mut self, index: ContainerIndex, outcome: Outcome, now: Instant) {
+        self.update(index, |account| {
+            let pass = account.pass.expect("a step was begun");
+            account.retry_at = (outcome == Outcome::Failed).then(|| now + RETRY_PAUSE);
+            match outcome {
+                Outcome::Counted { count, next } => account.counted(pass, count, next),
+                Outcome::Uncounted => {
+                    account.is_uncounted = true;
+                    let step = Step::Move { first_block: 0 };
+                    account.pass = Some(Pass { step, ..pass });
+                }
+                Outcome::Moved {
+                    bytes,
+                    next,
+                    skipped,
+                } => {
+                    account.is_unchanged &= !skipped;
+                    account.moved(pass, bytes, next);
+                }
+                Outcome::Yielded | Outcome::Failed => {}
+            }
+        });
+    }
+
+    /// The pace that the garbage in this container and in the whole disk asks for.
+    fn pressure(&self, account: &Account) -> Pace {
+        let totals = &self.totals;
+        let is_disk_behind = totals.suspected_bytes > totals.live_bytes / 2 + BRISK_BYTES;
+        let tolerated = if is_disk_behind { 0 } else { BRISK_BYTES };
+        if self.is_over_limit() && account.enforced_bytes() > 0 {
+            Pace::Full
+        } else if account.excess_bytes() > tolerated {
+            Pace::Brisk
+        } else {
+            Pace::Gentle
+        }
+    }
+
+    /// Changes an account, and the totals with it.
+    fn update<T>(&mut self, index: ContainerIndex, change: impl FnOnce(&mut Account) -> T) -> T {
+        let (account, totals) = (self.accounts.entry(index).or_default(), &mut self.totals);
+        totals.live_bytes -= account.live_bytes;
+        totals.suspected_bytes -= account.suspected_bytes();
+        totals.enforced_bytes -= account.enforced_bytes();
+        let result = change(account);
+        totals.live_bytes += account.live_bytes;
+        totals.suspected_bytes += account.suspected_bytes();
+        totals.enforced_bytes += account.enforced_bytes();
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,182 @@
+//! The pacer against a model of containers, with a writer far faster than compaction.
+
+use hedgerow_env::Random;
+
+use super::*;
+
+const MIB: u64 = 1 << 20;
+/// The model's block, and the blocks of its largest blob.
+const BLOCK: u64 = 4096;
+const BLOB: usize = 256;
+/// Blocks of a container: 1 GiB.
+const CONTAINER: usize = 1 << 18;
+const FIRST: ContainerIndex = ContainerIndex(0);
+
+#[derive(Default)]
+struct Container {
+    /// The blob of each block.
+    map: BTreeMap<usize, usize>,
+    /// Stored and live blocks of each blob.
+    blobs: Vec<(u64, u64)>,
+}
+
+impl Container {
+    fn is_sparse(&self, blob: usize) -> bool {
+        let (stored, live) = self.blobs[blob];
+        live > 0 && live * 4 <= stored
+    }
+}
+
+#[derive(Default)]
+struct Disk {
+    pacer: Pacer,
+    containers: BTreeMap<ContainerIndex, Container>,
+    /// In blocks.
+    stored: u64,
+    live: u64,
+    moved: u64,
+    /// Writes that had to wait.
+    delayed: u64,
+}
+
+impl Disk {
+    fn put(&mut self, index: ContainerIndex, blocks: &[usize]) {
+        let container = self.containers.entry(index).or_default();
+        let count = blocks.len() as u64;
+        container.blobs.push((count, count));
+        self.stored += count;
+        for block in blocks {
+            let Some(old) = container.map.insert(*block, container.blobs.len() - 1) else {
+                self.live += 1;
+                continue;
+            };
+            let (stored, live) = &mut container.blobs[old];
+            *live -= 1;
+            self.stored -= if *live == 0 { *stored } else { 0 };
+        }
+    }
+
+    /// Compaction gets a turn only while the writer waits. The bound holds after each write.
+    fn write(&mut self, first: usize, blocks: usize) {
+        self.delayed += u64::from(self.pacer.is_over_limit());
+        while self.pacer.is_over_limit() {
+            assert_eq!(self.step(), Some(Pace::Full));
+        }
+        let index = ContainerIndex(u32::try_from(first / CONTAINER).unwrap());
+        self.put(index, &Vec::from_iter(first..first + blocks));
+        self.pacer
+            .note(index, Changed::Written(blocks as u64 * BLOCK));
+        let (stored, live) = (self.stored * BLOCK, self.live * BLOCK);
+        assert!(
+            stored <= 5 * live + DEBT_BYTES_MAX + MIB,
+            "{stored} for {live}"
+        );
+    }
+
+    fn step(&mut self) -> Option<Pace> {
+        let (index, pace) = self.pacer.plan(Instant::default(), false)?;
+        let outcome = match self.pacer.begin(index) {
+            Step::Count { .. } => self.count(index),
+            Step::Move { first_block } => self.relocate(index, first_block as usize),
+        };
+        self.pacer.end(index, outcome, Instant::default());
+        Some(pace)
+    }
+
+    fn count(&self, index: ContainerIndex) -> Outcome {
+        let container = &self.containers[&index];
+        let mut count = GarbageCount::default();
+        for (blob, (stored, live)) in container.blobs.iter().enumerate() {
+            count.live_bytes += live * BLOCK;
+            count.garbage_bytes += u64::from(container.is_sparse(blob)) * (stored - live) * BLOCK;
+        }
+        Outcome::Counted { count, next: None }
+    }
+
+    fn relocate(&mut self, index: ContainerIndex, first: usize) -> Outcome {
+        let container = &self.containers[&index];
+        let sparse = container.map.range(first..);
+        let sparse = sparse.filter(|(_, blob)| container.is_sparse(**blob));
+        let mut blocks: Vec<usize> = sparse.map(|(block, _)| *block).take(BLOB + 1).collect();
+        let next = blocks.get(BLOB).map(|block| u32::try_from(*block).unwrap());
+        blocks.truncate(BLOB);
+        self.put(index, &blocks);
+        self.moved += blocks.len() as u64;
+        Outcome::Moved {
+            bytes: blocks.len() as u64 * BLOCK,
+            next,
+            skipped: false,
+        }
+    }
+}
+
+#[test]
+fn writes_of_which_one_block_survives_stay_within_the_bound() {
+    for containers in [1, 50] {
+        let mut disk = Disk::default();
+        for round in 0..1000 {
+            disk.write(round % containers * CONTAINER + round / containers, BLOB);
+        }
+        assert!(disk.delayed > 0);
+        while disk.step().is_some() {}
+        assert!(disk.stored <= 4 * disk.live);
+    }
+}
+
+#[test]
+fn random_overwrites_of_large_blobs_stay_within_the_bound_and_move_little() {
+    let (mut disk, mut random) = (Disk::default(), Random::from_seed(1));
+    let (blobs, writes) = (64, 100_000);
+    (0..blobs).for_each(|blob| disk.write(blob * BLOB, BLOB));
+    for _ in 0..writes {
+        disk.write(random.index(blobs * BLOB), 1);
+    }
+    assert!((1..writes / 3).contains(&disk.moved), "{}", disk.moved);
+}
+
+#[test]
+fn the_pace_follows_the_garbage() {
+    let mut disk = Disk::default();
+    disk.write(0, BLOB);
+    assert_eq!([disk.step(), disk.step()], [Some(Pace::Gentle), None]);
+    for round in 0..1000 {
+        disk.write(round, BLOB);
+        // Brisk compaction that keeps up makes no writer wait.
+        while let Some((_, Pace::Brisk)) = disk.pacer.plan(Instant::default(), false) {
+            disk.step();
+        }
+    }
+    assert_eq!(disk.delayed, 0);
+    assert!(disk.stored * BLOCK < 32 * MIB);
+    assert!(disk.pacer.steps < 200, "{}", disk.pacer.steps);
+}
+
+#[test]
+fn a_discard_hurries_compaction_and_makes_no_writer_wait() {
+    let (mut pacer, now) = (Pacer::default(), Instant::default());
+    assert!(pacer.note(FIRST, Changed::Discarded(960 * MIB)));
+    pacer.begin(FIRST);
+    let count = GarbageCount {
+        live_bytes: 64 * MIB,
+        garbage_bytes: 960 * MIB,
+    };
+    pacer.end(FIRST, Outcome::Counted { count, next: None }, now);
+    pacer.note(FIRST, Changed::Written(MIB));
+    assert_eq!(pacer.plan(now, false), Some((FIRST, Pace::Brisk)));
+    assert!(!pacer.is_over_limit());
+}
+
+#[test]
+fn no_writer_waits_for_a_container_that_cannot_be_compacted_or_counted() {
+    let now = Instant::default();
+    for (outcome, later) in [(Outcome::Failed, None), (Outcome::Uncounted, Some(FIRST))] {
+        let mut pacer = Pacer::default();
+        pacer.note(FIRST, Changed::Written(1 << 30));
+        assert!(pacer.is_over_limit());
+        pacer.begin(FIRST);
+        pacer.end(FIRST, outcome, now);
+        assert!(!pacer.is_over_limit());
+        assert_eq!(pacer.plan(now, false).map(|(index, _)| index), later);
+        assert!(pacer.plan(now + RETRY_PAUSE, false).is_some());
+    }
+}
