@@ -4,8 +4,8 @@
 //! `world` implements the seams; `scenario` builds clusters, workloads and faults from a seed;
 //! `oracles` judge; `tape` writes runs down, `shrink` makes tapes smaller, `compare` finds where two
 //! runs differ, `timeline` shows one; `from_test` takes tests of real processes over, `target`
-//! runs them as they are; `coverage`
-//! shows which faults struck during what.
+//! runs them as they are; `coverage` shows which faults struck during what; `measures` times
+//! rebuilds and stalls.
 //! Invariant: the same plan gives the same trace.
 
 #[cfg(not(madsim))]
@@ -17,6 +17,7 @@ compile_error!(
 pub mod compare;
 pub mod coverage;
 pub mod from_test;
+pub mod measures;
 pub mod oracles;
 pub mod scenario;
 pub mod shrink;

@@ -6,6 +6,7 @@ mod duration;
 mod html;
 mod jobs;
 mod junit;
+mod measure;
 mod out;
 mod panics;
 mod regressions;
@@ -77,6 +78,8 @@ enum Command {
     /// Print the trace's hash, its checkpoints and chosen events as JSON
     #[command(hide = true)]
     Trace(determinism::Trace),
+    /// Measure rebuilds, idle traffic, latency across sites and failover, in virtual time
+    Measure(measure::Measure),
     /// List the mutants
     Mutants,
     /// List the classes of faults that `--with` takes
@@ -134,6 +137,7 @@ fn main() -> ExitCode {
         Command::Regressions(regressions) => regressions.run(),
         Command::Determinism(determinism) => determinism.run(),
         Command::Trace(trace) => trace.run(),
+        Command::Measure(measure) => measure.run(),
         Command::Classes => {
             for class in Class::ALL {
                 say!("{:<17} {}", class.name(), class.description());

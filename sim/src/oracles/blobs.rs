@@ -84,7 +84,7 @@ async fn strays(cluster: &Cluster, disks: &[DiskRecord]) -> Result<Vec<Stray>, F
     let is_deleted = |name: BlobName| disks.iter().all(|disk| disk.disk != name.container.disk);
     let mut strays = Vec::new();
     for (node, running) in cluster.nodes() {
-        for store in running.stores() {
+        for store in cluster.stores_of(node, &running) {
             let mut after = None;
             loop {
                 let page = store.blobs(after, PAGE);

@@ -14,6 +14,8 @@
 //!
 //! Where no disk is damaged, no blob is ever held by fewer members than its write quorum afterwards either:
 //! a member leaves only when enough others hold what it holds.
+//!
+//! Where operators change the first disk's policy, a blob may have been committed under any of its policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -22,7 +24,7 @@ use std::time::Duration;
 use hedgerow_env::{BlobName, ContainerId, GroupId, PlacementEpoch, StoreId, VirtualDiskId};
 use hedgerow_pages::GroupReplica;
 use hedgerow_pages::shard::inspect::{self, Contents, Held};
-use hedgerow_protocol::{Location, PlacementRule, ROOT_GROUP, Topology};
+use hedgerow_protocol::{Location, PlacementRule, Policy, ROOT_GROUP, Topology};
 
 use crate::scenario::{Cluster, Failure};
 use crate::world::World;
@@ -45,6 +47,8 @@ pub struct Commits {
     locations: BTreeMap<StoreId, Location>,
     /// Where those stood whose disks were moved to nodes elsewhere, before the last time.
     former: BTreeMap<StoreId, Location>,
+    /// The policies that the first disk may have had, in a run that changes it.
+    policies: Vec<Policy>,
     next_ns: u64,
 }
 
@@ -69,8 +73,10 @@ impl Commits {
             return Ok(());
         }
         let is_sound = |index| !cluster.is_damaged(index);
-        let sound = cluster.indexes().into_iter().all(is_sound);
+        // Removing a dead node drops its members at once.
+        let sound = cluster.indexes().into_iter().all(is_sound) && cluster.lost_stores().is_empty();
         self.next_ns = world.now_ns() + u64::try_from(PAUSE.as_nanos()).expect("a second");
+        self.policies = cluster.plan().first_policies();
         let mut looked = BTreeSet::from([ROOT_GROUP]);
         for (_, node) in cluster.nodes() {
             let topology = node.groups().directory().topology();
@@ -131,7 +137,9 @@ impl Commits {
                 let text = format!("{}: its name may be used again", held.name);
                 return Err(Failure::correctness(ORACLE, text));
             }
-            if sound && held.holders.len() < usize::from(held.write_quorum) {
+            let policies = (self.policies.iter()).filter(|_| container.disk == FIRST_DISK);
+            let quorums = policies.clone().map(Policy::write_quorum);
+            if sound && held.holders.len() < usize::from(quorums.fold(held.write_quorum, u8::min)) {
                 let text = format!(
                     "{}: fewer copies than the write quorum: {held:?}",
                     held.name
@@ -149,7 +157,11 @@ impl Commits {
             };
             let now = |store| location(topology, store);
             let before = |store| self.former.get(&store).cloned().or_else(|| now(store));
-            if let Some(why) = short(&held, now, rule).and(short(&held, before, rule)) {
+            let is_short = |rule| short(&held, now, rule).and(short(&held, before, rule));
+            let mut rules = policies.map(|policy| policy.placement);
+            if let Some(why) = is_short(rule)
+                && rules.all(|rule| is_short(rule).is_some())
+            {
                 let text = format!("{}: {why}: {held:?}", held.name);
                 return Err(Failure::correctness(ORACLE, text));
             }

@@ -1,9 +1,7 @@
 //! After quiescence every live blob is whole on every writable member of its container, no two copies
 //! differ, and each container has as many writable members as its policy says, one a node.
 //!
-//! Does not: ask a placement for its domains, which [`placement`](super::placement) asks of new containers. While faults
-//! strike a member is taken where one is to be had; moving it when its rack's own nodes are back is rebalancing, which
-//! is not there yet.
+//! Does not: ask a placement for its domains; the oracle `replication` does.
 //!
 //! The look-up goes to the shard, the copies are read from the stores themselves: neither is asked
 //! about the other.
@@ -12,11 +10,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hedgerow_env::{BlobName, ContainerId, NodeId, StoreId};
-use hedgerow_protocol::{BlobHeader, DiskRecord, MapView, MemberState, Placement, decode, digest};
+use hedgerow_protocol::{
+    BlobHeader, DiskRecord, MapView, MemberState, Placement, Roles, decode, digest,
+};
 
 use super::losses::Losses;
 use super::map::{self, Named, Units};
 use super::place;
+use super::sites::Sites;
 use crate::scenario::{Cluster, Failure};
 use crate::world::World;
 
@@ -119,7 +120,7 @@ async fn check_container(
         no_writable_member_lacks(cluster, view, losses)?;
     }
     for (container, placement) in &named.placements {
-        check_policy(cluster, disk, *container, placement)?;
+        check_policy(cluster, disk, *container, placement).await?;
     }
     for (blob, units) in &named.blobs {
         let placement = named.placements.get(&blob.container).ok_or_else(|| {
@@ -130,8 +131,8 @@ async fn check_container(
     Ok(())
 }
 
-/// Replication factor, and one member a node.
-fn check_policy(
+/// Replication factor, or every node where there are fewer; and one member a node.
+async fn check_policy(
     cluster: &Cluster,
     disk: &DiskRecord,
     container: ContainerId,
@@ -145,14 +146,25 @@ fn check_policy(
     };
     let members: Vec<_> = placement.writable().collect();
     let factor = usize::from(disk.policy.replication_factor);
-    if members.len() != factor {
+    let is_short = members.len() < factor && members.len() < hosts(cluster, disk).await;
+    if is_short || members.len() > factor {
         return wrong(format!("{} members for {factor} copies", members.len()));
     }
     let nodes: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
-    if nodes.len() != factor {
+    if nodes.len() != members.len() {
         return wrong("two members on one node".into());
     }
     Ok(())
+}
+
+/// How many running nodes may hold copies of `disk`.
+async fn hosts(cluster: &Cluster, disk: &DiskRecord) -> usize {
+    let sites = Sites::of(cluster, &disk.name).await;
+    let hosts = cluster.nodes().into_iter().filter(|(index, _)| {
+        cluster.plan().roles(*index).contains(Roles::HBLOCK)
+            && sites.admit(&cluster.world().spec(*index).dc)
+    });
+    hosts.count()
 }
 
 /// Resting members take no new blobs, so they may lack some; writable ones may not.

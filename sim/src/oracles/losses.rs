@@ -1,5 +1,6 @@
-//! Stores that are gone with their disks. Nothing takes the place of a lost member by itself yet: it
-//! stays in placements and groups, and the others are judged without it.
+//! Stores that are gone with their disks. Below feature level 3, or without a spare node, a lost
+//! member stays in placements and groups, and the others are judged without it. That it is replaced
+//! otherwise is what the oracles `replication` and `voters` demand.
 //!
 //! Invariant: no more stores are excused than disks were lost.
 
@@ -22,7 +23,9 @@ impl Losses {
     #[must_use]
     pub fn of(cluster: &Cluster, lost_disks: usize) -> Self {
         let nodes = cluster.nodes();
-        let stores = nodes.iter().flat_map(|(_, node)| node.stores());
+        let stores = nodes
+            .iter()
+            .flat_map(|(index, node)| cluster.stores_of(*index, node));
         Self {
             lost_disks,
             present: stores.map(|store| store.id()).collect(),

@@ -26,6 +26,9 @@ pub async fn check(
     cluster: &Cluster,
     additions: &[Addition],
 ) -> Result<(), Failure> {
+    let mut additions = additions.to_vec();
+    additions.retain(|addition| !cluster.is_gone(addition.node));
+    let additions = &additions[..];
     if additions.is_empty() {
         return Ok(());
     }
@@ -34,7 +37,7 @@ pub async fn check(
     })
     .await?;
     let policy = Policy {
-        replication_factor: u8::try_from(cluster.indexes().len()).unwrap_or(3).min(3),
+        replication_factor: u8::try_from(cluster.nodes().len()).unwrap_or(3).min(3),
         ..Policy::default()
     };
     let new = NewDisk {

@@ -3,9 +3,11 @@
 
 pub mod answers;
 pub mod blobs;
+pub(crate) mod census;
 pub mod commits;
 pub mod copies;
 pub mod damage;
+pub(crate) mod drains;
 pub mod durability_audit;
 pub mod electorates;
 pub mod garbage;
@@ -22,8 +24,12 @@ pub mod openings;
 mod place;
 pub mod placement;
 pub mod replicas;
+pub(crate) mod replication;
+pub(crate) mod report;
+pub(crate) mod retirements;
 pub mod shards;
 pub(crate) mod sites;
+pub(crate) mod voters;
 
 /// The former name of [`durability_audit`].
 #[deprecated(note = "renamed to `durability_audit`")]

@@ -83,7 +83,7 @@ async fn led(world: &World, cluster: &Cluster) -> BTreeMap<GroupId, BTreeMap<Blo
 }
 
 /// Whether a majority confirms that the replica leads, and it has applied what was acknowledged.
-async fn leads(world: &World, replica: &dyn GroupReplica) -> bool {
+pub(super) async fn leads(world: &World, replica: &dyn GroupReplica) -> bool {
     // A replica that is stopped meanwhile never answers.
     let limit = std::pin::pin!(world.sleep(PAUSE));
     match futures_util::future::select(replica.linearize(), limit).await {

@@ -7,9 +7,7 @@
 //! choose from is taken from the world and from the nodes themselves, and not from what the root says of them.
 //!
 //! Does not ask for
-//! - the domains of containers whose members were replaced while faults struck. Whoever was up then took the place, or a
-//!   former member that was back, wherever it stands, and nothing moves copies afterwards: that is rebalancing, which
-//!   is not there yet;
+//! - the domains of containers whose members were replaced while faults struck; the oracle `replication` does;
 //! - containers that change more often while the node drains than that takes. The leader of a shard may hear of the drain
 //!   late and take the node back; whoever had come in its place then leaves, and is not named again at once;
 //! - room: stores are chosen by their capacity, and none is full here.

@@ -13,6 +13,7 @@ use hedgerow_pages::placement::replicas_wanted;
 use hedgerow_protocol::{GroupRecord, Roles, ShardTable};
 
 use super::losses::Losses;
+use super::{census, voters};
 use crate::scenario::{Cluster, Failure};
 use crate::world::{NodeIndex, World};
 
@@ -117,6 +118,20 @@ fn groups(cluster: &Cluster) -> BTreeSet<GroupId> {
         .collect()
 }
 
+fn members_wanted(cluster: &Cluster) -> usize {
+    let (mut places, mut can_heal) = (Vec::new(), false);
+    for (index, node) in cluster.nodes() {
+        can_heal |= node.groups().directory().view().state.can_heal();
+        if cluster.plan().roles(index).contains(Roles::PAGES) {
+            places.push(census::place(cluster, index));
+        }
+    }
+    match can_heal {
+        true => voters::fewest(&places, cluster.group_replicas()),
+        false => replicas_wanted(places.len(), cluster.group_replicas()),
+    }
+}
+
 /// None: all members stand at one index and are equal. Else: why they cannot be compared yet.
 async fn compare(
     cluster: &Cluster,
@@ -134,9 +149,7 @@ async fn compare(
     let Some(record) = record else {
         return Ok(Some("no table names it".into()));
     };
-    let hosts = cluster.nodes().into_iter();
-    let hosts = hosts.filter(|(index, _)| cluster.plan().roles(*index).contains(Roles::PAGES));
-    let wanted = replicas_wanted(hosts.count(), cluster.group_replicas());
+    let wanted = members_wanted(cluster);
     if record.members.len() < wanted {
         let count = record.members.len();
         return Ok(Some(format!("{count} members, {wanted} are wanted")));

@@ -38,6 +38,7 @@ pub(super) async fn may_be_lost(
     cluster: &Cluster,
     away: &BTreeSet<NodeIndex>,
 ) -> Option<String> {
+    let away = &(away | &cluster.gone().nodes);
     let nodes = cluster.nodes().into_iter();
     let present: Vec<(NodeIndex, Node)> =
         nodes.filter(|(index, _)| !away.contains(index)).collect();
@@ -73,8 +74,9 @@ pub(super) async fn may_be_lost(
         }
     }
     let (plan, sites) = (cluster.plan(), Sites::of(cluster, DISK).await);
-    let indexes = present.iter().map(|(index, _)| *index);
-    if let Some(why) = lacks_nodes(plan, &plan.policy, &sites, indexes) {
+    let indexes = || present.iter().map(|(index, _)| *index);
+    let lacks = |policy| lacks_nodes(plan, policy, &sites, indexes());
+    if let Some(why) = plan.first_policies().iter().find_map(lacks) {
         return Some(why);
     }
     for (_, node) in &present {

@@ -100,6 +100,14 @@ classes! {
     LargeIo = "large-io",
     /// Every other initiator speaks NBD.
     Nbd = "nbd",
+    /// A disk, node, rack or data centre is lost for good and repaired, and then another.
+    PermanentLoss = "permanent-loss",
+    /// An operator shortens `rebuild-after`, and may limit background work or have shards split early.
+    Settings = "settings",
+    /// An operator changes the disk's policy under load.
+    PolicyChanges = "policy-changes",
+    /// A node is rebooted under maintenance.
+    Maintenance = "maintenance",
 }
 
 impl Class {
@@ -138,6 +146,10 @@ impl Class {
                 | Self::RollingUpgrade
                 | Self::LargeIo
                 | Self::Nbd
+                | Self::PermanentLoss
+                | Self::Settings
+                | Self::PolicyChanges
+                | Self::Maintenance
         )
     }
 }

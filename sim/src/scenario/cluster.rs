@@ -19,6 +19,8 @@ use crate::oracles::openings::{self, Openings};
 use crate::world::{DiskIndex, NBD_PORT, NodeIndex, NodeSpec, Strike, World};
 
 use super::clients::{Agents, run_agents};
+use super::gone::Gone;
+use super::healing::Alarm;
 use super::initiators::{PORTAL_PORT, run_initiators};
 use super::other_disks::run_clients;
 use super::plan::Plan;
@@ -60,6 +62,8 @@ struct Inner {
     /// The clients that sit on the nodes, if any do.
     agents: Option<Arc<Agents>>,
     openings: Openings,
+    alarm: Alarm,
+    gone: Mutex<Gone>,
 }
 
 /// What was done to disks until now, and which were lost.
@@ -184,6 +188,8 @@ impl Cluster {
             logs: Logs::default(),
             agents,
             openings: Openings::default(),
+            alarm: Alarm::default(),
+            gone: Mutex::default(),
         }));
         let begin = plan.nodes.saturating_sub(cluster.0.manner.spares);
         let first = cluster.indexes().into_iter().take(usize::from(begin));
@@ -284,6 +290,18 @@ impl Cluster {
         self.damage().survival.misnamed().contains(&index)
     }
 
+    /// A permanent loss takes these disks.
+    pub(super) fn note_loss(&self, disks: Vec<(NodeIndex, DiskIndex)>) {
+        let mut damage = self.damage();
+        damage.survival.lose();
+        damage.lost.extend(disks);
+    }
+
+    /// Every copy that permanent losses took has been made again.
+    pub(super) fn note_repair(&self) {
+        self.damage().survival.repair();
+    }
+
     /// How many times a disk was lost with all that it held.
     pub(super) fn lost_disks(&self) -> usize {
         self.damage().lost.len()
@@ -294,8 +312,8 @@ impl Cluster {
         self.damage().lost.iter().any(|(node, _)| *node == index)
     }
 
-    /// Whether everything goes on without this node's stores as well: nothing takes the place of those that
-    /// other nodes have lost.
+    /// Whether everything goes on without this node's stores as well, even if nothing took the place of those
+    /// that other nodes have lost.
     pub(super) fn can_do_without(&self, index: NodeIndex) -> bool {
         let damage = self.damage();
         let lost = damage.lost.iter().map(|(node, _)| *node);
@@ -329,6 +347,27 @@ impl Cluster {
         let disk = self.plan().disks().find(holds);
         let disk = disk.expect("the pools of a node are those of the plan");
         self.plan().residence(index, disk)
+    }
+
+    /// What tasks in the background have found wrong.
+    pub(super) fn alarm(&self) -> &Alarm {
+        &self.0.alarm
+    }
+
+    /// What is lost for good, or removed.
+    pub(super) fn gone(&self) -> MutexGuard<'_, Gone> {
+        self.0.gone.lock().expect("no panic under this lock")
+    }
+
+    /// Runs `task` on the machine of the initiators, which never fails.
+    pub(super) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let machine = self.0.world.env(self.0.machine);
+        let machine = machine.expect("the machine of the initiators runs as long as the world");
+        machine.spawn(name, task);
     }
 
     /// What opened stores lacked.

@@ -311,6 +311,10 @@ impl Draw<'_> {
             | Class::Beyond
             | Class::LargeIo
             | Class::Nbd
+            | Class::PermanentLoss
+            | Class::Settings
+            | Class::PolicyChanges
+            | Class::Maintenance
             | Class::RollingUpgrade => {
                 assert!(!class.is_damage(), "only damage is drawn here");
             }

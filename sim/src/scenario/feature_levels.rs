@@ -16,10 +16,14 @@ use hedgerow_protocol::{
 use crate::world::World;
 
 use super::cluster::Cluster;
+use super::console::Console;
 use super::operations::identity_seed;
 use super::plan::Plan;
 use super::run::{ASK_TIMEOUT, LOOK_PAUSE, on_node};
 use super::upgrades::Release;
+
+/// What `rebuild-after` is set to after an upgrade.
+const REBUILD_AFTER_MS: u64 = 5_000;
 
 /// An operator who asks one node after the other.
 pub(super) struct LevelOperator<'a> {
@@ -71,6 +75,9 @@ impl LevelOperator<'_> {
         }
         self.until(|groups| async move { groups.finalise(FEATURE_LEVEL, ASK_TIMEOUT).await.ok() })
             .await;
+        // A node that was wiped below level 3 is not known to be replaced.
+        let console = Console::new(self.cluster);
+        console.set_rebuild_after(REBUILD_AFTER_MS).await;
     }
 
     /// In half of all cases protects a disk, tries to delete it, and lifts the protection. The

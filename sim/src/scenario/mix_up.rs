@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::world::{Crash, DiskIndex, FaultAction, NodeIndex, World};
 
 use super::cluster::Cluster;
+use super::convergence::converge;
 use super::failure::Failure;
-use super::run::{LOOK_PAUSE, converge, nanoseconds};
+use super::run::{LOOK_PAUSE, nanoseconds};
 
 /// A node has looked at its disks by then.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(60);

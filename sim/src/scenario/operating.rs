@@ -9,18 +9,19 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use hedgerow_env::{NodeId, event};
+use hedgerow_env::NodeId;
 use hedgerow_jepsen::check::Outcome;
-use hedgerow_node::Node;
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskRecord, NodeRecord, NodeState, Policy, RootAnswer, RootCommand,
     RootOutcome, RootQuery,
 };
 
-use crate::world::{NodeIndex, World};
+use crate::world::{Crash, FaultAction, NodeIndex, World};
 
+use super::changes::PolicyEdit;
 use super::clients::{Agents, DISK, fresh_process};
 use super::cluster::Cluster;
+use super::console::Console;
 use super::failure::Failure;
 use super::feature_levels::LevelOperator;
 use super::operations::identity_seed;
@@ -46,11 +47,9 @@ struct Inner {
     at_work: AtomicUsize,
     /// What each is doing, for the failure's text.
     doing: Mutex<BTreeMap<Subject, String>>,
-    /// What was asked and heard last, for the failure's text.
-    last: Mutex<String>,
+    console: Console,
     /// What an operator found that he had not asked for.
     wrong: Mutex<Option<String>>,
-    turn: AtomicUsize,
 }
 
 impl Operators {
@@ -76,15 +75,12 @@ impl Operators {
             began_ns: world.now_ns(),
             at_work: AtomicUsize::new(subjects.len()),
             doing: Mutex::default(),
-            last: Mutex::default(),
+            console: Console::new(cluster),
             wrong: Mutex::default(),
-            turn: AtomicUsize::new(0),
         }));
-        let machine = world.env(cluster.machine());
-        let machine = machine.expect("the machine of the initiators runs as long as the world");
         for (subject, actions) in subjects {
             let (this, restarting) = (operators.clone(), Arc::clone(&restarting));
-            machine.spawn("operator", async move {
+            cluster.spawn("operator", async move {
                 for action in actions {
                     this.perform(subject, &action).await;
                 }
@@ -109,7 +105,7 @@ impl Operators {
         while self.0.at_work.load(Ordering::Relaxed) > 0 {
             if world.now_ns() >= give_up {
                 let doing = self.0.doing.lock().expect("no panic under this lock");
-                let last = self.0.last.lock().expect("no panic under this lock");
+                let last = self.0.console.last();
                 let text = format!("not done {SERVE_TIMEOUT:?} after service: {doing:?}; {last}");
                 return Err(Failure::liveness(ORACLE, text));
             }
@@ -145,6 +141,11 @@ impl Operators {
                 release,
                 in_order,
             } => upgrades::restart(world, &self.0.cluster, (*node, *release), *in_order).await,
+            OperatorOp::Configure(edit) => self.0.console.configure(|all| edit.apply(all)).await,
+            OperatorOp::SetPolicy(edit) => self.set_policy(edit).await,
+            OperatorOp::Maintenance { node, until_ns } => {
+                self.maintain(*node, began_ns + until_ns).await
+            }
             OperatorOp::Drain { node, until_ns } => {
                 let until_ns = began_ns + until_ns;
                 if let Some((id, name)) = self.name_of(*node, until_ns).await {
@@ -201,7 +202,7 @@ impl Operators {
     async fn nodes(&self) -> Option<Vec<NodeRecord>> {
         let give_up = self.0.world.now_ns() + nanoseconds(SERVE_TIMEOUT);
         while self.0.world.now_ns() < give_up {
-            if let Some(node) = self.any_node() {
+            if let Some(node) = self.0.console.any_node() {
                 let groups = node.groups().clone();
                 let asking = async move {
                     let asked = groups.root_query(RootQuery::Topology, ASK_TIMEOUT).await;
@@ -256,32 +257,55 @@ impl Operators {
         let record = nodes.into_iter().find(|one| one.node == id);
         if let Some(record) = record.filter(|one| one.state != NodeState::Draining) {
             let text = format!("drained, and does not drain any more: {record:?}");
-            let mut wrong = self.0.wrong.lock().expect("no panic under this lock");
-            wrong.get_or_insert(text);
+            self.complain(text);
         }
     }
 
-    /// Some node that runs, another each time.
-    fn any_node(&self) -> Option<Node> {
-        let nodes = self.0.cluster.nodes();
-        let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
-        let (_, node) = nodes.get(turn % nodes.len().max(1))?;
-        Some(node.clone())
+    /// Notes that something came out otherwise than asked.
+    fn complain(&self, text: String) {
+        let mut wrong = self.0.wrong.lock().expect("no panic under this lock");
+        wrong.get_or_insert(text);
     }
 
-    /// What some node answers, if it does.
-    async fn request(&self, request: AdminRequest) -> Option<AdminReply> {
-        let node = self.any_node()?;
-        let (asked, what) = (node.clone(), format!("{request:?}"));
-        let reply = async move { asked.admin(request).await };
-        let reply = on_node(&self.0.world, &node, reply).await;
-        let heard = format!("{what}: {reply:?}");
-        if let Some(env) = self.0.world.env(self.0.cluster.machine()) {
-            event!(env, Debug, "operator", "{heard}");
+    /// Reboots a node under maintenance, during which it must not be marked failed.
+    async fn maintain(&self, index: NodeIndex, until_ns: u64) {
+        let Inner { world, console, .. } = &*self.0;
+        let Some((id, _)) = self.name_of(index, until_ns).await else {
+            return;
+        };
+        while world.now_ns() < until_ns {
+            let reply = console.set_maintenance(id, true).await;
+            if matches!(reply, Some(AdminReply::Node(report)) if !report.status.failed) {
+                if world.now_ns() < until_ns {
+                    world.apply(&FaultAction::Crash(index, Crash::KILL));
+                    world.sleep_until_ns(until_ns).await;
+                    world.apply(&FaultAction::Restart(index));
+                }
+                let report = console.report(id).await;
+                let status = report
+                    .filter(|one| one.record.is_some())
+                    .map(|one| one.status);
+                if let Some(status) = status.filter(|one| one.failed && one.replaced_by.is_none()) {
+                    self.complain(format!("failed during its maintenance: {status:?}"));
+                }
+                break;
+            }
+            world.sleep(LOOK_PAUSE).await;
         }
-        let mut last = self.0.last.lock().expect("no panic under this lock");
-        last.clone_from(&heard);
-        reply
+        // Refused: the root has no such node.
+        while !matches!(
+            console.set_maintenance(id, false).await,
+            Some(AdminReply::Node(_) | AdminReply::Refused(_))
+        ) {
+            world.sleep(LOOK_PAUSE).await;
+        }
+    }
+
+    async fn set_policy(&self, edit: &PolicyEdit) {
+        let refusal = self.0.console.set_policy(DISK, &edit.change()).await;
+        if let Some(refusal) = refusal.filter(|_| !edit.may_be_refused()) {
+            self.complain(format!("{edit:?} is refused: {refusal}"));
+        }
     }
 
     async fn set_draining(&self, node: &str, draining: bool) -> bool {
@@ -291,7 +315,9 @@ impl Operators {
 
     async fn ask_to_drain(&self, node: &str, draining: bool) -> Option<AdminReply> {
         let node = node.to_owned();
-        self.request(AdminRequest::SetDraining { node, draining })
+        self.0
+            .console
+            .request(AdminRequest::SetDraining { node, draining })
             .await
     }
 
@@ -305,7 +331,8 @@ impl Operators {
                     return false;
                 };
                 let present = self.0.cluster.node(index);
-                let is_replaced = present.is_some_and(|node| node.id() != id);
+                let is_replaced =
+                    present.is_some_and(|node| node.id() != id) || self.0.cluster.is_gone(index);
                 match nodes.iter().find(|node| node.node == id) {
                     Some(record) => is_replaced && record.state == NodeState::Down,
                     None => true,
@@ -326,7 +353,7 @@ impl Operators {
             description: String::new(),
         };
         loop {
-            if let Some(node) = self.any_node()
+            if let Some(node) = self.0.console.any_node()
                 && let Some(RootOutcome::Disk(_)) = ask(&self.0.world, &node, command.clone()).await
             {
                 break;
@@ -349,6 +376,8 @@ impl Operators {
         };
         loop {
             match self
+                .0
+                .console
                 .request(AdminRequest::ShowDisk { name: name.clone() })
                 .await
             {
@@ -382,7 +411,7 @@ impl Operators {
                 generation: record.generation,
                 size_bytes: wanted,
             };
-            match self.request(request).await {
+            match self.0.console.request(request).await {
                 Some(AdminReply::Disk(_) | AdminReply::Done) => break,
                 // Held, or not as it was seen any more: looked at again, as an operator would. What
                 // was begun is the same then, and goes on.
@@ -416,13 +445,12 @@ impl Operators {
             }
         });
         if let Err(text) = self.levels().try_protection(&record).await {
-            let mut wrong = self.0.wrong.lock().expect("no panic under this lock");
-            wrong.get_or_insert(text);
+            self.complain(text);
             return;
         }
         let request = AdminRequest::DeleteDiskById { disk: record.disk };
         loop {
-            match self.request(request.clone()).await {
+            match self.0.console.request(request.clone()).await {
                 Some(AdminReply::Disk(_) | AdminReply::Done) => break,
                 _ => self.0.world.sleep(LOOK_PAUSE).await,
             }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::world::NodeIndex;
 
+use super::changes::{PolicyEdit, SettingsEdit};
 use super::classes::Class;
 use super::upgrades::Release;
 
@@ -87,6 +88,17 @@ pub enum OperatorOp {
         /// Whether its process is asked to end, or killed.
         in_order: bool,
     },
+    /// Changes the cluster's settings.
+    Configure(SettingsEdit),
+    /// Changes the policy of the plan's own disk.
+    SetPolicy(PolicyEdit),
+    /// Puts a node under maintenance and kills it; later starts it and ends the maintenance.
+    Maintenance {
+        /// Which.
+        node: NodeIndex,
+        /// It is started at this time.
+        until_ns: u64,
+    },
 }
 
 /// Actions of one subject are done one after the other; those of several at the same time.
@@ -98,6 +110,12 @@ pub enum Subject {
     Node(NodeIndex),
     /// The process of a node: it is restarted also while the node drains.
     Process(NodeIndex),
+    /// The cluster's settings.
+    Settings,
+    /// The first disk's policy: it changes also while the disk is resized.
+    Policy,
+    /// The maintenance of a node, which may drain meanwhile.
+    Maintenance(NodeIndex),
 }
 
 impl OperatorAction {
@@ -110,6 +128,9 @@ impl OperatorAction {
             | OperatorOp::Delete { disk } => Subject::Disk(disk),
             OperatorOp::Drain { node, .. } => Subject::Node(node),
             OperatorOp::Restart { node, .. } => Subject::Process(node),
+            OperatorOp::Configure(_) => Subject::Settings,
+            OperatorOp::SetPolicy(_) => Subject::Policy,
+            OperatorOp::Maintenance { node, .. } => Subject::Maintenance(node),
         }
     }
 
@@ -117,8 +138,13 @@ impl OperatorAction {
     pub fn node_mut(&mut self) -> Option<&mut NodeIndex> {
         match &mut self.deed {
             OperatorOp::Create { client, .. } => Some(client),
-            OperatorOp::Drain { node, .. } | OperatorOp::Restart { node, .. } => Some(node),
-            OperatorOp::Resize { .. } | OperatorOp::Delete { .. } => None,
+            OperatorOp::Drain { node, .. }
+            | OperatorOp::Restart { node, .. }
+            | OperatorOp::Maintenance { node, .. } => Some(node),
+            OperatorOp::Resize { .. }
+            | OperatorOp::Delete { .. }
+            | OperatorOp::Configure(_)
+            | OperatorOp::SetPolicy(_) => None,
         }
     }
 

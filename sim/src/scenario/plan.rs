@@ -15,6 +15,7 @@ use super::additions::{self, Addition};
 use super::classes::Class;
 use super::large_io;
 use super::last_disk::{self, LastDisk};
+use super::losses::{self, Loss};
 use super::mix_up::MixUp;
 use super::nbd_clients;
 use super::operators::{self, OperatorAction};
@@ -25,10 +26,10 @@ use super::specialists::{self, Specialist};
 use super::splits::{self, Split};
 use super::upgrades::{self, Release};
 use super::{
-    ballot_scenarios, beyond, catch_up_scenarios, client_links, crash_loops, damage_scenarios,
-    deep_damage, disk_nemesis, group_scenarios, late_scenarios, lease_scenarios, lulls, nemesis,
-    phase_aims, phase_nemesis, place_nemesis, power_scenarios, scattered_rot, scenarios,
-    several_disks, survival,
+    ballot_scenarios, beyond, catch_up_scenarios, changes, client_links, crash_loops,
+    damage_scenarios, deep_damage, disk_nemesis, group_scenarios, late_scenarios, lease_scenarios,
+    lulls, nemesis, phase_aims, phase_nemesis, place_nemesis, power_scenarios, scattered_rot,
+    scenarios, several_disks, survival,
 };
 
 /// Of so many seeds that might tell a scenario one has the mix all the same.
@@ -196,6 +197,9 @@ pub struct Plan {
     /// Whether nodes serve NBD, and the initiators with even numbers speak it.
     #[serde(default)]
     pub nbd: bool,
+    /// What is lost for good, each once the cluster has healed from the one before.
+    #[serde(default)]
+    pub losses: Vec<Loss>,
 }
 
 fn one() -> u16 {
@@ -249,6 +253,7 @@ impl Plan {
             last_disk: None,
             large_io: false,
             nbd: false,
+            losses: Vec::new(),
         }
     }
 
@@ -284,7 +289,9 @@ impl Plan {
     #[must_use]
     pub fn fewest_copies(&self) -> u8 {
         let created = self.operators.iter().filter_map(OperatorAction::creates);
-        let copies = created.map(|(_, policy)| policy.replication_factor);
+        let first = self.first_policies();
+        let policies = created.map(|(_, policy)| policy).chain(&first);
+        let copies = policies.map(|policy| policy.replication_factor);
         copies.fold(self.policy.replication_factor, u8::min)
     }
 
@@ -405,22 +412,39 @@ impl Plan {
             faults: struck.faults,
             abandonment: draw_abandonment(&mut stream(seed, 11), nodes),
             // An image is of one node's store: it must not be running elsewhere. And no second node may
-            // be lost for good, since nothing replaces the first one.
+            // be lost for good, since below feature level 3 nothing replaces the first one.
             restoration: draw_restoration(&mut stream(seed, 10), ground, replication_factor)
                 .filter(|_| !struck.moves_or_loses_disks),
             splits: splits::draw(&mut stream(seed, 20), ground.safety),
             ..Self::plain()
         };
-        let scenario = struck.scenario.map(|scenario| scenario.tell(&mut plan));
-        plan.hot_blocks = plan.hot_blocks.min(plan.room());
-        scattered_rot::draw(&mut stream(seed, 123), &mut plan, wanted);
-        if scenario.is_none() {
-            plan.change_too(struck.operators, struck.splits, wanted);
-        }
-        several_disks::draw(&mut stream(seed, 83), &mut plan, wanted);
-        residences::draw(&mut stream(seed, 131), &mut plan);
-        plan.last_disk = Some(last_disk::draw(&mut stream(seed, 132), &plan));
+        plan.complete(struck.scenario, (struck.operators, struck.splits), wanted);
         plan
+    }
+
+    /// Draws what depends on the cluster and its faults.
+    fn complete(
+        &mut self,
+        scenario: Option<scenarios::Scenario>,
+        (operators, splits): (Vec<OperatorAction>, Vec<Split>),
+        wanted: &[Class],
+    ) {
+        let seed = self.seed;
+        let is_mixed = scenario.map(|scenario| scenario.tell(self)).is_none();
+        self.hot_blocks = self.hot_blocks.min(self.room());
+        scattered_rot::draw(&mut stream(seed, 123), self, wanted);
+        if is_mixed {
+            self.change_too(operators, splits, wanted);
+        }
+        several_disks::draw(&mut stream(seed, 83), self, wanted);
+        residences::draw(&mut stream(seed, 131), self);
+        self.last_disk = Some(last_disk::draw(&mut stream(seed, 132), self));
+        if is_mixed {
+            losses::draw(&mut stream(seed, 161), self, wanted);
+            changes::draw_settings(&mut stream(seed, 162), self, wanted);
+            changes::draw_policies(&mut stream(seed, 163), self, wanted);
+            changes::draw_maintenance(&mut stream(seed, 164), self, wanted);
+        }
     }
 
     /// In a seed that tells no scenario operators, splits and additions change the cluster, too.

@@ -3,8 +3,7 @@
 //!
 //! A store that has written nothing since is its image, and nobody could tell.
 //!
-//! It comes last, when everything has been judged: the store is lost by it, and nothing replaces a
-//! lost member by itself yet.
+//! It comes last, when everything has been judged: the store is lost by it.
 
 use std::time::Duration;
 

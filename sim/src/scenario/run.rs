@@ -1,6 +1,6 @@
 //! Running a plan: form, break, heal, converge, judge.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -8,8 +8,7 @@ use std::time::Duration;
 use hedgerow_disk::journal::SILENCE_TIMEOUT;
 use hedgerow_env::{BlobName, HaltReason};
 use hedgerow_jepsen::check::BlockHistory;
-use hedgerow_net::GroupClient;
-use hedgerow_protocol::{RootCommand, RootOutcome, ShardReply, ShardRequest, ShardStatistics};
+use hedgerow_protocol::{RootCommand, RootOutcome};
 
 use crate::oracles;
 use crate::oracles::copies::PATIENCE;
@@ -20,11 +19,13 @@ use crate::world::{
 
 use super::abandonment;
 use super::additions;
-use super::attendance::{Attendance, disks_without_store};
+use super::attendance::Attendance;
 use super::availability;
 use super::clients::{Agents, DISK};
 use super::cluster::Cluster;
+use super::convergence::converge;
 use super::failure::{Failure, FailureKind};
+use super::healing;
 use super::images::{Image, Images};
 use super::last_reads::{final_reads, read_what_is_left};
 use super::mix_up;
@@ -33,6 +34,7 @@ use super::operations::{ClientOperation, Operations};
 use super::other_disks;
 use super::outage::{Outage, names};
 use super::plan::{Move, Plan};
+use super::repairs::Repairs;
 use super::restoration;
 use super::scattered_rot::ScatteredRot;
 use super::script::{SERVICE_SUCCESSES, Script};
@@ -45,8 +47,6 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 /// After the last fault is healed the cluster serves again within this time: an election, the wait
 /// for a lease, back-offs, and the recovery of stores.
 pub(super) const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
-/// ... and every copy is where it belongs within this time.
-const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The whole run, as a backstop against a scenario that never ends.
 const RUN_TIMEOUT: Duration = Duration::from_secs(1_200);
 /// Pause between two looks at the cluster.
@@ -320,6 +320,8 @@ async fn phases(
     form(world, plan, cluster).await?;
     agents.begin_safety();
     let operators = Operators::start(world, plan, cluster, agents);
+    let repairs = Repairs::start(cluster, agents);
+    healing::watch(cluster);
     journal.begins(world, FAULTS);
     let rarely = plan
         .tunables
@@ -337,11 +339,14 @@ async fn phases(
     journal.begins(world, "healed");
     serve(world, cluster, agents, journal, service, None).await?;
     operators.finish().await?;
-    cluster.openings().look(world, cluster).await?;
-    agents.run(false);
-    no_invariant_broke(world, cluster).await?;
-    converge(world, cluster).await?;
-    oracles::shards::check(world, cluster).await?;
+    come_to_rest(world, cluster, agents, &repairs).await?;
+    while let Some(loss) = repairs.next() {
+        journal.begins(world, "permanent loss");
+        agents.run(true);
+        repairs.strike_healed(loss).await;
+        serve(world, cluster, agents, journal, service, None).await?;
+        come_to_rest(world, cluster, agents, &repairs).await?;
+    }
     if let Some(one) = &plan.mix_up {
         journal.begins(world, "disks mixed up");
         mix_up::mix_up(world, cluster, one).await?;
@@ -360,6 +365,25 @@ async fn phases(
     restoration::restore(world, cluster, &image).await?;
     final_reads(world, cluster, agents).await?;
     oracles::linearizability::check(&agents.history())
+}
+
+/// Stops the clients once the operator's repair is done, and waits until the cluster has healed.
+async fn come_to_rest(
+    world: &World,
+    cluster: &Cluster,
+    agents: &Agents,
+    repairs: &Repairs,
+) -> Result<(), Failure> {
+    repairs.finish().await?;
+    cluster.openings().look(world, cluster).await?;
+    agents.run(false);
+    no_invariant_broke(world, cluster).await?;
+    converge(world, cluster).await?;
+    oracles::shards::check(world, cluster).await?;
+    if healing::await_rest(world, cluster).await? {
+        cluster.note_repair();
+    }
+    Ok(())
 }
 
 /// Whether everything is where it should be, and whole, and every answer was right.
@@ -523,7 +547,9 @@ async fn strike(
             image = Some(Image::of(world, cluster, due.node));
         }
         while let Some(due) = moves.next_if(|due| began + due.at_ns <= world.now_ns()) {
-            agents.designate(due);
+            if !cluster.is_gone(due.to) {
+                agents.designate(due);
+            }
         }
     }
     Ok(image)
@@ -582,7 +608,7 @@ async fn serve(
     let before = agents.succeeded();
     let [changed, read] = agents.changed_and_read();
     let begun = agents.begun();
-    let present = |index: &NodeIndex| !away.contains(index);
+    let present = |index: &NodeIndex| !away.contains(index) && !cluster.is_gone(*index);
     let holder = cluster.indexes().into_iter().find(present);
     agents.designate(&Move::of_released(0, holder.unwrap_or(NodeIndex(0))));
     if wanted > 0 {
@@ -633,119 +659,16 @@ async fn serve(
     })
 }
 
-/// Waits until no copy is missing but on disks that are lost.
-pub(crate) async fn converge(world: &World, cluster: &Cluster) -> Result<(), Failure> {
-    let give_up = world.now_ns() + nanoseconds(CONVERGE_TIMEOUT);
-    let mut last = String::from("nothing was heard");
-    let mut attendance = Attendance::default();
-    let mut halts = BTreeMap::new();
-    while world.now_ns() < give_up {
-        world.sleep(LOOK_PAUSE * 2).await;
-        for index in cluster.indexes() {
-            halts.extend(world.halted(index).map(|reason| (index, reason)));
-            cluster.start_again(index);
-        }
-        attendance.look(world, cluster, false);
-        let nodes = cluster.nodes();
-        if nodes.len() < cluster.indexes().len() {
-            last = who_is_down(cluster, &halts);
-            continue;
-        }
-        let lacks_a_store = |node| !disks_without_store(cluster, node).is_empty();
-        if let Some((index, _)) = nodes.iter().find(|(_, node)| lacks_a_store(node)) {
-            last = format!("node {index} runs without one of its stores");
-            continue;
-        }
-        let Some((_, node)) = nodes.into_iter().next() else {
-            continue;
-        };
-        let groups = node.groups().clone();
-        match on_node(world, &node, async move { statistics(&groups).await })
-            .await
-            .flatten()
-        {
-            Some(statistics) if statistics.incomplete == 0 => match outsider(cluster) {
-                None => return Ok(()),
-                Some((index, other)) => last = format!("node {index} is not known to node {other}"),
-            },
-            Some(statistics) => {
-                last = format!("{statistics:?}");
-                if cluster.lost_disks() > 0
-                    && outsider(cluster).is_none()
-                    && lacks_only_what_is_lost(world, cluster).await
-                {
-                    return Ok(());
-                }
-            }
-            None => "some shard does not answer".clone_into(&mut last),
-        }
-    }
-    Err(Failure::liveness(
-        "convergence",
-        format!("after {CONVERGE_TIMEOUT:?}: {last}"),
-    ))
-}
-
-/// The nodes that do not run, and why each stopped itself last, if it did.
-fn who_is_down(cluster: &Cluster, halts: &BTreeMap<NodeIndex, HaltReason>) -> String {
-    let indexes = cluster.indexes().into_iter();
-    let down = indexes.filter(|index| cluster.node(*index).is_none());
-    let told = down.map(|index| match halts.get(&index) {
-        Some(reason) => format!("node {index} is down, and halted last: {reason}"),
-        None => format!("node {index} is down"),
-    });
-    told.collect::<Vec<_>>().join("; ")
-}
-
-/// A node that runs and another that does not know of it.
-fn outsider(cluster: &Cluster) -> Option<(NodeIndex, NodeIndex)> {
-    let nodes = cluster.nodes();
-    let known_to = |other: &hedgerow_node::Node, node: &hedgerow_node::Node| {
-        let topology = other.groups().directory().topology();
-        topology.nodes.iter().any(|record| record.node == node.id())
-    };
-    nodes.iter().find_map(|(index, node)| {
-        let ignorant = nodes.iter().find(|(_, other)| !known_to(other, node));
-        ignorant.map(|(other, _)| (*index, *other))
-    })
-}
-
-async fn lacks_only_what_is_lost(world: &World, cluster: &Cluster) -> bool {
-    let Ok(disks) = operating::disks(world, cluster).await else {
-        return false;
-    };
-    let lacking = oracles::copies::lacking_elsewhere(cluster, &disks, cluster.lost_disks());
-    lacking.await.is_ok()
-}
-
-async fn statistics(groups: &GroupClient) -> Option<ShardStatistics> {
-    let mut sum = ShardStatistics::default();
-    for group in groups.directory().shards() {
-        match groups
-            .shard(group, ShardRequest::Statistics, ASK_TIMEOUT)
-            .await
-        {
-            Ok(ShardReply::Statistics(one)) => {
-                sum.containers += one.containers;
-                sum.blobs += one.blobs;
-                sum.incomplete += one.incomplete;
-                sum.under_replicated_bytes += one.under_replicated_bytes;
-            }
-            _ => return None,
-        }
-    }
-    Some(sum)
-}
-
 /// No node may have stopped itself but over a disk, and that only where its disk failed it, or holds
 /// something else than it was given.
-async fn no_invariant_broke(world: &World, cluster: &Cluster) -> Result<(), Failure> {
+pub(super) async fn no_invariant_broke(world: &World, cluster: &Cluster) -> Result<(), Failure> {
     // Clocks run up to a tenth too fast.
     let hangs = SILENCE_TIMEOUT * 9 / 10;
     for index in cluster.indexes() {
         // A node goes on without any other.
         let first_disk = index.disk(DiskIndex(0));
         if let Some(reason) = world.halted(index)
+            && !(matches!(reason, HaltReason::Removed(_)) && cluster.may_be_removed(index))
             && !is_excused(
                 &reason,
                 world.disk_failed(first_disk) || world.disk_hung(first_disk) >= hangs,
@@ -764,7 +687,8 @@ async fn no_invariant_broke(world: &World, cluster: &Cluster) -> Result<(), Fail
     oracles::invariants::check(&errors, cluster)?;
     oracles::damage::check(&errors, cluster)?;
     oracles::replicas::check_losses(&errors, cluster)?;
-    oracles::leases::check(&errors)
+    oracles::leases::check(&errors)?;
+    cluster.alarm().check()
 }
 
 /// Whether a node may halt for `reason`, given whether a call of its first disk failed in that incarnation, and

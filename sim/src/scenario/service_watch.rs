@@ -171,6 +171,7 @@ fn is_bad(world: &World, one: NodeIndex, other: NodeIndex) -> bool {
 fn away(world: &World, cluster: &Cluster, holder: Option<NodeIndex>) -> BTreeSet<NodeIndex> {
     let is_sound = |index: &NodeIndex| {
         incarnation(world, cluster, *index).is_some()
+            && !cluster.is_gone(*index)
             && world.disk_faults(*index) == DiskFaults::default()
     };
     let (sound, away): (Vec<_>, Vec<_>) = cluster.indexes().into_iter().partition(is_sound);

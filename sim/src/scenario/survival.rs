@@ -17,6 +17,10 @@
 //!
 //! What strikes blobs alone costs copies, and no vote, entry or name: such a node is damaged and not *deeply* so.
 //!
+//! A [permanent loss](super::losses) counts as one damaged node however many it takes, since its
+//! victims are picked by what placement must bear. Unlike damage, it stops counting once the
+//! oracles have seen it repaired.
+//!
 //! Invariants: pure; what is struck later never makes the faults so far survivable.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +65,8 @@ pub struct Survival {
     /// Of one of the two copies of whose superblock a bit has rotten.
     half_named: BTreeSet<NodeIndex>,
     misnamed: BTreeSet<NodeIndex>,
+    /// Permanent losses that are not repaired yet.
+    losses: usize,
 }
 
 impl Survival {
@@ -78,6 +84,7 @@ impl Survival {
             misread: BTreeSet::new(),
             half_named: BTreeSet::new(),
             misnamed: BTreeSet::new(),
+            losses: 0,
         }
     }
 
@@ -206,17 +213,33 @@ impl Survival {
         }
     }
 
+    /// Takes in a permanent loss.
+    pub fn lose(&mut self) {
+        self.losses += 1;
+    }
+
+    /// Takes in that every copy that permanent losses took has been made again.
+    pub fn repair(&mut self) {
+        self.losses = 0;
+    }
+
+    /// Whether everything must still hold after one more permanent loss.
+    #[must_use]
+    pub fn bears_a_loss(&self) -> bool {
+        self.disks.len() + self.losses < self.budget
+    }
+
     /// Whether everything must hold.
     #[must_use]
     pub fn is_survivable(&self) -> bool {
-        self.disks.len() <= self.budget
+        self.disks.len() + self.losses <= self.budget
     }
 
     /// Whether every group must go on, whatever has become of the blobs.
     #[must_use]
     pub fn spares_groups(&self) -> bool {
         let deeply = self.disks.values().filter(|deeply| **deeply);
-        deeply.count() <= self.minority
+        deeply.count() + self.losses <= self.minority
     }
 
     /// Whether the system may end a run like that. It may stop, and copies may be lost, once the
@@ -350,6 +373,21 @@ mod tests {
             check(factor, &[rot(A), rot(A)], survivable);
         }
         check(3, &[rot(A), FaultAction::WipeDisk(B)], false);
+    }
+
+    #[test]
+    fn a_second_loss_is_survivable_only_after_the_repair_of_the_first() {
+        let mut plan = Plan::plain();
+        (plan.nodes, plan.policy.replication_factor) = (5, 3);
+        let mut survival = Survival::new(&plan);
+        survival.lose();
+        assert!(survival.is_survivable() && !survival.bears_a_loss());
+        let mut unrepaired = survival.clone();
+        unrepaired.lose();
+        assert!(!unrepaired.is_survivable());
+        survival.repair();
+        survival.lose();
+        assert!(survival.is_survivable());
     }
 
     #[test]

@@ -61,7 +61,9 @@ impl Release {
 
 /// Has the nodes of a plan begin as the earlier release, and upgraded one after the other.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    if !Class::RollingUpgrade.is_due(random, ONE_UPGRADES_OF, wanted) {
+    let needs_newest = [Class::Settings, Class::PolicyChanges, Class::Maintenance];
+    let is_unwanted = needs_newest.iter().any(|class| wanted.contains(class));
+    if !Class::RollingUpgrade.is_due(random, ONE_UPGRADES_OF, wanted) || is_unwanted {
         return;
     }
     plan.release = Release::Earlier;

@@ -180,6 +180,8 @@ pub enum Feature {
     LargeIo,
     /// Every initiator speaks iSCSI.
     Nbd,
+    /// So many permanent losses at most.
+    Losses(usize),
 }
 
 impl Edit {
@@ -280,6 +282,7 @@ impl Feature {
         match self {
             Self::Abandonment => plan.abandonment = None,
             Self::Restoration => plan.restoration = None,
+            Self::Losses(count) => plan.losses.truncate(count),
             Self::Outage => plan.outage = None,
             Self::MixUp => plan.mix_up = None,
             Self::LargeIo => plan.large_io = false,

@@ -296,6 +296,8 @@ fn shapes() -> Vec<Vec<Edit>> {
         vec![Edit::NobodyGoesOn],
         vec![Edit::Plain(Feature::Abandonment)],
         vec![Edit::Plain(Feature::Restoration)],
+        vec![Edit::Plain(Feature::Losses(0))],
+        vec![Edit::Plain(Feature::Losses(1))],
         vec![Edit::Plain(Feature::Outage)],
         vec![Edit::Plain(Feature::MixUp)],
         vec![Edit::Plain(Feature::LastDisk)],

@@ -56,6 +56,7 @@ impl Size {
                 + episodes(&plan.faults).len()
                 + script.strikes.len()
                 + later.into_iter().filter(|is_there| *is_there).count()
+                + plan.losses.len()
                 + stale
                 + operators,
             operations: operations.map(|(list, others)| list.len() + others + unlisted),

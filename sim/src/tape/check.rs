@@ -7,7 +7,7 @@ use hedgerow_env::Phase;
 
 use crate::scenario::{
     ClientId, ClientOperation, HALVES_MAX, JOURNAL_SEGMENT_PAGES, OTHER_DISKS_MAX, OperatorOp,
-    Plan, Script,
+    Plan, Repair, Script,
 };
 use crate::world::{FaultAction, NodeIndex, Strike};
 
@@ -48,6 +48,8 @@ const NUMBERS_MAX: u64 = 1 << 40;
 const WRITES_MAX: u32 = 1_024;
 /// Most splits of shards: each costs the nodes a group more.
 const SPLITS_MAX: u32 = 64;
+/// Most permanent losses: each takes up to a minute of the run.
+const LOSSES_MAX: u32 = 8;
 /// Faults strike for so long at most: the run as a whole has 1,200 s.
 const SAFETY_S_MAX: u64 = 600;
 /// Nothing is scheduled later than the whole run may last.
@@ -70,6 +72,7 @@ pub(crate) fn check(script: &Script) -> Result<(), TapeError> {
     }
     check_operators(script)?;
     check_additions(script)?;
+    check_losses(&script.plan)?;
     check_what_comes_last(&script.plan)?;
     let splits = u64::try_from(script.plan.splits.len()).unwrap_or(u64::MAX);
     within("plan.splits", splits, 0, SPLITS_MAX)?;
@@ -219,7 +222,14 @@ fn check_operators(script: &Script) -> Result<(), TapeError> {
             }
             OperatorOp::Resize { disk, halves } => (*disk, *halves),
             OperatorOp::Delete { disk } => (*disk, 1),
-            OperatorOp::Restart { .. } => continue,
+            OperatorOp::Restart { .. } | OperatorOp::Configure(_) | OperatorOp::SetPolicy(_) => {
+                continue;
+            }
+            OperatorOp::Maintenance { until_ns, .. } => {
+                let place = place("deed.maintenance.until_ns");
+                within(&place, *until_ns, 0, TIME_NS_MAX)?;
+                continue;
+            }
             OperatorOp::Drain { until_ns, .. } => {
                 within(&place("deed.drain.until_ns"), *until_ns, 0, TIME_NS_MAX)?;
                 continue;
@@ -227,6 +237,19 @@ fn check_operators(script: &Script) -> Result<(), TapeError> {
         };
         within(&place("deed.disk"), disk, 1, OTHER_DISKS_MAX)?;
         within(&place("deed.halves"), halves, 1, HALVES_MAX)?;
+    }
+    Ok(())
+}
+
+fn check_losses(plan: &Plan) -> Result<(), TapeError> {
+    let count = u64::try_from(plan.losses.len()).unwrap_or(u64::MAX);
+    within("plan.losses", count, 0, LOSSES_MAX)?;
+    for (at, loss) in plan.losses.iter().enumerate() {
+        let place = |field: &str| format!("plan.losses[{at}].{field}");
+        within(&place("after_ns"), loss.after_ns, 0, TIME_NS_MAX)?;
+        if let Repair::Replace { after_ns } = loss.repair {
+            within(&place("repair.replace.after_ns"), after_ns, 0, TIME_NS_MAX)?;
+        }
     }
     Ok(())
 }

@@ -47,6 +47,8 @@ pub fn describe(tape: &Tape) -> String {
         let what = "is added: a blank node starts and joins".to_owned();
         events.push((addition.at_ns, addition.node.to_string(), what));
     }
+    let first = plan.losses.first();
+    events.extend(first.map(|loss| (loss.after_ns, String::new(), loss.text())));
     events.extend(plan.operators.iter().map(operator_words));
     for operation in tape.script.operations.iter().flatten() {
         let seen = tape.failure.as_ref().is_some_and(|failure| {
@@ -87,6 +89,12 @@ pub fn describe(tape: &Tape) -> String {
 
 /// What comes when clients were served.
 fn describe_end(plan: &Plan, text: &mut String) {
+    for loss in plan.losses.iter().skip(1) {
+        push(
+            text,
+            &format!("once the cluster has healed, {}", loss.text()),
+        );
+    }
     if let Some(mix_up) = &plan.mix_up {
         let ([one, other], disk) = (mix_up.nodes, mix_up.disk);
         let what = format!("then nodes {one} and {other} start with {disk} of each other");
@@ -211,6 +219,12 @@ fn unusual(path: &str, drawn: &Value, usual: &Value) -> Vec<String> {
     }
 }
 
+/// The fields of an edit that are given, by their names in the file.
+fn given(edit: &impl serde::Serialize) -> String {
+    let edit = serde_json::to_value(edit).expect("plain values");
+    unusual("", &edit, &Value::Null).join(", ")
+}
+
 fn move_words(one: &Move) -> (u64, String, String) {
     let former = match one.former_goes_on_ns {
         0 => "and its holder releases it".to_owned(),
@@ -246,6 +260,15 @@ fn operator_words(action: &OperatorAction) -> (u64, String, String) {
         OperatorOp::Drain { node, until_ns } => (
             node.to_string(),
             format!("drains until {}", milliseconds(*until_ns)),
+        ),
+        OperatorOp::Configure(edit) => (String::new(), format!("an operator sets {}", given(edit))),
+        OperatorOp::SetPolicy(edit) => (
+            String::new(),
+            format!("an operator gives the disk {}", given(edit)),
+        ),
+        OperatorOp::Maintenance { node, until_ns } => (
+            node.to_string(),
+            format!("is down for maintenance until {}", milliseconds(*until_ns)),
         ),
         OperatorOp::Restart {
             node,

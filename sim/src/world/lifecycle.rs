@@ -136,12 +136,17 @@ impl World {
         env
     }
 
-    /// Restarts a node that is down and had a program; false otherwise.
+    /// Sets whether [`World::restart_if_down`] leaves the node alone: a machine that is lost for good.
+    pub fn keep_down(&self, node: NodeIndex, is_kept_down: bool) {
+        self.node(node).lock().is_kept_down = is_kept_down;
+    }
+
+    /// Restarts a node that is down, had a program and is not kept down; false otherwise.
     pub fn restart_if_down(&self, node: NodeIndex) -> bool {
         let ready = {
             let node = self.node(node);
             let state = node.lock();
-            state.incarnation.is_none() && state.main.is_some()
+            state.incarnation.is_none() && state.main.is_some() && !state.is_kept_down
         };
         if ready {
             drop(self.restart(node));

@@ -55,6 +55,8 @@ pub(super) struct NodeState {
     pub(super) env: Option<Env>,
     /// Why the last incarnation ended, if by itself.
     pub(super) ended: Option<NodeStatus>,
+    /// Faults and their ends do not restart it.
+    pub(super) is_kept_down: bool,
     /// Those who wait for the node to go down.
     pub(super) watchers: Vec<Waker>,
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use hedgerow_env::{BlobName, ContainerId, PlacementEpoch, StoreId, VirtualDiskId, WriterId};
-use hedgerow_protocol::AttemptEnd;
+use hedgerow_protocol::{AttemptEnd, Placement};
 
 use super::marks::Marks;
 use super::rows::PlacementRow;
@@ -194,4 +194,41 @@ pub fn floor_of(key: &[u8]) -> Result<Option<VirtualDiskId>, StateError> {
     keys::is_floor(key)
         .then(|| keys::disk_of_floor(key))
         .transpose()
+}
+
+/// A container that has a placement.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Placed {
+    /// The container.
+    pub container: ContainerId,
+    /// Its placement.
+    pub placement: Placement,
+    /// Stored bytes of one copy of its live blobs.
+    pub stored_bytes: u64,
+    /// The members that lack a live blob.
+    pub lacking: Vec<StoreId>,
+}
+
+/// Every placed container that the replica's shard serves.
+///
+/// # Errors
+/// [`StateError`].
+pub fn placements(view: &dyn View) -> Result<Vec<Placed>, StateError> {
+    let marking = Marking::new(view)?;
+    let mut placed = Vec::new();
+    tables::walk(view, &keys::kind(keys::CONTAINER), None, |(key, value)| {
+        let container = keys::container_of_key(key)?;
+        let row = rows::ContainerRow::decode(value)?;
+        if let Some(placement) = row.placement.filter(|_| !marking.is_elsewhere(container)) {
+            let lacking = placement.members.iter().filter(|member| member.missing > 0);
+            placed.push(Placed {
+                container,
+                placement: placement.view(),
+                stored_bytes: row.stored_bytes,
+                lacking: lacking.map(|member| member.store).collect(),
+            });
+        }
+        Ok(true)
+    })?;
+    Ok(placed)
 }

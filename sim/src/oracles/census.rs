@@ -1,0 +1,267 @@
+//! Where every container and Raft group stands at one moment: the input of the oracles on healing.
+//!
+//! Nodes and stores come from the world, placements from the state of confirmed shard leaders, and
+//! memberships from Raft itself.
+//! Does not: judge, or use the product's replication report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hedgerow_env::{GroupId, NodeId, StoreId, VirtualDiskId};
+use hedgerow_node::Node;
+use hedgerow_pages::shard::inspect::{self, Held, Placed};
+use hedgerow_pages::{GroupReplica, Leadership};
+use hedgerow_protocol::{
+    ClusterView, DiskState, Location, Policy, ROOT_GROUP, Residence, Roles, RootAnswer, RootQuery,
+    ShardTable,
+};
+
+use super::openings::leads;
+use super::replicas::records;
+use super::sites::Sites;
+use crate::scenario::{Cluster, on_node};
+use crate::world::NodeIndex;
+
+/// One question to the root.
+pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A running node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Host {
+    pub(crate) node: NodeId,
+    pub(crate) place: Location,
+    pub(crate) roles: Roles,
+    pub(crate) stores: BTreeMap<StoreId, Residence>,
+}
+
+/// What a disk asks of its containers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Wanted {
+    pub(crate) policy: Policy,
+    pub(crate) sites: Sites,
+}
+
+impl Wanted {
+    /// Whether `host` may hold a copy.
+    pub(crate) fn admits(&self, host: &Host) -> bool {
+        host.roles.contains(Roles::HBLOCK) && self.sites.admit(&host.place.data_centre)
+    }
+}
+
+/// The cluster at one moment.
+#[derive(Debug)]
+pub(crate) struct Census {
+    pub(crate) hosts: Vec<Host>,
+    pub(crate) view: ClusterView,
+    pub(crate) table: ShardTable,
+    /// The disks that are not being deleted.
+    pub(crate) disks: BTreeMap<VirtualDiskId, Wanted>,
+    /// Their placed containers.
+    pub(crate) containers: Vec<Placed>,
+    pub(crate) blobs: Vec<Held>,
+    /// Each group as its leader has it.
+    pub(crate) groups: BTreeMap<GroupId, Leadership>,
+}
+
+impl Census {
+    /// Fails, with the reason, while a group has no leader or a shard is being split.
+    pub(crate) async fn take(cluster: &Cluster) -> Result<Self, String> {
+        let (asked, _) = leader(cluster, ROOT_GROUP).await?;
+        let mut census = Self::of_root(cluster, &asked)
+            .await
+            .ok_or("the root does not answer, or a shard is being split")?;
+        for record in records(census.table.clone()) {
+            let (_, replica) = leader(cluster, record.group).await?;
+            census.groups.insert(record.group, replica.leadership());
+            if record.group != ROOT_GROUP {
+                let found = read_shard(cluster, &*replica).await;
+                let (containers, blobs) = found.ok_or("a shard's leader cannot be read")?;
+                census.containers.extend(containers);
+                census.blobs.extend(blobs);
+            }
+        }
+        let disks = &census.disks;
+        (census.containers).retain(|placed| disks.contains_key(&placed.container.disk));
+        (census.blobs).retain(|held| disks.contains_key(&held.name.container.disk));
+        Ok(census)
+    }
+
+    async fn of_root(cluster: &Cluster, asked: &Node) -> Option<Self> {
+        let groups = asked.groups().clone();
+        let asking = async move {
+            let view = groups.cluster_view(ASK_TIMEOUT).await.ok()?;
+            let disks = groups.disk_entries(None, ASK_TIMEOUT).await.ok()?;
+            let split = groups.root_query(RootQuery::Split, ASK_TIMEOUT).await;
+            let table = groups.root_query(RootQuery::Table, ASK_TIMEOUT).await;
+            match (split.ok()?, table.ok()?) {
+                (RootAnswer::Split(None), RootAnswer::Table(table)) => Some((view, disks, table)),
+                _ => None,
+            }
+        };
+        let (view, disks, table) = on_node(cluster.world(), asked, asking).await??;
+        let entries = disks.entries.into_iter();
+        let disks = entries
+            .filter(|entry| entry.record.state != DiskState::Deleting)
+            .map(|entry| {
+                let wanted = Wanted {
+                    sites: Sites(entry.options.data_centres()),
+                    policy: entry.record.policy,
+                };
+                (entry.record.disk, wanted)
+            });
+        let nodes = cluster.nodes().into_iter();
+        let nodes = nodes.filter(|(index, _)| !cluster.is_gone(*index));
+        Some(Self {
+            hosts: (nodes.map(|(index, node)| host(cluster, index, &node))).collect(),
+            view,
+            table,
+            disks: disks.collect(),
+            containers: Vec::new(),
+            blobs: Vec::new(),
+            groups: BTreeMap::new(),
+        })
+    }
+
+    /// The stores of each container's members, and of each group's.
+    pub(crate) fn memberships(&self) -> impl Iterator<Item = BTreeSet<StoreId>> {
+        let containers = self.containers.iter().map(|placed| {
+            let members = placed.placement.members.iter();
+            members.map(|member| member.store).collect()
+        });
+        let groups = self.groups.values().map(|group| {
+            let members = group.members.iter();
+            members.map(|member| member.member.store).collect()
+        });
+        containers.chain(groups)
+    }
+}
+
+/// The running node that has `store`.
+pub(crate) fn host_of(hosts: &[Host], store: StoreId) -> Option<&Host> {
+    hosts.iter().find(|host| host.stores.contains_key(&store))
+}
+
+/// The root's topology and state, through whichever node answers first.
+pub(crate) async fn root_view(cluster: &Cluster) -> Option<ClusterView> {
+    for (_, node) in cluster.nodes() {
+        let groups = node.groups().clone();
+        let asking = async move { groups.cluster_view(ASK_TIMEOUT).await.ok() };
+        if let Some(view) = on_node(cluster.world(), &node, asking).await.flatten() {
+            return Some(view);
+        }
+    }
+    None
+}
+
+/// Where the world has put a node.
+pub(super) fn place(cluster: &Cluster, index: NodeIndex) -> Location {
+    let spec = cluster.world().spec(index);
+    Location {
+        data_centre: spec.dc,
+        rack: spec.rack,
+    }
+}
+
+fn host(cluster: &Cluster, index: NodeIndex, node: &Node) -> Host {
+    let stores = cluster.stores_of(index, node).into_iter();
+    Host {
+        node: node.id(),
+        place: place(cluster, index),
+        roles: cluster.plan().roles(index),
+        stores: stores
+            .map(|store| (store.id(), cluster.residence(index, &store)))
+            .collect(),
+    }
+}
+
+/// The replica that a majority confirms as the leader, and its node.
+async fn leader(
+    cluster: &Cluster,
+    group: GroupId,
+) -> Result<(Node, Arc<dyn GroupReplica>), String> {
+    for (_, node) in cluster.nodes() {
+        for replica in node.replicas() {
+            if replica.group() == group
+                && replica.leadership().is_leader
+                && leads(cluster.world(), &*replica).await
+            {
+                return Ok((node, replica));
+            }
+        }
+    }
+    Err(format!("{group} has no leader"))
+}
+
+async fn read_shard(
+    cluster: &Cluster,
+    replica: &dyn GroupReplica,
+) -> Option<(Vec<Placed>, Vec<Held>)> {
+    let found = Arc::new(Mutex::new(None));
+    let filling = Arc::clone(&found);
+    let read = replica.read(Box::new(move |view, _| {
+        let Ok(view) = view else { return };
+        let blobs = inspect::contents(view).map(|contents| contents.blobs);
+        let both = inspect::placements(view).ok().zip(blobs.ok());
+        *filling.lock().expect("no panic under this lock") = both;
+    }));
+    // A replica that is stopped meanwhile never answers.
+    let limit = std::pin::pin!(cluster.world().sleep(ASK_TIMEOUT));
+    drop(futures_util::future::select(read, limit).await);
+    found.lock().expect("no panic under this lock").take()
+}
+
+#[cfg(test)]
+pub(crate) mod fixtures {
+    use hedgerow_env::{ContainerId, Generation, PlacementEpoch};
+    use hedgerow_protocol::{Layout, MemberState, Placement, PlacementMember, PlacementRule};
+
+    use super::*;
+
+    /// Node n, from 1, has store n and stands in the n-th of these (data centre, rack) pairs.
+    pub(crate) fn hosts(places: &[(u8, u8)]) -> Vec<Host> {
+        let host = |(number, (centre, rack)): (u64, &(u8, u8))| Host {
+            node: NodeId(number),
+            place: Location {
+                data_centre: centre.to_string(),
+                rack: rack.to_string(),
+            },
+            roles: Roles::ALL,
+            stores: [(StoreId(number), Residence::Hdd)].into(),
+        };
+        (1..).zip(places).map(host).collect()
+    }
+
+    pub(crate) fn wanted(replication_factor: u8, placement: PlacementRule) -> Wanted {
+        Wanted {
+            policy: Policy {
+                replication_factor,
+                placement,
+                ..Policy::default()
+            },
+            sites: Sites::default(),
+        }
+    }
+
+    /// A container of 100 bytes with these active members.
+    pub(crate) fn placed(stores: &[u64]) -> Placed {
+        let copies = u8::try_from(stores.len()).unwrap();
+        let member = |store: &u64| PlacementMember {
+            store: StoreId(*store),
+            node: NodeId(*store),
+            state: MemberState::Active,
+        };
+        Placed {
+            container: ContainerId::default(),
+            placement: Placement {
+                epoch: PlacementEpoch(1),
+                generation: Generation(1),
+                members: stores.iter().map(member).collect(),
+                layout: Layout::Replicated { copies },
+                write_quorum: copies / 2 + 1,
+            },
+            stored_bytes: 100,
+            lacking: Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! At rest every container has the copies that its disk's present policy asks for: on running
+//! stores, one a node, within the named data centres, and where no single move would suit the
+//! residence or the placement rule better.
+//!
+//! With fewer nodes than copies, every node that may hold a copy does.
+//! Does not: read the copies; [`copies`](super::copies) does.
+
+use std::collections::BTreeSet;
+
+use hedgerow_env::NodeId;
+use hedgerow_pages::shard::inspect::Placed;
+use hedgerow_protocol::{Location, PlacementRule, Residence};
+
+use super::census::{Census, Host, Wanted, host_of};
+
+/// What is wrong with the first container that is not as its policy asks.
+pub(crate) fn judge_all(census: &Census) -> Result<(), String> {
+    census.containers.iter().try_for_each(|placed| {
+        let wanted = &census.disks[&placed.container.disk];
+        judge(&census.hosts, wanted, placed).map_err(|wrong| {
+            let policy = &wanted.policy;
+            format!(
+                "{}: {wrong}; it asks for {} copies, {:?}, {:?}, data centres {:?}; {:?}",
+                placed.container,
+                policy.replication_factor,
+                policy.placement,
+                policy.residence,
+                wanted.sites.0,
+                placed.placement
+            )
+        })
+    })
+}
+
+/// Whether too few nodes run for the disk's copies.
+pub(crate) fn is_blocked(hosts: &[Host], wanted: &Wanted) -> bool {
+    let admitted = hosts.iter().filter(|host| wanted.admits(host));
+    admitted.count() < usize::from(wanted.policy.replication_factor)
+}
+
+/// Whether each copy has the wanted residence and a failure domain of its own.
+pub(crate) fn is_ideal(hosts: &[Host], wanted: &Wanted, placed: &Placed) -> bool {
+    let mut domains = Vec::new();
+    placed.placement.members.iter().all(|member| {
+        host_of(hosts, member.store).is_some_and(|host| {
+            let rank = rank(wanted, &host.place, host.stores[&member.store], &domains);
+            domains.push(&host.place);
+            rank == (false, 0)
+        })
+    })
+}
+
+fn judge(hosts: &[Host], wanted: &Wanted, placed: &Placed) -> Result<(), String> {
+    let placement = &placed.placement;
+    let mut live: Vec<(&Host, Residence)> = Vec::new();
+    for member in placement.writable() {
+        let Some(host) = host_of(hosts, member.store) else {
+            continue;
+        };
+        if placed.lacking.contains(&member.store) {
+            return Err(format!("{} lacks blobs", member.store));
+        }
+        live.push((host, host.stores[&member.store]));
+    }
+    let nodes: BTreeSet<NodeId> = live.iter().map(|(host, _)| host.node).collect();
+    let admitted = || hosts.iter().filter(|host| wanted.admits(host));
+    let free: Vec<&Host> = (admitted().filter(|host| !nodes.contains(&host.node))).collect();
+    if is_blocked(hosts, wanted) {
+        return match free.first() {
+            Some(spare) => Err(format!("{} could hold a copy", spare.node)),
+            None => Ok(()),
+        };
+    }
+    let copies = usize::from(wanted.policy.replication_factor);
+    if (placement.members.len(), nodes.len()) != (copies, copies) {
+        let (members, nodes) = (placement.members.len(), nodes.len());
+        return Err(format!("{members} members, writable on {nodes} live nodes"));
+    }
+    for (host, residence) in &live {
+        if !wanted.admits(host) {
+            return Err(format!("{} is outside its data centres", host.node));
+        }
+        let others = live.iter().filter(|(other, _)| other.node != host.node);
+        let others: Vec<&Location> = others.map(|(other, _)| &other.place).collect();
+        let own = rank(wanted, &host.place, *residence, &others);
+        for other in free.iter().chain([host]) {
+            let mut kinds = other.stores.values();
+            if kinds.any(|kind| rank(wanted, &other.place, *kind, &others) < own) {
+                return Err(format!("{other:?} suits better than {host:?}"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Lower is better: whether the residence is unwanted, then the copies in the same domain.
+fn rank(wanted: &Wanted, place: &Location, kind: Residence, others: &[&Location]) -> (bool, usize) {
+    let shares = |other: &&&Location| match wanted.policy.placement {
+        PlacementRule::Agnostic => false,
+        PlacementRule::RackAware => **other == place,
+        PlacementRule::DataCentreAware => other.data_centre == place.data_centre,
+    };
+    let is_unwanted = kind != wanted.policy.residence;
+    (is_unwanted, others.iter().filter(shares).count())
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::StoreId;
+    use hedgerow_protocol::PlacementRule::{Agnostic, DataCentreAware, RackAware};
+
+    use super::super::census::fixtures::{hosts, placed, wanted};
+    use super::*;
+
+    const PLACES: [(u8, u8); 5] = [(1, 1), (1, 1), (1, 2), (2, 3), (2, 3)];
+    /// No running node has it.
+    const DEAD: u64 = 9;
+
+    fn is_right(wanted: &Wanted, stores: &[u64]) -> bool {
+        judge(&hosts(&PLACES), wanted, &placed(stores)).is_ok()
+    }
+
+    #[test]
+    fn copies_are_as_many_as_the_policy_asks_and_on_running_stores() {
+        let three = wanted(3, Agnostic);
+        assert!(is_right(&three, &[1, 2, 3]));
+        assert!(!is_right(&three, &[1, 2]));
+        assert!(!is_right(&three, &[1, 2, 3, 4]));
+        assert!(!is_right(&three, &[1, 2, DEAD]));
+        assert!(!is_right(&three, &[1, 2, 3, DEAD]));
+        let mut lacking = placed(&[1, 2, 3]);
+        lacking.lacking.push(StoreId(2));
+        assert!(judge(&hosts(&PLACES), &three, &lacking).is_err());
+    }
+
+    #[test]
+    fn copies_span_the_domains_that_there_are() {
+        assert!(is_right(&wanted(3, RackAware), &[1, 3, 4]));
+        assert!(!is_right(&wanted(3, RackAware), &[1, 2, 4]));
+        assert!(is_right(&wanted(3, DataCentreAware), &[1, 2, 4]));
+        assert!(!is_right(&wanted(3, DataCentreAware), &[1, 2, 3]));
+        assert!(!is_right(&wanted(4, DataCentreAware), &[1, 2, 3, 4]));
+    }
+
+    #[test]
+    fn copies_stay_within_the_named_data_centres() {
+        let mut named = wanted(3, RackAware);
+        named.sites.0 = vec!["1".into()];
+        assert!(is_right(&named, &[1, 2, 3]));
+        assert!(!is_right(&named, &[1, 3, 4]));
+    }
+
+    #[test]
+    fn with_too_few_nodes_every_one_holds_a_copy() {
+        let six = wanted(6, Agnostic);
+        assert!(is_right(&six, &[1, 2, 3, 4, 5, DEAD]));
+        assert!(!is_right(&six, &[1, 2, 3, 4, DEAD, DEAD + 1]));
+    }
+}

@@ -1,0 +1,108 @@
+//! At rest the shards' replication reports, which `status` shows, agree with the [`Census`].
+
+use std::collections::BTreeMap;
+
+use hedgerow_env::{StoreId, VirtualDiskId};
+use hedgerow_protocol::ReplicationReport;
+
+use super::census::{ASK_TIMEOUT, Census, host_of};
+use super::replication::{is_blocked, is_ideal};
+use crate::scenario::{Cluster, on_node};
+
+/// The figures of one disk that are compared.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Figures {
+    containers: u64,
+    stored_bytes: u64,
+    under_replicated_bytes: u64,
+    unavailable_bytes: u64,
+}
+
+/// Asks every shard, and says where the answers differ from `census`, which is at rest.
+pub(crate) async fn check(cluster: &Cluster, census: &Census) -> Result<(), String> {
+    let (_, node) = cluster.nodes().into_iter().next().ok_or("no node runs")?;
+    let mut reports = Vec::new();
+    for shard in census.table.distinct() {
+        let (groups, view, group) = (node.groups().clone(), census.view.clone(), shard.group);
+        let asking = async move { groups.replication(group, &view, ASK_TIMEOUT).await };
+        match on_node(cluster.world(), &node, asking).await {
+            Some(Ok(report)) => reports.push(report),
+            other => return Err(format!("{group} gives no report: {other:?}")),
+        }
+    }
+    compare_disks(census, &reports)?;
+    compare_stores(census, &reports)?;
+    compare_work(census, &reports)
+}
+
+fn compare_disks(census: &Census, reports: &[ReplicationReport]) -> Result<(), String> {
+    let mut truth = BTreeMap::<VirtualDiskId, Figures>::new();
+    for placed in &census.containers {
+        let disk = placed.container.disk;
+        let live = (placed.placement.members.iter())
+            .filter(|member| host_of(&census.hosts, member.store).is_some());
+        let live = u64::try_from(live.count()).expect("few members");
+        let copies = u64::from(census.disks[&disk].policy.replication_factor);
+        let figures = truth.entry(disk).or_default();
+        figures.containers += 1;
+        figures.stored_bytes += placed.stored_bytes;
+        figures.under_replicated_bytes += copies.saturating_sub(live) * placed.stored_bytes;
+        figures.unavailable_bytes += u64::from(live == 0) * placed.stored_bytes;
+    }
+    let mut reported = BTreeMap::<VirtualDiskId, Figures>::new();
+    let disks = reports.iter().flat_map(|report| &report.disks);
+    for disk in disks.filter(|disk| disk.containers > 0) {
+        let figures = reported.entry(disk.disk).or_default();
+        figures.containers += disk.containers;
+        figures.stored_bytes += disk.stored_bytes;
+        figures.under_replicated_bytes += disk.under_replicated_bytes;
+        figures.unavailable_bytes += disk.unavailable_bytes;
+    }
+    match reported == truth {
+        true => Ok(()),
+        false => Err(format!("reported {reported:?}, true {truth:?}")),
+    }
+}
+
+fn compare_stores(census: &Census, reports: &[ReplicationReport]) -> Result<(), String> {
+    let mut truth = BTreeMap::<StoreId, u64>::new();
+    for placed in &census.containers {
+        for member in &placed.placement.members {
+            *truth.entry(member.store).or_default() += 1;
+        }
+    }
+    let mut reported = BTreeMap::<StoreId, u64>::new();
+    let stores = reports.iter().flat_map(|report| &report.stores);
+    for store in stores.filter(|store| store.containers > 0) {
+        *reported.entry(store.store).or_default() += store.containers;
+    }
+    match reported == truth {
+        true => Ok(()),
+        false => Err(format!("containers: reported {reported:?}, true {truth:?}")),
+    }
+}
+
+/// A disk that lacks nodes is reported as blocked; an ideal one has nothing misplaced; and no work
+/// is shown once all are ideal.
+fn compare_work(census: &Census, reports: &[ReplicationReport]) -> Result<(), String> {
+    let hosts = &census.hosts;
+    let is_ideal_disk = |disk: VirtualDiskId| {
+        let mut own = (census.containers.iter()).filter(|placed| placed.container.disk == disk);
+        let wanted = &census.disks[&disk];
+        !is_blocked(hosts, wanted) && own.all(|placed| is_ideal(hosts, wanted, placed))
+    };
+    let disks = reports.iter().flat_map(|report| &report.disks);
+    for disk in disks.filter(|disk| disk.containers > 0) {
+        if is_blocked(hosts, &census.disks[&disk.disk]) && disk.blocked_reason.is_none() {
+            return Err(format!("too few nodes run, and it is not said: {disk:?}"));
+        }
+        if is_ideal_disk(disk.disk) && disk.misplaced_bytes + disk.blocked_containers > 0 {
+            return Err(format!("every copy is in its place: {disk:?}"));
+        }
+    }
+    let activity = reports.iter().flat_map(|report| &report.activities).next();
+    match activity.filter(|_| census.disks.keys().copied().all(is_ideal_disk)) {
+        Some(activity) => Err(format!("nothing is left to do: {activity:?}")),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,142 @@
+//! A live member never leaves a placement while that lowers the live copies of a blob below the
+//! policy's number.
+//!
+//! Judged between two looks at the shards, at feature level 3. Nobody can act on a death that they
+//! have not heard of, so a store counts as live only if every node takes it for up at both looks,
+//! and as dead only if it is gone for good and no node takes it for up at either.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hedgerow_env::{BlobName, StoreId};
+use hedgerow_pages::shard::inspect::Held;
+use hedgerow_protocol::{ClusterView, Liveness};
+
+use super::openings::held;
+use crate::scenario::{Cluster, Failure};
+
+const ORACLE: &str = "retirements";
+
+/// The stores whose state is beyond doubt.
+#[derive(Debug, Default)]
+struct Stores {
+    live: BTreeSet<StoreId>,
+    dead: BTreeSet<StoreId>,
+}
+
+impl Stores {
+    fn of(cluster: &Cluster, views: &[ClusterView]) -> Self {
+        let is_up = |view: &ClusterView, store| view.store_liveness(store) == Liveness::Up;
+        let mut live = BTreeSet::new();
+        for (index, node) in cluster.nodes() {
+            // A damaged store may tell its shard that it lacks a blob after all.
+            if !cluster.may_look_damaged(index) && !cluster.is_gone(index) {
+                let stores = cluster.stores_of(index, &node).into_iter();
+                live.extend(stores.map(|store| store.id()));
+            }
+        }
+        live.retain(|store| views.iter().all(|view| is_up(view, *store)));
+        let mut dead = cluster.lost_stores();
+        dead.retain(|store| !views.iter().any(|view| is_up(view, *store)));
+        Self { live, dead }
+    }
+
+    fn and(&self, other: &Self) -> Self {
+        Self {
+            live: &self.live & &other.live,
+            dead: &self.dead & &other.dead,
+        }
+    }
+}
+
+/// What the last look saw.
+#[derive(Debug, Default)]
+pub(crate) struct Retirements {
+    blobs: BTreeMap<BlobName, Held>,
+    stores: Stores,
+}
+
+impl Retirements {
+    /// Compares the shards with the last look.
+    pub(crate) async fn look(&mut self, cluster: &Cluster) -> Result<(), Failure> {
+        let nodes = cluster.nodes().into_iter();
+        let views: Vec<ClusterView> = nodes
+            .map(|(_, node)| node.groups().directory().view())
+            .collect();
+        let before = std::mem::take(self);
+        if views.is_empty() || !views.iter().all(|view| view.state.can_heal()) {
+            return Ok(());
+        }
+        self.stores = Stores::of(cluster, &views);
+        let stores = self.stores.and(&before.stores);
+        let fewest = usize::from(cluster.plan().fewest_copies());
+        for (_, now) in held(cluster.world(), cluster).await {
+            let earlier = before.blobs.get(&now.name);
+            if let Some(earlier) = earlier
+                && let Some(left) = left_early(earlier, &now, &stores, fewest)
+            {
+                let dead = &stores.dead;
+                let text =
+                    format!("{left} left too early: {earlier:?}, then {now:?}; dead {dead:?}");
+                return Err(Failure::correctness(ORACLE, text));
+            }
+            // A replica that lags says nothing new.
+            if earlier.is_none_or(|earlier| earlier.epoch <= now.epoch) {
+                self.blobs.insert(now.name, now);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The live holder whose leaving cost the blob a copy that its policy asks for. No policy of the
+/// run asks for fewer than `fewest`.
+fn left_early(before: &Held, now: &Held, stores: &Stores, fewest: usize) -> Option<StoreId> {
+    let copies = match now.epoch.0.checked_sub(before.epoch.0)? {
+        0 => return None,
+        1 => before.writable.len().min(now.writable.len()),
+        // A placement in between may have had another policy.
+        _ => fewest,
+    };
+    let live = || (before.holders.iter()).filter(|store| stores.live.contains(store));
+    let left = live().find(|store| !now.holders.contains(store))?;
+    let remaining = (now.holders.iter()).filter(|store| !stores.dead.contains(store));
+    (remaining.count() < copies.min(live().count())).then_some(*left)
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::PlacementEpoch;
+
+    use super::*;
+
+    /// Store 4 takes the place of store 3; store 9 is dead.
+    fn is_early(before: &[u64], after: &[u64]) -> bool {
+        let ids = |stores: &[u64]| stores.iter().copied().map(StoreId).collect::<Vec<_>>();
+        let held = |epoch, holders| Held {
+            name: BlobName::default(),
+            epoch: PlacementEpoch(epoch),
+            write_quorum: 2,
+            writable: ids(&[1, 2, 4]),
+            holders: ids(holders),
+            is_marked: true,
+        };
+        let stores = Stores {
+            live: ids(&[1, 2, 3, 4]).into_iter().collect(),
+            dead: [StoreId(9)].into(),
+        };
+        left_early(&held(2, before), &held(3, after), &stores, 3).is_some()
+    }
+
+    #[test]
+    fn a_member_leaves_only_when_its_copy_is_made_again() {
+        assert!(!is_early(&[1, 2, 3], &[1, 2, 4]));
+        assert!(is_early(&[1, 2, 3], &[1, 2]));
+    }
+
+    #[test]
+    fn a_dead_holder_is_no_copy() {
+        assert!(is_early(&[1, 9, 3], &[1, 9]));
+        assert!(!is_early(&[1, 9, 3], &[1, 9, 4]));
+        assert!(!is_early(&[1, 2, 9], &[1, 2]));
+    }
+}

@@ -1,0 +1,130 @@
+//! Waits until the cluster has healed and come to rest, and runs the oracles that watch it move.
+//!
+//! Applies at feature level 3, and only while the faults are survivable.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use hedgerow_env::{ContainerId, MapEpoch, PlacementEpoch};
+
+use crate::oracles::census::Census;
+use crate::oracles::drains::Drains;
+use crate::oracles::retirements::Retirements;
+use crate::oracles::{replication, report, voters};
+use crate::world::World;
+
+use super::attendance::Attendance;
+use super::cluster::Cluster;
+use super::convergence::absentee;
+use super::failure::Failure;
+use super::run::{nanoseconds, no_invariant_broke};
+
+/// Covers the verdict on a dead node, a short `rebuild-after` (longer for a rack), and the moves.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
+/// The cluster is at rest once nothing has moved for so long: more than a round of its leaders.
+const REST: Duration = Duration::from_secs(4);
+/// Between two looks.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The first failure that a task in the background has seen.
+#[derive(Debug, Default)]
+pub(super) struct Alarm(Mutex<Option<Failure>>);
+
+impl Alarm {
+    pub(super) fn raise(&self, failure: Failure) {
+        let mut first = self.0.lock().expect("no panic under this lock");
+        first.get_or_insert(failure);
+    }
+
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let first = self.0.lock().expect("no panic under this lock");
+        first.clone().map_or(Ok(()), Err)
+    }
+}
+
+/// Watches retirements and drains for the rest of the run.
+pub(super) fn watch(cluster: &Cluster) {
+    let watched = cluster.clone();
+    cluster.spawn("healing-watch", async move {
+        let (mut retirements, mut drains) = (Retirements::default(), Drains::default());
+        let failure = loop {
+            watched.world().sleep(PAUSE).await;
+            if !watched.survival().is_survivable() {
+                return;
+            }
+            let retired = retirements.look(&watched).await;
+            if let Err(failure) = retired.and(drains.look(&watched).await) {
+                break failure;
+            }
+        };
+        watched.alarm().raise(failure);
+    });
+}
+
+/// Judges what nodes have said and done, and starts those that stopped.
+pub(super) async fn attend(cluster: &Cluster, attendance: &mut Attendance) -> Result<(), Failure> {
+    no_invariant_broke(cluster.world(), cluster).await?;
+    for index in cluster.indexes() {
+        cluster.start_again(index);
+    }
+    attendance.look(cluster.world(), cluster, false);
+    Ok(())
+}
+
+/// What changes with every move.
+type Epochs = (MapEpoch, Vec<(ContainerId, PlacementEpoch)>);
+
+fn epochs(census: &Census) -> Epochs {
+    let containers = census.containers.iter();
+    let containers = containers.map(|placed| (placed.container, placed.placement.epoch));
+    (census.table.epoch, containers.collect())
+}
+
+/// Waits until containers and groups are where they belong, stay there, and are reported so.
+/// Returns whether every disk has all its copies; false also where nothing is demanded.
+///
+/// # Errors
+/// That is not so within [`TIMEOUT`].
+pub(super) async fn await_rest(world: &World, cluster: &Cluster) -> Result<bool, Failure> {
+    let give_up_ns = world.now_ns() + nanoseconds(TIMEOUT);
+    let mut attendance = Attendance::default();
+    let mut standing = None;
+    while cluster.survival().is_survivable() {
+        attend(cluster, &mut attendance).await?;
+        match look(cluster, &mut standing).await {
+            Ok(is_whole) => return Ok(is_whole),
+            Err((oracle, text)) if world.now_ns() >= give_up_ns => {
+                let text = format!("after {TIMEOUT:?}: {text}");
+                return Err(Failure::liveness(oracle, text));
+            }
+            Err(_) => world.sleep(PAUSE).await,
+        }
+    }
+    Ok(false)
+}
+
+/// `standing` has the epochs of the last look, and since when they stand.
+async fn look(
+    cluster: &Cluster,
+    standing: &mut Option<(Epochs, u64)>,
+) -> Result<bool, (&'static str, String)> {
+    let blame = |oracle| move |text| (oracle, text);
+    absentee(cluster).map_or(Ok(()), |text| Err(("convergence", text)))?;
+    let census = Census::take(cluster).await.map_err(blame("rest"))?;
+    if !census.view.state.can_heal() {
+        return Ok(false);
+    }
+    let (now_ns, epochs) = (cluster.world().now_ns(), epochs(&census));
+    let before = standing.take_if(|(before, _)| *before != epochs);
+    let (epochs, since_ns) = standing.get_or_insert((epochs, now_ns));
+    replication::judge_all(&census).map_err(blame("replication"))?;
+    voters::judge_all(&census, cluster.group_replicas()).map_err(blame("voters"))?;
+    if now_ns < *since_ns + nanoseconds(REST) {
+        let text = format!("containers or groups still move: {before:?}, then {epochs:?}");
+        return Err(("rest", text));
+    }
+    let reported = report::check(cluster, &census).await;
+    reported.map_err(blame("report"))?;
+    let mut disks = census.disks.values();
+    Ok(!disks.any(|wanted| replication::is_blocked(&census.hosts, wanted)))
+}

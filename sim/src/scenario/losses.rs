@@ -1,0 +1,254 @@
+//! Permanent losses: a disk, node, rack or data centre is lost for good under load and faults, and
+//! repaired; once the cluster has healed, a second loss follows.
+//!
+//! A plan says what kind of thing is lost, and [`victims`](super::victims) picks it during the run.
+//! Invariant: a loss uses up what is [survivable](super::survival), so these plans damage no disk
+//! in any other way.
+
+use hedgerow_env::Random;
+use hedgerow_protocol::PlacementRule;
+use serde::{Deserialize, Serialize};
+
+use crate::world::{FaultAction, NodeIndex, TimedFault};
+
+use super::additions;
+use super::classes::Class;
+use super::operators::{OperatorAction, OperatorOp};
+use super::plan::Plan;
+use super::run::nanoseconds;
+use super::script::Script;
+use super::survival::Survival;
+use super::upgrades::Release;
+
+/// One of so many mixed seeds has losses, if it has no damage and no upgrade to give up for them.
+const ONE_OF: u64 = 2;
+/// And one of so many of the others.
+const ONE_OF_OTHERS: u64 = 6;
+const MILLISECOND_NS: u64 = 1_000_000;
+
+/// What is lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    /// One data disk.
+    Disk,
+    /// One node.
+    Node,
+    /// Every node of a rack.
+    Rack,
+    /// Every node of a data centre.
+    DataCentre,
+}
+
+/// What the operator does about it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Repair {
+    /// Shortens `rebuild-after`, so that the survivors and added nodes take the copies.
+    Rebuild {
+        /// The setting.
+        rebuild_after_ms: u64,
+    },
+    /// Puts in an empty disk, or starts empty nodes under the same names and addresses.
+    Replace {
+        /// So long after the loss.
+        after_ns: u64,
+    },
+    /// The loss is planned: the node is drained first, and then removed.
+    Drain,
+}
+
+/// One permanent loss.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Loss {
+    /// The earliest time: from the beginning of the safety phase for a plan's first loss, and from
+    /// the end of the previous repair for the others.
+    pub after_ns: u64,
+    /// What is lost. One node is lost instead where a healed cluster could not survive that.
+    pub scope: Scope,
+    /// Chooses among the possible victims, and how they die.
+    pub choice: u32,
+    /// How it is repaired.
+    pub repair: Repair,
+    /// Whether the operator removes the dead nodes. Unless replaced, they then try to come back.
+    pub removes: bool,
+}
+
+impl Loss {
+    /// In words, for whoever reads a tape.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let what = match self.scope {
+            Scope::Disk => "a data disk",
+            Scope::Node => "a node",
+            Scope::Rack => "a rack",
+            Scope::DataCentre => "a data centre",
+        };
+        let then = if self.removes { ", and removed" } else { "" };
+        match self.repair {
+            Repair::Rebuild { rebuild_after_ms } => {
+                format!("{what} is lost for good, rebuilt after {rebuild_after_ms} ms{then}")
+            }
+            Repair::Replace { after_ns } => {
+                let after_ms = after_ns / MILLISECOND_NS;
+                format!("{what} is lost for good, replaced after {after_ms} ms{then}")
+            }
+            Repair::Drain => "a node is drained and removed".into(),
+        }
+    }
+}
+
+/// Gives some plans two losses, and a cluster that can survive them.
+pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
+    let is_damaged = !Survival::of(&Script::from(plan.clone()))
+        .damaged()
+        .is_empty();
+    let is_free = !is_damaged && plan.release == Release::Newest;
+    let one_of = if is_free { ONE_OF } else { ONE_OF_OTHERS };
+    // Whoever asks for another class is not given this one in its place.
+    let may_be_drawn = wanted.is_empty() || wanted.contains(&Class::PermanentLoss);
+    if !Class::PermanentLoss.is_due(random, one_of, wanted) || !may_be_drawn {
+        return;
+    }
+    let scopes = [
+        Scope::Disk,
+        Scope::Node,
+        Scope::Node,
+        Scope::Node,
+        Scope::Rack,
+        Scope::DataCentre,
+    ];
+    let scope = scopes[random.index(scopes.len())];
+    let end_ns = nanoseconds(plan.safety);
+    let first = draw_loss(random, scope, end_ns / 10..end_ns * 2 / 3);
+    let next = [scope, Scope::Node][random.index(2)];
+    let second = draw_loss(random, next, 0..2_000 * MILLISECOND_NS);
+    plan.losses = vec![first, second];
+    if matches!(first.repair, Repair::Rebuild { .. }) && random.chance(1, 3) {
+        add_nodes(random, plan, first.after_ns..end_ns);
+    }
+    if first.repair != Repair::Drain && random.chance(1, 2) {
+        drain_beside(random, plan, first.after_ns..end_ns);
+    }
+    make_survivable(plan, first);
+}
+
+fn within(random: &mut Random, range: std::ops::Range<u64>) -> u64 {
+    range.start + random.below(range.end - range.start)
+}
+
+fn draw_loss(random: &mut Random, scope: Scope, times_ns: std::ops::Range<u64>) -> Loss {
+    let repair = match random.below(6) {
+        0 | 1 if scope == Scope::Node => Repair::Drain,
+        0 | 2 | 3 => Repair::Rebuild {
+            rebuild_after_ms: within(random, 1_000..6_000),
+        },
+        _ => Repair::Replace {
+            after_ns: within(random, 200..15_000) * MILLISECOND_NS,
+        },
+    };
+    Loss {
+        after_ns: within(random, times_ns),
+        scope,
+        choice: u32::try_from(random.below(1 << 16)).expect("16 bits"),
+        repair,
+        removes: scope != Scope::Disk && random.chance(1, 2),
+    }
+}
+
+/// Blank nodes join after the loss.
+fn add_nodes(random: &mut Random, plan: &mut Plan, times_ns: std::ops::Range<u64>) {
+    if plan.additions.is_empty() {
+        additions::draw(random, plan, &[Class::Additions]);
+    }
+    for addition in &mut plan.additions {
+        addition.at_ns = within(random, times_ns.clone());
+    }
+}
+
+/// Another node drains while the lost one is still counted as a holder.
+fn drain_beside(random: &mut Random, plan: &mut Plan, times_ns: std::ops::Range<u64>) {
+    let node = NodeIndex(u16::try_from(random.below(plan.founders().into())).expect("few nodes"));
+    let drains = |action: &OperatorAction| matches!(action.deed, OperatorOp::Drain { .. });
+    if !plan.operators.iter().any(drains) {
+        let until_ns = times_ns.end;
+        let at_ns = within(random, times_ns.start..times_ns.start.midpoint(until_ns));
+        let deed = OperatorOp::Drain { node, until_ns };
+        plan.operators.push(OperatorAction { at_ns, deed });
+        plan.operators.sort_by_key(|action| action.at_ns);
+    }
+}
+
+/// Gives the plan the copies and domains that `loss` needs, and takes out what it excludes.
+fn make_survivable(plan: &mut Plan, loss: Loss) {
+    if plan.policy.replication_factor < 2 || matches!(loss.scope, Scope::Rack | Scope::DataCentre) {
+        plan.policy.replication_factor = 3;
+    }
+    match loss.scope {
+        Scope::Disk => plan.pools = plan.pools.max(2),
+        Scope::Node => {}
+        Scope::Rack => (plan.data_centres, plan.policy.placement) = (1, PlacementRule::RackAware),
+        Scope::DataCentre => {
+            plan.data_centres = plan.data_centres.max(3);
+            plan.policy.placement = PlacementRule::DataCentreAware;
+        }
+    }
+    plan.racks = plan.racks.max(3);
+    let (rule, has_sites) = (plan.policy.placement, plan.data_centres > 1);
+    for action in &mut plan.operators {
+        if let OperatorOp::Create { policy, .. } = &mut action.deed {
+            policy.replication_factor = policy.replication_factor.clamp(2, 3);
+            // A rack-aware disk could be restricted to a data centre that has just lost its nodes.
+            policy.placement = match has_sites {
+                true => PlacementRule::DataCentreAware,
+                false => rule,
+            };
+        }
+    }
+    plan.release = Release::Newest;
+    (plan.operators).retain(|action| !matches!(action.deed, OperatorOp::Restart { .. }));
+    let unstruck = Survival::new(plan);
+    let replaces = matches!(loss.repair, Repair::Replace { .. });
+    for faults in [&mut plan.formation, &mut plan.faults] {
+        faults.retain(|fault| !is_excluded(fault, &unstruck, replaces));
+    }
+    // These name nodes that may be gone, and leaving them out pays for the second loss.
+    (plan.outage, plan.mix_up, plan.abandonment) = (None, None, None);
+    (plan.restoration, plan.last_disk) = (None, None);
+}
+
+fn is_excluded(fault: &TimedFault, unstruck: &Survival, replaces: bool) -> bool {
+    let mut survival = unstruck.clone();
+    survival.strikes(&fault.action);
+    match fault.action.innermost() {
+        FaultAction::RotCopies(_) | FaultAction::SwapDisks(..) => true,
+        FaultAction::AtPhase(.., faults) => {
+            (faults.iter()).any(|fault| is_excluded(fault, unstruck, replaces))
+        }
+        // An empty node is right to refuse its first start on a full disk.
+        FaultAction::Disk(_, rules) if replaces && rules.capacity_bytes.is_some() => true,
+        _ => !survival.damaged().is_empty(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ordinary_seeds_have_every_kind_of_loss_and_no_other_damage() {
+        let plans = (0..1_000).map(Plan::draw);
+        let plans: Vec<Plan> = plans.filter(|plan| !plan.losses.is_empty()).collect();
+        assert!((100..250).contains(&plans.len()), "{} of 1000", plans.len());
+        for scope in [Scope::Disk, Scope::Node, Scope::Rack, Scope::DataCentre] {
+            assert!(plans.iter().any(|plan| plan.losses[0].scope == scope));
+        }
+        for plan in plans {
+            let seed = plan.seed;
+            let survival = Survival::of(&Script::from(plan));
+            assert!(survival.damaged().is_empty(), "seed {seed}");
+            assert!(survival.bears_a_loss(), "seed {seed}");
+        }
+    }
+}
