@@ -327,6 +327,15 @@ impl Directory {
         });
     }
 
+    /// Forgets the leader of `group` if it is on `node`: another request may have found a new one.
+    pub(crate) fn forget_leader(&self, group: GroupId, node: Option<NodeId>) {
+        self.with(|state| {
+            if state.leaders.get(&group).map(|leader| leader.node) == node {
+                state.leaders.remove(&group);
+            }
+        });
+    }
+
     /// The last known leader of a group, for status pages; a guess.
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<GroupMember> {

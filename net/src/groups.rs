@@ -11,6 +11,7 @@
 mod cluster;
 mod directory_update;
 mod disks;
+mod failover;
 mod hints;
 mod levels;
 mod members;
@@ -28,13 +29,16 @@ use hedgerow_protocol::{
 };
 
 use crate::{CallError, CallOptions, Directory, Lane, Peer, RefusalCode, Rpc};
+use failover::Inquiries;
 use levels::Encoded;
 pub use levels::FinaliseError;
 
 /// One attempt waits at most this long, so that a silent leader costs one attempt and not the call.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Pause after a round in which nobody led; elections take about a second.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Pause after a round in which nobody led: about as long as a leadership transfer takes.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// From a pause of this length on the table is refreshed, too: the group may have moved.
+const REFRESH_FROM: Duration = Duration::from_millis(40);
 /// The pause doubles up to this.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
 
@@ -73,6 +77,7 @@ pub struct GroupClient {
     directory: Arc<Directory>,
     /// Held while somebody asks for a newer table. Counts the nodes that were asked.
     refreshing: Arc<tokio::sync::Mutex<u64>>,
+    inquiries: Arc<Inquiries>,
 }
 
 /// Renewals of leases go ahead of bulk data: a lease that lapses because a slow link is busy with
@@ -100,6 +105,8 @@ enum Attempt {
     Refused(String),
     /// May have had an effect.
     Unknown(String),
+    /// Abandoned, because this member on another node was found to lead. May have had an effect.
+    Overtaken(GroupMember),
 }
 
 impl GroupClient {
@@ -111,6 +118,7 @@ impl GroupClient {
             rpc,
             directory,
             refreshing: Arc::default(),
+            inquiries: Arc::default(),
         }
     }
 
@@ -245,6 +253,8 @@ impl GroupClient {
         let mut may_have_happened = false;
         let mut reason = String::from("no member of the group is known");
         let mut pause = RETRY_PAUSE;
+        // Once only, so that a wrong report cannot keep a request from a leader that is merely slow.
+        let mut may_abandon = true;
         loop {
             let mut next: Vec<Peer> = self.directory.candidates(group, self.env.now());
             next.reverse();
@@ -256,12 +266,15 @@ impl GroupClient {
                 }
                 hops -= 1;
                 let to = (group, &peer);
-                let attempt = match self.attempt(to, lane, &request, deadline).await {
+                let direct = self.attempt(to, lane, &request, deadline);
+                let attempt = match self.watched(group, peer.node, may_abandon, direct).await {
                     Attempt::Redirected(leader)
                         if self.directory.is_silent(leader.node, self.env.now())
                             && !active(Mutant::UnreachedLeaderAwaited) =>
                     {
-                        self.attempt_through(&peer, &leader, &request.head, deadline)
+                        self.inquire(group, leader.node);
+                        let relayed = self.attempt_through(&peer, &leader, &request.head, deadline);
+                        self.watched(group, Some(leader.node), may_abandon, relayed)
                             .await
                     }
                     attempt => attempt,
@@ -269,18 +282,19 @@ impl GroupClient {
                 match attempt {
                     Attempt::Answered(reply) => return Ok(reply),
                     Attempt::Redirected(member) => {
-                        self.directory.set_leader(group, Some(member.clone()));
-                        let address = self
-                            .directory
-                            .address_of(member.node)
-                            .unwrap_or(member.address);
-                        next.push(Peer::new(address, member.node));
+                        next.push(self.peer_of(&member));
+                        self.directory.set_leader(group, Some(member));
+                    }
+                    Attempt::Overtaken(member) => {
+                        (may_have_happened, may_abandon) = (true, false);
+                        reason = "the leader changed".into();
+                        next.push(self.peer_of(&member));
                     }
                     Attempt::Refused(text) => reason = text,
                     Attempt::Unknown(text) => {
                         may_have_happened = true;
                         reason = text;
-                        self.directory.set_leader(group, None);
+                        self.directory.forget_leader(group, peer.node);
                     }
                 }
             }
@@ -291,9 +305,14 @@ impl GroupClient {
                     GroupError::Unavailable { group, reason }
                 });
             }
-            self.env.sleep(pause).await;
+            let backoff = async {
+                self.env.sleep(pause).await;
+                if pause >= REFRESH_FROM {
+                    self.refresh(deadline).await;
+                }
+            };
+            self.unless_leader_found(group, backoff).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);
-            self.refresh(deadline).await;
         }
     }
 

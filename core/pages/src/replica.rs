@@ -114,6 +114,11 @@ pub trait GroupReplica: Send + Sync {
     fn transfer_leadership(&self, _to: MemberId) -> BoxFuture<'static, ()> {
         Box::pin(async {})
     }
+    /// A client gets no answer from the leader. Probes it and, if it is gone, campaigns; returns when
+    /// the leader has answered, another is elected, or the campaign has failed.
+    fn check_leader(&self) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
     /// The round-trip time from this replica to a majority of the voters, if it has been measured.
     fn quorum_latency(&self) -> Option<Duration> {
         None

@@ -1,7 +1,9 @@
 //! The leaders' duties: loops that run on every node with a replica, and act only for the groups
 //! that are led here.
 //!
-//! `leases` and `health` decide when time is up; `growth` decides who joins and leaves a group;
+//! `leases` and `health` decide when time is up; `growth` and `voters` decide who joins and
+//! leaves a group, `leaders` who leads it, and `members` acts on them; `departures` frees removed
+//! replicas; `auto_split` picks the shard to split;
 //! `drain` records what is left on draining nodes; `split` makes two shards of one;
 //! `reconcile` restores the placement of containers;
 //! `verdicts` takes over from `health` at feature level 3;

@@ -26,6 +26,7 @@ use tokio::sync::mpsc;
 
 use super::backend::{Health, Trouble};
 use super::durability_audit::ReplicaLife;
+use super::failover::Failover;
 use super::host_config::{DamagedReplica, HostConfig, HostError, Machines};
 use super::log::{Log, LogHandle};
 use super::log_core::LogCore;
@@ -153,6 +154,7 @@ impl HostState {
             state,
             log,
             network,
+            failover: Failover::new(self.timing.election_min, self.env.now()),
             quiet: Quiescence::default(),
             _tasks: [copying.abort_on_drop(), watching],
         });

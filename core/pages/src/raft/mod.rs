@@ -8,6 +8,7 @@ mod backend;
 mod channels;
 mod describe;
 mod durability_audit;
+mod failover;
 mod host;
 mod host_config;
 mod initialize;

@@ -7,7 +7,8 @@
 //! member that misses [`MISSED_MAX`] of them ticks again, and so finds out who leads.
 //!
 //! Invariants: quiet is a matter of ticks alone, so whatever goes wrong here costs time and never
-//! safety; whatever is asked of a replica, by clients or by others of its group, has it tick first;
+//! safety; whatever is asked of a replica, by clients or by others of its group, has it tick first,
+//! except a pre-vote that it refuses;
 //! a leader is quiet only while every member has said so in the last round.
 //! Does not: judge nodes, or know why a group is idle.
 
@@ -182,6 +183,7 @@ impl Replica {
             return;
         }
         if all_agree {
+            self.failover.heard(now);
             state.rest(&self.raft, Mode::Leads);
         } else {
             state.not_before = now + NOT_AGAIN_FOR;
@@ -205,6 +207,7 @@ impl Replica {
                 && index == Some(offer.index)
         };
         if agrees {
+            self.failover.heard(self.env.now());
             state.rest(&self.raft, Mode::Follows { missed: 0 });
         } else {
             state.tick(&self.raft);

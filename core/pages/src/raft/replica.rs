@@ -17,6 +17,7 @@ use openraft::errors::{
 };
 use openraft::{ChangeMembers, Raft, ReadPolicy, ServerState};
 
+use super::failover::Failover;
 use super::log::Log;
 use super::machine::StateHandle;
 use super::network::Network;
@@ -36,6 +37,7 @@ pub(crate) struct Replica {
     pub(crate) state: StateHandle,
     pub(crate) log: Arc<Log>,
     pub(crate) network: Network,
+    pub(crate) failover: Failover,
     pub(crate) quiet: Quiescence,
     pub(crate) _tasks: [AbortOnDrop; 2],
 }
@@ -276,6 +278,11 @@ impl GroupReplica for ReplicaHandle {
     fn transfer_leadership(&self, to: MemberId) -> BoxFuture<'static, ()> {
         let replica = Arc::clone(&self.0);
         self.inside(async move { replica.transfer_leadership(to).await })
+    }
+
+    fn check_leader(&self) -> BoxFuture<'static, ()> {
+        let replica = Arc::clone(&self.0);
+        self.inside(async move { replica.check_leader().await })
     }
 
     fn quorum_latency(&self) -> Option<Duration> {

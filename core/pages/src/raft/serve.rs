@@ -13,7 +13,7 @@ use hedgerow_env::{BoxFuture, Instant, Phase};
 use hedgerow_net::{Caller, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{LOG_FETCH_ENTRIES_MAX, LogFetch, LogFetched, decode, encode};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::raft::SnapshotResponse;
+use openraft::raft::{SnapshotResponse, VoteResponse};
 use openraft::storage::Snapshot;
 
 use super::host::HostState;
@@ -21,7 +21,7 @@ use super::log::{Log, READ_BYTES_MAX};
 use super::machine::SnapshotData;
 use super::replica::Replica;
 use super::staging::StagingError;
-use super::types::{LogId, RaftMessage, RaftReply, RaftRequest, SnapshotMeta, Vote};
+use super::types::{LogId, RaftMessage, RaftReply, RaftRequest, SnapshotMeta, Types, Vote};
 
 /// The service of one node.
 pub(crate) struct RaftService(pub(crate) Weak<HostState>);
@@ -49,7 +49,6 @@ impl Service for RaftService {
                 return Err(Refusal::new(RefusalCode::NotMember, text));
             }
             drop(host);
-            replica.quiet.stir(&replica.raft);
             let reply = answer(&replica, message.request).await?;
             Ok(Message::new(encode(&reply), Bytes::new()))
         })
@@ -114,14 +113,24 @@ fn stopped(error: impl std::fmt::Display) -> Refusal {
 }
 
 async fn answer(replica: &Replica, request: RaftRequest) -> Result<RaftReply, Refusal> {
+    // Without waking the replica: a quiet follower's time-out has passed, and it would campaign.
+    if matches!(request, RaftRequest::PreVote(_))
+        && let Some(refusal) = replica.refuse_pre_vote().await
+    {
+        return Ok(RaftReply::Vote(refusal));
+    }
     let raft = &replica.raft;
+    replica.quiet.stir(raft);
     Ok(match request {
         RaftRequest::Append(request) => {
+            if request.vote >= raft.server_metrics().borrow_watched().vote {
+                replica.failover.heard(replica.env.now());
+            }
             RaftReply::Append(raft.append_entries(request).await.map_err(stopped)?)
         }
-        RaftRequest::Vote(request) => RaftReply::Vote(raft.vote(request).await.map_err(stopped)?),
+        RaftRequest::Vote(request) => voted(replica, raft.vote(request).await.map_err(stopped)?),
         RaftRequest::PreVote(request) => {
-            RaftReply::Vote(raft.pre_vote(request).await.map_err(stopped)?)
+            voted(replica, raft.pre_vote(request).await.map_err(stopped)?)
         }
         RaftRequest::TransferLeader(request) => {
             let outcome = raft.handle_transfer_leader(request).await;
@@ -151,6 +160,13 @@ async fn answer(replica: &Replica, request: RaftRequest) -> Result<RaftReply, Re
             end_snapshot(replica, vote, *meta, length).await?
         }
     })
+}
+
+fn voted(replica: &Replica, response: VoteResponse<Types>) -> RaftReply {
+    if response.vote_granted {
+        replica.failover.yielded(replica.env.now());
+    }
+    RaftReply::Vote(response)
 }
 
 fn staged(outcome: Result<RaftReply, StagingError>) -> Result<RaftReply, Refusal> {

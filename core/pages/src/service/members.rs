@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hedgerow_env::NodeId;
 use hedgerow_protocol::{GroupBody, GroupReply};
 
 use crate::GroupReplica;
@@ -13,9 +14,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn answer(replica: &dyn GroupReplica, body: &GroupBody) -> Option<GroupReply> {
     Some(match body {
         GroupBody::Members => members(replica).await,
-        GroupBody::FindLeader { .. } => GroupReply::NotLeader {
-            leader: replica.leadership().leader,
-        },
+        GroupBody::FindLeader { silent } => find_leader(replica, *silent).await,
         GroupBody::QuorumLatency => {
             let latency = replica.quorum_latency();
             let microseconds = latency.and_then(|latency| latency.as_micros().try_into().ok());
@@ -23,6 +22,26 @@ pub(super) async fn answer(replica: &dyn GroupReplica, body: &GroupBody) -> Opti
         }
         _ => return None,
     })
+}
+
+/// The leader, once it is known whether the one on the `silent` node lives. The caller's deadline
+/// bounds the wait for an election.
+async fn find_leader(replica: &dyn GroupReplica, silent: NodeId) -> GroupReply {
+    if replica
+        .leadership()
+        .leader
+        .is_some_and(|leader| leader.node == silent)
+    {
+        replica.check_leader().await;
+    }
+    loop {
+        let leadership = replica.leadership();
+        if leadership.leader.is_some() {
+            let leader = leadership.leader;
+            return GroupReply::NotLeader { leader };
+        }
+        replica.leadership_changed(leadership).await;
+    }
 }
 
 /// A replica deletes itself on this answer. So a majority must confirm that this replica leads, and

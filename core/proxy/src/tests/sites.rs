@@ -108,7 +108,7 @@ impl Cluster {
                 ..self.other.view()
             }),
             GroupBody::Shard(request) => self.other.shard(request),
-            other @ GroupBody::Retired(_) => panic!("not asked here: {other:?}"),
+            other => panic!("not asked here: {other:?}"),
         };
         GroupReply::Shard(reply)
     }

@@ -1,6 +1,7 @@
 //! Groups of replicas on disks that crash and a network in memory, in virtual time.
 
 mod damage;
+mod failover;
 mod golden;
 mod groups;
 mod healing;

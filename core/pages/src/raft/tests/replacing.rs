@@ -19,7 +19,7 @@ async fn command(client: &GroupClient, command: RootCommand) {
 }
 
 /// Three nodes at the level that heals.
-pub(super) async fn healing(seed: u64) -> (Cluster, GroupRecord, Vec<GroupClient>) {
+async fn healing(seed: u64) -> (Cluster, GroupRecord, Vec<GroupClient>) {
     let (cluster, root, clients) = founded(seed).await;
     let feature_level = LEVEL_HEALING;
     command(&clients[0], RootCommand::Finalise { feature_level }).await;
@@ -41,7 +41,8 @@ async fn set_state(client: &GroupClient, node: &Node, state: NodeState) {
 
 async fn until_on(cluster: &Cluster, nodes: [usize; 3]) {
     let store = |at: usize| cluster.nodes[at].member(1).member.store;
-    let wanted: Vec<StoreId> = nodes.map(store).into();
+    let mut wanted: Vec<StoreId> = nodes.map(store).into();
+    wanted.sort_unstable();
     let is_there = |group: &GroupId| voters(cluster, *group).into_keys().eq(wanted.clone());
     until(&format!("voters on {nodes:?}"), || {
         GROUPS.iter().all(is_there)
@@ -59,6 +60,7 @@ async fn state_files(node: &Node) -> usize {
 async fn a_node_that_was_drained_while_down_frees_its_replicas_and_can_be_taken_in_again() {
     let (mut cluster, root, clients) = healing(301).await;
     let client = &clients[0];
+    let before = GROUPS.map(|group| voters(&cluster, group));
     set_state(client, &cluster.nodes[2], NodeState::Draining).await;
     cluster.nodes[2].power_cut().await;
     let mut new = Node::new(&cluster.network, 4, 301);
@@ -82,8 +84,11 @@ async fn a_node_that_was_drained_while_down_frees_its_replicas_and_can_be_taken_
     set_state(client, &cluster.nodes[2], NodeState::Up).await;
     until_on(&cluster, [0, 2, 3]).await;
     let store = cluster.nodes[2].member(1).member.store;
-    for group in GROUPS {
-        assert!(voters(&cluster, group)[&store] > 3, "under a new number");
+    for (group, before) in GROUPS.into_iter().zip(before) {
+        assert!(
+            voters(&cluster, group)[&store] > before[&store],
+            "under a new number"
+        );
     }
 }
 

@@ -1,7 +1,7 @@
 //! Nodes for tests: each with a disk that can crash, on one network in memory and virtual time.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -69,6 +69,7 @@ pub(crate) fn machine_of(group: GroupId) -> Arc<dyn Machine> {
 struct NodeTasks {
     running: Mutex<Vec<tokio::task::AbortHandle>>,
     halted: Mutex<Option<HaltReason>>,
+    is_frozen: Arc<AtomicBool>,
 }
 
 struct Abort(tokio::task::AbortHandle);
@@ -80,7 +81,12 @@ impl AbortHandle for Abort {
 }
 
 impl Tasks for NodeTasks {
-    fn spawn(&self, _name: &'static str, future: BoxFuture<'static, ()>) -> TaskHandle {
+    fn spawn(&self, _name: &'static str, mut future: BoxFuture<'static, ()>) -> TaskHandle {
+        let is_frozen = Arc::clone(&self.is_frozen);
+        let future = std::future::poll_fn(move |context| match is_frozen.load(Ordering::SeqCst) {
+            true => std::task::Poll::Pending,
+            false => future.as_mut().poll(context),
+        });
         let task = tokio::runtime::Handle::current().spawn(future);
         let mut running = self.running.lock().unwrap();
         running.retain(|task| !task.is_finished());
@@ -136,6 +142,8 @@ pub(crate) struct Node {
     pub(crate) machine: Arc<dyn Machine>,
     seed: u64,
     starts: u64,
+    /// A node that its replicas look for at a wrong address.
+    misdirected: Arc<Mutex<Option<NodeId>>>,
     running: Option<Running>,
 }
 
@@ -160,6 +168,7 @@ impl Node {
             machine: Arc::new(Registers),
             seed,
             starts: 0,
+            misdirected: Arc::default(),
             running: None,
         }
     }
@@ -207,6 +216,10 @@ impl Node {
         let rpc = Rpc::start(env.clone(), identity, RpcConfig::default(), &self.address())
             .await
             .expect("nobody else listens there");
+        let misdirected = Arc::clone(&self.misdirected);
+        let address = move |member: &GroupMember| {
+            (*misdirected.lock().unwrap() == Some(member.node)).then(|| "nowhere:700".to_owned())
+        };
         let host = PagesHost::start(HostConfig {
             env: env.clone(),
             rpc: rpc.clone(),
@@ -219,7 +232,7 @@ impl Node {
             timing: self.timing.clone(),
             verified: VerifiedConfig::small(),
             machines: Arc::new(machines),
-            addresses: Arc::new(|_| None),
+            addresses: Arc::new(address),
         })
         .await
         .expect("the host starts");
@@ -246,6 +259,16 @@ impl Node {
             tokio::task::yield_now().await;
         }
         self.disk.restart();
+    }
+
+    /// Suspends every task of the node for good. Its connections stay open.
+    pub(crate) fn freeze(&self) {
+        self.running().tasks.is_frozen.store(true, Ordering::SeqCst);
+    }
+
+    /// From now on its replicas cannot call `node`, which can still call them.
+    pub(crate) fn misdirect(&self, node: NodeId) {
+        *self.misdirected.lock().unwrap() = Some(node);
     }
 
     /// Stops the node in order.
