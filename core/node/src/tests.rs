@@ -7,6 +7,7 @@ mod refusals;
 mod replicas;
 mod resizes;
 mod stage;
+mod watching;
 
 use hedgerow_env::{
     ClusterId, FamilyId, Generation, GroupId, LayerId, NodeId, ReplicaNumber, StoreId, TenantId,
