@@ -166,9 +166,11 @@ async fn ask_another(groups: &GroupClient, directory: &Arc<Directory>, turn: usi
     let address = directory
         .address_of(member.node)
         .unwrap_or_else(|| member.address.clone());
-    groups
-        .refresh_from(&Peer::new(address, member.node), ASK_TIMEOUT)
-        .await;
+    let peer = Peer::new(address, member.node);
+    if groups.try_refresh_from(&peer, ASK_TIMEOUT).await.is_none() {
+        // Every member that this node knows may have been replaced while it was cut off.
+        groups.refresh_in_turn(turn).await;
+    }
 }
 
 #[cfg(test)]
