@@ -139,14 +139,16 @@ fn subjects<'a>(
     subjects
 }
 
-/// The latency of `subject` and the median of its peers, the upper one of an even number.
+/// The latency of `subject` and the median of its peers, rounded up so far that no subject is slow
+/// when half of its class is. A single peer is the median.
 fn compare(subject: Subject, samples: &[Sample<'_>]) -> Option<(Duration, Duration)> {
     let own = samples.iter().find(|one| one.subject == subject)?;
     let peers = samples.iter();
     let peers = peers.filter(|one| one.class == own.class && one.subject != subject);
     let mut latencies: Vec<Duration> = peers.map(|one| one.latency).collect();
     latencies.sort_unstable();
-    Some((own.latency, *latencies.get(latencies.len() / 2)?))
+    let median = latencies.get(latencies.len().div_ceil(2));
+    Some((own.latency, *median.or(latencies.last())?))
 }
 
 #[cfg(test)]
@@ -196,7 +198,7 @@ mod tests {
         assert_eq!(scene.rounds(29, [1; 4], [4, 300, 5, 6]), []);
         let slow = Finding::Speed {
             store: Some(StoreId(10)),
-            slow: Some("journal syncs take 300 ms, its peers' 5.0 ms".into()),
+            slow: Some("journal syncs take 300 ms, its peers' 6.0 ms".into()),
         };
         assert_eq!(scene.rounds(1, [1; 4], [4, 300, 5, 6]), [slow]);
     }
