@@ -2,6 +2,7 @@
 
 mod admissions;
 mod attachments;
+mod lifecycle;
 mod logins;
 mod refusals;
 mod replicas;
