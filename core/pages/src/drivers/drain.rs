@@ -52,6 +52,8 @@ struct Left {
     /// Shards that did not report.
     silent_shards: u64,
     is_splitting: bool,
+    /// Replicas move only from feature level 3 on.
+    can_move_replicas: bool,
 }
 
 impl Left {
@@ -81,6 +83,9 @@ impl Left {
         let lacking = format!("{} another node with role pages", need(blocked));
         match self.replicas {
             0 => {}
+            _ if !self.can_move_replicas => {
+                parts.push(format!("{replicas} left until `hedgerow cluster upgrade`"));
+            }
             all if all == blocked => parts.push(format!("{replicas} {lacking}")),
             _ if blocked == 0 => parts.push(format!("{replicas} left")),
             _ => parts.push(format!("{replicas} left, {blocked} {lacking}")),
@@ -117,6 +122,7 @@ impl Survey {
             blocked_replicas: count(blocked.count()),
             silent_shards: count(self.table.distinct().len() - self.reports.len()),
             is_splitting: self.split.is_some(),
+            can_move_replicas: self.view.state.can_heal(),
         }
     }
 

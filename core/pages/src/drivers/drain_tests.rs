@@ -135,6 +135,11 @@ fn drained_is_recorded_at_once_and_withdrawn_only_on_evidence() {
 
 #[test]
 fn below_level_3_only_the_reason_is_recorded_and_the_upgrade_adds_the_flag() {
+    let mut voter = survey(4, &[1, 2, 3], 0, 0);
+    Arc::make_mut(&mut voter.view.state).feature_level = 2;
+    let text = "holds no data; 2 metadata replicas left until `hedgerow cluster upgrade`";
+    assert_eq!(voter.changes(true)[0].reason, text);
+
     let mut survey = survey(4, OTHERS, 0, 0);
     Arc::make_mut(&mut survey.view.state).feature_level = 2;
     let (node, reason) = (NodeId(1), DRAINED_REASON.to_owned());
