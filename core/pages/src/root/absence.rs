@@ -225,9 +225,12 @@ pub fn check_stop(
     } else {
         return Ok(());
     };
+    let remedy = match absent.is_empty() {
+        true => "Wait for a rebuild to end, or add nodes or copies",
+        false => "Wait until the other nodes are back in service",
+    };
     Err(format!(
-        "{} cannot stop now: {loss}. Wait until the cluster is healthy, or accept the outage with \
-         --force",
+        "{} cannot stop now: {loss}. {remedy}; or accept the outage with --force",
         record.name
     ))
 }

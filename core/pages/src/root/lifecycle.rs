@@ -111,7 +111,7 @@ fn replace_predecessors(
         };
         status::write_node(state, index, &replaced)?;
         old.state = NodeState::Down;
-        old.reason = format!("replaced by {:016x}", new.node.0);
+        old.reason = format!("its successor is {:016x}", new.node.0);
         cluster::put_node(state, index, &old)?;
     }
     Ok(())
