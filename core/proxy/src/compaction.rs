@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::{Either, MaybeDone, maybe_done, select};
+use futures_util::future::{Either, MaybeDone, join, maybe_done, select};
 use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerIndex, Instant, Sequence};
 use hedgerow_protocol::MARKS_MAX;
 use tokio::sync::Notify;
@@ -143,10 +143,7 @@ impl Attachment {
                 } else {
                     GENTLE_PAUSE
                 };
-                let rested = pin!(async {
-                    self.env.sleep_until(ended + pause).await;
-                    (&mut payment).await;
-                });
+                let rested = pin!(join(self.env.sleep_until(ended + pause), &mut payment));
                 if let Either::Left(_) = select(raised, rested).await {
                     continue;
                 }

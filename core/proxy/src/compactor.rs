@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use hedgerow_env::{ContainerId, Env, event};
 use hedgerow_net::{GroupClient, GroupError, Rpc};
 use hedgerow_protocol::{Grant, RootCommand, RootOutcome, RootRefusal, ShardCommand, ShardOutcome};
@@ -200,9 +201,8 @@ impl Compactor {
                 return Err(interrupted("a move did not succeed"));
             };
             (at, moved_bytes, is_whole) = (next, moved_bytes + bytes, is_whole && !skipped);
-            let payment = self.budget.pay(transferred_bytes);
-            self.env.sleep(self.env.now().since(began)).await;
-            payment.await;
+            let pause = self.env.sleep(self.env.now().since(began));
+            join(pause, self.budget.pay(transferred_bytes)).await;
         }
         let whole = is_whole.then_some(moved_bytes);
         whole.ok_or_else(|| interrupted("some blob has no intact copy"))

@@ -29,6 +29,7 @@ pub(crate) mod report;
 pub(crate) mod retirements;
 pub mod shards;
 pub(crate) mod sites;
+pub mod takeover;
 pub(crate) mod voters;
 
 /// The former name of [`durability_audit`].

@@ -427,7 +427,8 @@ async fn use_anew(
 ) -> Result<(), Failure> {
     oracles::members::check(world, cluster, &plan.additions).await?;
     oracles::placement::check(world, cluster, plan.last_disk.as_ref()).await?;
-    operators.check_taken_back().await
+    operators.check_taken_back().await?;
+    oracles::takeover::check(world, cluster, cluster.lost_disks()).await
 }
 
 /// Waits for the cluster, every node of it, and makes the disk.
