@@ -189,7 +189,12 @@ fn unreported_shards(report: &HealthReport) -> Option<Finding> {
         "the health of disks is unknown: shards {shards:?} did not report it (busy, or led by an \
          older version)"
     );
-    (!shards.is_empty()).then_some((Health::Ok, text))
+    // Below that level leaders of an older version are to be expected, and nothing can be removed.
+    let health = match report.cluster.feature_level >= LEVEL_HEALING {
+        true => Health::Degraded,
+        false => Health::Ok,
+    };
+    (!shards.is_empty()).then_some((health, text))
 }
 
 fn level(committed: u16) -> Vec<Finding> {

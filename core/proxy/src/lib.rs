@@ -23,6 +23,7 @@ mod compaction;
 mod compactor;
 mod container;
 mod disk;
+mod domains;
 mod hedge;
 mod in_doubt;
 mod inflight;

@@ -19,9 +19,9 @@ use hedgerow_env::{BlobName, Phase, PlacementEpoch, Sequence, StoreId, event};
 use hedgerow_net::{CallOptions, Message, Peer, ServiceId};
 use hedgerow_protocol::{
     AttemptEnd, BlobHeader, Commit, CommitExtent, CommitTarget, HBlockReply, HBlockRequest,
-    MapTarget, Move, Placement, PlacementMember, PlacementRule, Quorum, Relocate, SERVICE_HBLOCK,
-    ShardCommand, ShardOutcome, ShardRefusal, ShardReply, ShardRequest, UnitRecord, Version,
-    WriteTarget, decode, encode,
+    MapTarget, Move, Placement, PlacementMember, Quorum, Relocate, SERVICE_HBLOCK, ShardCommand,
+    ShardOutcome, ShardRefusal, ShardReply, ShardRequest, UnitRecord, Version, WriteTarget, decode,
+    encode,
 };
 
 use crate::ack_tracker::{AckOutcome, AckTracker, Shortfall};
@@ -444,28 +444,9 @@ impl Attachment {
 
     /// The domain of each target under the disk's placement rule.
     fn domains(&self, targets: &[WriteTarget]) -> Vec<u16> {
-        let topology = self.groups.directory().topology();
-        let rule = self.policy().placement;
-        let mut names: Vec<(String, String)> = Vec::new();
-        let domain = |target: &WriteTarget| {
-            let node = topology
-                .nodes
-                .iter()
-                .find(|node| node.node == target.member.node);
-            let location = node.map(|node| node.location.clone()).unwrap_or_default();
-            let key = match rule {
-                PlacementRule::Agnostic => (String::new(), String::new()),
-                PlacementRule::RackAware => (location.data_centre, location.rack),
-                PlacementRule::DataCentreAware => (location.data_centre, String::new()),
-            };
-            let known = names.iter().position(|name| *name == key);
-            let index = known.unwrap_or_else(|| {
-                names.push(key);
-                names.len() - 1
-            });
-            u16::try_from(index).expect("a placement has few members")
-        };
-        targets.iter().map(domain).collect()
+        let nodes: Vec<_> = targets.iter().map(|target| target.member.node).collect();
+        let view = self.groups.directory().view();
+        crate::domains::domains(&view, self.policy().placement, &nodes)
     }
 
     /// Writable members, the best coordinator first.

@@ -90,7 +90,7 @@ fn what_cannot_be_read_written_or_rebuilt_is_named_with_its_disk() {
 #[test]
 fn a_shard_that_does_not_report_leaves_the_health_of_disks_unknown() {
     let silent = |report: &mut HealthReport| report.unreported.push(GroupId(3));
-    let status = check(silent, Health::Ok, "shards [3] did not report");
+    let status = check(silent, Health::Degraded, "shards [3] did not report");
     assert_eq!((status.disk_health, status.misplaced_bytes), (None, None));
     assert_eq!(status.nodes[0].containers, None);
 }

@@ -1,0 +1,75 @@
+//! The failure domains of a write's targets, of which its quorum must span two.
+//!
+//! Invariant: a removed node adds no domain. It stays a member while no node can take its place, and
+//! a quorum that needed it could never be met.
+
+use hedgerow_env::NodeId;
+use hedgerow_protocol::{ClusterView, Location, PlacementRule};
+
+/// A number for each of `nodes`, equal for those in one domain of `rule`.
+pub(crate) fn domains(view: &ClusterView, rule: PlacementRule, nodes: &[NodeId]) -> Vec<u16> {
+    let mut seen: Vec<Location> = Vec::new();
+    let domain = |node: &NodeId| {
+        if view.state.removed_node(*node).is_some() {
+            // The domain of the first node that is not removed.
+            return 0;
+        }
+        let location = view.record(*node).map(|record| record.location.clone());
+        let mut key = location.unwrap_or_default();
+        match rule {
+            PlacementRule::Agnostic => key = Location::default(),
+            PlacementRule::RackAware => {}
+            PlacementRule::DataCentreAware => key.rack.clear(),
+        }
+        let index = seen.iter().position(|known| *known == key);
+        let index = index.unwrap_or_else(|| {
+            seen.push(key);
+            seen.len() - 1
+        });
+        u16::try_from(index).expect("a placement has few members")
+    };
+    nodes.iter().map(domain).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use hedgerow_protocol::{ClusterState, NodeRecord, NodeState, RemovedNode, Roles, Topology};
+
+    use super::*;
+
+    #[test]
+    fn a_removed_member_is_no_domain_of_its_own() {
+        let node = |(id, rack): (u64, &str)| NodeRecord {
+            node: NodeId(id),
+            name: String::new(),
+            address: String::new(),
+            roles: Roles::ALL,
+            location: Location {
+                data_centre: "ams".into(),
+                rack: rack.into(),
+            },
+            stores: Vec::new(),
+            state: NodeState::Up,
+            reason: String::new(),
+        };
+        let nodes = [(1, "r1"), (2, "r1"), (3, "r2")].map(node).to_vec();
+        let removed = vec![RemovedNode {
+            node: NodeId(9),
+            ..RemovedNode::default()
+        }];
+        let view = ClusterView {
+            topology: Arc::new(Topology { index: 1, nodes }),
+            state: Arc::new(ClusterState {
+                removed,
+                ..ClusterState::default()
+            }),
+        };
+        let of = |rule, nodes: [u64; 3]| domains(&view, rule, &nodes.map(NodeId));
+        assert_eq!(of(PlacementRule::RackAware, [1, 2, 3]), [0, 0, 1]);
+        assert_eq!(of(PlacementRule::DataCentreAware, [1, 2, 3]), [0, 0, 0]);
+        assert_eq!(of(PlacementRule::RackAware, [9, 1, 2]), [0, 0, 0]);
+        assert_eq!(of(PlacementRule::RackAware, [9, 1, 3]), [0, 0, 1]);
+    }
+}
