@@ -26,8 +26,8 @@ const DISK: DiskSpec = DiskSpec {
     channels: 1,
 };
 const SLOW_FACTOR: u32 = 1_000;
-/// Journals are flushed, leases released and leaders balanced after so long.
-const QUIET: Duration = Duration::from_secs(20);
+/// Journals are flushed, leaders balanced and unused connections left alone after so long.
+const QUIET: Duration = Duration::from_secs(40);
 /// Idle messages are counted for so many seconds.
 const SAMPLE_S: u64 = 20;
 const REBUILD_AFTER_MS: u64 = 1_000;

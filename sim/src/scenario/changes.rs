@@ -14,6 +14,7 @@ use super::cluster::data_centre_name;
 use super::deep_damage::may_lose_writes;
 use super::operators::{OperatorAction, OperatorOp};
 use super::plan::Plan;
+use super::residences::Flash;
 use super::run::nanoseconds;
 use super::script::Script;
 use super::survival::Survival;
@@ -77,9 +78,14 @@ impl PolicyEdit {
         }
     }
 
-    /// Whether the nodes of the moment may be too few for it.
+    /// Whether the nodes and pools of the moment may be too few for it.
     pub(super) fn may_be_refused(&self) -> bool {
-        self.replication_factor.is_some() || self.placement.is_some() || self.data_centres.is_some()
+        let compression = self.compression;
+        *self
+            != Self {
+                compression,
+                ..Self::default()
+            }
     }
 }
 
@@ -152,7 +158,9 @@ pub(super) fn draw_policies(random: &mut Random, plan: &mut Plan, wanted: &[Clas
     for _ in 0..=random.below(3) {
         let mut edit = PolicyEdit::default();
         match random.below(6) {
-            0 => edit.residence = Some([Residence::Hdd, Residence::Flash][random.index(2)]),
+            0 | 3 if plan.flash != Flash::Nowhere => {
+                edit.residence = Some([Residence::Hdd, Residence::Flash][random.index(2)]);
+            }
             // A loss is planned for the rule that the disk has.
             1 | 2 if !has_losses => draw_placement(random, plan, &mut edit),
             _ => {

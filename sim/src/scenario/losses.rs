@@ -23,7 +23,7 @@ use super::upgrades::Release;
 /// One of so many mixed seeds has losses, if it has no damage and no upgrade to give up for them.
 const ONE_OF: u64 = 2;
 /// And one of so many of the others.
-const ONE_OF_OTHERS: u64 = 6;
+const ONE_OF_OTHERS: u64 = 4;
 const MILLISECOND_NS: u64 = 1_000_000;
 
 /// What is lost.
