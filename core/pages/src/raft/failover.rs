@@ -142,7 +142,10 @@ impl Replica {
         let least = self.env.now() + self.failover.round_trip();
         let deadline = least.max(heard + self.failover.patience);
         let probed = self.env.deadline(deadline, self.answers(&leader)).await;
-        if probed == Ok(true) || self.failover.contact().heard != heard || self.vote() != vote {
+        // A timer that fires late shows that this process was starved: the answer may be unread.
+        let was_starved = self.env.now() > deadline + self.failover.round_trip() / 2;
+        let may_live = probed.unwrap_or(was_starved);
+        if may_live || self.failover.contact().heard != heard || self.vote() != vote {
             return false;
         }
         // openraft has no other way to end a lease: a transfer to another member does only that.
