@@ -132,3 +132,17 @@ fn a_store_too_far_behind_gets_a_full_listing_that_it_can_page_through() {
         "from here on a suffix"
     );
 }
+
+#[test]
+fn only_stores_with_new_entries_are_hinted() {
+    let mut shard = Shard::ready();
+    let hinted = |shard: &Shard, from| {
+        let all = stores(&[1, 2, 3, 9]);
+        crate::shard::feeds::with_entries_from(&shard.state, &all, from).unwrap()
+    };
+    assert_eq!(hinted(&shard, 0), stores(&[1, 2, 3]), "the members");
+    let next = shard.pull(3, 0, 100).next + 1;
+    assert_eq!(hinted(&shard, next), []);
+    shard.committed(write(1, 0, 8));
+    assert_eq!(hinted(&shard, next), stores(&[3]), "it lacks the blob");
+}
