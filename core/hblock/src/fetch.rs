@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
-use hedgerow_env::{BlobName, Instant, StoreId, event};
+use hedgerow_env::{BlobName, Env, Instant, StoreId, event};
 use hedgerow_protocol::{
     BLOB_BYTES_MAX, BlobHeader, HBlockRefusal, HBlockReply, HBlockRequest, encode,
 };
@@ -43,6 +43,8 @@ pub(crate) struct Fetch<'a> {
     context: &'a Context,
     own: StoreId,
     urgent: bool,
+    /// Some source was too busy to say what it has.
+    met_busy_source: bool,
     /// Names, with the sources that have not failed for them.
     remaining: Vec<(Vec<BlobName>, Vec<StoreId>)>,
 }
@@ -62,6 +64,7 @@ impl<'a> Fetch<'a> {
             context,
             own,
             urgent,
+            met_busy_source: false,
             remaining: vec![(names, sources)],
         }
     }
@@ -94,6 +97,11 @@ impl<'a> Fetch<'a> {
         }
     }
 
+    /// Whether a name may be unavailable only because a source was throttled or overloaded.
+    pub(crate) fn met_busy_source(&self) -> bool {
+        self.met_busy_source
+    }
+
     /// Gives up the names that have no outcome yet.
     pub(crate) fn abandon(&mut self) -> Vec<BlobName> {
         let remaining = self.remaining.drain(..);
@@ -101,7 +109,7 @@ impl<'a> Fetch<'a> {
     }
 
     /// What `source` has of the first of `names`, at least one; `None` without such an answer.
-    async fn ask(&self, source: StoreId, names: &[BlobName]) -> Option<Vec<Option<Blob>>> {
+    async fn ask(&mut self, source: StoreId, names: &[BlobName]) -> Option<Vec<Option<Blob>>> {
         let (env, store) = (&self.context.env, source);
         let mut asking = Asking {
             context: self.context,
@@ -125,6 +133,10 @@ impl<'a> Fetch<'a> {
             answer = call(HBlockRequest::Fetch { store, name }).await;
         }
         asking.answered = answer.is_ok();
+        self.met_busy_source |= matches!(
+            answer,
+            Ok((HBlockReply::Refused(HBlockRefusal::Busy { .. }), _))
+        );
         let (headers, payload) = match answer {
             Ok((HBlockReply::Blobs(headers), payload)) => (headers, payload),
             Ok((HBlockReply::Blob(header), payload)) => (vec![Some(header)], payload),
@@ -226,15 +238,24 @@ pub(crate) async fn wait_for_turn(
     })
 }
 
-/// Reads `names` into the reply to a `FetchMany`.
+/// Reads `names` into the reply to a `FetchMany`. Once half of the time to `deadline` has passed it
+/// returns what it has: a disk that seeks for each blob would else never answer in time.
 pub(crate) async fn read_many(
+    env: &Env,
     local: &LocalStore,
     names: &[BlobName],
+    deadline: Instant,
 ) -> Result<(HBlockReply, Bytes), HBlockRefusal> {
+    let enough_at = env.now() + deadline.since(env.now()) / 2;
     let reads = stream::iter(names.to_vec()).map(|name| local.read_blob(name));
     let mut reads = reads.buffered(READS_IN_FLIGHT);
     let (mut headers, mut payloads) = (Vec::new(), Vec::new());
-    while let Some(read) = reads.next().await {
+    loop {
+        let next = match headers.is_empty() {
+            true => reads.next().await,
+            false => env.deadline(enough_at, reads.next()).await.unwrap_or(None),
+        };
+        let Some(read) = next else { break };
         match read {
             Ok((header, payload)) => {
                 headers.push(Some(header));

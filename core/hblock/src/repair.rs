@@ -72,6 +72,9 @@ async fn repair(context: &Context, local: &Arc<LocalStore>, name: BlobName) {
     let mut fetch = Fetch::new(context, local.id(), vec![name], sources(local, name), false);
     let blobs = fetch.next().await.unwrap_or_default().blobs;
     if blobs.is_empty() {
+        if fetch.met_busy_source() {
+            local.with_wounds(|repair_queue| repair_queue.discount_attempt(name));
+        }
         event!(
             context.env,
             Debug,

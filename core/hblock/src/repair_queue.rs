@@ -85,6 +85,13 @@ impl RepairQueue {
         self.listed.get(&name).map(|(_, attempts)| *attempts)
     }
 
+    /// The last repair of `name` did not get an answer from every source, and is not a failure.
+    pub(crate) fn discount_attempt(&mut self, name: BlobName) {
+        if let Some((_, attempts)) = self.listed.get_mut(&name) {
+            *attempts = attempts.saturating_sub(1);
+        }
+    }
+
     /// Resets the backoff of `name`, if it is listed.
     pub(crate) fn retry_now(&mut self, now: Instant, name: BlobName) {
         if let Some((at, attempts)) = self.listed.get_mut(&name) {

@@ -188,7 +188,7 @@ impl Front {
         let (names, bytes) = fetch::first_step(local.store().as_ref(), names);
         let _step = fetch::wait_for_turn(&self.context, bytes, urgent, deadline).await?;
         let _permit = self.read_permit().await?;
-        fetch::read_many(local, names).await
+        fetch::read_many(&self.context.env, local, names, deadline).await
     }
 
     /// Verifies the suspected copy; reading it lists it for repair when it is damaged.

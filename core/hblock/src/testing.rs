@@ -93,6 +93,7 @@ struct Contents {
     damage_met: Vec<BlobName>,
     stopped: Option<String>,
     append_time: Duration,
+    read_time: Duration,
     record_time: Duration,
     scrub_from: Option<BlobName>,
 }
@@ -173,6 +174,10 @@ impl FakeStore {
 
     pub(crate) fn set_append_time(&self, time: Duration) {
         self.contents().append_time = time;
+    }
+
+    pub(crate) fn set_read_time(&self, time: Duration) {
+        self.contents().read_time = time;
     }
 
     pub(crate) fn set_record_time(&self, time: Duration) {
@@ -314,7 +319,13 @@ impl BlobStore for StoreHandle {
                 .cloned()
                 .ok_or(StoreFault::Missing)
         });
-        Box::pin(async move { read })
+        let (env, time) = (self.0.env.clone(), self.0.contents().read_time);
+        Box::pin(async move {
+            if !time.is_zero() {
+                env.sleep(time).await;
+            }
+            read
+        })
     }
 
     fn delete(&self, names: Vec<BlobName>) -> BoxFuture<'static, Result<(), StoreFault>> {

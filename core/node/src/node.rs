@@ -37,6 +37,8 @@ use crate::watch;
 /// The first disk has to show that it answers this often. While it does not the node leads groups in which nothing is
 /// done; what lies on other disks has copies elsewhere, which are used meanwhile.
 const PROBE_PERIOD: Duration = Duration::from_secs(5);
+/// How often an idle data pool is written to, so that one that hangs is found and stops.
+const DATA_PROBE_PERIOD: Duration = Duration::from_secs(60);
 
 /// A running node. Clones share it.
 #[derive(Clone)]
@@ -157,6 +159,13 @@ impl Node {
             loop {
                 env.sleep(PROBE_PERIOD).await;
                 first.journal().probe();
+            }
+        });
+        let (env, stores) = (self.0.env.clone(), self.0.stores.all.clone());
+        self.0.env.spawn("data-disks", async move {
+            loop {
+                env.sleep(DATA_PROBE_PERIOD).await;
+                stores.iter().for_each(|store| store.journal().measure());
             }
         });
         for store in &self.0.stores.all {

@@ -38,6 +38,11 @@ pub const SILENCE_LIMIT: Duration = SILENCE_TIMEOUT;
 const LOOK: Duration = Duration::from_secs(2);
 /// So many in a row.
 const LOOKS: u32 = 6;
+/// The limit where the journal is not probed. No Raft group waits for such a pool, and stopping it
+/// starts a rebuild, so a device gets the time for a bus reset or a path failover.
+const UNPROBED_SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The looks that cover it.
+const UNPROBED_LOOKS: u32 = 31;
 
 /// Whether a device answers.
 #[derive(Default)]
@@ -55,12 +60,12 @@ impl Watch {
     }
 
     /// It is time for a look; whether the device has failed.
-    fn look(&mut self, answers: u64) -> bool {
+    fn look(&mut self, answers: u64, looks: u32) -> bool {
         self.next = None;
         let is_silent = answers == self.answers;
         self.answers = answers;
         self.silent = if is_silent { self.silent + 1 } else { 0 };
-        self.silent >= LOOKS && !active(Mutant::SilentDiskAwaited)
+        self.silent >= looks && !active(Mutant::SilentDiskAwaited)
     }
 }
 
@@ -105,11 +110,12 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 Either::Right(((), _)) => (None, true),
             };
             let answers = shared.answers.load(Ordering::Relaxed);
-            let has_failed = looks && watch.look(answers);
-            if has_failed && shared.must_answer.load(Ordering::Relaxed) {
-                shared.stop(format!(
-                    "the disk is silent for {SILENCE_TIMEOUT:?} or more"
-                ));
+            let (limit, timeout) = match shared.must_answer.load(Ordering::Relaxed) {
+                true => (LOOKS, SILENCE_TIMEOUT),
+                false => (UNPROBED_LOOKS, UNPROBED_SILENCE_TIMEOUT),
+            };
+            if looks && watch.look(answers, limit) {
+                shared.stop(format!("the disk is silent for {timeout:?} or more"));
                 return;
             }
             outcome

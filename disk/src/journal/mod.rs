@@ -5,8 +5,8 @@
 //!
 //! Invariants: records lie in the order of the `append` calls; a receipt completes only when its
 //! record and everything before it is on stable storage; a failed write or sync stops the journal
-//! for good (it is never retried), and so does, where it is probed, a disk that answers nothing for ten
-//! seconds; data records cannot use the reserve of control records.
+//! for good (it is never retried), and so does a disk that answers nothing for a minute, or for ten
+//! seconds where it is probed; data records cannot use the reserve of control records.
 //! Does not: know what records mean, or release any by itself: owners do.
 //! Layout and recovery rules: `docs/format/journal.md`.
 
@@ -177,7 +177,7 @@ struct Shared {
     stopped: Arc<Mutex<Option<Stopped>>>,
     /// Calls that the disk has answered.
     answers: AtomicU64,
-    /// Whether a disk that answers nothing stops the journal.
+    /// Whether a disk that answers nothing stops the journal after the shorter time.
     must_answer: AtomicBool,
     latency: Mutex<latency::SyncLatency>,
 }

@@ -627,6 +627,20 @@ fn a_disk_that_answers_nothing_stops_the_journal_and_one_that_is_slow_does_not()
 }
 
 #[test]
+fn a_journal_that_is_not_probed_stops_after_a_minute_of_silence() {
+    let world = World::new(18);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        let (journal, _) = open(&env).await;
+        disk.hold_syncs(Some("journal"));
+        let since = env.now();
+        journal.measure();
+        assert!(journal.stopped().await.reason.contains("silent"));
+        assert!((60..=64).contains(&env.now().since(since).as_secs()));
+    });
+}
+
+#[test]
 fn a_full_disk_at_creation_is_a_typed_error() {
     let world = World::new(16);
     world.disk().limit(40 << 10);

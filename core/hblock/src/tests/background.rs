@@ -71,6 +71,18 @@ async fn small_blobs_are_fetched_many_at_a_time_and_from_whoever_has_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_source_too_slow_for_a_whole_batch_sends_a_part_of_it() {
+    let cluster = Cluster::start(3).await;
+    for source in [1, 2] {
+        let seek = Duration::from_millis(300);
+        cluster.store(source).set_read_time(seek);
+    }
+    lack(&cluster, 1..=64, 1).await;
+    rebuild(&cluster).await;
+    assert_eq!(cluster.store(3).held().len(), 64);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_older_source_is_asked_for_one_blob_at_a_time() {
     let cluster = Cluster::start(3).await;
     cluster.network.make_old(StoreId(1));

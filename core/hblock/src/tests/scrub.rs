@@ -1,7 +1,7 @@
 //! An operator's scrub, on a small cluster of fakes.
 
 use hedgerow_env::StoreId;
-use hedgerow_protocol::{NameState, ScrubAction, ScrubProgress};
+use hedgerow_protocol::{HBlockRequest, NameState, ScrubAction, ScrubProgress};
 
 use super::driver::placed;
 use crate::testing::{Cluster, blob, name};
@@ -70,4 +70,24 @@ async fn a_scrub_keeps_to_the_cap_and_a_restart_forgets_it() {
     let node = cluster.start_node(StoreId(3)).await;
     let follow = ScrubAction::Follow { nonce: 1 };
     assert_eq!(node.scrub(StoreId(3), follow), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scrub_waits_for_sources_that_are_throttled() {
+    let cluster = filled().await;
+    let cap = Some(20 << 10);
+    cluster
+        .shard
+        .change_cluster(|state| state.settings.settings.background_bytes_per_second = cap);
+    // After this both sources are busy for 25 s.
+    for source in [1, 2] {
+        cluster.store(source).regain(blob(999, 1024));
+        let (store, name) = (StoreId(source), name(999));
+        cluster
+            .ask(source, HBlockRequest::Fetch { store, name })
+            .await;
+    }
+    cluster.store(3).damage(name(5));
+    let found = scrub(&cluster, 1).await;
+    assert_eq!((found.damaged, found.repaired), (1, 1));
 }
