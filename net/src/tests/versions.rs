@@ -46,6 +46,17 @@ impl Service for Informed {
             NodeRequest::Table { .. } => ("table", NodeReply::Table(table)),
             NodeRequest::Topology { .. } => ("topology", NodeReply::Topology(topology)),
             NodeRequest::News { .. } => ("news", NodeReply::News { table, topology }),
+            NodeRequest::Updates { .. } => {
+                let state = None;
+                (
+                    "updates",
+                    NodeReply::Updates {
+                        table,
+                        topology,
+                        state,
+                    },
+                )
+            }
             other => panic!("{other:?}"),
         };
         self.asked.lock().unwrap().push((caller.version, word));
@@ -59,9 +70,17 @@ async fn a_peer_is_asked_in_the_way_of_the_release_that_it_runs_now() {
     let client = cluster.node(1).await;
     let informed = Arc::new(Informed::default());
     let in_two = vec![(1, "topology"), (1, "table")];
-    let in_one = vec![(VersionRange::SPOKEN.newest, "news")];
+    let in_one = vec![(VersionRange::SPOKEN.newest, "updates")];
+    let without_state = vec![(4, "news")];
     for (versions, expected) in [
         (EARLIER, &in_two),
+        (
+            VersionRange {
+                newest: 4,
+                ..EARLIER
+            },
+            &without_state,
+        ),
         (VersionRange::SPOKEN, &in_one),
         (EARLIER, &in_two),
     ] {
