@@ -150,7 +150,9 @@ fn plan_moves(hosts: &Hosts, groups: &[&GroupRecord], load: &Load) -> BTreeMap<G
     let moving = moving.flat_map(|record| &record.members);
     let mut busy: BTreeSet<NodeId> = moving.map(|member| member.node).collect();
     let mut moves = BTreeMap::new();
-    for record in groups.iter().filter(|record| size(record).is_eq()) {
+    // A group of one would stop at two voters, of which it removes neither.
+    let may_move = |record: &&&GroupRecord| size(record).is_eq() && record.members.len() >= 3;
+    for record in groups.iter().filter(may_move) {
         if let Some((from, to)) = best_move(hosts, record, load, &busy)
             && !busy.contains(&from)
             && !busy.contains(&to)

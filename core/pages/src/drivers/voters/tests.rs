@@ -305,11 +305,13 @@ fn a_draining_leader_hands_over_before_it_is_removed() {
 }
 
 #[test]
-fn the_only_voter_of_a_small_cluster_can_be_drained() {
-    let mut model = Model::new("aa", 1, 1);
+fn the_only_voter_of_a_small_cluster_moves_for_a_drain_and_not_for_balance() {
+    let mut model = Model::new("aa", 5, 1);
+    model.settle();
+    assert_eq!(model.added, 0);
     model.node(1).state = NodeState::Draining;
     model.settle();
-    assert_eq!(model.voters(0), [2]);
+    assert!((0..5).all(|group| model.voters(group) == [2]));
 }
 
 #[test]
