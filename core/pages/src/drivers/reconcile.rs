@@ -29,8 +29,9 @@ const SETTLED_PAUSE: Duration = Duration::from_secs(10);
 /// Commands of one proposal. Each PLACE lists up to 512 blobs for a member, and clients' commits
 /// wait behind the entry.
 const PROPOSAL_COMMANDS: usize = 8;
-/// Commands of one walk; what is left is planned again by a newer view.
-const WALK_COMMANDS: usize = 1024;
+/// How long the steps of one walk are proposed, unless the walk took longer. Requests for a report
+/// wait meanwhile; what is left is planned again by a newer view.
+const PROPOSING_TIME: Duration = Duration::from_millis(500);
 /// Pause of a report that waits for placements in flight: about one Raft round trip.
 const DECISION_POLL: Duration = Duration::from_millis(5);
 
@@ -153,16 +154,17 @@ impl Reconciler {
                 .ok();
         }
         let mut commands = std::mem::take(&mut walk.queue).admit();
-        commands.truncate(WALK_COMMANDS);
         commands.extend(self.forgettable(&view, &walk).await);
+        let deadline = env.now() + PROPOSING_TIME.max(took);
         for some in commands.chunks(PROPOSAL_COMMANDS) {
-            if !self.drivers.propose_shard(self.group, some.to_vec()).await {
+            if env.now() >= deadline || !self.drivers.propose_shard(self.group, some.to_vec()).await
+            {
                 self.walked = None;
                 break;
             }
         }
-        // While work advances, stores get the next containers soon. A large shard is walked for
-        // at most a third of the time.
+        // While work advances, stores get the next containers soon. Unless reports are asked for, a
+        // large shard is walked for at most a third of the time.
         let pause = if commands.is_empty() {
             pause
         } else {
