@@ -2,9 +2,9 @@
 //!
 //! `root/` and `shard/` hold the state machines: pure functions of (command, state). `placement`
 //! holds the placement rules, and `reconcile` plans the moves that restore them.
-//! `service` and the drivers answer requests and keep the cluster's
-//! promises in time; they see a group only through [`GroupReplica`]. `raft/` alone names openraft
-//! and redb, and implements [`GroupReplica`].
+//! `service` and the drivers answer requests and keep the cluster's promises in time; they see a
+//! group only through [`GroupReplica`]. `raft/` alone names openraft and redb, and implements
+//! [`GroupReplica`].
 
 mod fields;
 mod reconcile;

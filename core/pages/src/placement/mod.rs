@@ -1,8 +1,8 @@
 //! The placement rules: who holds a container, as pure functions of topology and policy.
 //!
-//! Invariants: one writable member a node; a decision depends on its arguments alone; the choice follows a
-//! weighted rendezvous hash of (container, store), so that load spreads by capacity and a change of
-//! the topology moves as little as it must.
+//! Invariants: one writable member a node; a decision depends on its arguments alone; the choice
+//! follows a weighted rendezvous hash of (container, store), so that load spreads by capacity and a
+//! change of the topology moves as little as it must.
 //! Does not: know which blobs a member holds (the shard checks that when it applies PLACE).
 
 mod choose;

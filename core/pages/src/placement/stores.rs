@@ -125,6 +125,14 @@ impl Stores {
         self.listed.get(&store)
     }
 
+    /// Where a member's node is, also if its store is gone; `None` if the node was removed.
+    pub(crate) fn location(&self, store: StoreId, node: NodeId) -> Option<&Location> {
+        let store = self
+            .get(store)
+            .or_else(|| self.iter().find(|other| other.node == node));
+        store.map(|store| &store.location)
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Store> {
         self.listed.values()
     }
@@ -181,6 +189,16 @@ impl Rules {
 
     pub(crate) fn has_residence(&self, store: &Store) -> bool {
         store.residence == self.policy.residence || active(Mutant::PlacementIgnoresResidence)
+    }
+
+    /// The failure domain that a write has to get beyond: a data centre and a rack, as far as the
+    /// placement rule tells them apart.
+    pub(crate) fn domain<'a>(&self, location: &'a Location) -> (&'a str, &'a str) {
+        match self.policy.placement {
+            PlacementRule::Agnostic => ("", ""),
+            PlacementRule::RackAware => (&location.data_centre, &location.rack),
+            PlacementRule::DataCentreAware => (&location.data_centre, ""),
+        }
     }
 
     pub(crate) fn misfit(&self, store: &Store, others: &[&Store]) -> Misfit {

@@ -5,8 +5,9 @@
 //! healthy containers, and `fill_levels` says which pools are too full; `queue` orders and limits
 //! the steps; `walk` sums up the report, and `progress` adds the rates.
 //!
-//! Invariants: everything here is a pure function of its arguments; a step is one PLACE, conditional
-//! on the epoch that was read; a copy is deleted only when every staying member is up and has it.
+//! Invariants: everything here is a pure function of its arguments; a step is one PLACE,
+//! conditional on the epoch that was read; a copy is deleted only when every staying member is up
+//! and has it, or to make room in a full placement.
 //! Does not: read rows (`shard/survey.rs`) or propose (`drivers/reconcile.rs`).
 
 mod container;

@@ -86,8 +86,9 @@ pub(super) fn plan(cluster: &Cluster, rules: &Rules, container: &Container) -> P
         .blocked()
         .or_else(|| crowded.as_ref().map(|(_, why)| why.clone()));
     let crowded_bytes = crowded.map_or(0, |(member, _)| container.held_bytes(&member));
+    let has_step = draft.is_changed() || draft.write_quorum() != container.write_quorum;
     Plan {
-        step: draft.is_changed().then(|| draft.step(lost, work)),
+        step: has_step.then(|| draft.step(lost, work)),
         work,
         irreplaceable: draft.irreplaceable(blocked.is_some()),
         blocked,
@@ -162,7 +163,7 @@ impl<'a> Draft<'a> {
                 .any(|member| self.is_up(member) && member.missing < blobs)
     }
 
-    /// A store for the place of `leaving`: a resting member before a new one, as it has less to copy.
+    /// A store for the place of `leaving`: a resting member first, as it has less to copy.
     fn successor(
         &self,
         leaving: Option<StoreId>,
@@ -180,6 +181,7 @@ impl<'a> Draft<'a> {
                 (
                     self.fault(member) == Some(Fault::Failed),
                     !self.is_up(member),
+                    store.is_some_and(|store| store.is_suspect),
                     self.fault(member).is_some(),
                     store.map(|store| self.misfit(store, member.store)),
                     member.is_filling(),
@@ -301,9 +303,24 @@ impl<'a> Draft<'a> {
         Vec::from_iter((!is_on_quorum).then_some(evicted.store))
     }
 
+    fn copies(&self) -> u8 {
+        u8::try_from(self.writable().len()).expect("at most the replication factor")
+    }
+
+    /// A majority of the copies. A container that began with too few members has the larger quorum
+    /// of its policy, until they or the policy change.
+    fn write_quorum(&self) -> u8 {
+        let (current, majority) = (self.container.write_quorum, self.copies() / 2 + 1);
+        if usize::from(self.copies()) != self.container.writable().count() {
+            majority
+        } else if self.may_move() {
+            current.min(self.rules.policy.write_quorum().max(majority))
+        } else {
+            current
+        }
+    }
+
     fn step(&self, lost: Vec<StoreId>, work: Option<(ActivityKind, u64)>) -> Step {
-        let count = self.writable().len();
-        let copies = u8::try_from(count).expect("at most the replication factor");
         let members = self.members.iter().map(|member| PlacementMember {
             store: member.store,
             node: member.node,
@@ -315,11 +332,8 @@ impl<'a> Draft<'a> {
             .filter(|member| self.is_new(member.store));
         Step {
             members: members.collect(),
-            copies,
-            write_quorum: match count == self.container.writable().count() {
-                true => self.container.write_quorum,
-                false => copies / 2 + 1,
-            },
+            copies: self.copies(),
+            write_quorum: self.write_quorum(),
             lost,
             targets: new
                 .map(|member| (member.store, member.missing_bytes))

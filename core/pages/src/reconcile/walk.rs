@@ -90,6 +90,30 @@ impl Walk {
         store.is_some_and(|store| store.is_up() && !store.in_maintenance)
     }
 
+    /// Whether the writable members that `answer` can take a write: W of them and, if `spans`, in
+    /// two failure domains where the placement has two.
+    fn has_quorum(
+        &self,
+        container: &Container,
+        spans: bool,
+        answer: impl Fn(&Member) -> bool,
+    ) -> bool {
+        let answering = container.writable().filter(|member| answer(member));
+        if answering.clone().count() < usize::from(container.write_quorum) {
+            return false;
+        }
+        let rules = self.policies.disks.get(&container.id.disk);
+        let Some(rules) = rules.filter(|_| spans && container.write_quorum >= 2) else {
+            return true;
+        };
+        let domain = |member: &Member| {
+            let location = self.cluster.stores.location(member.store, member.node)?;
+            Some(rules.domain(location))
+        };
+        let all: BTreeSet<_> = container.writable().filter_map(domain).collect();
+        all.len() < 2 || answering.filter_map(domain).collect::<BTreeSet<_>>().len() >= 2
+    }
+
     /// A fill that cannot advance is not counted: it would keep other containers waiting for ever.
     fn count_fills(&mut self, container: &Container, kind: ActivityKind) {
         let live = || {
@@ -111,16 +135,14 @@ impl Walk {
             Some(rules) => usize::from(rules.policy.replication_factor),
             None => container.writable().count(),
         };
-        let up = container
-            .writable()
-            .filter(|member| stores.is_up(member.store));
+        let is_stalled = !self.has_quorum(container, true, |member| stores.is_up(member.store));
         let disk = self.disks.entry(id).or_default();
         disk.disk = id;
         disk.containers += 1;
         disk.stored_bytes += container.stored_bytes;
         disk.under_replicated_bytes += container.under_replicated_bytes(stores, wanted);
         disk.unavailable_bytes += container.unavailable_bytes(stores);
-        disk.stalled_containers += u64::from(up.count() < usize::from(container.write_quorum));
+        disk.stalled_containers += u64::from(is_stalled);
         disk.misplaced_bytes += plan.map_or(0, |plan| plan.misplaced_bytes);
         if let Some(reason) = plan.and_then(|plan| plan.blocked.as_ref()) {
             disk.blocked_containers += 1;
@@ -134,17 +156,17 @@ impl Walk {
                 self.unknown_stores.insert(member.store);
             }
             let has_last_copy = container.has_last_copy(member, |other| self.is_dependable(other));
-            let others = container
-                .writable()
-                .filter(|other| other.node != member.node);
-            let others = others.filter(|other| self.is_dependable(other)).count();
+            // Removing a dead node ends the claim of its domain, so that must not be refused for it.
+            let spans = self.cluster.stores.is_up(member.store);
+            let stays = |other: &Member| other.node != member.node && self.is_dependable(other);
+            let keeps_quorum = self.has_quorum(container, spans, stays);
             let is_blocked = plan.is_some_and(|plan| plan.irreplaceable.contains(&member.store));
             let holding = self.stores.entry(member.store).or_default();
             holding.store = member.store;
             holding.containers += 1;
             holding.stored_bytes += container.held_bytes(member);
             holding.last_copy_containers += u64::from(has_last_copy);
-            holding.quorum_containers += u64::from(others < usize::from(container.write_quorum));
+            holding.quorum_containers += u64::from(!keeps_quorum);
             holding.blocked_containers += u64::from(is_blocked);
         }
     }

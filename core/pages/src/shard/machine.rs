@@ -70,26 +70,7 @@ impl Machine for ShardMachine {
 fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutcome, Stop> {
     split::check_serves(apply, command)?;
     match command {
-        ShardCommand::Place {
-            container,
-            generation,
-            epoch,
-            members,
-            layout,
-            write_quorum,
-            lost,
-        } => {
-            let proposal = Proposal {
-                container: *container,
-                generation: *generation,
-                epoch: *epoch,
-                members,
-                layout: *layout,
-                write_quorum: *write_quorum,
-                lost,
-            };
-            place::place(apply, &proposal)
-        }
+        ShardCommand::Place { .. } => apply_place(apply, command),
         ShardCommand::Fence {
             container,
             generation,
@@ -142,6 +123,31 @@ fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutco
         | ShardCommand::Open
         | ShardCommand::Clear { .. } => apply_split(apply, command),
     }
+}
+
+fn apply_place(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutcome, Stop> {
+    let ShardCommand::Place {
+        container,
+        generation,
+        epoch,
+        members,
+        layout,
+        write_quorum,
+        lost,
+    } = command
+    else {
+        unreachable!("called for PLACE alone");
+    };
+    let proposal = Proposal {
+        container: *container,
+        generation: *generation,
+        epoch: *epoch,
+        members,
+        layout: *layout,
+        write_quorum: *write_quorum,
+        lost,
+    };
+    place::place(apply, &proposal)
 }
 
 /// The commands of a split.

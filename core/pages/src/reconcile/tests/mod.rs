@@ -318,7 +318,7 @@ impl World {
         changed.collect()
     }
 
-    /// The store handles its feed, and copies at most `limit` blobs; returns whether it did anything.
+    /// The store handles its feed, and copies at most `limit` blobs; true if it did anything.
     fn catch_up(&mut self, store: StoreId, mut limit: usize) -> bool {
         let stores = self.stores();
         let pulled = query::pull(&self.shard, self.index, store, 0, query::PULL_CHANGES_MAX);

@@ -158,3 +158,36 @@ fn new_containers_avoid_suspect_full_and_failed_stores_while_there_are_others() 
     world.place(1, 0);
     assert_eq!(world.members(20), "1 2 6");
 }
+
+#[test]
+fn a_single_copy_is_not_left_on_a_suspect_pool() {
+    for good in 1..=3 {
+        let mut world = three_and(0);
+        for node in (1..=3).filter(|node| *node != good) {
+            world.pool(store(node)).suspect = Some("hangs".into());
+        }
+        world.rules.policy.replication_factor = 1;
+        world.settle();
+        assert_eq!(world.members(0), good.to_string());
+    }
+}
+
+#[test]
+fn a_container_with_too_few_members_gets_the_quorum_of_a_lowered_factor() {
+    let mut world = World::new(3);
+    world.rules.policy.replication_factor = 5;
+    let decision = place_among(container(0), &world.stores(), &world.rules, 3).unwrap();
+    world.apply(ShardCommand::Place {
+        container: container(0),
+        generation: Generation(1),
+        epoch: PlacementEpoch(1),
+        members: decision.members,
+        layout: Layout::Replicated { copies: 3 },
+        write_quorum: 3,
+        lost: Vec::new(),
+    });
+    assert_eq!(world.settle(), 0);
+    world.rules.policy.replication_factor = 3;
+    assert_eq!(world.settle(), 1);
+    assert_eq!(world.placement(0).write_quorum, 2);
+}

@@ -69,7 +69,7 @@ fn write(world: &mut World, dice: &mut Dice) {
 
 fn run(seed: u64) {
     let (mut world, mut dice) = (World::new(0), Dice(seed));
-    world.state.settings.settings.rebalance = seed % 4 != 0;
+    world.state.settings.settings.rebalance = !seed.is_multiple_of(4);
     for data_centre in CENTRES.repeat(4) {
         add_node(&mut world, &mut dice, data_centre);
     }

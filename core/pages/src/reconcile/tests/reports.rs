@@ -86,3 +86,18 @@ fn progress_shows_what_is_done_what_is_left_and_the_rate() {
     world.catch_up(store(4), 1);
     assert!(look(&mut world).is_empty());
 }
+
+#[test]
+fn a_write_needs_the_second_rack_until_its_node_is_removed() {
+    let mut world = World::new(2);
+    world.add_node("dc1", "r2");
+    world.rules.policy.placement = PlacementRule::RackAware;
+    world.place(1, 1);
+    let needed = |world: &mut World, node| world.walk(true).stores[&store(node)].quorum_containers;
+    assert_eq!([1, 3].map(|node| needed(&mut world, node)), [0, 1]);
+    world.fail(3);
+    assert_eq!(world.report().stalled_containers, 1);
+    assert_eq!(needed(&mut world, 3), 0, "it can be removed");
+    world.topology.nodes.pop();
+    assert_eq!(world.report().stalled_containers, 0);
+}
