@@ -11,13 +11,14 @@ use super::{qemu, step};
 const WRITTEN_MEBIBYTES: u64 = 16;
 /// What stays of each MiB.
 const KEPT_KIBIBYTES: u64 = 64;
-/// The release of the disk and a round of the compactor take about 6 s.
+/// A round of the compactor takes 3 s.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let data = folder.join("data");
     let start = DevStart::new(&data, free_ports(1)?[0]);
     let mut dev = step("start hedgerow dev", || start.start())?;
+    let url = dev.url.clone();
     let dead = 1024 - KEPT_KIBIBYTES;
     let each_mebibyte = |command: &dyn Fn(u64) -> String| -> Vec<String> {
         (0..WRITTEN_MEBIBYTES)
@@ -26,18 +27,24 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     };
     let run = |commands: &[Vec<String>]| {
         let commands: Vec<&str> = commands.iter().flatten().map(String::as_str).collect();
-        qemu::io(&dev.url, &commands)
+        qemu::io(&url, &commands)
     };
     step("write", || {
         run(&[each_mebibyte(&|at| format!("write -P 1 {at}k 1M"))])
     })?;
-    // The holder may begin on the garbage; it releases the disk 2 s later.
     let discard = |at| format!("discard {}k {dead}k", at + KEPT_KIBIBYTES);
     step("discard most of it", || run(&[each_mebibyte(&discard)]))?;
+    // Otherwise the holder would compact the disk in the 2 s before it releases it.
+    step("Ctrl-C, start", || {
+        dev.interrupt()?;
+        dev = start.start()?;
+        Ok(())
+    })?;
     let live = WRITTEN_MEBIBYTES * KEPT_KIBIBYTES * 1024;
     let stored = step("the garbage is freed while nobody is connected", || {
         let show = || dev.ask(&["disk", "show", "demo"]);
-        wait_until(RECLAIM_TIMEOUT, show, |disk| {
+        wait_until(RECLAIM_TIMEOUT, show, |shown| {
+            let disk = &shown["disk"];
             let is_detached = disk["attached_to"].as_array()?.is_empty();
             disk["stored_bytes"]
                 .as_u64()
