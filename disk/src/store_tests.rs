@@ -313,33 +313,39 @@ fn mostly_dead_segments_are_compacted_and_removed() {
     });
 }
 
-/// The journal holds many segments, and no segment dies whole.
+/// Otherwise a steady writer outruns compaction when no segment dies whole.
 #[test]
-fn compaction_keeps_up_with_a_writer_that_never_pauses() {
+fn a_round_that_flushes_much_compacts_as_much() {
     let world = World::new(4);
     let env = world.env();
     world.run(async move {
         let mut config = config();
-        config.journal.segments = 32;
+        config.journal.segments = 128;
         config.extent.segment_bytes = 64 << 10;
+        (config.flush_bytes, config.flush_interval) = (u64::MAX, Duration::from_secs(3600));
         let (store, _) = Store::open(&env, "pool", config).await.unwrap();
-        let empty = store.usage().used;
-        for first in (0..2000).step_by(40) {
-            let puts = (first..first + 40).map(|sequence| put(&env, &store, sequence, 0));
-            futures_util::future::join_all(puts).await;
-            // Old enough to be flushed.
-            let old = first.saturating_sub(240)..first.saturating_sub(200);
-            for sequence in old.filter(|sequence| sequence % 5 != 0) {
-                while store.delete_blob(name(sequence)).is_err() {
-                    env.sleep(Duration::from_millis(1)).await;
-                }
-            }
-            let usage = store.usage();
-            assert!(
-                usage.used - empty <= 2 * usage.live + (4 << 20),
-                "{usage:?}"
-            );
+        for sequence in 0..200 {
+            put(&env, &store, sequence, 0).await;
         }
+        store.flush().await.unwrap();
+        let before = store.usage();
+        for sequence in (0..200).filter(|sequence| sequence % 4 != 0) {
+            store
+                .delete_blob(name(sequence))
+                .unwrap()
+                .durable()
+                .await
+                .unwrap();
+        }
+        for sequence in 200..350 {
+            put(&env, &store, sequence, 0).await;
+        }
+        store.flush().await.unwrap();
+        let after = store.usage();
+        assert!(
+            after.used < before.used + before.live / 4,
+            "{before:?} to {after:?}"
+        );
     });
 }
 
