@@ -38,6 +38,8 @@ pub struct SettingsEdit {
     pub background_bytes_per_second: Option<u64>,
     /// The size at which shards split.
     pub split_after_blobs: Option<u64>,
+    /// Whether containers move for balance.
+    pub rebalance: Option<bool>,
 }
 
 impl SettingsEdit {
@@ -46,6 +48,7 @@ impl SettingsEdit {
         settings.rebuild_after_ms = self.rebuild_after_ms.unwrap_or(settings.rebuild_after_ms);
         settings.background_bytes_per_second = rate.or(settings.background_bytes_per_second);
         settings.split_after_blobs = blobs.or(settings.split_after_blobs);
+        settings.rebalance = self.rebalance.unwrap_or(settings.rebalance);
     }
 }
 
@@ -132,6 +135,8 @@ pub(super) fn draw_settings(random: &mut Random, plan: &mut Plan, wanted: &[Clas
         background_bytes_per_second: random.chance(1, 4).then_some(rate),
         // Large writes leave thousands of blobs.
         split_after_blobs: (random.chance(1, 4) && !plan.large_io).then_some(blobs),
+        // Rebalancing also mends placements, and would hide a repair that does not.
+        rebalance: random.chance(1, 3).then_some(false),
     };
     plan.add_action(0, OperatorOp::Configure(edit));
 }

@@ -1,7 +1,7 @@
 //! Carries out a plan's [`losses`](super::losses), and the operator's repair of each.
 //!
 //! Oracle `removal`: a drain ends, a dead or drained node can be removed, and a removed node halts
-//! with that reason, also after a restart.
+//! with that reason, also after a restart, and never joins again.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use hedgerow_env::{HaltReason, NodeId, StoreId, event};
 
-use crate::oracles::census::Census;
+use crate::oracles::census::{Census, root_view};
 use crate::world::{Crash, DiskFaults, FaultNumber, NodeIndex, World};
 
+use super::attendance::Attendance;
 use super::clients::Agents;
 use super::cluster::Cluster;
 use super::console::Console;
@@ -100,7 +101,7 @@ impl Repairs {
     /// That takes longer than [`TIMEOUT`].
     pub(super) async fn finish(&self) -> Result<(), Failure> {
         let give_up_ns = self.world().now_ns() + nanoseconds(TIMEOUT);
-        let mut attendance = super::attendance::Attendance::default();
+        let mut attendance = Attendance::default();
         while self.state().is_at_work {
             if self.world().now_ns() >= give_up_ns {
                 let text = format!("not done in {TIMEOUT:?}: {}", self.console.last());
@@ -263,6 +264,16 @@ impl Repairs {
                     break;
                 }
             }
+        }
+        let view = loop {
+            match root_view(&self.cluster).await {
+                Some(view) => break view,
+                None => world.sleep(PAUSE).await,
+            }
+        };
+        if let Some(record) = view.record(node) {
+            let text = format!("a removed node is a member again: {record:?}");
+            (self.cluster.alarm()).raise(Failure::correctness(ORACLE, text));
         }
     }
 }
