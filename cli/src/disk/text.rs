@@ -53,7 +53,12 @@ fn health(details: &DiskDetails) -> String {
     let some = |bytes, what| (bytes > 0).then(|| format!("{} {what}", ByteCount(bytes)));
     let causes = [
         copies.outage(),
-        some(copies.under_replicated_bytes, "under-replicated"),
+        some(
+            copies
+                .under_replicated_bytes
+                .saturating_sub(copies.in_flight_bytes),
+            "under-replicated",
+        ),
         some(copies.misplaced_bytes, "misplaced"),
         copies.obstacle(),
     ];

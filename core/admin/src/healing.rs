@@ -13,6 +13,8 @@ pub struct DiskHealth {
     pub health: Health,
     /// Bytes of copies that are missing, or lie on a store that is down or has failed.
     pub under_replicated_bytes: u64,
+    /// Of those, the last copies of recent writes. They are on their way, and no fault.
+    pub in_flight_bytes: u64,
     /// Bytes of copies that lie against the disk's policy, or are to move.
     pub misplaced_bytes: u64,
     /// Bytes that cannot be read, because no store that holds them is up.
@@ -29,7 +31,9 @@ impl From<DiskReplication> for DiskHealth {
     fn from(copies: DiskReplication) -> Self {
         let health = if copies.unavailable_bytes > 0 || copies.stalled_containers > 0 {
             Health::Critical
-        } else if copies.under_replicated_bytes > 0 || copies.blocked_containers > 0 {
+        } else if copies.under_replicated_bytes > copies.in_flight_bytes
+            || copies.blocked_containers > 0
+        {
             Health::Degraded
         } else {
             Health::Ok
@@ -37,6 +41,7 @@ impl From<DiskReplication> for DiskHealth {
         Self {
             health,
             under_replicated_bytes: copies.under_replicated_bytes,
+            in_flight_bytes: copies.in_flight_bytes,
             misplaced_bytes: copies.misplaced_bytes,
             unavailable_bytes: copies.unavailable_bytes,
             stalled_containers: copies.stalled_containers,

@@ -47,7 +47,7 @@ pub(crate) fn assess(
         Some(all) => findings.extend(disks(all)),
         None => findings.extend(quorums(report, &status.nodes)),
     }
-    findings.extend(copies(report));
+    findings.extend(copies(report, status));
     findings.extend(pools.iter().filter_map(space));
     findings.extend(pools.iter().filter_map(oversized));
     findings.extend(unreported(pools));
@@ -239,10 +239,11 @@ fn quorums(report: &ClusterReport, shown: &[Node]) -> Vec<Finding> {
     factors.filter_map(finding).collect()
 }
 
-fn copies(report: &ClusterReport) -> Vec<Finding> {
+fn copies(report: &ClusterReport, status: &ClusterStatus) -> Vec<Finding> {
     let view = &report.status.view;
     let mut findings = Vec::new();
-    if view.under_replicated_bytes > 0 {
+    let disks = status.disk_health.iter().flatten();
+    if view.under_replicated_bytes > disks.map(|disk| disk.copies.in_flight_bytes).sum() {
         let bytes = ByteCount(view.under_replicated_bytes);
         findings.push((Health::Degraded, format!("{bytes} is under-replicated")));
     }

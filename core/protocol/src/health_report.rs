@@ -46,6 +46,7 @@ impl ReplicationReport {
                 sum.containers += part.containers;
                 sum.stored_bytes += part.stored_bytes;
                 sum.under_replicated_bytes += part.under_replicated_bytes;
+                sum.in_flight_bytes += part.in_flight_bytes;
                 sum.misplaced_bytes += part.misplaced_bytes;
                 sum.unavailable_bytes += part.unavailable_bytes;
                 sum.stalled_containers += part.stalled_containers;

@@ -36,6 +36,9 @@ pub struct DiskReplication {
     pub stored_bytes: u64,
     /// Bytes of the copies that its policy asks for and that are not live.
     pub under_replicated_bytes: u64,
+    /// Of those, the last copies of writes of the past few seconds, which are on their way to
+    /// members that are up.
+    pub in_flight_bytes: u64,
     /// Bytes of live copies that lie against its policy, or are to move.
     pub misplaced_bytes: u64,
     /// Bytes of one copy that have no live copy at all.

@@ -95,7 +95,9 @@ fn is_settled(status: &Value, count: usize) -> bool {
     let (holders, others): (Vec<_>, Vec<_>) = nodes(status).iter().partition(holds_both);
     holders.len() == count
         && others.into_iter().all(holds_nothing)
-        && status["under_replicated_bytes"] == 0
+        && status["disk_health"]
+            .as_array()
+            .is_some_and(|disks| disks.iter().all(|disk| disk["health"] == "ok"))
         && status["misplaced_bytes"] == 0
 }
 

@@ -57,7 +57,7 @@ fn each_disk_has_a_health_and_copies_that_move_do_not_degrade_it() {
     let expected = json!([{
         "name": "db", "id": 7, "health": "ok", "under_replicated_bytes": 0, "misplaced_bytes": 9,
         "unavailable_bytes": 0, "stalled_containers": 0, "blocked_containers": 0,
-        "blocked_reason": null,
+        "blocked_reason": null, "in_flight_bytes": 0,
     }]);
     assert_eq!(to_value(moving.disk_health).unwrap(), expected);
     let first = &moving.nodes[0];
@@ -141,4 +141,23 @@ fn maintenance_and_suspects_are_shown() {
     };
     let warning = "pool pool-0 of node n2 is suspect and is avoided: fsync takes 900 ms";
     check(slow, Health::Degraded, warning);
+}
+
+#[test]
+fn copies_in_flight_are_counted_but_degrade_nothing() {
+    let lacking = |in_flight_bytes| {
+        status(|report| {
+            report.cluster.status.view.under_replicated_bytes = 4096;
+            report.replication.disks[0].under_replicated_bytes = 4096;
+            report.replication.disks[0].in_flight_bytes = in_flight_bytes;
+        })
+    };
+    for (in_flight_bytes, health) in [(4096, Health::Ok), (512, Health::Degraded)] {
+        let status = lacking(in_flight_bytes);
+        assert_eq!(
+            (status.health, status.under_replicated_bytes),
+            (health, 4096)
+        );
+        assert_eq!(status.disk_health.unwrap()[0].copies.health, health);
+    }
 }

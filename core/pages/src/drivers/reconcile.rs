@@ -14,7 +14,7 @@ use hedgerow_protocol::{ClusterView, Extensions, ReplicationReport, ShardCommand
 
 use super::Drivers;
 use crate::placement::Stores;
-use crate::reconcile::{Cluster, FillLevels, Progress, Walk};
+use crate::reconcile::{Cluster, FillLevels, Horizon, Progress, Walk};
 use crate::service::{Indexes, Policies, ReportDesk, read_local};
 use crate::shard::work::Cursor;
 use crate::shard::{forget, survey};
@@ -59,6 +59,7 @@ struct Reconciler {
     desk: Arc<ReportDesk>,
     fill_levels: FillLevels,
     progress: Progress,
+    horizon: Horizon,
     /// Whether the view and the policies were fetched in this term.
     is_synced: bool,
     root_retry_at: Instant,
@@ -116,6 +117,7 @@ impl Reconciler {
             replica,
             fill_levels: FillLevels::default(),
             progress: Progress::default(),
+            horizon: Horizon::default(),
             is_synced: false,
             root_retry_at: Instant::default(),
             vanished: BTreeSet::new(),
@@ -127,6 +129,8 @@ impl Reconciler {
     /// Walks if there is a reason, and acts. Returns the pause before the next round.
     async fn round(&mut self) -> Duration {
         let (env, pause) = (self.drivers.env.clone(), self.drivers.config.round);
+        self.horizon
+            .advance(env.now(), self.replica.applied_index());
         let requests = self.desk.requests.take();
         let is_reporting = !requests.is_empty();
         let view = self.drivers.client.directory().view();
@@ -269,6 +273,7 @@ impl Reconciler {
         // Taken before the state is read: an entry applied in between is looked at again.
         let applied = self.replica.applied_index();
         let mut walk = Walk::new(Arc::clone(&inputs.cluster), policies, is_reporting);
+        let horizon = self.horizon.advance(self.drivers.env.now(), applied);
         let mut cursor = Cursor::new();
         loop {
             let shards = self
@@ -280,6 +285,9 @@ impl Reconciler {
                 .collect();
             let step = move |state: &dyn View, _| {
                 survey::step(state, &mut cursor, &shards, &mut walk)?;
+                if cursor.is_empty() && is_reporting {
+                    survey::count_in_flight(state, horizon, &mut walk)?;
+                }
                 Ok((cursor, walk))
             };
             (cursor, walk) = match read_local(&self.replica, step).await {

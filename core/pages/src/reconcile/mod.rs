@@ -3,7 +3,8 @@
 //!
 //! `plan` decides one container with the operations of `draft`; `optimise` holds the moves of
 //! healthy containers, and `fill_levels` says which pools are too full; `queue` orders and limits
-//! the steps; `walk` sums up the report, and `progress` adds the rates.
+//! the steps; `walk` sums up the report, `progress` adds the rates, and `lag` tells
+//! which copies are merely in flight.
 //!
 //! Invariants: everything here is a pure function of its arguments; a step is one PLACE,
 //! conditional on the epoch that was read; a copy is deleted only when every staying member is up
@@ -13,6 +14,7 @@
 mod container;
 mod draft;
 mod fill_levels;
+mod lag;
 mod optimise;
 mod plan;
 mod progress;
@@ -21,6 +23,7 @@ mod walk;
 
 pub(crate) use container::{Census, Container, Member};
 pub(crate) use fill_levels::{Balance, FillLevels};
+pub(crate) use lag::Horizon;
 pub(crate) use plan::{Cluster, Step};
 pub(crate) use progress::Progress;
 pub(crate) use walk::Walk;

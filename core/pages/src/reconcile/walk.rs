@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hedgerow_env::{StoreId, VirtualDiskId};
-use hedgerow_protocol::{ActivityKind, DiskReplication, Liveness, StoreHolding};
+use hedgerow_protocol::{ActivityKind, DiskReplication, Liveness, MemberState, StoreHolding};
 
 use super::plan::{self, Plan};
 use super::progress::Left;
@@ -23,6 +23,8 @@ pub(crate) struct Walk {
     pub(crate) disks: BTreeMap<VirtualDiskId, DiskReplication>,
     pub(crate) stores: BTreeMap<StoreId, StoreHolding>,
     pub(crate) work: BTreeMap<ActivityKind, Left>,
+    /// Bytes that active members lack in containers which are otherwise healthy.
+    pub(crate) lagging: BTreeMap<StoreId, BTreeMap<VirtualDiskId, u64>>,
     /// Members that the view does not list.
     pub(crate) unknown_stores: BTreeSet<StoreId>,
     /// Disks without cached rules. Their containers are counted and left as they are.
@@ -147,6 +149,21 @@ impl Walk {
         if let Some(reason) = plan.and_then(|plan| plan.blocked.as_ref()) {
             disk.blocked_containers += 1;
             disk.blocked_reason.get_or_insert_with(|| reason.clone());
+        }
+        let members = container.members.iter();
+        let is_serving = |one: &Member| one.state == MemberState::Active && stores.is_up(one.store);
+        if members.len() == wanted && members.clone().all(is_serving) {
+            for member in members.filter(|member| member.missing > 0) {
+                let disks = self.lagging.entry(member.store).or_default();
+                *disks.entry(id).or_default() += member.missing_bytes;
+            }
+        }
+    }
+
+    /// Counts what `store` lacks as in flight: all of it was written a moment ago.
+    pub(crate) fn count_in_flight(&mut self, store: StoreId) {
+        for (disk, bytes) in self.lagging.remove(&store).unwrap_or_default() {
+            self.disks.entry(disk).or_default().in_flight_bytes += bytes;
         }
     }
 

@@ -281,6 +281,10 @@ pub(super) fn feed(store: StoreId, position: Position) -> Vec<u8> {
     feed_key(FEED, store, position)
 }
 
+pub(super) fn feed_of(store: StoreId) -> Vec<u8> {
+    Put::new(FEED).u64(store.0).done()
+}
+
 pub(super) fn collected(store: StoreId, position: Position) -> Vec<u8> {
     feed_key(COLLECTED, store, position)
 }

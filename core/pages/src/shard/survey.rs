@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use hedgerow_env::{ContainerId, GroupId, PlacementEpoch};
 use hedgerow_protocol::{LEVEL_HEALING, Layout, ShardCommand};
 
-use super::rows::{BlobRow, ContainerRow, PlacementRow};
+use super::rows::{BlobRow, ContainerRow, FeedRow, PlacementRow};
 use super::split::Stage;
 use super::tables::{self, standing_fence};
 use super::work::{Cursor, page};
-use super::{ShardMachine, keys, query};
+use super::{ShardMachine, keys, query, split};
 use crate::reconcile::{Census, Container, Member, Step, Walk};
 use crate::{StateError, View};
 
@@ -73,6 +73,28 @@ pub(crate) fn step(
         }
         if let Some(command) = command(view, id, &row, placement, &planned)? {
             walk.queue.push(&planned, command);
+        }
+    }
+    Ok(())
+}
+
+/// Ends a walk: counts as in flight what each store lacks whose feed lists no missing blob up to the
+/// log index `horizon`.
+pub(crate) fn count_in_flight(
+    view: &dyn View,
+    horizon: u64,
+    walk: &mut Walk,
+) -> Result<(), StateError> {
+    let horizon = split::position(view, horizon)?;
+    for store in walk.lagging.keys().copied().collect::<Vec<_>>() {
+        let mut is_behind = false;
+        tables::walk(view, &keys::feed_of(store), None, |(key, value)| {
+            let is_old = keys::feed_position(key)?.index <= horizon;
+            is_behind = is_old && matches!(FeedRow::decode(value)?, FeedRow::Incomplete(_));
+            Ok(is_old && !is_behind)
+        })?;
+        if !is_behind {
+            walk.count_in_flight(store);
         }
     }
     Ok(())

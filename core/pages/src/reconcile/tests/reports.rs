@@ -101,3 +101,25 @@ fn a_write_needs_the_second_rack_until_its_node_is_removed() {
     world.topology.nodes.pop();
     assert_eq!(world.report().stalled_containers, 0);
 }
+
+#[test]
+fn only_recent_copies_of_members_that_are_up_are_in_flight() {
+    let mut world = three_and(0);
+    let before = world.index;
+    world.write(0, &[1, 2]);
+    let in_flight = |world: &mut World, horizon| {
+        let mut walk = world.walk(true);
+        crate::shard::survey::count_in_flight(&world.shard, horizon, &mut walk).unwrap();
+        let disks = walk.disks.values();
+        disks.map(|disk| disk.in_flight_bytes).sum::<u64>()
+    };
+    assert_eq!(in_flight(&mut world, before), BLOB);
+    let now = world.index;
+    assert_eq!(
+        in_flight(&mut world, now),
+        0,
+        "it has been lacking too long"
+    );
+    world.down(3);
+    assert_eq!(in_flight(&mut world, before), 0);
+}
