@@ -202,6 +202,17 @@ pub(super) fn joining(asked: GroupMember, reply: Option<&NodeReply>) -> Option<G
     }
 }
 
+/// Whether the node refused only the replica number, which it has retired. The root offers a new
+/// one after a few more attempts, so the node must not be avoided meanwhile.
+pub(super) fn needs_new_number(
+    group: GroupId,
+    member: MemberId,
+    reply: Option<&NodeReply>,
+) -> bool {
+    let retired = crate::raft::HostError::Retired { group, member };
+    matches!(reply, Some(NodeReply::Refused(reason)) if *reason == retired.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -384,6 +395,16 @@ mod tests {
         leadership.members.push(again.clone());
         let step = next_step(ROOT_GROUP, &leadership, &retired, &nodes, &table, 3);
         assert_eq!(step, Step::RemoveLearner(again.member));
+    }
+
+    #[test]
+    fn only_a_retired_number_is_no_reason_to_avoid_a_node() {
+        let (group, member) = (ROOT_GROUP, MemberId::default());
+        let retired = crate::raft::HostError::Retired { group, member };
+        let needs = |reply: Option<NodeReply>| needs_new_number(group, member, reply.as_ref());
+        assert!(needs(Some(NodeReply::Refused(retired.to_string()))));
+        assert!(!needs(Some(NodeReply::Refused("out of space".into()))));
+        assert!(!needs(None));
     }
 
     #[test]

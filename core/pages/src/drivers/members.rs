@@ -315,6 +315,7 @@ impl Drivers {
         let peer = Peer::new(new.address.clone(), node);
         let reply = self.client.node_request(&peer, &request, START_TIMEOUT);
         let reply = reply.await;
+        let needs_new_number = growth::needs_new_number(group, new.member, reply.as_ref());
         let Some(new) = growth::joining(new, reply.as_ref()) else {
             event!(
                 self.env,
@@ -322,7 +323,9 @@ impl Drivers {
                 "pages",
                 "{group}: {node} did not start: {reply:?}"
             );
-            memory.avoided.insert(node, self.env.now() + AVOID_FOR);
+            if !needs_new_number {
+                memory.avoided.insert(node, self.env.now() + AVOID_FOR);
+            }
             return false;
         };
         if replica.leadership() != leadership {
