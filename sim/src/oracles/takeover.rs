@@ -11,7 +11,7 @@ use futures_util::future::join;
 use hedgerow_env::{ContainerId, Random};
 use hedgerow_node::Node;
 use hedgerow_pages::shard::garbage::candidates;
-use hedgerow_protocol::{PlacementRule, Policy, ROOT_GROUP};
+use hedgerow_protocol::{PlacementRule, Policy, ROOT_GROUP, RootRefusal};
 use hedgerow_proxy::{AttachError, OperationTag, Proxy};
 
 use super::new_disk::{NewDisk, eventually};
@@ -100,7 +100,13 @@ async fn serve(world: &World, (node, proxy): &(Node, Proxy), round: u8) -> Resul
 /// Attaches the disk, checks what earlier rounds left, leaves garbage of its own, and detaches.
 async fn use_disk(proxy: Proxy, round: u8) -> Result<(), Failure> {
     let wrong = |text: String| Failure::correctness(ORACLE, format!("round {round}: {text}"));
-    let disk = proxy.attach(ORACLE).await.map_err(|error| match error {
+    let mut attached = proxy.attach(ORACLE).await;
+    // The proxy's idle session may have expired; it begins a new one when it is told so.
+    let expired = RootRefusal::LeaseEnded.to_string();
+    if matches!(&attached, Err(AttachError::TryAgain(text)) if *text == expired) {
+        attached = proxy.attach(ORACLE).await;
+    }
+    let disk = attached.map_err(|error| match error {
         AttachError::TryAgain(text) => Failure::liveness(ORACLE, text),
         refused => wrong(refused.to_string()),
     })?;
