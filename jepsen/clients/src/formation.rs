@@ -5,8 +5,11 @@ use std::time::Duration;
 use hedgerow_env::Env;
 use hedgerow_jepsen::run::TargetError;
 use hedgerow_jepsen::run::workload::BlockPlan;
-use hedgerow_net::{Rpc, admin};
-use hedgerow_protocol::{AdminReply, AdminRequest, NodeState, PlacementRule, Policy};
+use hedgerow_net::admin::{self, AskError};
+use hedgerow_net::{CallError, Rpc};
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, NodeState, PlacementRule, Policy, PolicyChange, SetPolicy,
+};
 
 /// A cluster forms within seconds; a busy machine takes longer.
 const FORM_TIMEOUT: Duration = Duration::from_secs(90);
@@ -70,11 +73,42 @@ impl Formation<'_> {
         let give_up = self.env.now() + FORM_TIMEOUT;
         loop {
             match admin::ask(self.rpc, self.address, &request).await {
-                Ok(AdminReply::Disk(_)) => return Ok(()),
+                Ok(AdminReply::Disk(_)) => return self.span_data_centres(name).await,
                 Ok(AdminReply::Refused(text)) => return failed(text),
                 other if self.env.now() >= give_up => return failed(format!("{other:?}")),
                 _ => self.env.sleep(ASK_PAUSE).await,
             }
+        }
+    }
+
+    /// Lifts the restriction of a new rack-aware disk to one data centre, so that a fault on any
+    /// node may meet its copies and any node may drain.
+    async fn span_data_centres(&self, name: &str) -> Result<(), TargetError> {
+        let show = AdminRequest::ReportDisk { name: name.into() };
+        let give_up = self.env.now() + FORM_TIMEOUT;
+        loop {
+            let last = match admin::ask(self.rpc, self.address, &show).await {
+                Ok(AdminReply::DiskReport(disk)) if !disk.data_centres().is_empty() => {
+                    let lift = AdminRequest::SetPolicy(SetPolicy {
+                        disk: disk.view.record.disk,
+                        revision: disk.revision,
+                        change: PolicyChange {
+                            data_centres: Some(Vec::new()),
+                            ..PolicyChange::default()
+                        },
+                    });
+                    admin::ask(self.rpc, self.address, &lift).await
+                }
+                // An older release restricts no disk.
+                Ok(AdminReply::DiskReport(_)) | Err(AskError::Call(CallError::Older { .. })) => {
+                    return Ok(());
+                }
+                other => other,
+            };
+            if self.env.now() >= give_up {
+                return Err(TargetError(format!("setting the data centres: {last:?}")));
+            }
+            self.env.sleep(ASK_PAUSE).await;
         }
     }
 }

@@ -156,7 +156,7 @@ impl Operators {
                     }
                     world.sleep_until_ns(until_ns).await;
                     if asked {
-                        self.still_drains(id).await;
+                        self.still_drains(*node, id).await;
                     }
                     while !self.take_back(*node, id, &name).await {
                         world.sleep(LOOK_PAUSE).await;
@@ -246,8 +246,8 @@ impl Operators {
         }
     }
 
-    /// What an operator asked for outlives whatever became of the node since.
-    async fn still_drains(&self, id: NodeId) {
+    /// What an operator asked for outlives whatever became of the node since, unless an empty node has replaced it.
+    async fn still_drains(&self, index: NodeIndex, id: NodeId) {
         // During faults the root may be silent for longer than that.
         let nodes = loop {
             if let Some(nodes) = self.nodes().await {
@@ -255,7 +255,11 @@ impl Operators {
             }
         };
         let record = nodes.into_iter().find(|one| one.node == id);
-        if let Some(record) = record.filter(|one| one.state != NodeState::Draining) {
+        let is_replaced =
+            |one: &NodeRecord| one.state == NodeState::Down && self.0.cluster.has_lost_disks(index);
+        if let Some(record) =
+            record.filter(|one| one.state != NodeState::Draining && !is_replaced(one))
+        {
             let text = format!("drained, and does not drain any more: {record:?}");
             self.complain(text);
         }
