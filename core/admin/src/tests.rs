@@ -202,7 +202,7 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
     let added = json!({
         "protected": true, "used_bytes": 8192, "stored_bytes": null, "attached_to": ["a"],
         "clients": [{"name": "iqn.host", "node": "a"}], "refused_clients": ["iqn.old"],
-        "warnings": [], "data_centres": [],
+        "warnings": [], "data_centres": [], "health": null, "replication": null,
     });
     let keys = expected.as_object_mut().unwrap();
     keys.extend(added.as_object().unwrap().clone());

@@ -123,7 +123,7 @@ impl DiskReport {
     }
 }
 
-envelope! { DiskReplication = 79 v 1 }
+envelope! { DiskReplication = 74 v 1 }
 
 #[cfg(test)]
 mod tests {
