@@ -117,7 +117,7 @@ impl Bed {
         result.await.map_err(|_| "the client's node has stopped")?
     }
 
-    /// Creates the disk with three copies, writes `bytes` to each container, and waits for all copies.
+    /// Creates a disk of three copies, writes `bytes` to each container, and waits for all copies.
     pub(super) async fn fill(
         &self,
         placement: PlacementRule,

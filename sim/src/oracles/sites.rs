@@ -1,4 +1,4 @@
-//! The data centres that a disk is restricted to. The root may choose them, so a plan does not tell.
+//! The data centres that a disk is restricted to. The root may choose them, so no plan has them.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
