@@ -52,7 +52,14 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         qemu::io(&url, &["write -P 0x11 0 4k", "flush"])
     })?;
     step("have another than the exporting node lead it", || {
-        cluster.lead_elsewhere()
+        cluster.lead_elsewhere()?;
+        // Keeps leader balancing from handing the shard back to it.
+        let exporter = &cluster.nodes[EXPORTER];
+        ask_node(
+            &exporter.address,
+            &["cluster", "maintenance", &exporter.name],
+        )?;
+        cluster.await_leader(EXPORTER, |leader| leader != EXPORTER)
     })?;
     let (leader, first) = cluster.lose_one(folder, 0, Victim::Leader)?;
     let mut others = (0..cluster.nodes.len()).filter(|node| ![EXPORTER, leader].contains(node));
