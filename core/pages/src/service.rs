@@ -125,6 +125,8 @@ struct Inner {
     policies: PolicyCache,
     /// Members of groups led here whose numbers are retired, by their nodes' word.
     retired: Mutex<BTreeMap<GroupId, BTreeSet<MemberId>>>,
+    /// Groups to which this node is adding a learner.
+    adding: Mutex<BTreeSet<GroupId>>,
     watch_reports: WatchReports,
 }
 
@@ -171,6 +173,7 @@ impl GroupService {
             fronts: Mutex::default(),
             policies: PolicyCache::default(),
             retired: Mutex::default(),
+            adding: Mutex::default(),
             watch_reports: WatchReports::default(),
         }))
     }
@@ -221,6 +224,11 @@ impl GroupService {
         self.0.watch_reports.take()
     }
 
+    /// The groups whose members are not told, because a learner is on its way in.
+    pub(crate) fn adding(&self) -> std::sync::MutexGuard<'_, BTreeSet<GroupId>> {
+        self.0.adding.lock().expect("no panic under this lock")
+    }
+
     /// Answers a request to a group; also for callers within the process.
     pub async fn answer(&self, request: GroupRequest) -> GroupReply {
         self.answer_caller(request, VersionRange::SPOKEN.newest)
@@ -235,6 +243,10 @@ impl GroupService {
                 epoch: self.0.directory.epoch(),
             };
         };
+        if body == GroupBody::Members && self.adding().contains(&group) {
+            let reason = "a learner is being added".into();
+            return GroupReply::Busy { reason };
+        }
         if let Some(reply) = members::answer(&*replica, &body).await {
             return reply;
         }

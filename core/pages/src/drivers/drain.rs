@@ -11,9 +11,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::{Instant, event};
 use hedgerow_protocol::{
-    ClusterView, DRAINED_REASON, DrainProgress, DrainReport, GroupRecord, Liveness, NodeRecord,
-    NodeState, ReplicationReport, Roles, RootAnswer, RootCommand, RootQuery, ShardTable,
-    SplitRecord,
+    ClusterView, DRAINED_REASON, DrainProgress, DrainReport, GroupRecord, Liveness, MemberId,
+    NodeRecord, NodeState, ReplicationReport, Roles, RootAnswer, RootCommand, RootQuery,
+    ShardTable, SplitRecord,
 };
 
 use super::Drivers;
@@ -23,6 +23,8 @@ use crate::root::absence::{self, Holdings, counted, is_member};
 
 /// A shard's leader must learn of the topology and finish a walk before it reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A group that does not tell its members by then is asked again in the next round.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Between two rounds while every draining node is drained: little is ever placed on one.
 const DRAINED_PAUSE: Duration = Duration::from_secs(10);
 /// Between two changes of mere progress: each makes every node fetch the topology.
@@ -199,7 +201,8 @@ impl Drivers {
             };
             let now = self.env.now();
             rests_until = now + DRAINED_PAUSE;
-            let changes = survey.changes(now >= progress_due);
+            let mut changes = survey.changes(now >= progress_due);
+            self.confirm_drained(&survey, &mut changes).await;
             if changes.is_empty() {
                 continue;
             }
@@ -209,6 +212,30 @@ impl Drivers {
             }
             self.propose_root(survey.commands(changes)).await;
         }
+    }
+
+    /// Drops the changes to *drained* unless every group's leader confirms that the node is no
+    /// member. The table lacks learners, and voters that were added just before the drain began; no
+    /// later one gets a replica number.
+    async fn confirm_drained(&self, survey: &Survey, changes: &mut Vec<DrainProgress>) {
+        if !survey.view.state.can_heal() || !changes.iter().any(|change| change.drained) {
+            return;
+        }
+        let mut answers = Vec::new();
+        for groups in absence::groups(&survey.table, None).chunks(SHARDS_AT_ONCE) {
+            let ask = |record: &&GroupRecord| self.client.members(record.group, MEMBERS_TIMEOUT);
+            answers.extend(join_all(groups.iter().map(ask)).await);
+        }
+        let is_confirmed = |record: &NodeRecord| {
+            let stores = absence::stores_of(&survey.view, record);
+            let lacks_it = |all: &Vec<MemberId>| all.iter().all(|one| !stores.contains(&one.store));
+            answers
+                .iter()
+                .all(|answer| answer.as_ref().is_ok_and(lacks_it))
+        };
+        changes.retain(|change| {
+            !change.drained || survey.view.record(change.node).is_some_and(is_confirmed)
+        });
     }
 
     /// The table and the split that is under way.

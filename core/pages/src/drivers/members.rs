@@ -232,7 +232,12 @@ impl Drivers {
                 self.change(group, &what, replica.remove_learner(learner))
                     .await
             }
-            Step::Add(node, store) => self.add(replica, node, store, memory).await,
+            Step::Add(node, store) => {
+                self.service.adding().insert(group);
+                let is_added = self.add(replica, node, store, memory).await;
+                self.service.adding().remove(&group);
+                is_added
+            }
             Step::Record(record) => self.record(record).await,
             Step::Transfer(to) => {
                 self.transfer(replica, to).await;

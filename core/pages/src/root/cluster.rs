@@ -404,6 +404,12 @@ pub(super) fn next_replica(
     let Some(record) = table.group(group).or(made) else {
         return Err(invalid(format!("no group {group}")).into());
     };
+    // A group's leader may not have heard of the drain yet.
+    let drains =
+        |node: &NodeRecord| node.state == NodeState::Draining && system_store(node) == Some(store);
+    if status::is_enabled(state)? && tables::nodes(state)?.iter().any(drains) {
+        return Err(invalid(format!("the node of {store} is draining")).into());
+    }
     let offered = keys::offered(group, store);
     if let Some(bytes) = state.get(&offered)? {
         let mut take = Take::new(&bytes, "offered");

@@ -70,3 +70,21 @@ fn a_decision_that_comes_late_undoes_no_later_one() {
     };
     assert_eq!(root.refused(late), changed);
 }
+
+#[test]
+fn a_draining_node_gets_no_replica_number_from_level_3_on() {
+    let mut root = Root::ready();
+    let joined = node(4);
+    let store = joined.stores[0].store;
+    root.run(joining(joined));
+    root.run(RootCommand::SetNodeState {
+        node: NodeId(4),
+        state: NodeState::Draining,
+        reason: String::new(),
+    });
+    let group = hedgerow_protocol::ROOT_GROUP;
+    let next = RootCommand::NextReplica { group, store };
+    assert!(matches!(root.run(next.clone()), RootOutcome::Replica(_)));
+    root.run(RootCommand::Finalise { feature_level: 3 });
+    assert!(root.refused(next).to_string().contains("is draining"));
+}
