@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use hedgerow_disk::journal::{
     CLOSED, CopyForward, DamagedRange, HeaderCopy, Journal, RecoveredRecord, StreamTag,
@@ -347,6 +348,11 @@ fn may_hide_registrations(range: &DamagedRange) -> bool {
     !range.complete || range.records.iter().any(is_nameless)
 }
 
+/// Pause after a record could not be copied forward; it doubles up to [`COPY_RETRY_MAX`].
+const COPY_RETRY_FIRST: Duration = Duration::from_secs(1);
+/// Keeps the warnings of a record that stays unreadable rare.
+const COPY_RETRY_MAX: Duration = Duration::from_secs(60);
+
 /// Copies the log's records out of segments that the journal wants to free.
 pub(crate) async fn copy_forward<F: Future<Output = ()>>(
     env: Env,
@@ -355,9 +361,15 @@ pub(crate) async fn copy_forward<F: Future<Output = ()>>(
     make_snapshot: impl Fn() -> F,
 ) {
     while let Some(request) = requests.recv().await {
-        if let Err(error) = log.free_segment(request, make_snapshot()).await {
+        // The journal asks once for each segment, and frees none behind it meanwhile.
+        let mut pause = COPY_RETRY_FIRST;
+        while let Err(error) = log.free_segment(request.clone(), make_snapshot()).await {
             let group = log.group();
             event!(env, Warn, "raft", "{group}: copying forward: {error}");
+            // The next read may succeed. If not, a purge may make the entry unnecessary.
+            make_snapshot().await;
+            env.sleep(pause).await;
+            pause = (pause * 2).min(COPY_RETRY_MAX);
         }
     }
 }
