@@ -25,10 +25,11 @@ impl VersionRange {
     /// - 2: a node answers `NodeRequest::News`;
     /// - 3: it answers `NodeRequest::Relay`;
     /// - 4: it knows feature level 2, and answers questions on levels, options and usage;
-    /// - 5: it knows feature level 3, and answers questions on the cluster's state and its copies.
+    /// - 5: it knows feature level 3, and answers questions on the cluster's state and its copies;
+    /// - 6: it knows feature level 4, and answers questions on its metrics and its certificate.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 5,
+        newest: 6,
     };
 }
 

@@ -4,19 +4,31 @@
 //! gets the request's fallback, or nothing.
 //! Does not: decide what a response means (`failover` does), or build requests.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use hedgerow_env::Env;
+use hedgerow_env::{BoxFuture, Env};
 use hedgerow_net::{NetError, Rpc, admin};
-use hedgerow_protocol::{AdminReply, AdminRequest};
+use hedgerow_protocol::{AdminReply, AdminRequest, Principal};
 
 use crate::AdminError;
 use crate::failover::{Failover, Response, Step};
 
+/// A node in the caller's own process.
+pub trait LocalNode: Send + Sync {
+    /// Answers `request` on behalf of `principal`. The work goes on if the future is dropped.
+    fn admin(&self, principal: Principal, request: AdminRequest) -> BoxFuture<'static, AdminReply>;
+}
+
+enum Transport {
+    Rpc(Rpc),
+    Local(Arc<dyn LocalNode>, Principal),
+}
+
 /// A client of one cluster. Its methods may run concurrently.
 pub struct AdminClient {
     pub(crate) env: Env,
-    rpc: Rpc,
+    transport: Transport,
     addresses: Vec<String>,
     /// The index of the node that was asked last. The next request starts there, so a dead node
     /// costs one time-out and not one for each request.
@@ -31,11 +43,22 @@ impl AdminClient {
     /// The RPC client could not be set up.
     pub fn new(env: Env, addresses: Vec<String>) -> Result<Self, NetError> {
         Ok(Self {
-            rpc: admin::client(env.clone())?,
+            transport: Transport::Rpc(admin::client(env.clone())?),
             env,
             addresses,
             current: AtomicUsize::new(0),
         })
+    }
+
+    /// A client that acts as `principal` through a node of this process. Cheap to make.
+    #[must_use]
+    pub fn local(env: Env, node: Arc<dyn LocalNode>, principal: Principal) -> Self {
+        Self {
+            env,
+            transport: Transport::Local(node, principal),
+            addresses: vec!["this node".into()],
+            current: AtomicUsize::new(0),
+        }
     }
 
     /// The address of the node that is being asked, or was asked last.
@@ -65,13 +88,7 @@ impl AdminClient {
             self.current.store(index, Ordering::Relaxed);
             let address = &self.addresses[index];
             loop {
-                let asked = admin::ask_with_codes(&self.rpc, address, &request);
-                let mut response = Response::of(asked.await);
-                for fallback in &fallbacks {
-                    if let Response::TooOld(_) = response {
-                        response = Response::of(admin::ask(&self.rpc, address, fallback).await);
-                    }
-                }
+                let response = self.ask(address, &request, &fallbacks).await;
                 match failover.step(response) {
                     Step::Again => {}
                     Step::Next => break,
@@ -80,5 +97,27 @@ impl AdminClient {
             }
         }
         Err(failover.into_error())
+    }
+
+    async fn ask(
+        &self,
+        address: &str,
+        request: &AdminRequest,
+        fallbacks: &[AdminRequest],
+    ) -> Response {
+        let rpc = match &self.transport {
+            Transport::Rpc(rpc) => rpc,
+            Transport::Local(node, principal) => {
+                let reply = node.admin(principal.clone(), request.with_error_codes());
+                return Response::of(Ok(reply.await));
+            }
+        };
+        let mut response = Response::of(admin::ask_with_codes(rpc, address, request).await);
+        for fallback in fallbacks {
+            if let Response::TooOld(_) = response {
+                response = Response::of(admin::ask(rpc, address, fallback).await);
+            }
+        }
+        response
     }
 }

@@ -10,8 +10,9 @@ use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskReport, DiskState, DiskView, Policy, PolicyChange, SetPolicy,
 };
 use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::{AdminClient, AdminError, ErrorCode, node_id};
+use crate::{AdminClient, AdminError, DiskAccess, ErrorCode, Qos, node_id};
 
 /// A node before protocol version 4 exports a new disk at its next refresh, once a second.
 const OLD_NODE_EXPORT_DELAY: Duration = Duration::from_millis(1200);
@@ -32,7 +33,7 @@ pub struct NewDisk {
 }
 
 /// A virtual disk.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Disk {
     /// Its name.
     pub name: String,
@@ -43,10 +44,12 @@ pub struct Disk {
     /// As in `policy`.
     pub replication_factor: u8,
     /// Its whole policy.
+    #[schema(value_type = crate::schema::Policy)]
     pub policy: Policy,
     /// As in `policy`.
     pub block_size: u32,
     /// Whether it can be attached.
+    #[schema(value_type = crate::schema::DiskState)]
     pub state: DiskState,
     /// Where nodes export it.
     pub urls: Vec<String>,
@@ -75,7 +78,7 @@ impl From<DiskView> for Disk {
 }
 
 /// A client with an open session to a disk.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ConnectedClient {
     /// Its name, such as an iSCSI initiator name.
     pub name: String,
@@ -84,7 +87,7 @@ pub struct ConnectedClient {
 }
 
 /// A disk with its options, its usage and its users.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct DiskDetails {
     /// The disk.
     #[serde(flatten)]
@@ -93,6 +96,14 @@ pub struct DiskDetails {
     pub protected: bool,
     /// The data centres that its copies stay within; empty for any.
     pub data_centres: Vec<String>,
+    /// The tenant that owns it.
+    pub tenant: Option<String>,
+    /// The class of service that its settings were taken from.
+    pub class: Option<String>,
+    /// Who may use it.
+    pub access: DiskAccess,
+    /// How fast it may be used.
+    pub qos: Qos,
     /// Bytes that are mapped: written, and not trimmed since.
     pub used_bytes: Option<u64>,
     /// Bytes that one copy takes, after compression.
@@ -111,19 +122,24 @@ pub struct DiskDetails {
     pub warnings: Vec<String>,
     /// A change of options is conditional on this.
     #[serde(skip)]
-    revision: u64,
+    pub(crate) revision: u64,
 }
 
 impl From<DiskReport> for DiskDetails {
     fn from(report: DiskReport) -> Self {
         let data_centres = report.data_centres();
         let replication = report.replication().map(crate::DiskHealth::from);
+        let tenancy = report.tenancy();
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
         Self {
             disk: report.view.into(),
             protected: report.protected,
             data_centres,
+            access: DiskAccess::from(&tenancy),
+            qos: tenancy.qos.into(),
+            tenant: tenancy.labels.tenant,
+            class: tenancy.labels.class,
             used_bytes: report.used_bytes,
             stored_bytes: report.stored_bytes,
             health: replication.as_ref().map(|copies| copies.health),
@@ -148,6 +164,10 @@ impl DiskDetails {
             disk: view.into(),
             protected: false,
             data_centres: Vec::new(),
+            tenant: None,
+            class: None,
+            access: DiskAccess::default(),
+            qos: Qos::default(),
             used_bytes: None,
             stored_bytes: None,
             health: None,
@@ -183,8 +203,11 @@ impl AdminClient {
     /// # Errors
     /// [`ErrorCode::Exists`], [`ErrorCode::Invalid`], [`ErrorCode::NeedsUpgrade`], or no answer.
     pub async fn create_disk(&self, disk: NewDisk) -> Result<DiskDetails, AdminError> {
+        self.create_disk_in(disk, Vec::new()).await
+    }
+
+    async fn create_anywhere(&self, nonce: u64, disk: NewDisk) -> Result<DiskDetails, AdminError> {
         // One nonce for both forms: a retry at an old node must find the disk that a new one made.
-        let nonce = self.env.random("disk-nonce").bits();
         let fallback = (!disk.protected).then(|| AdminRequest::CreateDisk {
             nonce,
             name: disk.name.clone(),
@@ -226,11 +249,21 @@ impl AdminClient {
         disk: NewDisk,
         data_centres: Vec<String>,
     ) -> Result<DiskDetails, AdminError> {
+        let nonce = self.env.random("disk-nonce").bits();
+        self.create_disk_with(nonce, disk, data_centres).await
+    }
+
+    pub(crate) async fn create_disk_with(
+        &self,
+        nonce: u64,
+        disk: NewDisk,
+        data_centres: Vec<String>,
+    ) -> Result<DiskDetails, AdminError> {
         if data_centres.is_empty() {
-            return self.create_disk(disk).await;
+            return self.create_anywhere(nonce, disk).await;
         }
         let request = AdminRequest::CreateDiskInDataCentres {
-            nonce: self.env.random("disk-nonce").bits(),
+            nonce,
             name: disk.name,
             size_bytes: disk.size_bytes,
             policy: disk.policy,

@@ -6,10 +6,11 @@ use std::fmt;
 
 use hedgerow_protocol::{AdminReply, RefusalKind};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 /// The class of a failure. Only after [`ErrorCode::Unavailable`] and [`ErrorCode::UnknownOutcome`]
 /// may the request have changed anything.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ErrorCode {
@@ -33,6 +34,14 @@ pub enum ErrorCode {
     Unavailable,
     /// The request may have taken effect, or may yet.
     UnknownOutcome,
+    /// The credential is missing, unknown, expired or revoked.
+    Unauthenticated,
+    /// The caller's role does not allow the request.
+    Forbidden,
+    /// A tenant's quota, or the limit on some kind of object, would be exceeded.
+    QuotaExceeded,
+    /// The object was changed after it was read: read it again.
+    Changed,
 }
 
 impl From<RefusalKind> for ErrorCode {
@@ -44,6 +53,10 @@ impl From<RefusalKind> for ErrorCode {
             RefusalKind::INVALID => Self::Invalid,
             RefusalKind::PROTECTED => Self::Protected,
             RefusalKind::NEEDS_UPGRADE => Self::NeedsUpgrade,
+            RefusalKind::UNAUTHENTICATED => Self::Unauthenticated,
+            RefusalKind::FORBIDDEN => Self::Forbidden,
+            RefusalKind::QUOTA_EXCEEDED => Self::QuotaExceeded,
+            RefusalKind::CHANGED => Self::Changed,
             _ => Self::Refused,
         }
     }

@@ -3,11 +3,12 @@
 use hedgerow_env::ByteCount;
 use hedgerow_protocol::{Activity, ActivityKind, DiskReplication};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::Health;
 
 /// The state of one disk's copies. Bytes are stored bytes, and every copy counts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct DiskHealth {
     /// The verdict.
     pub health: Health,
@@ -78,7 +79,7 @@ impl DiskHealth {
 }
 
 /// A disk in the cluster's status.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct NamedDiskHealth {
     /// Its name.
     pub name: String,
@@ -90,9 +91,10 @@ pub struct NamedDiskHealth {
 }
 
 /// The progress of one kind of background work.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Progress {
     /// Why copies are being made.
+    #[schema(value_type = crate::schema::ActivityKind)]
     pub kind: ActivityKind,
     /// Containers that are not finished.
     pub containers: u64,

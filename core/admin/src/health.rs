@@ -8,6 +8,7 @@ use hedgerow_protocol::{
     NodeState, Policy,
 };
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::healing::counted;
 use crate::{ClusterStatus, NamedDiskHealth, Node, Pool, PoolState};
@@ -19,7 +20,7 @@ pub const USED_PERCENT_WARNING: u8 = 80;
 const DISK_WARNINGS_MAX: usize = 10;
 
 /// The overall state of a cluster, from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     /// Every node answers, all data has all of its copies, and every pool has room.

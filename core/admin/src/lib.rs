@@ -8,6 +8,8 @@
 //! never 0; a time-out is never reported as "did not happen".
 //! Does not: print, prompt, or parse what people type.
 
+mod access;
+mod alerts;
 mod client;
 mod disk;
 mod error;
@@ -15,24 +17,33 @@ mod failover;
 mod healing;
 mod health;
 mod lifecycle;
+mod metrics;
+mod pki;
+pub mod schema;
 mod scrub;
 mod settings;
 mod shard;
 mod status;
+mod tenancy;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 
-pub use client::AdminClient;
+pub use access::*;
+pub use alerts::*;
+pub use client::{AdminClient, LocalNode};
 pub use disk::{ConnectedClient, Disk, DiskDetails, NewDisk};
 pub use error::{AdminError, ErrorCode};
 pub use healing::{DiskHealth, NamedDiskHealth, Progress};
 pub use health::{Health, USED_PERCENT_WARNING};
 pub use lifecycle::NodeLifecycle;
+pub use metrics::*;
+pub use pki::*;
 pub use scrub::{Scrub, ScrubCounts, ScrubState, ScrubbedPool, StartedScrub};
 pub use settings::{ClusterSettings, SettingValues};
 pub use shard::{Shard, ShardSummary, Shards, Split, SplitStage};
 pub use status::{ClusterStatus, Node, Pool, PoolState};
+pub use tenancy::*;
 pub use upgrade::{FeatureLevels, NodeLevel};
 
 /// The `schema_version` of every JSON document.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hedgerow_protocol::{AdminReply, AdminRequest, NodeReport, NodeState};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::{AdminClient, AdminError, ErrorCode, node_id};
 
@@ -15,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Where a node is in its life.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct NodeLifecycle {
     /// Its id, in hexadecimal.
@@ -25,6 +26,7 @@ pub struct NodeLifecycle {
     /// Its RPC address; `None` once it is removed.
     pub address: Option<String>,
     /// Whether it can be used; `None` once it is removed.
+    #[schema(value_type = Option<crate::schema::NodeState>)]
     pub state: Option<NodeState>,
     /// Why it is in that state; for a draining node, what is left.
     pub reason: String,

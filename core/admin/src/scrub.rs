@@ -10,6 +10,7 @@ use hedgerow_protocol::{
     AdminReply, AdminRequest, NodeScrub, PoolScrub, ScrubAction, ScrubAnswer, ScrubProgress,
 };
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::{AdminClient, AdminError, node_id};
 
@@ -22,7 +23,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 const START_ATTEMPTS: usize = 3;
 
 /// How far the scrub of a pool is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ScrubState {
@@ -35,7 +36,7 @@ pub enum ScrubState {
 }
 
 /// What a scrub has checked and found.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct ScrubCounts {
     /// Blobs that were stored when it began. Those deleted meanwhile are not checked.
@@ -53,7 +54,7 @@ pub struct ScrubCounts {
 }
 
 /// The scrub of one pool, or of a node that did not report its pools.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct ScrubbedPool {
     /// The node's name.
@@ -77,7 +78,7 @@ pub struct ScrubbedPool {
 }
 
 /// A scrub of the cluster, or of one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct Scrub {
     /// Whether any pool is still being scrubbed.

@@ -4,6 +4,7 @@
 
 use hedgerow_protocol::{AdminReply, AdminRequest, Settings};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::{AdminClient, AdminError, ErrorCode};
 
@@ -11,7 +12,7 @@ use crate::{AdminClient, AdminError, ErrorCode};
 const ATTEMPTS: u32 = 8;
 
 /// The value of each setting.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct SettingValues {
     /// A node that has been down for so long is rebuilt elsewhere.
@@ -36,7 +37,7 @@ impl From<&Settings> for SettingValues {
 }
 
 /// The settings of a cluster, and their defaults.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ClusterSettings {
     /// The values in force.
     pub settings: SettingValues,

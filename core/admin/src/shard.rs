@@ -7,6 +7,7 @@ use std::time::Duration;
 use hedgerow_env::{GroupId, NodeId};
 use hedgerow_protocol::{AdminReply, AdminRequest, ShardList, ShardView, SplitView};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::{AdminClient, AdminError, node_id};
 
@@ -14,7 +15,7 @@ use crate::{AdminClient, AdminError, node_id};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A shard and its replicas. [`Shards`] identifies nodes by id, the cluster's status by name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ShardSummary {
     /// Its number.
     pub shard: u32,
@@ -38,7 +39,7 @@ impl ShardSummary {
 }
 
 /// A shard and its share of all containers: those whose hash ends in `pattern`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Shard {
     /// The shard.
     #[serde(flatten)]
@@ -50,7 +51,7 @@ pub struct Shard {
 }
 
 /// How far a split is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum SplitStage {
     /// Half of the old shard is being copied into the new one.
@@ -60,7 +61,7 @@ pub enum SplitStage {
 }
 
 /// A split in progress.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Split {
     /// The shard that is split.
     pub from: u32,
@@ -84,7 +85,7 @@ impl From<SplitView> for Split {
 }
 
 /// The shard table.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Shards {
     /// The epoch of the table.
     pub map_epoch: u64,

@@ -6,12 +6,13 @@
 //! Invariant: a total that lacks some node, pool or shard names it.
 //! Does not: judge the figures (`health` does).
 
-use hedgerow_env::NodeId;
+use hedgerow_env::{NodeId, WallTime};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, ClusterReport, HealthReport, NodeRecord, NodeState, PoolReport,
-    Residence, StoreRecord,
+    Residence, SecurityReport, StoreRecord,
 };
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::{
     AdminClient, AdminError, Health, NamedDiskHealth, Progress, ShardSummary, Split, health,
@@ -19,17 +20,19 @@ use crate::{
 };
 
 /// A node of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Node {
     /// Its id, in hexadecimal.
     pub id: String,
     /// Its name.
     pub name: String,
     /// Whether it can be used.
+    #[schema(value_type = crate::schema::NodeState)]
     pub state: NodeState,
     /// Why it is in that state.
     pub reason: String,
     /// Its roles.
+    #[schema(value_type = Vec<String>)]
     pub roles: Vec<&'static str>,
     /// Its RPC address.
     pub address: String,
@@ -51,6 +54,19 @@ pub struct Node {
     pub containers: Option<u64>,
     /// Its replicas of the root and of shards; `None` if the node that was asked cannot know.
     pub metadata_replicas: Option<u64>,
+    /// Whether its RPC uses TLS: `off`, `permissive` or `required`; `None` if it did not report.
+    pub tls: Option<&'static str>,
+    /// Whether its RPC listens beyond loopback; `None` if it did not report.
+    pub exposed: Option<bool>,
+    /// When its certificate expires (RFC 3339).
+    pub certificate_expires: Option<String>,
+    /// When the authority that it trusts expires (RFC 3339).
+    pub authority_expires: Option<String>,
+    /// When the certificate of its REST API expires (RFC 3339), if that has one of its own.
+    pub api_certificate_expires: Option<String>,
+    /// The report behind the five fields above.
+    #[serde(skip)]
+    pub security: Option<SecurityReport>,
 }
 
 impl From<&NodeRecord> for Node {
@@ -71,6 +87,12 @@ impl From<&NodeRecord> for Node {
             drained: false,
             containers: None,
             metadata_replicas: None,
+            tls: None,
+            exposed: None,
+            certificate_expires: None,
+            authority_expires: None,
+            api_certificate_expires: None,
+            security: None,
         }
     }
 }
@@ -99,10 +121,20 @@ impl Node {
             ..record.into()
         }
     }
+
+    fn set_security(&mut self, report: SecurityReport) {
+        let shown = |time: Option<WallTime>| time.map(|time| time.to_string());
+        self.tls = Some(report.mode.name());
+        self.exposed = Some(report.exposed);
+        self.certificate_expires = shown(report.certificate_expires);
+        self.authority_expires = shown(report.authority_expires);
+        self.api_certificate_expires = shown(report.api_certificate_expires);
+        self.security = Some(report);
+    }
 }
 
 /// Whether a pool takes writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum PoolState {
     /// It does.
@@ -116,7 +148,7 @@ pub enum PoolState {
 }
 
 /// A storage pool of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Pool {
     /// The name of its node.
     pub node: String,
@@ -125,6 +157,7 @@ pub struct Pool {
     /// Its directory, as the node's configuration gives it.
     pub directory: Option<String>,
     /// The kind of device.
+    #[schema(value_type = crate::schema::Residence)]
     pub residence: Residence,
     /// Whether it takes writes.
     pub state: PoolState,
@@ -210,7 +243,7 @@ fn used_percent(used: Option<u64>, available: Option<u64>) -> Option<u8> {
 }
 
 /// The state of a cluster. Its space is raw: every copy counts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ClusterStatus {
     /// The cluster's id, in hexadecimal.
     pub cluster: String,
@@ -318,7 +351,13 @@ impl From<HealthReport> for ClusterStatus {
 
 impl ClusterStatus {
     /// The figures of `report`, without a verdict.
-    fn unjudged(report: &ClusterReport, nodes: Vec<Node>) -> Self {
+    fn unjudged(report: &ClusterReport, mut nodes: Vec<Node>) -> Self {
+        for (record, node) in report.status.view.nodes.iter().zip(&mut nodes) {
+            let own = report.pools.iter().find(|(id, _)| *id == record.node);
+            if let Some(security) = own.and_then(|(_, pools)| SecurityReport::attached_to(pools)) {
+                node.set_security(security);
+            }
+        }
         let pools = pools(report, &nodes);
         let used_bytes = total(&pools, |pool| pool.used_bytes);
         let available_bytes = total(&pools, |pool| {

@@ -4,24 +4,26 @@
 
 use hedgerow_protocol::{AdminReply, AdminRequest, LevelReport, NodeState, NotReady};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::{AdminClient, AdminError, ErrorCode, node_id};
 
 /// The highest feature level that a node's build supports.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct NodeLevel {
     /// Its id, in hexadecimal.
     pub id: String,
     /// Its name.
     pub name: String,
     /// Its state.
+    #[schema(value_type = crate::schema::NodeState)]
     pub state: NodeState,
     /// `None` when it did not answer.
     pub feature_level: Option<u16>,
 }
 
 /// The feature levels of a cluster and its nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct FeatureLevels {
     /// The level that the cluster has committed to.
     pub feature_level: u16,

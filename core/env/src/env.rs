@@ -70,6 +70,16 @@ impl Env {
         Self::with_metrics(parts, Arc::clone(&self.0.metrics))
     }
 
+    /// The same seams but for the network, which may wrap this one's, as TLS does.
+    #[must_use]
+    pub fn with_network(&self, network: Arc<dyn Network>) -> Self {
+        let parts = EnvParts {
+            network,
+            ..self.parts()
+        };
+        Self::with_metrics(parts, Arc::clone(&self.0.metrics))
+    }
+
     /// The same seams for tasks some of whose alarms can wait for the next of these moments, so that many
     /// of them wake the process once ([`Env::next_look`]).
     #[must_use]

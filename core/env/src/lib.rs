@@ -8,6 +8,7 @@
 //! implementation may hand them to the kernel without changing a signature.
 //! Does not: implement any seam, or know of a protocol.
 
+mod certificate;
 mod clock;
 mod disk;
 mod env;
@@ -22,6 +23,7 @@ mod stream_io;
 mod tasks;
 mod units;
 
+pub use certificate::{Authentication, CertificateInfo, CertificateSubject, ClientRole, Denial};
 pub use clock::{Clock, Instant, WallTime};
 pub use disk::{BlockingFile, Disk, DiskError, File, OpenMode};
 pub use env::{Elapsed, Env, EnvParts};

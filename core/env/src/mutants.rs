@@ -423,6 +423,16 @@ catalogue! {
     DeadVoterKept = "dead-voter-kept",
     /// A removed node is let in again.
     RemovedNodeReturns = "removed-node-returns",
+    /// A delayed write of a management record, such as a token, brings it back after its deletion.
+    DeletedRecordReturns = "deleted-record-returns",
+    /// Growing a disk is not checked against its tenant's quota.
+    QuotaIgnoredOnResize = "quota-ignored-on-resize",
+    /// A deleted disk still counts against its tenant's quota.
+    QuotaNotReleased = "quota-not-released",
+    /// A tenant's requests reach the disks of others.
+    TenantNotConfined = "tenant-not-confined",
+    /// A refused change leaves no entry in the audit log.
+    RefusalNotAudited = "refusal-not-audited",
 }
 
 #[cfg(feature = "mutants")]

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use crate::BoxFuture;
+use crate::{Authentication, BoxFuture, CertificateInfo, Denial};
 
 /// Why a network call failed. None of them tells whether the peer acted on what was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,6 +36,12 @@ pub enum NetworkError {
         /// The address as given.
         address: String,
         /// What is wrong with it.
+        reason: String,
+    },
+    /// One side does not accept the other's certificate, or has no TLS; a retry will not help.
+    #[error("{reason}")]
+    Untrusted {
+        /// What is wrong.
         reason: String,
     },
 }
@@ -68,6 +74,10 @@ pub trait Network: Send + Sync {
         address: &str,
         kind: StreamKind,
     ) -> BoxFuture<'static, Result<Stream, NetworkError>>;
+    /// Why the holder of `certificate` is refused now, if it is. Cheap: asked for every request.
+    fn denial(&self, _certificate: &CertificateInfo) -> Option<Denial> {
+        None
+    }
 }
 
 /// Accepts streams.
@@ -95,6 +105,10 @@ pub trait StreamReader: Send {
     /// Up to `maximum` bytes as they arrive; empty when the peer ended the stream in order.
     /// Cancel-safe: a dropped call has consumed nothing.
     fn read(&mut self, maximum: usize) -> BoxFuture<'_, Result<Bytes, NetworkError>>;
+    /// How the peer was authenticated when the stream was opened.
+    fn authentication(&self) -> Authentication {
+        Authentication::Plaintext
+    }
 }
 
 /// The sending half of a stream. Dropping both halves closes it.

@@ -180,6 +180,7 @@ impl From<NetworkError> for io::Error {
         let kind = match error {
             NetworkError::Refused { .. } => io::ErrorKind::ConnectionRefused,
             NetworkError::AddressInUse { .. } => io::ErrorKind::AddrInUse,
+            NetworkError::Untrusted { .. } => io::ErrorKind::PermissionDenied,
             NetworkError::BadAddress { .. } => io::ErrorKind::InvalidInput,
             NetworkError::Closed { .. } => io::ErrorKind::ConnectionAborted,
         };

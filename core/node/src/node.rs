@@ -464,7 +464,17 @@ impl Node {
 
     /// Answers an operator's request as the RPC service would.
     pub async fn admin(&self, request: AdminRequest) -> AdminReply {
-        self.0.admin_state.reply(request).await
+        self.admin_as(&hedgerow_protocol::Principal::local(), request)
+            .await
+    }
+
+    /// As [`Node::admin`], for a caller that a front end in this process has authenticated.
+    pub async fn admin_as(
+        &self,
+        principal: &hedgerow_protocol::Principal,
+        request: AdminRequest,
+    ) -> AdminReply {
+        self.0.admin_state.reply(principal, request).await
     }
 
     /// Stops in order: clients first, then the data service, then the groups, then the stores.

@@ -116,6 +116,7 @@ impl NodeService {
                     .start_replica(group, member, members, initialise)
                     .await
             }
+            NodeRequest::Metrics(_) => NodeReply::Refused("STUB".into()),
             NodeRequest::Heartbeat { .. } => NodeReply::Alive,
             NodeRequest::Vitals => {
                 NodeReply::Vitals(crate::watch::vitals(&self.stores, &self.directory))
@@ -128,6 +129,7 @@ impl NodeService {
                 self.running.refresh_exports().await;
                 NodeReply::Exports(self.running.exports())
             }
+            NodeRequest::ExportsOf(_) => NodeReply::Exports(self.running.exports()),
             NodeRequest::Pools => {
                 NodeReply::Pools(pools::report(&self.env, &self.pools, &self.stores.all).await)
             }

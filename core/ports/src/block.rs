@@ -117,6 +117,17 @@ pub trait BlockDevice: Send + Sync {
     /// The present shape. Called for every command, so it is cheap and does not block.
     fn geometry(&self) -> Geometry;
 
+    /// Whether the disk has an IOPS or bandwidth limit. Its requests may then queue for any length
+    /// of time, which a gateway must not count towards a time-out.
+    fn is_rate_limited(&self) -> bool {
+        false
+    }
+
+    /// Whether a request made through this handle is queued behind that limit right now.
+    fn is_throttled(&self) -> bool {
+        false
+    }
+
     /// Reads `length_bytes` bytes; the answer has exactly that length.
     fn read(
         &self,

@@ -19,8 +19,16 @@ pub trait BlockCatalog: Send + Sync {
     /// [`OpenError::Unavailable`] until the list of disks is known.
     fn list(&self) -> BoxFuture<'static, Result<Vec<DiskInfo>, OpenError>>;
 
+    /// The disks that `client` may open, by name. `client` is as in [`BlockCatalog::open`].
+    ///
+    /// # Errors
+    /// As [`BlockCatalog::list`].
+    fn list_for(&self, _client: &str) -> BoxFuture<'static, Result<Vec<DiskInfo>, OpenError>> {
+        self.list()
+    }
+
     /// Opens the disk called `name` for `client`: an iSCSI initiator name, or an IP address where
-    /// the protocol has no client names.
+    /// the protocol has no client names. A disk that is masked from the client is not found.
     ///
     /// # Errors
     /// [`OpenError`].
@@ -44,7 +52,8 @@ pub struct BlockSession {
     /// The disk. The session lasts until the last clone is dropped. Operation tags need to be
     /// unique only within it, and all sessions of a disk on one node are coherent.
     pub device: Arc<dyn BlockDevice>,
-    /// Resolves when the disk is deleted or no longer exported: the gateway ends the session.
+    /// Resolves when the disk is deleted, no longer exported, or masked from the client: the
+    /// gateway ends the session.
     pub withdrawn: BoxFuture<'static, ()>,
 }
 

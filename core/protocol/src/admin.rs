@@ -201,6 +201,16 @@ pub enum AdminRequest {
         /// A node's name, or its id in hexadecimal; `None` for every node that stores data.
         node: Option<String>,
     },
+    /// Tokens, tasks and the audit log. Since protocol version 6.
+    Access(crate::AccessRequest),
+    /// Tenants, classes, access rules and pages of disks. Since protocol version 6.
+    Tenancy(crate::TenancyRequest),
+    /// Certificates and join tokens. Since protocol version 6.
+    Pki(crate::PkiRequest),
+    /// Live rates and slow requests. Since protocol version 6.
+    Metrics(crate::MetricsRequest),
+    /// The webhook for alerts. Since protocol version 6.
+    Alerts(crate::AlertsRequest),
 }
 
 impl AdminRequest {
@@ -237,12 +247,25 @@ impl AdminRequest {
             | Self::ReportNode { .. }
             | Self::SetMaintenance { .. }
             | Self::RemoveNode { .. } => 5,
+            Self::Access(_)
+            | Self::Tenancy(_)
+            | Self::Pki(_)
+            | Self::Metrics(_)
+            | Self::Alerts(_) => 6,
         }
     }
 
     /// Whether it certainly changes nothing.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
+        match self {
+            Self::Access(request) => return request.is_read_only(),
+            Self::Tenancy(request) => return request.is_read_only(),
+            Self::Pki(request) => return request.is_read_only(),
+            Self::Metrics(request) => return request.is_read_only(),
+            Self::Alerts(request) => return request.is_read_only(),
+            _ => {}
+        }
         matches!(
             self,
             Self::ListDisks
@@ -416,6 +439,16 @@ pub enum AdminReply {
     Node(Box<crate::NodeReport>),
     /// To `Scrub`, by name.
     Scrub(Vec<crate::NodeScrub>),
+    /// To `Access`.
+    Access(Box<crate::AccessReply>),
+    /// To `Tenancy`.
+    Tenancy(Box<crate::TenancyReply>),
+    /// To `Pki`.
+    Pki(Box<crate::PkiReply>),
+    /// To `Metrics`.
+    Metrics(Box<crate::MetricsReply>),
+    /// To `Alerts`.
+    Alerts(Box<crate::AlertsReply>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

@@ -27,6 +27,14 @@ impl RefusalKind {
     pub const PROTECTED: Self = Self(5);
     /// A node is too old, or the cluster's feature level is too low.
     pub const NEEDS_UPGRADE: Self = Self(6);
+    /// The credential is missing, unknown, expired or revoked.
+    pub const UNAUTHENTICATED: Self = Self(7);
+    /// The caller's role does not allow the request.
+    pub const FORBIDDEN: Self = Self(8);
+    /// A tenant's quota, or the limit on some kind of object, would be exceeded.
+    pub const QUOTA_EXCEEDED: Self = Self(9);
+    /// The object was changed after the requester read it.
+    pub const CHANGED: Self = Self(10);
 }
 
 impl From<&RootRefusal> for RefusalKind {
@@ -41,6 +49,7 @@ impl From<&RootRefusal> for RefusalKind {
             RootRefusal::Invalid { .. } => Self::INVALID,
             RootRefusal::Protected { .. } => Self::PROTECTED,
             RootRefusal::FeatureLevel { .. } => Self::NEEDS_UPGRADE,
+            RootRefusal::Coded { kind, .. } => *kind,
             _ => Self::OTHER,
         }
     }
@@ -90,7 +99,7 @@ pub struct PoolReport {
     pub file_system_bytes: Option<u64>,
     /// Why it is out of service.
     pub failure: Option<String>,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_SECURITY`](crate::TAG_SECURITY).
     pub extensions: Extensions,
 }
 

@@ -11,6 +11,9 @@ pub const LEVEL_DISK_OPTIONS: u16 = 2;
 /// The feature level that brought rebuilds, the removal of nodes, settings and policy changes.
 pub const LEVEL_HEALING: u16 = 3;
 
+/// The feature level that brought tokens, the audit log, tenants, classes and access rules.
+pub const LEVEL_MANAGEMENT: u16 = 4;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -22,7 +25,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
     match feature_level {
         0 | 1 => 1,
         2 => 4,
-        3.. => 5,
+        3 => 5,
+        4.. => 6,
     }
 }
 
@@ -67,6 +71,7 @@ impl RootCommand {
             | Self::ReportDrains(_) => LEVEL_HEALING,
             Self::Judge(_) | Self::ReportStores(_) => LEVEL_HEALING,
             Self::GrantCompactor { .. } => LEVEL_HEALING,
+            Self::ChangeRecord(_) | Self::Audit(_) | Self::Tenancy(_) => LEVEL_MANAGEMENT,
         }
     }
 }
@@ -154,6 +159,10 @@ impl GroupBody {
             | Self::Shard(ShardRequest::Usage { .. }) => 4,
             Self::Root(RootRequest::Query(RootQuery::ClusterState))
             | Self::Shard(ShardRequest::Replication { .. } | ShardRequest::Garbage { .. }) => 5,
+            Self::Shard(ShardRequest::Copies { .. }) => 6,
+            Self::Root(RootRequest::Query(
+                RootQuery::Records(_) | RootQuery::Audit(_) | RootQuery::Tenancy(_),
+            )) => 6,
         }
     }
 }

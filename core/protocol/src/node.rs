@@ -85,6 +85,11 @@ pub enum NodeRequest {
     Vitals,
     /// Start or report a scrub of this node's pools. Since protocol version 5.
     Scrub(crate::ScrubAction),
+    /// Its live figures.
+    Metrics(crate::MetricsQuery),
+    /// As [`NodeRequest::Exports`], for the disks of these names and from the last list of disks.
+    /// Since protocol version 6.
+    ExportsOf(Vec<String>),
 }
 
 impl NodeRequest {
@@ -96,6 +101,8 @@ impl NodeRequest {
             Self::Relay { .. } => 3,
             Self::FeatureLevel | Self::Pools | Self::Clients => 4,
             Self::Updates { .. } | Self::Vitals | Self::Scrub(_) => 5,
+            Self::Metrics(_) => 6,
+            Self::ExportsOf(_) => 6,
             _ => 1,
         }
     }
@@ -183,6 +190,8 @@ pub enum NodeReply {
     Vitals(crate::Vitals),
     /// To `Scrub`: every configured pool.
     Scrub(Vec<crate::PoolScrub>),
+    /// To `Metrics`.
+    Metrics(Box<crate::NodeMetrics>),
 }
 
 envelope! {

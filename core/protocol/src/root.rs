@@ -340,6 +340,12 @@ pub enum RootCommand {
         /// The disk.
         disk: VirtualDiskId,
     },
+    /// Writes or deletes a management record by compare-and-set.
+    ChangeRecord(crate::RecordChange),
+    /// Appends to the audit log.
+    Audit(crate::AuditCommand),
+    /// Changes a tenant, or a disk's owner, class or access rules.
+    Tenancy(crate::TenancyCommand),
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -479,6 +485,14 @@ pub enum RootRefusal {
         /// The name of the node that had it.
         name: String,
     },
+    /// A refusal of feature level 4 or later; `kind` says what to do.
+    #[error("{message}")]
+    Coded {
+        /// Why, for programs.
+        kind: crate::RefusalKind,
+        /// Why, for people.
+        message: String,
+    },
 }
 
 /// The result of a root command.
@@ -540,6 +554,12 @@ pub enum RootQuery {
     },
     /// The topology, with the settings and the status of nodes and stores.
     ClusterState,
+    /// Management records.
+    Records(crate::RecordQuery),
+    /// Entries of the audit log.
+    Audit(crate::AuditQuery),
+    /// Tenants, access rules, or a page of disks.
+    Tenancy(crate::TenancyQuery),
 }
 
 /// A floor or drop that some shards have not applied.
@@ -576,6 +596,12 @@ pub enum RootAnswer {
     Entries(DiskEntries),
     /// The topology and the state beside it.
     ClusterState(Topology, Box<crate::ClusterState>),
+    /// Management records.
+    Records(crate::RecordPage),
+    /// Entries of the audit log.
+    Audit(crate::AuditAnswer),
+    /// To [`RootQuery::Tenancy`].
+    Tenancy(crate::TenancyAnswer),
 }
 
 /// A request to the root's leader.

@@ -660,6 +660,15 @@ pub enum ShardRequest {
         /// Where the page before ended.
         after: Option<BlobName>,
     },
+    /// One page of the bytes that each store holds of a disk. Since protocol version 6.
+    Copies {
+        /// The disk's family.
+        family: FamilyId,
+        /// The disk.
+        disk: VirtualDiskId,
+        /// Where the page before ended.
+        after: Option<BlobName>,
+    },
 }
 
 /// Counters of a shard.
@@ -750,6 +759,13 @@ pub enum ShardReply {
     Garbage {
         /// The sums of this page.
         count: crate::GarbageCount,
+        /// Where to go on; `None` after the last page.
+        next: Option<BlobName>,
+    },
+    /// To `Copies`.
+    Copies {
+        /// The stored bytes of this page, by store.
+        held: Vec<(StoreId, u64)>,
         /// Where to go on; `None` after the last page.
         next: Option<BlobName>,
     },

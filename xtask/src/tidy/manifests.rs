@@ -48,6 +48,11 @@ const EDGES: &[(&str, &[&str])] = &[
     ("hedgerow-iscsi", &["hedgerow-env", "hedgerow-ports"]),
     ("hedgerow-nbd", &["hedgerow-env", "hedgerow-ports"]),
     ("hedgerow-node", &[CORES, "hedgerow-iscsi", "hedgerow-nbd"]),
+    ("hedgerow-pki", &["hedgerow-env"]),
+    (
+        "hedgerow-api",
+        &["hedgerow-env", "hedgerow-protocol", "hedgerow-admin"],
+    ),
     ("hedgerow-jepsen", &["hedgerow-env"]),
     (
         "hedgerow-jepsen-clients",
@@ -94,6 +99,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-net",
             "hedgerow-disk",
             "hedgerow-admin",
+            "hedgerow-api",
+            "hedgerow-pki",
             "hedgerow-jepsen-harness",
             "hedgerow-node",
             "hedgerow-iscsi",
@@ -115,7 +122,10 @@ const EDGES: &[(&str, &[&str])] = &[
 ];
 
 /// Edges that only a crate's tests may have: here, for the in-memory network.
-const TEST_EDGES: &[(&str, &str)] = &[("hedgerow-nbd", "hedgerow-net")];
+const TEST_EDGES: &[(&str, &str)] = &[
+    ("hedgerow-nbd", "hedgerow-net"),
+    ("hedgerow-api", "hedgerow-net"),
+];
 
 /// Stands in [`EDGES`] for everything that `hedgerow-node` wires together.
 const CORES: &str = "the cores";

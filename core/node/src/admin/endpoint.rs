@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Instant, event};
 use hedgerow_net::{Caller, Message, Refusal, RefusalCode, Service};
-use hedgerow_protocol::{AdminReply, AdminRequest, decode, encode};
+use hedgerow_protocol::{AdminReply, AdminRequest, Principal, decode, encode};
 use tokio::sync::oneshot;
 
 use crate::admin::AdminService;
@@ -82,10 +82,10 @@ impl AdminState {
     }
 
     /// Answers a request, or says why not yet.
-    pub(crate) async fn reply(&self, request: AdminRequest) -> AdminReply {
+    pub(crate) async fn reply(&self, principal: &Principal, request: AdminRequest) -> AdminReply {
         let admin = self.state().admin.clone();
         match admin {
-            Some(admin) => admin.reply(request).await,
+            Some(admin) => Box::pin(admin.reply(principal, request)).await,
             None => {
                 let reason = self.waits_for().unwrap_or_else(|| "starting".into());
                 AdminReply::TryAgain(format!("node {} does not serve yet: {reason}", self.name))
@@ -113,13 +113,16 @@ impl Service for AdminEndpoint {
                 let text = format!("not a request of protocol version {}", caller.version);
                 return Err(Refusal::new(RefusalCode::Malformed, text));
             }
+            let principal = Principal::anonymous(String::new());
             let (answer, answered) = oneshot::channel();
             let env = admin_state.env.clone();
             // In a task of its own: whoever does not wait any more leaves nothing half-way, such as
             // a disk that stays attached.
             env.spawn("admin-request", async move {
                 // An operator who went away does not want to know.
-                answer.send(admin_state.reply(request).await).ok();
+                answer
+                    .send(admin_state.reply(&principal, request).await)
+                    .ok();
             });
             let stopping = |_| Refusal::new(RefusalCode::Internal, "the node is stopping");
             let reply = answered.await.map_err(stopping)?;

@@ -3,20 +3,27 @@
 //! Invariants: a refused request has changed nothing; a reply of protocol version 4 goes only to a
 //! request of that version.
 
+mod access;
+mod alerts;
 mod copies;
 mod disks;
 pub(crate) mod drain;
 pub(crate) mod endpoint;
 mod lifecycle;
+mod metrics;
 mod naming;
+mod pki;
 mod policy;
 pub(crate) mod pools;
+mod records;
 mod report;
 pub(crate) mod resize;
+mod scope;
 mod scrub;
 mod settings;
 pub(crate) mod split;
 pub(crate) mod status;
+mod tenancy;
 mod upgrade;
 
 use std::sync::Arc;
@@ -27,8 +34,8 @@ use hedgerow_env::Env;
 use hedgerow_net::{GroupClient, GroupError, Peer};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskRecord, DiskView, Export, Extensions, NodeRecord, NodeReply,
-    NodeRequest, NodeState, RefusalKind, Roles, RootAnswer, RootCommand, RootOutcome, RootQuery,
-    RootRefusal, Topology, decode,
+    NodeRequest, NodeState, Principal, RefusalKind, Roles, RootAnswer, RootCommand, RootOutcome,
+    RootQuery, RootRefusal, Topology, decode,
 };
 use hedgerow_proxy::{Proxy, Volumes};
 
@@ -107,15 +114,19 @@ fn check_extensions(extensions: &Extensions) -> Result<(), AdminError> {
 }
 
 impl AdminService {
-    /// Answers `request`.
-    pub(crate) async fn reply(self: &Arc<Self>, request: AdminRequest) -> AdminReply {
+    /// Answers `request`, if `principal` may make it.
+    pub(crate) async fn reply(
+        self: &Arc<Self>,
+        principal: &Principal,
+        request: AdminRequest,
+    ) -> AdminReply {
         let (request, with_codes) = match request {
             AdminRequest::WithErrorCodes { request } => {
                 (decode(&request).map_err(AdminError::invalid), true)
             }
             request => (Ok(request), false),
         };
-        match async { self.answer(request?).await }.await {
+        match async { self.answer_authorized(principal, request?).await }.await {
             Ok(reply) => reply,
             Err(AdminError::Refused(kind, message)) if with_codes => {
                 AdminReply::RefusedWithCode { kind, message }
@@ -124,6 +135,31 @@ impl AdminService {
             Err(AdminError::TryAgain(text)) => AdminReply::TryAgain(text),
             Err(AdminError::Unknown(text)) => AdminReply::Unknown(text),
         }
+    }
+
+    async fn dispatch(
+        self: &Arc<Self>,
+        principal: &Principal,
+        request: AdminRequest,
+    ) -> Result<AdminReply, AdminError> {
+        Ok(match request {
+            AdminRequest::Access(request) => {
+                AdminReply::Access(Box::new(self.answer_access(principal, request).await?))
+            }
+            AdminRequest::Tenancy(request) => {
+                AdminReply::Tenancy(Box::new(self.answer_tenancy(principal, request).await?))
+            }
+            AdminRequest::Pki(request) => {
+                AdminReply::Pki(Box::new(self.answer_pki(principal, request).await?))
+            }
+            AdminRequest::Metrics(request) => {
+                AdminReply::Metrics(Box::new(self.answer_metrics(principal, request).await?))
+            }
+            AdminRequest::Alerts(request) => {
+                AdminReply::Alerts(Box::new(self.answer_alerts(principal, request).await?))
+            }
+            older => Box::pin(self.answer(older)).await?,
+        })
     }
 
     async fn answer(self: &Arc<Self>, request: AdminRequest) -> Result<AdminReply, AdminError> {

@@ -19,7 +19,9 @@ async fn told(stage: &Stage, request: AdminRequest, outcome: RootOutcome) -> Adm
         catalog: None,
         clearing: Clearing::default(),
     });
-    admin.reply(request).await
+    admin
+        .reply(&hedgerow_protocol::Principal::local(), request)
+        .await
 }
 
 /// The refusal may be that of a repeat: the first was applied, its answer lost, and the disk has grown since.

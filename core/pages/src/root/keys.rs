@@ -33,6 +33,8 @@
 //! | 29 removed | node | tombstone |
 //! | 32 timers | node | milliseconds of silence; log index and milliseconds of its maintenance |
 //! | 33 newest report | node | start count, sequence number of its report on its stores |
+//! | 40 record | table, key | record row |
+//! | 41 record table | table | newest revision, revision of the newest deletion, number of rows |
 
 use hedgerow_env::{GroupId, NodeId, StoreId, VirtualDiskId};
 use hedgerow_protocol::ProxySession;

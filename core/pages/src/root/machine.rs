@@ -178,6 +178,9 @@ fn apply_one(
         | RootCommand::Judge(_)
         | RootCommand::ReportStores(_)
         | RootCommand::ReportDrains(_) => apply_lifecycle(state, index, command),
+        RootCommand::ChangeRecord(change) => super::records::change(state, change),
+        RootCommand::Audit(command) => super::audit::apply(state, index, command),
+        RootCommand::Tenancy(command) => super::tenancy::apply(state, index, command),
         RootCommand::CreateShards { shards } => cluster::create_shards(state, shards),
         RootCommand::SetGroupMembers(record) => cluster::set_group_members(state, record),
         RootCommand::NextReplica { group, store } => cluster::next_replica(state, *group, *store),

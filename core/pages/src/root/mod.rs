@@ -7,6 +7,7 @@
 //! Does not: know of time, Raft or the network; hold the authority over placements.
 
 pub mod absence;
+mod audit;
 mod clients;
 mod cluster;
 mod disks;
@@ -17,11 +18,13 @@ mod machine;
 mod options;
 mod policy;
 pub mod query;
+mod records;
 mod settings;
 mod sites;
 mod split;
 mod status;
 mod tables;
+mod tenancy;
 pub(crate) mod verdicts;
 
 pub use disks::{CONTAINER_BYTES, DESCRIPTION_BYTES_MAX};

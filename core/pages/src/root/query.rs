@@ -34,6 +34,9 @@ pub fn answer(view: &dyn View, query: &RootQuery) -> Result<RootAnswer, StateErr
         RootQuery::Split => RootAnswer::Split(tables::split(view)?),
         RootQuery::FeatureLevel => RootAnswer::FeatureLevel(tables::feature_level(view)?),
         RootQuery::Entries { name } => RootAnswer::Entries(entries(view, name.as_deref())?),
+        RootQuery::Records(query) => RootAnswer::Records(super::records::page(view, query)?),
+        RootQuery::Audit(query) => RootAnswer::Audit(super::audit::answer(view, query)?),
+        RootQuery::Tenancy(query) => RootAnswer::Tenancy(super::tenancy::answer(view, query)?),
         RootQuery::ClusterState => {
             RootAnswer::ClusterState(topology(view)?, Box::new(cluster_state(view)?))
         }

@@ -1,0 +1,348 @@
+//! Creates, changes, lists and locates disks with their owners, classes and rules.
+//!
+//! Invariant: what an older request can say is sent as that request, so it works with older nodes
+//! and below feature level 4.
+
+use hedgerow_env::VirtualDiskId;
+use hedgerow_protocol::{
+    DiskEdit, DiskRange, Extensions, NodeHolding, NodeState, PlacementRule, Policy, PolicyChange,
+    PolicyEdit, Residence, TenancyReply, TenancyRequest,
+};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{DiskAccessChange, QosChange, nullable, unexpected};
+use crate::{AdminClient, AdminError, Disk, DiskDetails, NewDisk, node_id};
+
+/// The disks of a page, unless the caller asks for another number.
+const PAGE_DISKS_DEFAULT: u32 = 50;
+
+/// A disk to be created. Settings that are given override those of its class.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DiskSpec {
+    /// Its name, unique in the cluster.
+    #[schema(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1")]
+    pub name: String,
+    /// Its size: a multiple of the block size, at most 1 EiB.
+    #[schema(minimum = 512, example = 1073741824)]
+    pub size_bytes: u64,
+    /// Free text for people, at most 1,024 bytes.
+    #[serde(default)]
+    #[schema(max_length = 1024)]
+    pub description: String,
+    /// Its owner. A tenant's disks are always its own.
+    #[schema(max_length = 63)]
+    pub tenant: Option<String>,
+    /// The class of service to take its policy and QoS limits from.
+    #[schema(max_length = 63)]
+    pub class: Option<String>,
+    /// The number of copies.
+    #[schema(minimum = 1, maximum = 6)]
+    pub replication_factor: Option<u8>,
+    /// How the copies are spread.
+    #[schema(value_type = Option<crate::schema::PlacementRule>)]
+    pub placement: Option<PlacementRule>,
+    /// The kind of pool.
+    #[schema(value_type = Option<crate::schema::Residence>)]
+    pub residence: Option<Residence>,
+    /// Whether writes are compressed.
+    pub compression: Option<bool>,
+    /// The logical block size in bytes: 512, 4096 or 65536.
+    #[schema(minimum = 512, maximum = 65536, example = 4096)]
+    pub block_size: Option<u32>,
+    /// The data centres that its copies stay within; empty for any.
+    #[serde(default)]
+    #[schema(max_items = 12)]
+    pub data_centres: Vec<String>,
+    /// Whether it refuses deletion and shrinking.
+    #[serde(default)]
+    pub protected: bool,
+    /// Who may use it; everybody by default.
+    #[serde(default)]
+    pub access: DiskAccessChange,
+    /// Its limits.
+    #[serde(default)]
+    pub qos: QosChange,
+}
+
+/// The settings of a disk that are to change, all at once or not at all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DiskChange {
+    /// Free text for people, at most 1,024 bytes.
+    #[schema(max_length = 1024)]
+    pub description: Option<String>,
+    /// Its owner; `null` for none.
+    #[serde(default, deserialize_with = "nullable")]
+    #[schema(value_type = Option<String>, max_length = 63)]
+    pub tenant: Option<Option<String>>,
+    /// The class to take its policy (but not the block size) and QoS limits from. `null` removes
+    /// only the name.
+    #[serde(default, deserialize_with = "nullable")]
+    #[schema(value_type = Option<String>, max_length = 63)]
+    pub class: Option<Option<String>>,
+    /// The number of copies.
+    #[schema(minimum = 1, maximum = 6)]
+    pub replication_factor: Option<u8>,
+    /// How the copies are spread.
+    #[schema(value_type = Option<crate::schema::PlacementRule>)]
+    pub placement: Option<PlacementRule>,
+    /// The kind of pool.
+    #[schema(value_type = Option<crate::schema::Residence>)]
+    pub residence: Option<Residence>,
+    /// Whether writes are compressed.
+    pub compression: Option<bool>,
+    /// The data centres that its copies stay within; empty for any.
+    #[schema(max_items = 12)]
+    pub data_centres: Option<Vec<String>>,
+    /// Whether it refuses deletion and shrinking.
+    pub protected: Option<bool>,
+    /// Who may use it.
+    #[serde(default)]
+    pub access: DiskAccessChange,
+    /// Its limits.
+    #[serde(default)]
+    pub qos: QosChange,
+}
+
+/// Which disks a page shows.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DiskFilter {
+    /// Only names after this one: the `next` of the page before.
+    pub after: Option<String>,
+    /// How many, 1 to 500; 50 by default.
+    pub limit: Option<u32>,
+    /// Only names that contain this, whatever its case.
+    pub search: Option<String>,
+    /// Only the disks of this tenant.
+    pub tenant: Option<String>,
+}
+
+/// One page of the disks, by name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+pub struct DiskPage {
+    /// The disks.
+    pub disks: Vec<DiskDetails>,
+    /// How many match, on all pages together.
+    pub total: u64,
+    /// The `after` of the next page; `null` on the last.
+    pub next: Option<String>,
+}
+
+/// Where the copies of a disk are.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+pub struct DiskCopies {
+    /// Its containers that have been written to.
+    pub containers: u64,
+    /// The nodes that have copies, by data centre, rack and name.
+    pub nodes: Vec<NodeCopies>,
+    /// What is missing from the figures, and why.
+    pub warnings: Vec<String>,
+}
+
+/// What one node holds of a disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+pub struct NodeCopies {
+    /// The node's name.
+    pub name: String,
+    /// Its id.
+    pub id: String,
+    /// Its data centre.
+    pub data_centre: String,
+    /// Its rack.
+    pub rack: String,
+    /// Its state.
+    #[schema(value_type = crate::schema::NodeState)]
+    pub state: NodeState,
+    /// The containers of which it has a copy.
+    pub containers: u64,
+    /// The bytes that it holds of them, after compression.
+    pub stored_bytes: u64,
+}
+
+impl From<NodeHolding> for NodeCopies {
+    fn from(holding: NodeHolding) -> Self {
+        Self {
+            name: holding.name,
+            id: node_id(holding.node),
+            data_centre: holding.location.data_centre,
+            rack: holding.location.rack,
+            state: holding.state,
+            containers: holding.containers,
+            stored_bytes: holding.stored_bytes,
+        }
+    }
+}
+
+impl AdminClient {
+    /// Creates a disk with all its settings at once, and returns when clients can log in to it. A
+    /// repeat with the same `nonce` returns the disk made first. An owner, a class or a rule needs
+    /// feature level 4.
+    ///
+    /// # Errors
+    /// `Exists`, `Invalid` (also for an unknown tenant or class), `QuotaExceeded`, `Forbidden`,
+    /// `NeedsUpgrade`, or no answer.
+    pub async fn provision_disk(
+        &self,
+        spec: DiskSpec,
+        nonce: Option<u64>,
+    ) -> Result<DiskDetails, AdminError> {
+        let edit = DiskEdit {
+            tenant: spec.tenant.map(Some).into(),
+            class: spec.class.map(Some).into(),
+            policy: PolicyEdit {
+                replication_factor: spec.replication_factor,
+                placement: spec.placement,
+                residence: spec.residence,
+                compression: spec.compression,
+                block_size: spec.block_size,
+            },
+            description: Some(spec.description).filter(|text| !text.is_empty()),
+            data_centres: Some(spec.data_centres).filter(|names| !names.is_empty()),
+            protected: spec.protected.then_some(true),
+            qos: spec.qos.into(),
+            ..spec.access.into_edit()?
+        };
+        let (nonce, name, size_bytes) = (self.nonce_or_drawn(nonce), spec.name, spec.size_bytes);
+        // A form that sends empty lists and `null` limits asks for nothing new.
+        let has_rules = edit.applied_to(Default::default()) != Default::default();
+        if has_rules || edit.tenant != Default::default() || edit.class != Default::default() {
+            let request = TenancyRequest::CreateDisk {
+                nonce,
+                name,
+                size_bytes,
+                edit: Box::new(edit),
+            };
+            return self.one_disk(request).await;
+        }
+        let disk = NewDisk {
+            name,
+            size_bytes,
+            policy: edit.policy.applied_to(Policy::default()),
+            description: edit.description.unwrap_or_default(),
+            protected: spec.protected,
+        };
+        let data_centres = edit.data_centres.unwrap_or_default();
+        self.create_disk_with(nonce, disk, data_centres).await
+    }
+
+    /// Changes a disk whose settings have not changed since `seen` was read, also while it is in
+    /// use. It returns once the change is committed; data moves in the background.
+    ///
+    /// # Errors
+    /// `NotFound`, `Invalid`, `QuotaExceeded`, `Forbidden`, `NeedsUpgrade`, `Unavailable` when it
+    /// has changed, or no answer.
+    pub async fn change_disk(
+        &self,
+        seen: &DiskDetails,
+        change: DiskChange,
+    ) -> Result<DiskDetails, AdminError> {
+        let edit = DiskEdit {
+            tenant: change.tenant.into(),
+            class: change.class.into(),
+            policy: PolicyEdit {
+                replication_factor: change.replication_factor,
+                placement: change.placement,
+                residence: change.residence,
+                compression: change.compression,
+                block_size: None,
+            },
+            description: change.description,
+            data_centres: change.data_centres,
+            protected: change.protected,
+            qos: change.qos.into(),
+            ..change.access.into_edit()?
+        };
+        if edit.touches_tenancy() {
+            let request = TenancyRequest::ChangeDisk {
+                name: seen.disk.name.clone(),
+                disk: VirtualDiskId(seen.disk.id),
+                revision: seen.revision,
+                edit: Box::new(edit),
+            };
+            return self.one_disk(request).await;
+        }
+        let policy = PolicyChange {
+            replication_factor: change.replication_factor,
+            placement: change.placement,
+            residence: change.residence,
+            compression: change.compression,
+            description: edit.description,
+            data_centres: edit.data_centres,
+            protected: None,
+            extensions: Extensions::default(),
+        };
+        match change.protected {
+            // This alone works at feature level 2.
+            Some(on) if policy == PolicyChange::default() => self.protect_disk(seen, on).await,
+            protected => {
+                let policy = PolicyChange {
+                    protected,
+                    ..policy
+                };
+                self.set_policy(seen, policy).await
+            }
+        }
+    }
+
+    /// As [`AdminClient::delete_disk`], unless a host uses the disk. Succeeds if it is already gone.
+    ///
+    /// # Errors
+    /// `InUse`, `Protected`, or no answer.
+    pub async fn delete_unattached_disk(&self, disk: &Disk) -> Result<(), AdminError> {
+        let (name, disk) = (disk.name.clone(), VirtualDiskId(disk.id));
+        let request = TenancyRequest::DeleteUnattachedDisk { name, disk };
+        self.call_tenancy(request).await.map(drop)
+    }
+
+    /// One page of the disks that the caller may see, with their usage and their users.
+    ///
+    /// # Errors
+    /// `Invalid`, `NotFound` for an unknown tenant, or no answer.
+    pub async fn page_disks(&self, filter: DiskFilter) -> Result<DiskPage, AdminError> {
+        let range = DiskRange {
+            after: filter.after.unwrap_or_default(),
+            limit: filter.limit.unwrap_or(PAGE_DISKS_DEFAULT),
+            search: filter.search.unwrap_or_default().to_ascii_lowercase(),
+        };
+        let tenant = filter.tenant;
+        let request = TenancyRequest::PageDisks { range, tenant };
+        match self.call_tenancy(request).await? {
+            TenancyReply::Page {
+                disks,
+                total,
+                has_more,
+            } => {
+                let last = disks.last().filter(|_| has_more);
+                let next = last.map(|disk| disk.view.record.name.clone());
+                let disks = disks.into_iter().map(Into::into).collect();
+                Ok(DiskPage { disks, total, next })
+            }
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Where the copies of the disk of this name are.
+    ///
+    /// # Errors
+    /// `NotFound`, or no answer.
+    pub async fn locate_disk(&self, name: &str) -> Result<DiskCopies, AdminError> {
+        let request = TenancyRequest::LocateDisk { name: name.into() };
+        match self.call_tenancy(request).await? {
+            TenancyReply::Copies(report) => Ok(DiskCopies {
+                containers: report.containers,
+                nodes: report.nodes.into_iter().map(Into::into).collect(),
+                warnings: report.warnings,
+            }),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    async fn one_disk(&self, request: TenancyRequest) -> Result<DiskDetails, AdminError> {
+        match self.call_tenancy(request).await? {
+            TenancyReply::Disk(report) => Ok((*report).into()),
+            other => Err(unexpected(other)),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The JSON forms of a disk's access rules and QoS limits.
+
+use std::fmt;
+
+use hedgerow_protocol::{DiskChap, DiskEdit, IpRange, QosEdit, QosLimits, TenancyReport};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{invalid, nullable};
+use crate::AdminError;
+
+/// Who may use a disk. A host must pass every rule that is set. A disk with initiator names or CHAP
+/// cannot be opened over NBD.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+pub struct DiskAccess {
+    /// The iSCSI initiator names that may use it; empty for any.
+    pub initiators: Vec<String>,
+    /// The IP ranges that may use it; empty for any.
+    pub ip_ranges: Vec<String>,
+    /// The user that initiators log in as with CHAP.
+    pub chap_user: Option<String>,
+    /// The user that the target answers as in mutual CHAP.
+    pub mutual_chap_user: Option<String>,
+}
+
+impl From<&TenancyReport> for DiskAccess {
+    fn from(report: &TenancyReport) -> Self {
+        Self {
+            initiators: report.initiators.clone(),
+            ip_ranges: report.ip_ranges.iter().map(IpRange::to_string).collect(),
+            chap_user: report.chap_user.clone(),
+            mutual_chap_user: report.mutual_chap_user.clone(),
+        }
+    }
+}
+
+/// The access rules of a disk that are to be set. A list replaces the present one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DiskAccessChange {
+    /// The iSCSI initiator names that may use it; empty for any.
+    #[schema(max_items = 64)]
+    pub initiators: Option<Vec<String>>,
+    /// The addresses or ranges that may use it, such as `10.0.0.0/24`; empty for any.
+    #[schema(max_items = 32)]
+    pub ip_ranges: Option<Vec<String>>,
+    /// What initiators must prove; `null` turns CHAP and mutual CHAP off.
+    #[serde(default, deserialize_with = "nullable")]
+    #[schema(value_type = Option<ChapLogin>)]
+    pub chap: Option<Option<ChapLogin>>,
+    /// What the target proves to initiators; `null` turns mutual CHAP off.
+    #[serde(default, deserialize_with = "nullable")]
+    #[schema(value_type = Option<ChapLogin>)]
+    pub mutual_chap: Option<Option<ChapLogin>>,
+}
+
+impl DiskAccessChange {
+    /// An edit that sets these rules and nothing else.
+    pub(super) fn into_edit(self) -> Result<DiskEdit, AdminError> {
+        let parse = |texts: Vec<String>| -> Result<Vec<IpRange>, String> {
+            texts.iter().map(|text| text.parse()).collect()
+        };
+        let chap = |login: Option<ChapLogin>| {
+            login.map(|ChapLogin { user, secret }| DiskChap { user, secret })
+        };
+        Ok(DiskEdit {
+            initiators: self.initiators,
+            ip_ranges: self.ip_ranges.map(parse).transpose().map_err(invalid)?,
+            chap: self.chap.map(chap).into(),
+            mutual_chap: self.mutual_chap.map(chap).into(),
+            ..DiskEdit::default()
+        })
+    }
+}
+
+/// A CHAP user and its secret.
+#[derive(Clone, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChapLogin {
+    /// The user.
+    #[schema(pattern = "^[!-~]{1,223}$")]
+    pub user: String,
+    /// The secret, of 12 to 255 bytes. No answer shows it.
+    #[schema(max_length = 255, write_only)]
+    pub secret: String,
+}
+
+impl fmt::Debug for ChapLogin {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (formatter.debug_struct("ChapLogin"))
+            .field("user", &self.user)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Limits on the reads and writes of one disk together; `null` is no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
+pub struct Qos {
+    /// Requests a second.
+    pub max_iops: Option<u64>,
+    /// Bytes a second.
+    pub max_bytes_per_second: Option<u64>,
+}
+
+impl From<QosLimits> for Qos {
+    fn from(limits: QosLimits) -> Self {
+        Self {
+            max_iops: limits.iops,
+            max_bytes_per_second: limits.bytes_per_second,
+        }
+    }
+}
+
+/// The QoS limits that are to be set; `null` removes a limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QosChange {
+    /// Requests a second, 10 to 2^40.
+    #[serde(default, deserialize_with = "nullable")]
+    #[schema(value_type = Option<u64>, minimum = 10)]
+    pub max_iops: Option<Option<u64>>,
+    /// Bytes a second, 1 MiB to 1 TiB.
+    #[serde(default, deserialize_with = "nullable")]
+    #[schema(value_type = Option<u64>, minimum = 1048576)]
+    pub max_bytes_per_second: Option<Option<u64>>,
+}
+
+impl From<QosChange> for QosEdit {
+    fn from(change: QosChange) -> Self {
+        Self {
+            iops: change.max_iops.into(),
+            bytes_per_second: change.max_bytes_per_second.into(),
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Tenants: their JSON forms, and the requests that create, show and change them.
+
+use hedgerow_env::TenantId;
+use hedgerow_protocol::{Extensions, TenancyReply, TenancyRequest, TenantEdit, TenantReport};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{nullable, unexpected};
+use crate::{AdminClient, AdminError};
+
+/// An owner of disks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+pub struct Tenant {
+    /// Its name.
+    pub name: String,
+    /// Its id, which is never used again.
+    pub id: u32,
+    /// Free text for people.
+    pub description: String,
+    /// Limit on `provisioned_bytes`; `null` is no limit.
+    pub quota_bytes: Option<u64>,
+    /// The sizes of its disks together, whatever has been written to them.
+    pub provisioned_bytes: u64,
+    /// How many disks it owns.
+    pub disks: u64,
+    /// The nodes that alone export its disks; empty for the shared ones.
+    pub proxies: Vec<String>,
+    /// A change is conditional on this.
+    #[serde(skip)]
+    revision: u64,
+}
+
+impl From<TenantReport> for Tenant {
+    fn from(report: TenantReport) -> Self {
+        Self {
+            name: report.record.name,
+            id: report.record.tenant.0,
+            description: report.record.description,
+            quota_bytes: report.record.quota_bytes,
+            provisioned_bytes: report.provisioned_bytes,
+            disks: report.disks,
+            proxies: report.record.proxies,
+            revision: report.record.revision,
+        }
+    }
+}
+
+/// A tenant to be created.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewTenant {
+    /// Its name.
+    #[schema(pattern = "^[a-z0-9][a-z0-9.-]{0,62}$", example = "acme")]
+    pub name: String,
+    /// Free text for people, at most 1,024 bytes.
+    #[serde(default)]
+    #[schema(max_length = 1024)]
+    pub description: String,
+    /// Limit on the sizes of its disks together; no limit by default.
+    pub quota_bytes: Option<u64>,
+    /// The names of the nodes that alone export its disks.
+    #[serde(default)]
+    #[schema(max_items = 256)]
+    pub proxies: Vec<String>,
+}
+
+/// The settings of a tenant that are to change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TenantChange {
+    /// Free text for people, at most 1,024 bytes.
+    #[schema(max_length = 1024)]
+    pub description: Option<String>,
+    /// Its quota; `null` removes it. A quota below the usage stops growth and deletes nothing.
+    #[serde(default, deserialize_with = "nullable")]
+    #[schema(value_type = Option<u64>)]
+    pub quota_bytes: Option<Option<u64>>,
+    /// The names of the nodes that alone export its disks; empty for the shared ones.
+    #[schema(max_items = 256)]
+    pub proxies: Option<Vec<String>>,
+}
+
+impl AdminClient {
+    /// Creates a tenant. A repeat with the same `nonce` returns the tenant made first.
+    ///
+    /// # Errors
+    /// `Exists`, `Invalid`, `NeedsUpgrade`, or no answer.
+    pub async fn create_tenant(
+        &self,
+        tenant: NewTenant,
+        nonce: Option<u64>,
+    ) -> Result<Tenant, AdminError> {
+        let edit = TenantEdit {
+            description: Some(tenant.description),
+            quota_bytes: tenant.quota_bytes.map(Some).into(),
+            proxies: Some(tenant.proxies).filter(|names| !names.is_empty()),
+            extensions: Extensions::default(),
+        };
+        let (nonce, name) = (self.nonce_or_drawn(nonce), tenant.name);
+        let request = TenancyRequest::CreateTenant { nonce, name, edit };
+        self.one_tenant(request).await
+    }
+
+    /// Every tenant that the caller may see, by name.
+    ///
+    /// # Errors
+    /// No answer.
+    pub async fn list_tenants(&self) -> Result<Vec<Tenant>, AdminError> {
+        match self.call_tenancy(TenancyRequest::ListTenants).await? {
+            TenancyReply::Tenants(tenants) => Ok(tenants.into_iter().map(Into::into).collect()),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// The tenant of this name.
+    ///
+    /// # Errors
+    /// `NotFound`, or no answer.
+    pub async fn show_tenant(&self, name: &str) -> Result<Tenant, AdminError> {
+        let name = name.to_owned();
+        self.one_tenant(TenancyRequest::ShowTenant { name }).await
+    }
+
+    /// Changes a tenant that has not changed since `seen` was read.
+    ///
+    /// # Errors
+    /// `NotFound`, `Invalid`, `Unavailable` when it has changed, or no answer.
+    pub async fn change_tenant(
+        &self,
+        seen: &Tenant,
+        change: TenantChange,
+    ) -> Result<Tenant, AdminError> {
+        let request = TenancyRequest::SetTenant {
+            name: seen.name.clone(),
+            tenant: TenantId(seen.id),
+            revision: seen.revision,
+            edit: TenantEdit {
+                description: change.description,
+                quota_bytes: change.quota_bytes.into(),
+                proxies: change.proxies,
+                extensions: Extensions::default(),
+            },
+        };
+        self.one_tenant(request).await
+    }
+
+    /// Deletes a tenant. Succeeds if it is already gone.
+    ///
+    /// # Errors
+    /// `InUse` while it owns disks, or no answer.
+    pub async fn delete_tenant(&self, seen: &Tenant) -> Result<(), AdminError> {
+        let (name, tenant) = (seen.name.clone(), TenantId(seen.id));
+        let request = TenancyRequest::DeleteTenant { name, tenant };
+        self.call_tenancy(request).await.map(drop)
+    }
+
+    async fn one_tenant(&self, request: TenancyRequest) -> Result<Tenant, AdminError> {
+        match self.call_tenancy(request).await? {
+            TenancyReply::Tenant(report) => Ok((*report).into()),
+            other => Err(unexpected(other)),
+        }
+    }
+}

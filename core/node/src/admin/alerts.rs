@@ -1,0 +1,54 @@
+//! The webhook for alerts.
+//!
+//! Invariant: its whole URL is given only to the node's own notifier.
+
+use hedgerow_protocol::{
+    AlertsReply, AlertsRequest, Extensions, Principal, RecordTable, RefusalKind, WebhookDelivery,
+    WebhookRecord, WebhookUrl,
+};
+
+use super::{AdminError, AdminService};
+
+const TABLE: RecordTable = RecordTable::ALERTS;
+const KEY: &[u8] = b"webhook";
+
+impl AdminService {
+    pub(super) async fn answer_alerts(
+        &self,
+        principal: &Principal,
+        request: AlertsRequest,
+    ) -> Result<AlertsReply, AdminError> {
+        let is_notifier = *principal == Principal::local();
+        let mut record = match request {
+            AlertsRequest::ShowWebhook => self.record(TABLE, KEY).await?.0,
+            AlertsRequest::SetWebhook(url) => {
+                let checked = url.as_ref().map_or(Ok(()), WebhookUrl::check);
+                checked.map_err(AdminError::invalid)?;
+                let wanted = url.map(|url| WebhookRecord {
+                    url,
+                    delivery: WebhookDelivery::default(),
+                    extensions: Extensions::default(),
+                });
+                self.update_record(TABLE, KEY, |_| Ok(wanted.clone()))
+                    .await?
+            }
+            AlertsRequest::NoteDelivery { .. } if !is_notifier => {
+                let text = "only a node records its deliveries".into();
+                return Err(AdminError::Refused(RefusalKind::FORBIDDEN, text));
+            }
+            AlertsRequest::NoteDelivery { url, delivery } => {
+                let note = |mut record: Option<WebhookRecord>| {
+                    if let Some(record) = record.as_mut().filter(|record| record.url == url) {
+                        record.delivery = delivery.clone();
+                    }
+                    Ok(record)
+                };
+                self.update_record(TABLE, KEY, note).await?
+            }
+        };
+        if let Some(record) = record.as_mut().filter(|_| !is_notifier) {
+            record.url = WebhookUrl(record.url.redacted());
+        }
+        Ok(AlertsReply(record))
+    }
+}

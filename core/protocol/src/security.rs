@@ -1,0 +1,78 @@
+//! How a node secures its connections, and when its certificates expire.
+//!
+//! The report travels as a field of the node's first [`PoolReport`], which `status` collects anyway
+//! and which a node of an earlier release passes on unchanged.
+
+use hedgerow_env::WallTime;
+use serde::{Deserialize, Serialize};
+
+use crate::codec::envelope;
+use crate::{Extensions, PoolReport, decode, encode};
+
+/// The field of a node's first [`PoolReport`] that holds its [`SecurityReport`].
+pub const TAG_SECURITY: u16 = 32;
+
+/// Whether a node uses TLS for RPC.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TlsMode {
+    /// Plaintext only.
+    #[default]
+    Off,
+    /// TLS with peers that have it, plaintext with the others.
+    Permissive,
+    /// TLS only.
+    Required,
+}
+
+impl TlsMode {
+    /// Its name in the configuration and in JSON.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::Permissive => "permissive",
+            Self::Required => "required",
+        }
+    }
+}
+
+/// The transport security of one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecurityReport {
+    /// Whether its RPC uses TLS.
+    pub mode: TlsMode,
+    /// Whether its RPC listens beyond loopback.
+    pub exposed: bool,
+    /// When its certificate expires; `None` without TLS.
+    pub certificate_expires: Option<WallTime>,
+    /// When the cluster's authority expires; `None` without TLS.
+    pub authority_expires: Option<WallTime>,
+    /// When the certificate of its REST API expires, if that has one of its own.
+    pub api_certificate_expires: Option<WallTime>,
+    /// Later fields; none is defined.
+    pub extensions: Extensions,
+}
+
+impl SecurityReport {
+    /// Whether other hosts can use its RPC without authentication.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.exposed && self.mode != TlsMode::Required
+    }
+
+    /// Adds the report to a node's `pools`.
+    pub fn attach_to(&self, pools: &mut [PoolReport]) {
+        if let Some(first) = pools.first_mut() {
+            first.extensions.set(TAG_SECURITY, encode(self).to_vec());
+        }
+    }
+
+    /// The report in a node's `pools`; `None` from a node of an earlier release.
+    #[must_use]
+    pub fn attached_to(pools: &[PoolReport]) -> Option<Self> {
+        decode(pools.first()?.extensions.get(TAG_SECURITY)?).ok()
+    }
+}
+
+envelope! { SecurityReport = 106 v 1 }

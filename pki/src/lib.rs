@@ -1,0 +1,1 @@
+//! The cluster's certificate authority, and the files that hold its certificates and keys.
