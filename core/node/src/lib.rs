@@ -24,7 +24,9 @@ mod stores;
 mod tests;
 mod watch;
 
+pub use admin::pki::signer::{CertificateOrder, LocalAuthority, Signer, TrustedAuthority};
 pub use bootstrap::decision::{Seed, Step, decide};
+pub use bootstrap::marker::MARKER_FILE;
 pub use config::background_knobs::BackgroundKnobs;
 pub use config::check::{ConfigError, check_address};
 pub use config::limits::Limits;

@@ -278,10 +278,11 @@ impl Node {
             return Ok(());
         }
         self.spawn_store_reports();
-        let admin = inner
+        let mut admin = inner
             .running
             .start_data(&inner.config, &inner.stores, pools)
             .await?;
+        admin.signer = Arc::clone(&inner.admin_state.signer);
         inner.running.start_compaction();
         inner.admin_state.open(Arc::new(admin));
         event!(
@@ -430,6 +431,29 @@ impl Node {
     #[must_use]
     pub fn clients(&self) -> Vec<(VirtualDiskId, String)> {
         self.0.running.clients()
+    }
+
+    /// Lets the node issue certificates. Only the first call has an effect.
+    pub fn install_signer(&self, signer: Arc<dyn crate::Signer>) {
+        self.0.admin_state.signer.get_or_init(|| signer);
+    }
+
+    /// Passes the root's revocation list to the signer. Does nothing while the root does not answer.
+    pub async fn load_revocations(&self) {
+        if let Some((admin, signer)) = self.0.admin_state.with_signer()
+            && let Ok(revoked) = admin.revocations().await
+        {
+            signer.refuse(&revoked);
+        }
+    }
+
+    /// Stores the authority's key in the root, if the signer has it and every node requires TLS.
+    /// Returns whether the root is known to hold it.
+    pub async fn replicate_authority(&self) -> bool {
+        match self.0.admin_state.with_signer() {
+            Some((admin, signer)) => matches!(admin.replicate_authority(signer).await, Ok(true)),
+            None => false,
+        }
     }
 
     /// Its proxy, once it runs.

@@ -22,6 +22,7 @@ use hedgerow_protocol::{
 use hedgerow_proxy::{Compactor, Proxy, Volumes};
 
 use crate::admin::AdminService;
+use crate::admin::pki::SignerSlot;
 use crate::admin::resize::Clearing;
 use crate::config::NodeConfig;
 use crate::error::RolesError;
@@ -244,6 +245,7 @@ impl Running {
             proxy: None,
             catalog: None,
             clearing: Clearing::default(),
+            signer: SignerSlot::default(),
         };
         if config.roles.contains(Roles::PROXY) {
             let proxy = Proxy::start(

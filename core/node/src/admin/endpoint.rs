@@ -14,6 +14,7 @@ use hedgerow_protocol::{AdminReply, AdminRequest, Principal, decode, encode};
 use tokio::sync::oneshot;
 
 use crate::admin::AdminService;
+use crate::admin::pki::SignerSlot;
 
 /// A start that takes longer than this is told in the log, and again when it waits for something
 /// else.
@@ -25,6 +26,7 @@ pub(crate) struct AdminState {
     /// The node's name.
     name: String,
     state: Mutex<State>,
+    pub(crate) signer: SignerSlot,
 }
 
 struct State {
@@ -42,6 +44,7 @@ impl AdminState {
             env,
             name,
             state: Mutex::new(state),
+            signer: SignerSlot::default(),
         }
     }
 
@@ -59,6 +62,11 @@ impl AdminState {
         let mut state = self.state();
         state.waits_for = None;
         state.admin = Some(admin);
+    }
+
+    /// The service and the signer, once the node has both.
+    pub(crate) fn with_signer(&self) -> Option<(Arc<AdminService>, &dyn crate::Signer)> {
+        Some((self.state().admin.clone()?, self.signer.get()?.as_ref()))
     }
 
     /// What the node waits for, until it serves.

@@ -12,7 +12,7 @@ pub(crate) mod endpoint;
 mod lifecycle;
 mod metrics;
 mod naming;
-mod pki;
+pub(crate) mod pki;
 mod policy;
 pub(crate) mod pools;
 mod records;
@@ -59,6 +59,8 @@ pub(crate) struct AdminService {
     pub(crate) catalog: Option<Volumes>,
     /// What is being cleared here.
     pub(crate) clearing: Clearing,
+    /// Set on a node that has a certificate.
+    pub(crate) signer: pki::SignerSlot,
 }
 
 /// Why a request was not answered as asked.

@@ -14,7 +14,7 @@ use hedgerow_env::{DiskError, Env, OpenMode};
 use serde::{Deserialize, Serialize};
 
 /// Its name in the data directory. Not hidden, so that `rm -r DIRECTORY/*` starts over.
-pub(crate) const MARKER_FILE: &str = "membership.json";
+pub const MARKER_FILE: &str = "membership.json";
 /// Holds the longest paths of all pools many times over.
 const MARKER_BYTES_MAX: usize = 256 << 10;
 

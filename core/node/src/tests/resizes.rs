@@ -7,6 +7,7 @@ use hedgerow_protocol::{AdminReply, AdminRequest, RootOutcome, RootRefusal};
 use super::record;
 use super::stage::{Stage, demo};
 use crate::admin::AdminService;
+use crate::admin::pki::SignerSlot;
 use crate::admin::resize::Clearing;
 
 /// What an operator is told when the root answers the resize with `outcome`.
@@ -18,6 +19,7 @@ async fn told(stage: &Stage, request: AdminRequest, outcome: RootOutcome) -> Adm
         proxy: Some(stage.proxy.clone()),
         catalog: None,
         clearing: Clearing::default(),
+        signer: SignerSlot::default(),
     });
     admin
         .reply(&hedgerow_protocol::Principal::local(), request)

@@ -1,0 +1,197 @@
+//! Join tokens, and the certificates of nodes.
+//!
+//! Invariant: a joining node gets its certificate only after the root has marked its token as used,
+//! and a refused request does not use the token up.
+
+use hedgerow_env::{CertificateSubject, WallTime};
+use hedgerow_protocol::{
+    AuthorityRecord, Extensions, JOIN_TOKEN_SECONDS_MAX, JoinSecret, JoinTokenRecord,
+    JoinTokenView, NodeSigningRequest, NodeState, PkiReply, Principal, RecordTable, RefusalKind,
+    Topology,
+};
+
+use super::rules;
+use super::signer::{CertificateOrder, Signer};
+use crate::admin::naming::id_of;
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions};
+
+const TOKENS: RecordTable = RecordTable::JOIN_TOKENS;
+/// Unexpired join tokens: one for each node of the largest cluster, several times over.
+const JOIN_TOKENS_MAX: usize = 1024;
+/// The addresses in a token, and the seeds of a new node: with three, one may be lost.
+const CONTACTS_MAX: usize = 3;
+
+/// Addresses of nodes, those that are up first.
+fn contacts(topology: &Topology) -> Vec<String> {
+    let mut nodes: Vec<_> = topology.nodes.iter().collect();
+    nodes.sort_by_key(|node| (node.state != NodeState::Up, &node.address));
+    let mut addresses = Vec::new();
+    for node in nodes {
+        if addresses.len() < CONTACTS_MAX && !addresses.contains(&node.address) {
+            addresses.push(node.address.clone());
+        }
+    }
+    addresses
+}
+
+impl AdminService {
+    pub(super) async fn create_join_token(
+        &self,
+        signer: &dyn Signer,
+        principal: &Principal,
+        id: u64,
+        secret: &JoinSecret,
+        lifetime_seconds: u64,
+    ) -> Result<PkiReply, AdminError> {
+        let lifetime = rules::lifetime(lifetime_seconds, JOIN_TOKEN_SECONDS_MAX)?;
+        let authority = self.signing_authority(signer).await?;
+        let hash = signer
+            .hash(&authority, secret)
+            .map_err(AdminError::invalid)?;
+        let addresses = match self.stored_authority(signer).await? {
+            Some(_) => contacts(&self.topology().await?),
+            None => vec![signer.address()],
+        };
+        let now = self.env.wall();
+        self.make_room_for_token(now).await?;
+        let new = JoinTokenRecord {
+            view: JoinTokenView {
+                id,
+                created_by: principal.name.clone(),
+                created: now,
+                expires: WallTime(now.0.saturating_add(lifetime.as_secs() * 1000)),
+                used_by: None,
+                revoked: false,
+                extensions: Extensions::default(),
+            },
+            hash,
+            used_for: None,
+            extensions: Extensions::default(),
+        };
+        let create = |present: Option<JoinTokenRecord>| match present {
+            Some(other) if other.hash != hash => Err(AdminError::Refused(
+                RefusalKind::EXISTS,
+                "another join token has this id".into(),
+            )),
+            present => Ok(present.or_else(|| Some(new.clone()))),
+        };
+        let stored = self
+            .update_record(TOKENS, &id.to_be_bytes(), create)
+            .await?;
+        Ok(PkiReply::JoinTokenCreated {
+            token: stored.unwrap_or(new).view,
+            fingerprint: signer.trusted().fingerprint,
+            addresses,
+        })
+    }
+
+    async fn make_room_for_token(&self, now: WallTime) -> Result<(), AdminError> {
+        let all = self.records::<JoinTokenRecord>(TOKENS, &[]).await?;
+        if all
+            .iter()
+            .filter(|(_, token)| token.view.expires > now)
+            .count()
+            >= JOIN_TOKENS_MAX
+        {
+            let text = format!("a cluster has at most {JOIN_TOKENS_MAX} unexpired join tokens");
+            return Err(AdminError::Refused(RefusalKind::QUOTA_EXCEEDED, text));
+        }
+        let obsolete = all
+            .into_iter()
+            .filter(|(_, token)| rules::is_obsolete(token.view.expires, now));
+        self.purge::<JoinTokenRecord>(TOKENS, obsolete.map(|(key, _)| key).collect())
+            .await
+    }
+
+    pub(super) async fn list_join_tokens(&self) -> Result<PkiReply, AdminError> {
+        let all = self.records::<JoinTokenRecord>(TOKENS, &[]).await?;
+        Ok(PkiReply::JoinTokens(
+            all.into_iter().map(|(_, token)| token.view).collect(),
+        ))
+    }
+
+    /// Keeps the record, so that a delayed creation does not bring the token back.
+    pub(super) async fn revoke_join_token(&self, id: u64) -> Result<PkiReply, AdminError> {
+        let revoke = |present: Option<JoinTokenRecord>| {
+            let not_found =
+                || AdminError::Refused(RefusalKind::NOT_FOUND, "no join token has this id".into());
+            let mut token = present.ok_or_else(not_found)?;
+            token.view.revoked = true;
+            Ok(Some(token))
+        };
+        let revoked = self
+            .update_record(TOKENS, &id.to_be_bytes(), revoke)
+            .await?;
+        Ok(PkiReply::JoinTokens(
+            revoked.into_iter().map(|token| token.view).collect(),
+        ))
+    }
+
+    pub(super) async fn join(
+        &self,
+        signer: &dyn Signer,
+        id: u64,
+        secret: &JoinSecret,
+        request: &NodeSigningRequest,
+    ) -> Result<PkiReply, AdminError> {
+        let authority = self.signing_authority(signer).await?;
+        let hash = signer
+            .hash(&authority, secret)
+            .map_err(AdminError::invalid)?;
+        let (key, now) = (id.to_be_bytes(), self.env.wall());
+        rules::authenticate(self.record(TOKENS, &key).await?.0, &hash, now)?;
+        let reply = self.certify_node(signer, &authority, request).await?;
+        let digest = signer
+            .key_digest(&request.signing_request)
+            .map_err(AdminError::invalid)?;
+        let redeem = |stored| {
+            let token = rules::authenticate(stored, &hash, now)?;
+            rules::redeem(token, &request.name, (request.node, digest)).map(Some)
+        };
+        self.update_record(TOKENS, &key, redeem).await?;
+        Ok(reply)
+    }
+
+    pub(super) async fn renew(
+        &self,
+        signer: &dyn Signer,
+        principal: &Principal,
+        request: &NodeSigningRequest,
+    ) -> Result<PkiReply, AdminError> {
+        if principal.name != format!("node:{}", id_of(request.node)) {
+            return Err(rules::forbidden(
+                "only a node itself can renew its certificate",
+            ));
+        }
+        let authority = self.signing_authority(signer).await?;
+        self.certify_node(signer, &authority, request).await
+    }
+
+    async fn certify_node(
+        &self,
+        signer: &dyn Signer,
+        authority: &AuthorityRecord,
+        request: &NodeSigningRequest,
+    ) -> Result<PkiReply, AdminError> {
+        check_extensions(&request.extensions)?;
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+        rules::check_node(&view, request)?;
+        let order = CertificateOrder {
+            subject: CertificateSubject::Node(request.node),
+            name: &request.name,
+            hosts: &request.hosts,
+            signing_request: &request.signing_request,
+            serial: rules::serial(&self.env.secret(16)),
+            now: self.env.wall(),
+            lifetime: signer.node_lifetime(),
+        };
+        let (certificate, _) = signer
+            .sign(authority, &order)
+            .map_err(AdminError::invalid)?;
+        Ok(PkiReply::NodeCertificate {
+            certificate,
+            authority: authority.certificate.clone(),
+            seeds: contacts(&view.topology),
+        })
+    }
+}
