@@ -1,5 +1,6 @@
 //! Several parts of a node together, in virtual time; and what the tests of single parts share.
 
+mod access_rules;
 mod admissions;
 mod attachments;
 mod lifecycle;

@@ -96,6 +96,11 @@ impl WriteRequest {
         (self.offset, self.length)
     }
 
+    /// The bytes that it carries: none for a zeroing.
+    pub(crate) fn data_bytes(&self) -> u64 {
+        self.data.as_ref().map_or(0, |_| self.length)
+    }
+
     /// Its bytes of the disk.
     pub(crate) fn range(&self) -> Range<u64> {
         self.offset..self.offset.saturating_add(self.length)
@@ -294,7 +299,7 @@ impl Proxy {
 impl VirtualDisk {
     /// Whether nobody else can have had the disk between `former` and this attachment, both of
     /// the same proxy.
-    fn follows(&self, former: &Self) -> bool {
+    pub(crate) fn follows(&self, former: &Self) -> bool {
         let rises = self.0.generation.0.checked_sub(former.0.generation.0);
         self.id() == former.id() && rises.is_some_and(|rises| rises <= OWN_RISES)
     }

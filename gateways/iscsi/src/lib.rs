@@ -9,9 +9,11 @@
 //! change the disk; no status GOOD for a write before the port said that it is durable.
 //! Does not: know how blocks are stored, attach disks, or keep anything over a restart.
 
+mod access;
 pub mod codec;
 pub mod crc32c;
 pub mod initiator;
+mod login_limit;
 pub mod memory;
 pub mod port;
 mod scsi;
@@ -21,6 +23,7 @@ mod target;
 
 pub use port::{
     Admission, BlockDevice, BlockError, ChapAccount, ChapCredentials, Geometry, LogicalUnit,
-    NameError, OperationTag, TARGET_NAME_PREFIX, TargetCatalog, TargetDescription, target_name,
+    NameError, OperationTag, Peer, TARGET_NAME_PREFIX, TargetCatalog, TargetDescription,
+    target_name,
 };
 pub use server::{IscsiServer, ServerError};

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-pub use hedgerow_ports::{BlockDevice, BlockError, Geometry, OpenError, OperationTag};
+pub use hedgerow_ports::{BlockDevice, BlockError, Geometry, OpenError, OperationTag, Peer};
 use thiserror::Error;
 
 /// The longest iSCSI name, in bytes (RFC 7143 4.2.7.1: 223).
@@ -99,6 +99,23 @@ pub trait TargetCatalog: Send + Sync {
     /// It is not known whether the target exists: the initiator is told to retry.
     fn refresh<'a>(&'a self, _target: Option<&'a str>) -> BoxFuture<'a, Result<(), OpenError>> {
         Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// [`TargetCatalog::refresh`] for a login of `peer`, to whom a masked target is unknown.
+    ///
+    /// # Errors
+    /// As [`TargetCatalog::refresh`].
+    fn refresh_for<'a>(
+        &'a self,
+        target: Option<&'a str>,
+        _peer: &'a Peer,
+    ) -> BoxFuture<'a, Result<(), OpenError>> {
+        self.refresh(target)
+    }
+
+    /// LUN masking: whether `peer` may discover the target `name` and have a session on it.
+    fn is_visible(&self, _name: &str, _peer: &Peer) -> bool {
+        true
     }
 
     /// Decides whether an authenticated `initiator` (its name in lower case) may open a session.

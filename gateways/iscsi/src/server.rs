@@ -22,7 +22,7 @@ use thiserror::Error;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::codec::frame::{Digests, Framer, Gather};
-use crate::port::{BlockError, TargetCatalog};
+use crate::port::{BlockError, Peer, TargetCatalog};
 use crate::session::{CloseReason, Effect, Event, Operate, OperationId, Seed, Session};
 use crate::target::Targets;
 
@@ -115,7 +115,8 @@ impl IscsiServer {
         self.targets.withdraw(target_name);
     }
 
-    /// Withdraws every target that the catalog no longer lists, or lists with other disks.
+    /// Withdraws every target that the catalog no longer lists, or lists with other disks. Also
+    /// ends the sessions that a changed mask or CHAP account no longer allows.
     pub fn withdraw_missing(&self) {
         self.targets.withdraw_missing();
     }
@@ -220,6 +221,7 @@ impl Connection {
             targets,
             wake: Arc::clone(&wake),
             local_address,
+            source: Peer::at(&stream.peer_address),
             challenge,
         };
         let session = Session::new(seed, env.now());

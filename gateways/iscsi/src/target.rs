@@ -14,8 +14,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 
+use crate::access::Credentials;
+use crate::login_limit::LoginLimit;
 use crate::port::{
-    Admission, BlockDevice, Geometry, LogicalUnit, OperationTag, TargetCatalog, TargetDescription,
+    Admission, BlockDevice, Geometry, LogicalUnit, OperationTag, Peer, TargetCatalog,
+    TargetDescription,
 };
 use crate::scsi::mode::ModeParameters;
 use crate::scsi::reservation::Reservations;
@@ -361,6 +364,7 @@ struct SessionEntry {
     tsih: u16,
     closing: Option<CloseCause>,
     wake: Arc<Notify>,
+    credentials: Credentials,
     _admission: Admission,
 }
 
@@ -373,6 +377,8 @@ pub(crate) enum CloseCause {
     ColdReset,
     /// The target is no longer exported here.
     Withdrawn,
+    /// The target's masking or CHAP account has changed, and no longer allows this session.
+    Revoked,
 }
 
 /// A new session.
@@ -470,6 +476,7 @@ impl Target {
         &self,
         port: &InitiatorPort,
         wake: Arc<Notify>,
+        credentials: Credentials,
         admission: Admission,
     ) -> Option<Opened> {
         let mut sessions = self.sessions();
@@ -501,6 +508,7 @@ impl Target {
             tsih,
             closing: None,
             wake,
+            credentials,
             _admission: admission,
         };
         sessions.entries.insert(session, entry);
@@ -545,6 +553,16 @@ impl Target {
         }
     }
 
+    /// Asks the sessions to end that `description` no longer allows.
+    fn close_revoked(&self, catalog: &dyn TargetCatalog, description: &TargetDescription) {
+        for entry in self.sessions().entries.values_mut() {
+            if !entry.credentials.are_valid(catalog, description) {
+                entry.closing.get_or_insert(CloseCause::Revoked);
+                entry.wake.notify_one();
+            }
+        }
+    }
+
     /// Makes sessions look at the shared state.
     pub(crate) fn wake(&self, wanted: &BTreeSet<SessionId>) {
         for (id, entry) in &self.sessions().entries {
@@ -575,6 +593,7 @@ impl Target {
 pub(crate) struct Targets {
     catalog: Arc<dyn TargetCatalog>,
     live: Mutex<BTreeMap<String, Arc<Target>>>,
+    login_limit: Mutex<LoginLimit>,
     numbers: Numbers,
 }
 
@@ -583,12 +602,22 @@ impl Targets {
         Self {
             catalog,
             live: Mutex::default(),
+            login_limit: Mutex::default(),
             numbers: Numbers::default(),
         }
     }
 
-    pub(crate) fn names(&self) -> Vec<String> {
-        self.catalog.target_names()
+    /// The targets that `peer` may discover.
+    pub(crate) fn names(&self, peer: &Peer) -> Vec<String> {
+        let mut names = self.catalog.target_names();
+        names.retain(|name| self.catalog.is_visible(name, peer));
+        names
+    }
+
+    pub(crate) fn login_limit(&self) -> MutexGuard<'_, LoginLimit> {
+        self.login_limit
+            .lock()
+            .expect("no holder of this lock panics")
     }
 
     pub(crate) fn catalog(&self) -> &Arc<dyn TargetCatalog> {
@@ -599,6 +628,12 @@ impl Targets {
     pub(crate) fn describe(&self, name: &str) -> Option<TargetDescription> {
         let exact = self.catalog.find(name);
         exact.or_else(|| self.catalog.find(&name.to_ascii_lowercase()))
+    }
+
+    /// The target of that name, unless it is masked from `peer`.
+    pub(crate) fn describe_for(&self, name: &str, peer: &Peer) -> Option<TargetDescription> {
+        let found = self.describe(name);
+        found.filter(|target| self.catalog.is_visible(&target.name, peer))
     }
 
     /// The shared state of a described target.
@@ -629,15 +664,17 @@ impl Targets {
         }
     }
 
-    /// Withdraws every target that the catalog no longer lists, or lists with other disks.
+    /// Withdraws every target that the catalog no longer lists, or lists with other disks, and ends
+    /// the sessions that the others no longer allow.
     pub(crate) fn withdraw_missing(&self) {
         let mut live = self.live.lock().expect("no holder of this lock panics");
         live.retain(|name, target| {
-            let stays = self.catalog.find(name).is_some_and(|now| target.is(&now));
-            if !stays {
-                target.close_all(CloseCause::Withdrawn);
+            let described = self.catalog.find(name).filter(|now| target.is(now));
+            match &described {
+                Some(described) => target.close_revoked(&*self.catalog, described),
+                None => target.close_all(CloseCause::Withdrawn),
             }
-            stays
+            described.is_some()
         });
     }
 

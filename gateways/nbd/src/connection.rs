@@ -204,8 +204,9 @@ impl Connection {
             return share;
         }
         backlog.get_or_insert_with(|| {
+            let device = Arc::clone(self.executor.device());
             self.order
-                .backlog(&self.client, self.env.now(), self.closed.clone())
+                .backlog(&self.client, self.env.now(), self.closed.clone(), device)
         });
         let share = Arc::clone(&self.budget).acquire_many_owned(bytes).await;
         share.expect("the budget is never closed")

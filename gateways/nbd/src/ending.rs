@@ -18,7 +18,7 @@ pub(crate) enum Ending {
     HandshakeTimeout,
     #[error("{0}")]
     Refused(String),
-    #[error("the disk is no longer exported")]
+    #[error("the disk is no longer exported to this client")]
     Withdrawn,
     #[error("the outcome of a write is unknown")]
     OutcomeUnknown,

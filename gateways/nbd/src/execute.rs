@@ -44,14 +44,24 @@ impl Executor {
         }
     }
 
+    pub(crate) fn device(&self) -> &Arc<dyn BlockDevice> {
+        &self.device
+    }
+
     /// Performs `steps` in order, up to the first that fails.
     pub(crate) async fn run(&self, steps: &[Step], arrived: Instant) -> Result<Output, BlockError> {
         let mut output = Output::default();
+        let mut first_failure = None;
         for step in steps {
             let mut backoff = BACKOFF_FIRST;
             while let Err(error) = self.attempt(step, &mut output).await {
                 let is_transient = matches!(error, BlockError::Busy | BlockError::Unavailable);
-                if !is_transient || self.env.now().since(arrived) >= RETRY_TIMEOUT {
+                // Time spent queueing behind the disk's QoS limit must not use up the retries.
+                let since = match self.device.is_rate_limited() {
+                    true => *first_failure.get_or_insert(self.env.now()),
+                    false => arrived,
+                };
+                if !is_transient || self.env.now().since(since) >= RETRY_TIMEOUT {
                     return Err(error);
                 }
                 self.while_open(self.env.sleep(backoff)).await?;

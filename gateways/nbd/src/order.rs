@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, Instant};
+use hedgerow_ports::BlockDevice;
 
 use crate::ending::Ending;
 use crate::latch::Latch;
@@ -31,10 +32,10 @@ const REQUEST_BYTES_MIN: u32 = 16 << 10;
 const BACKLOG_POLL_PERIOD: Duration = Duration::from_millis(10);
 
 /// The writes in flight on one disk, and the connections that are waiting to add more.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct DiskOrder(Mutex<State>);
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct State {
     next: u64,
     writes: BTreeMap<u64, (Range<u64>, Latch<()>)>,
@@ -42,17 +43,16 @@ struct State {
 }
 
 /// A connection that reached its in-flight limit and has not emptied its socket since.
-#[derive(Debug)]
 struct Backlog {
     client: String,
     /// When it last took a request.
     since: Instant,
     taken_bytes: u64,
     closed: Latch<Ending>,
+    device: Arc<dyn BlockDevice>,
 }
 
 /// An entry in the order, until it is dropped.
-#[derive(Debug)]
 pub(crate) struct Ticket {
     order: Arc<DiskOrder>,
     number: u64,
@@ -87,12 +87,14 @@ impl DiskOrder {
         client: &str,
         now: Instant,
         closed: Latch<Ending>,
+        device: Arc<dyn BlockDevice>,
     ) -> Ticket {
         let backlog = Backlog {
             client: client.to_owned(),
             since: now,
             taken_bytes: 0,
             closed,
+            device,
         };
         self.ticket(|state, number| drop(state.backlogs.insert(number, backlog)))
     }
@@ -108,11 +110,15 @@ impl DiskOrder {
         }
         loop {
             awaited.retain(|(number, end)| {
-                let state = self.lock();
-                let backlog = state.backlogs.get(number);
+                let mut state = self.lock();
+                let backlog = state.backlogs.get_mut(number);
                 let Some(backlog) = backlog.filter(|backlog| backlog.taken_bytes < *end) else {
                     return false;
                 };
+                // Waiting for the disk's QoS limit is not a stall.
+                if backlog.device.is_throttled() {
+                    backlog.since = env.now();
+                }
                 if env.now().since(backlog.since) >= STALL_TIMEOUT {
                     backlog.closed.set(Ending::Superseded);
                 }

@@ -197,7 +197,7 @@ impl Service {
     ) -> Result<Opened, Ending> {
         writer.write(vec![wire::greeting()]).await?;
         let mut handshake = Handshake::new(&input.take(size_of::<u32>()).await?)?;
-        let mut warned = false;
+        let (client, mut warned) = (host_of(peer), false);
         loop {
             let (option, length) = Handshake::header(&input.take(OPTION_HEADER_BYTES).await?)?;
             let replies = match handshake.option(option, input.take(length).await?) {
@@ -206,12 +206,12 @@ impl Service {
                     writer.write(vec![reply]).await?;
                     return Err(Ending::Disconnected);
                 }
-                Action::List => Handshake::listed(self.ask(|| self.catalog.list()).await),
-                Action::Describe(choice) => match self.find(&choice.name).await {
+                Action::List => Handshake::listed(self.ask(|| self.catalog.list_for(client)).await),
+                Action::Describe(choice) => match self.find(&choice.name, client).await {
                     Ok(disk) => handshake.describe(&choice, &disk),
                     Err(error) => choice.refuse(&error)?,
                 },
-                Action::Open(choice) => match self.open(&choice, host_of(peer)).await {
+                Action::Open(choice) => match self.open(&choice, client).await {
                     Ok((session, disk)) => {
                         let (replies, export) = handshake.accept(&choice, &disk);
                         writer.write(replies).await?;
@@ -242,7 +242,7 @@ impl Service {
     ) -> Result<(BlockSession, DiskInfo), OpenError> {
         let session = self.ask(|| self.catalog.open(&choice.name, client)).await?;
         let description = match choice.wants_description {
-            true => self.find(&choice.name).await?.description,
+            true => self.find(&choice.name, client).await?.description,
             false => String::new(),
         };
         let disk = DiskInfo {
@@ -253,8 +253,8 @@ impl Service {
         Ok((session, disk))
     }
 
-    async fn find(&self, name: &str) -> Result<DiskInfo, OpenError> {
-        let disks = self.ask(|| self.catalog.list()).await?;
+    async fn find(&self, name: &str, client: &str) -> Result<DiskInfo, OpenError> {
+        let disks = self.ask(|| self.catalog.list_for(client)).await?;
         let disk = disks.into_iter().find(|disk| disk.name == name);
         disk.ok_or(OpenError::NotFound)
     }

@@ -12,8 +12,8 @@ use hedgerow_iscsi::{
     Admission, ChapAccount, ChapCredentials, IscsiServer, LogicalUnit, TARGET_NAME_PREFIX,
     TargetCatalog, TargetDescription, target_name,
 };
-use hedgerow_ports::OpenError;
-use hedgerow_protocol::Export;
+use hedgerow_ports::{OpenError, Peer};
+use hedgerow_protocol::{DiskChap, Export};
 use hedgerow_proxy::{VolumeCatalog, Volumes};
 
 use super::{Gateway, catalog, reachable};
@@ -96,9 +96,17 @@ impl Gateway for Portal {
 /// The exported disks as targets.
 struct Targets {
     catalog: VolumeCatalog,
+    /// For the disks that have no CHAP account of their own.
     chap: Option<ChapCredentials>,
     /// What SendTargets shows; when empty, the address that the initiator connected to.
     portals: Vec<String>,
+}
+
+fn account(chap: DiskChap) -> ChapAccount {
+    ChapAccount {
+        user: chap.user,
+        secret: chap.secret.into_bytes(),
+    }
 }
 
 impl TargetCatalog for Targets {
@@ -110,6 +118,11 @@ impl TargetCatalog for Targets {
 
     fn find(&self, name: &str) -> Option<TargetDescription> {
         let listed = self.catalog.find(name.strip_prefix(TARGET_NAME_PREFIX)?)?;
+        let rules = self.catalog.rules(&listed.record.name)?;
+        let own = rules.chap.map(|chap| ChapCredentials {
+            initiator: account(chap),
+            target: rules.mutual_chap.map(account),
+        });
         let unit = LogicalUnit {
             device: listed.device,
             identity: listed.identity,
@@ -118,7 +131,7 @@ impl TargetCatalog for Targets {
         Some(TargetDescription {
             name: name.to_owned(),
             units: BTreeMap::from([(0, unit)]),
-            chap: self.chap.clone(),
+            chap: own.or_else(|| self.chap.clone()),
             portals: self.portals.clone(),
         })
     }
@@ -127,12 +140,21 @@ impl TargetCatalog for Targets {
         true
     }
 
-    fn refresh<'a>(&'a self, target: Option<&'a str>) -> BoxFuture<'a, Result<(), OpenError>> {
+    fn refresh_for<'a>(
+        &'a self,
+        target: Option<&'a str>,
+        peer: &'a Peer,
+    ) -> BoxFuture<'a, Result<(), OpenError>> {
         match target.map(|target| target.strip_prefix(TARGET_NAME_PREFIX)) {
             // No list can hold a target of another naming authority.
             Some(None) => Box::pin(std::future::ready(Ok(()))),
-            disk => Box::pin(self.catalog.refresh(disk.flatten())),
+            disk => Box::pin(self.catalog.refresh_for(disk.flatten(), peer)),
         }
+    }
+
+    fn is_visible(&self, name: &str, peer: &Peer) -> bool {
+        let disk = name.strip_prefix(TARGET_NAME_PREFIX);
+        disk.is_some_and(|disk| self.catalog.is_visible(disk, peer))
     }
 
     fn admit(&self, target: &TargetDescription, initiator: &str) -> Result<Admission, OpenError> {

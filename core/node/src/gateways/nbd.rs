@@ -1,4 +1,6 @@
 //! The NBD gateway: each exported disk is an export under its own name.
+//!
+//! NBD has no login, so a disk that demands an initiator name or CHAP is not exported.
 
 use std::sync::Arc;
 
@@ -54,7 +56,11 @@ impl Gateway for NbdGateway {
             disk: record.disk,
             url: format!("{SERVICE}://{}/{}", self.address, record.name),
         };
-        self.catalog.records().into_iter().map(export).collect()
+        self.catalog
+            .records_without_login()
+            .into_iter()
+            .map(export)
+            .collect()
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {

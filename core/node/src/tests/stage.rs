@@ -23,7 +23,7 @@ use hedgerow_proxy::{Proxy, ProxyConfig, Volumes};
 
 use super::{ADDRESS, group_of_one, identity, record};
 
-const NODE: NodeId = NodeId(1);
+pub(super) const NODE: NodeId = NodeId(1);
 
 /// The disk.
 pub(super) fn demo() -> DiskRecord {
@@ -39,6 +39,9 @@ pub(super) struct State {
     pub(super) is_old: bool,
     /// What every listed disk has at level 2.
     pub(super) identity: Option<[u8; 16]>,
+    /// The access rules of every listed disk.
+    pub(super) rules: hedgerow_protocol::AccessRules,
+    pub(super) proxies: hedgerow_protocol::DedicatedProxies,
     /// The newest client report of each disk. Those of disks that are not listed bar their clients.
     pub(super) reports: BTreeMap<VirtualDiskId, ClientReport>,
     /// Client reports are not answered, and have no effect.
@@ -103,16 +106,19 @@ impl State {
         let entry = |record: &DiskRecord| {
             let mut entry = DiskEntry::from(record.clone());
             entry.options.identity = self.identity;
+            entry.set_access_rules(&self.rules);
             let named = self.reports.values().filter(|one| one.name == record.name);
             let deleted = named.filter(|one| one.disk != record.disk);
             entry.barred = deleted.flat_map(|one| one.clients.clone()).collect();
             entry
         };
-        DiskEntries {
+        let mut entries = DiskEntries {
             feature_level: if self.is_old { 1 } else { 2 },
             entries: self.listed.iter().flatten().map(entry).collect(),
             extensions: Extensions::default(),
-        }
+        };
+        entries.set_dedicated_proxies(&self.proxies);
+        entries
     }
 
     fn decide(&mut self, command: &RootCommand) -> RootOutcome {

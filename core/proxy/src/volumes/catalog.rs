@@ -1,7 +1,8 @@
 //! [`VolumeCatalog`]: one gateway's view of [`Volumes`], limited to the disks that it exports.
 //!
 //! Every open fetches the disk list first, so a disk can be opened at any node as soon as it is
-//! created. While the root is unreachable, known disks open from the last list.
+//! created. While the root is unreachable, known disks open from the last list, under its rules.
+//! Invariant: a disk that is masked from a client gives it the answers of one that does not exist.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +11,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hedgerow_env::event;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_ports::{BlockCatalog, BlockDevice, BlockSession, DiskInfo, OpenError};
-use hedgerow_protocol::DiskRecord;
+use hedgerow_ports::{BlockCatalog, BlockDevice, BlockSession, DiskInfo, OpenError, Peer};
+use hedgerow_protocol::{AccessRules, DiskRecord};
 
 use super::Volumes;
 use super::device::Device;
@@ -60,6 +61,29 @@ impl VolumeCatalog {
         self.exported().map(|volume| volume.record()).collect()
     }
 
+    /// Those of [`VolumeCatalog::records`] that demand neither an initiator name nor CHAP.
+    #[must_use]
+    pub fn records_without_login(&self) -> Vec<DiskRecord> {
+        let is_open =
+            |volume: &Arc<Volume>| volume.rules().is_some_and(|rules| !rules.needs_iscsi());
+        self.exported()
+            .filter(is_open)
+            .map(|volume| volume.record())
+            .collect()
+    }
+
+    /// The access rules of the exported disk called `name`.
+    #[must_use]
+    pub fn rules(&self, name: &str) -> Option<AccessRules> {
+        self.volume(name)?.rules()
+    }
+
+    /// Whether the disk `name` is exported, and not masked from `peer`.
+    #[must_use]
+    pub fn is_visible(&self, name: &str, peer: &Peer) -> bool {
+        self.volume(name).is_some_and(|volume| volume.allows(peer))
+    }
+
     /// The exported disk called `name` in the last list.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<Listed> {
@@ -76,9 +100,28 @@ impl VolumeCatalog {
     /// # Errors
     /// [`OpenError::Unavailable`]: there is no fresh list, and the last one lacks the answer.
     pub async fn refresh(&self, name: Option<&str>) -> Result<(), OpenError> {
+        self.refresh_unless(name, |name| self.volume(name).is_some())
+            .await
+    }
+
+    /// [`VolumeCatalog::refresh`] for `peer`, to whom a masked disk is unknown.
+    ///
+    /// # Errors
+    /// As [`VolumeCatalog::refresh`].
+    pub async fn refresh_for(&self, name: Option<&str>, peer: &Peer) -> Result<(), OpenError> {
+        self.refresh_unless(name, |name| self.is_visible(name, peer))
+            .await
+    }
+
+    /// Insists on a fresh list unless the last one `has` the disk.
+    async fn refresh_unless(
+        &self,
+        name: Option<&str>,
+        has: impl FnOnce(&str) -> bool,
+    ) -> Result<(), OpenError> {
         let is_known = match name {
             Some(name) if !(self.is_exported)(name) => return Ok(()),
-            Some(name) => self.volumes.find(name).is_some(),
+            Some(name) => has(name),
             None => self.volumes.is_loaded(),
         };
         if !is_known {
@@ -92,6 +135,7 @@ impl VolumeCatalog {
     }
 
     /// Opens a session of `client` on the disk `name` of the last list, if it has this `identity`.
+    /// The gateway enforces [`VolumeCatalog::is_visible`] and CHAP, at login and afterwards.
     ///
     /// # Errors
     /// [`OpenError::NotFound`] or [`OpenError::NotAdmitted`].
@@ -104,10 +148,16 @@ impl VolumeCatalog {
         let volume = self
             .volume(name)
             .filter(|volume| volume.identity() == identity);
-        self.session(volume.ok_or(OpenError::NotFound)?, client)
+        self.session(volume.ok_or(OpenError::NotFound)?, client, None)
     }
 
-    fn session(&self, volume: Arc<Volume>, client: &str) -> Result<BlockSession, OpenError> {
+    /// The session is also withdrawn when the disk is masked from `peer`.
+    fn session(
+        &self,
+        volume: Arc<Volume>,
+        client: &str,
+        peer: Option<Peer>,
+    ) -> Result<BlockSession, OpenError> {
         let (name, client) = (volume.name(), client.to_ascii_lowercase());
         let entered =
             if self.volumes.bars_locally(name, &client) && !active(Mutant::BarAwaitsReport) {
@@ -128,23 +178,34 @@ impl VolumeCatalog {
         let device = Device::new(Arc::clone(&volume), self.volumes.new_scope(), Some(guard));
         Ok(BlockSession {
             device: Arc::new(device),
-            withdrawn: async move { volume.withdrawn().await }.boxed(),
+            withdrawn: async move { volume.withdrawn(peer).await }.boxed(),
         })
     }
 
+    fn is_served(&self, volume: &Volume) -> bool {
+        (self.is_exported)(volume.name()) && volume.unserved().is_none()
+    }
+
     fn volume(&self, name: &str) -> Option<Arc<Volume>> {
-        self.volumes.find(name).filter(|_| (self.is_exported)(name))
+        self.volumes
+            .find(name)
+            .filter(|volume| self.is_served(volume))
     }
 
     fn exported(&self) -> impl Iterator<Item = Arc<Volume>> {
         let volumes = self.volumes.volumes().into_iter();
-        volumes.filter(|volume| (self.is_exported)(volume.name()))
+        volumes.filter(|volume| self.is_served(volume))
     }
 }
 
+/// Clients of this port prove no name, so only their address counts for masking.
 impl BlockCatalog for VolumeCatalog {
     fn list(&self) -> BoxFuture<'static, Result<Vec<DiskInfo>, OpenError>> {
-        let this = self.clone();
+        self.list_for("")
+    }
+
+    fn list_for(&self, client: &str) -> BoxFuture<'static, Result<Vec<DiskInfo>, OpenError>> {
+        let (this, peer) = (self.clone(), Peer::at(client));
         Box::pin(async move {
             this.refresh(None).await?;
             let info = |volume: Arc<Volume>| DiskInfo {
@@ -152,7 +213,8 @@ impl BlockCatalog for VolumeCatalog {
                 description: volume.record().description,
                 geometry: volume.geometry(),
             };
-            Ok(this.exported().map(info).collect())
+            let visible = this.exported().filter(|volume| volume.allows(&peer));
+            Ok(visible.map(info).collect())
         })
     }
 
@@ -163,8 +225,10 @@ impl BlockCatalog for VolumeCatalog {
     ) -> BoxFuture<'static, Result<BlockSession, OpenError>> {
         let (this, name, client) = (self.clone(), name.to_owned(), client.to_owned());
         Box::pin(async move {
-            this.refresh(Some(&name)).await?;
-            this.session(this.volume(&name).ok_or(OpenError::NotFound)?, &client)
+            let peer = Peer::at(&client);
+            this.refresh_for(Some(&name), &peer).await?;
+            let volume = this.volume(&name).filter(|volume| volume.allows(&peer));
+            this.session(volume.ok_or(OpenError::NotFound)?, &client, Some(peer))
         })
     }
 }

@@ -1,18 +1,20 @@
 //! [`Device`]: the block port over a [`Volume`].
 //!
 //! Invariants: a write that was begun is answered with its outcome or as unknown; the tags that a
-//! handle is given are translated, so handles of different scopes never cancel each other's writes.
+//! handle is given are translated, so handles of different scopes never cancel each other's writes;
+//! a request waits for the QoS limits before any of its time-outs starts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either, select};
 use hedgerow_env::event;
 use hedgerow_ports::{AllocationExtent, BlockDevice, BlockError, Geometry, OperationTag};
 use tokio::sync::Notify;
 
+use super::throttle::Queued;
 use super::volume::{ATTACH_PAUSE, ATTACH_TIMEOUT, SessionGuard, Volume};
 use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
 
@@ -51,7 +53,7 @@ type ScopedTag = (u64, OperationTag);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    /// It waits for the attachment.
+    /// It waits for the attachment or the QoS limits.
     Waiting,
     /// It was cancelled while it waited, and never reaches the proxy.
     Cancelled,
@@ -70,6 +72,7 @@ struct TagTable {
 pub(super) struct Tags {
     table: Mutex<TagTable>,
     ended: Notify,
+    cancelled: Notify,
 }
 
 impl Tags {
@@ -97,7 +100,19 @@ impl Tags {
             return Some(tag);
         }
         *progress = Progress::Cancelled;
+        self.cancelled.notify_waiters();
         None
+    }
+
+    /// Resolves when a write that has not begun is cancelled.
+    async fn cancellation(&self, key: ScopedTag) {
+        loop {
+            let cancelled = self.cancelled.notified();
+            if self.table().writes.get(&key) == Some(&Progress::Cancelled) {
+                return;
+            }
+            cancelled.await;
+        }
     }
 }
 
@@ -115,6 +130,29 @@ impl Drop for PendingWrite {
 }
 
 impl PendingWrite {
+    /// Waits for the attachment and then for the QoS limits.
+    async fn prepare(&self, bytes: u64, queued: &Queued) -> Result<VirtualDisk, BlockError> {
+        let volume = &self.volume;
+        let disk = volume.attach().await?;
+        if !volume.throttle.is_limited() {
+            return Ok(disk);
+        }
+        let cancelled = std::pin::pin!(volume.tags.cancellation(self.key));
+        let turn = std::pin::pin!(volume.throttle.wait(volume.env(), bytes, queued));
+        if let Either::Left(_) = select(cancelled, turn).await {
+            return Err(BlockError::Cancelled);
+        }
+        if !disk.is_lost() {
+            return Ok(disk);
+        }
+        // If another node has had the disk meanwhile, the host may have moved there and written
+        // newer data. Nothing was begun, so a host that is still here can simply retry.
+        let next = volume.attach().await?;
+        next.follows(&disk)
+            .then_some(next)
+            .ok_or(BlockError::Unavailable)
+    }
+
     async fn run(&self, disk: &VirtualDisk, request: WriteRequest) -> Result<(), BlockError> {
         let volume = &self.volume;
         let tag = volume.tags.begin(self.key).ok_or(BlockError::Cancelled)?;
@@ -139,6 +177,7 @@ impl PendingWrite {
 pub(super) struct Device {
     volume: Arc<Volume>,
     scope: u64,
+    queued: Arc<Queued>,
     _session: Option<SessionGuard>,
 }
 
@@ -147,6 +186,7 @@ impl Device {
         Self {
             volume,
             scope,
+            queued: Arc::default(),
             _session: session,
         }
     }
@@ -154,15 +194,17 @@ impl Device {
     /// Runs a query that changes nothing. If its attachment is lost it is retried under the next.
     fn query<T, F>(
         &self,
+        bytes: u64,
         ask: impl Fn(VirtualDisk) -> F + Send + 'static,
     ) -> BoxFuture<'static, Result<T, BlockError>>
     where
         T: Send,
         F: Future<Output = Result<T, IoError>> + Send,
     {
-        let volume = Arc::clone(&self.volume);
+        let (volume, queued) = (Arc::clone(&self.volume), Arc::clone(&self.queued));
         Box::pin(async move {
             let env = volume.env();
+            volume.throttle.wait(env, bytes, &queued).await;
             let give_up = env.now() + ATTACH_TIMEOUT;
             loop {
                 let disk = volume.attach().await?;
@@ -188,9 +230,9 @@ impl Device {
     ) -> BoxFuture<'static, Result<(), BlockError>> {
         let (volume, key) = (Arc::clone(&self.volume), (self.scope, tag));
         volume.tags.table().writes.insert(key, Progress::Waiting);
-        let write = PendingWrite { volume, key };
+        let (write, queued) = (PendingWrite { volume, key }, Arc::clone(&self.queued));
         Box::pin(async move {
-            let disk = write.volume.attach().await?;
+            let disk = write.prepare(request.data_bytes(), &queued).await?;
             let (answer, result) = tokio::sync::oneshot::channel();
             let env = write.volume.env().clone();
             env.spawn("volume-write", async move {
@@ -209,12 +251,23 @@ impl BlockDevice for Device {
         self.volume.geometry()
     }
 
+    fn is_rate_limited(&self) -> bool {
+        self.volume.throttle.is_limited()
+    }
+
+    fn is_throttled(&self) -> bool {
+        self.queued.any()
+    }
+
     fn read(
         &self,
         first_byte: u64,
         length_bytes: u32,
     ) -> BoxFuture<'static, Result<Bytes, BlockError>> {
-        self.query(move |disk| async move { disk.read(first_byte, u64::from(length_bytes)).await })
+        let bytes = u64::from(length_bytes);
+        self.query(bytes, move |disk| async move {
+            disk.read(first_byte, bytes).await
+        })
     }
 
     fn write(
@@ -250,7 +303,9 @@ impl BlockDevice for Device {
         first_byte: u64,
         length_bytes: u64,
     ) -> BoxFuture<'static, Result<Vec<AllocationExtent>, BlockError>> {
-        self.query(move |disk| async move { disk.allocation(first_byte, length_bytes).await })
+        self.query(0, move |disk| async move {
+            disk.allocation(first_byte, length_bytes).await
+        })
     }
 
     fn flush(&self) -> BoxFuture<'static, Result<(), BlockError>> {

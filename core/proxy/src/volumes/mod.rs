@@ -4,15 +4,20 @@
 //! released only when no gateway has a session on it. `volume` attaches and releases one disk,
 //! `device` is a client's handle on it, and `catalog` is one gateway's view of the registry.
 //! `clients` and `reports` keep the clients of a deleted disk away from a new disk of its name.
+//! `access` applies LUN masking and dedicated proxies, and `throttle` the QoS limits.
 //!
 //! Invariants: disk lists are fetched one at a time, so an older list never replaces a newer one; a
-//! disk is reported as missing only by a list that was requested after the question.
+//! disk is reported as missing only by a list that was requested after the question; a disk
+//! and its access rules come from the same list.
 //! Does not: speak a client protocol, or authenticate.
 
+mod access;
 mod catalog;
 mod clients;
 mod device;
 mod reports;
+mod throttle;
+mod token_bucket;
 mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -241,6 +246,10 @@ impl Volumes {
         let mut state = self.state();
         state.tracks_clients = listed.feature_level >= LEVEL_DISK_OPTIONS;
         let mut former = std::mem::take(&mut state.volumes);
+        let (proxies, node) = (
+            listed.dedicated_proxies().ok(),
+            self.0.reporter.session.node,
+        );
         for entry in listed.entries {
             if entry.record.state != DiskState::Ready || !self.supports(&mut state, &entry) {
                 continue;
@@ -250,10 +259,23 @@ impl Volumes {
                 .get(&name)
                 .is_some_and(|v| v.id() == entry.record.disk);
             let known = is_known.then(|| former.remove(&name)).flatten();
+            let access = access::of(&entry, proxies.as_ref(), node);
+            let was = known.as_ref().map(|volume| volume.unserved());
+            if was != Some(access.as_ref().err().copied()) {
+                match &access {
+                    Ok(_) => event!(self.env(), Info, "volumes", "serving disk {name}"),
+                    Err(why) => event!(
+                        self.env(),
+                        Info,
+                        "volumes",
+                        "not serving disk {name}: {why}"
+                    ),
+                }
+            }
             let volume = known.unwrap_or_else(|| {
-                event!(self.env(), Info, "volumes", "serving disk {name}");
                 Volume::new(self.0.proxy.clone(), Arc::clone(&self.0.reporter), &entry)
             });
+            volume.set_access(access);
             volume.update(entry);
             state.volumes.insert(name, volume);
         }

@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, Instant, VirtualDiskId, event};
-use hedgerow_ports::{BlockError, Geometry, OpenError};
-use hedgerow_protocol::{ClientReport, DiskEntry, DiskRecord};
+use hedgerow_ports::{BlockError, Geometry, OpenError, Peer};
+use hedgerow_protocol::{AccessRules, ClientReport, DiskEntry, DiskRecord};
 use tokio::sync::Notify;
 
+use super::access::{self, Access, Unserved};
 use super::clients::Clients;
 use super::device::Tags;
 use super::reports::Reporter;
+use super::throttle::Throttle;
 use crate::{AttachError, Proxy, VirtualDisk};
 
 /// How long a command waits for an attachment held elsewhere: the lease of a dead proxy ends
@@ -31,6 +33,7 @@ const FULL_WARNING_PERIOD: Duration = Duration::from_secs(60);
 
 struct State {
     record: DiskRecord,
+    access: Access,
     attached: Option<VirtualDisk>,
     clients: Clients,
     /// Clients of deleted disks of this name that have not been admitted.
@@ -44,12 +47,14 @@ struct State {
 pub(super) struct Volume {
     pub(super) proxy: Proxy,
     pub(super) tags: Tags,
+    pub(super) throttle: Throttle,
     reporter: Arc<Reporter>,
     id: VirtualDiskId,
     name: String,
     identity: [u8; 16],
     state: Mutex<State>,
     attaching: tokio::sync::Mutex<()>,
+    /// The disk was withdrawn, or its access rules have changed.
     withdrawal: Notify,
 }
 
@@ -75,12 +80,14 @@ impl Volume {
         Arc::new(Self {
             proxy,
             tags: Tags::default(),
+            throttle: Throttle::default(),
             reporter,
             id: entry.record.disk,
             name: entry.record.name.clone(),
             identity: identity_of(entry),
             state: Mutex::new(State {
                 record: entry.record.clone(),
+                access: Err(Unserved::Unreadable),
                 attached: None,
                 clients,
                 barred: Vec::new(),
@@ -126,6 +133,29 @@ impl Volume {
 
     pub(super) fn clients(&self) -> Vec<String> {
         self.with(|state| state.clients.with_sessions().cloned().collect())
+    }
+
+    /// Why this node exports the disk to nobody, if that is so.
+    pub(super) fn unserved(&self) -> Option<Unserved> {
+        self.with(|state| state.access.as_ref().err().copied())
+    }
+
+    pub(super) fn rules(&self) -> Option<AccessRules> {
+        self.with(|state| state.access.clone().ok())
+    }
+
+    pub(super) fn allows(&self, peer: &Peer) -> bool {
+        self.with(|state| access::allows(&state.access, peer))
+    }
+
+    /// Takes in the disk's rules from a list. Until the first call it is not served.
+    pub(super) fn set_access(&self, access: Access) {
+        if let Ok(rules) = &access {
+            self.throttle.set_limits(rules.qos, self.env().now());
+        }
+        if self.with(|state| std::mem::replace(&mut state.access, access) != state.access) {
+            self.withdrawal.notify_waiters();
+        }
     }
 
     /// Opens a session of `client`, whose name is in lower case.
@@ -203,11 +233,15 @@ impl Volume {
         report
     }
 
-    /// Resolves once the disk is withdrawn.
-    pub(super) async fn withdrawn(&self) {
-        let withdrawal = self.withdrawal.notified();
-        if !self.with(|state| state.withdrawn) {
-            withdrawal.await;
+    /// Resolves once the disk is withdrawn, no longer served here, or masked from `peer`.
+    pub(super) async fn withdrawn(&self, peer: Option<Peer>) {
+        loop {
+            let changed = self.withdrawal.notified();
+            let is_masked = peer.as_ref().is_some_and(|peer| !self.allows(peer));
+            if is_masked || self.with(|state| state.withdrawn || state.access.is_err()) {
+                return;
+            }
+            changed.await;
         }
     }
 

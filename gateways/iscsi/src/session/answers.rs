@@ -53,7 +53,7 @@ impl FullFeature {
                 .map(|(target, _)| target.name.as_str());
             let shown = Shown {
                 own,
-                names: self.start.targets.names(),
+                names: self.start.targets.names(&self.start.peer),
             };
             let (targets, local) = (&self.start.targets, &self.start.local_address);
             let answered = self

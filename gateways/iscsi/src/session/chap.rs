@@ -1,15 +1,14 @@
-//! CHAP with MD5 (RFC 1994, RFC 7143 12.1.3), the target's side, one-way and mutual.
+//! CHAP with MD5 or SHA-256 (RFC 1994, RFC 7143 12.1.3), the target's side, one-way and mutual.
 //!
 //! Invariant: without a right answer to our own challenge the state never becomes proven. A wrong
 //! user name and a wrong response are told apart by nobody, in answer or in time.
 
 use md5::{Digest as _, Md5};
+use sha2::Sha256;
+use subtle::{Choice, ConstantTimeEq as _};
 
 use crate::codec::text::{binary_value, hexadecimal_value};
-use crate::port::ChapCredentials;
-
-/// CHAP_A of MD5.
-const ALGORITHM_MD5: &str = "5";
+use crate::port::{ChapAccount, ChapCredentials};
 
 /// The longest challenge (RFC 7143 12.1.3).
 const CHALLENGE_BYTES_MAX: usize = 1024;
@@ -19,12 +18,38 @@ pub(crate) fn response(identifier: u8, secret: &[u8], challenge: &[u8]) -> [u8; 
     Md5::digest([&[identifier], secret, challenge].concat()).into()
 }
 
+/// A hash function, by its CHAP_A in IANA's registry of PPP authentication algorithms.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Algorithm {
+    Md5 = 5,
+    Sha256 = 7,
+}
+
+impl Algorithm {
+    /// The first supported one of a list in the initiator's order of preference (RFC 7143 6.2.1).
+    fn choose(offers: &str) -> Option<Self> {
+        offers.split(',').find_map(|offer| match offer {
+            "5" => Some(Self::Md5),
+            "7" => Some(Self::Sha256),
+            _ => None,
+        })
+    }
+
+    /// CHAP_R.
+    fn response(self, identifier: u8, secret: &[u8], challenge: &[u8]) -> Vec<u8> {
+        match self {
+            Self::Md5 => response(identifier, secret, challenge).to_vec(),
+            Self::Sha256 => Sha256::digest([&[identifier], secret, challenge].concat()).to_vec(),
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     /// AuthMethod=CHAP was agreed; CHAP_A must follow.
     Selected,
     /// Our challenge went out.
-    Challenged,
+    Challenged(Algorithm),
     Proven,
 }
 
@@ -51,6 +76,11 @@ impl Chap {
         }
     }
 
+    /// What the initiator has to prove.
+    pub(crate) fn account(&self) -> &ChapAccount {
+        &self.credentials.initiator
+    }
+
     pub(crate) fn is_proven(&self) -> bool {
         self.state == State::Proven
     }
@@ -70,25 +100,21 @@ impl Chap {
                 let Some(algorithms) = find("CHAP_A") else {
                     return Ok(Vec::new());
                 };
-                if !algorithms
-                    .split(',')
-                    .any(|algorithm| algorithm == ALGORITHM_MD5)
-                {
-                    return Err(Denied("no common CHAP algorithm"));
-                }
-                self.state = State::Challenged;
+                let algorithm = Algorithm::choose(algorithms);
+                let algorithm = algorithm.ok_or(Denied("no common CHAP algorithm"))?;
+                self.state = State::Challenged(algorithm);
                 Ok(vec![
-                    ("CHAP_A".to_owned(), ALGORITHM_MD5.to_owned()),
+                    ("CHAP_A".to_owned(), (algorithm as u8).to_string()),
                     ("CHAP_I".to_owned(), self.identifier.to_string()),
                     ("CHAP_C".to_owned(), hexadecimal_value(&self.challenge)),
                 ])
             }
-            State::Challenged => {
+            State::Challenged(algorithm) => {
                 let (Some(name), Some(answer)) = (find("CHAP_N"), find("CHAP_R")) else {
                     return Err(Denied("CHAP_N or CHAP_R is missing"));
                 };
-                self.verify(name, answer)?;
-                let back = self.prove(find("CHAP_I"), find("CHAP_C"))?;
+                self.verify(algorithm, name, answer)?;
+                let back = self.prove(algorithm, find("CHAP_I"), find("CHAP_C"))?;
                 self.state = State::Proven;
                 Ok(back)
             }
@@ -96,28 +122,31 @@ impl Chap {
         }
     }
 
-    fn verify(&self, name: &str, answer: &str) -> Result<(), Denied> {
-        let account = &self.credentials.initiator;
-        let expected = response(self.identifier, &account.secret, &self.challenge);
+    fn verify(&self, algorithm: Algorithm, name: &str, answer: &str) -> Result<(), Denied> {
         let given = binary_value(answer).unwrap_or_default();
-        // Every byte is looked at, whatever the first ones say.
-        let same = given.len() == expected.len()
-            && given
-                .iter()
-                .zip(expected)
-                .fold(0, |all, (a, b)| all | (a ^ b))
-                == 0;
-        let named = name == account.user;
-        if same & named {
-            Ok(())
-        } else {
-            Err(Denied("wrong CHAP user or secret"))
+        let is_made_by = |account: &ChapAccount| -> Choice {
+            let expected = algorithm.response(self.identifier, &account.secret, &self.challenge);
+            expected.as_slice().ct_eq(&given)
+        };
+        let account = self.account();
+        // Digests, because a comparison of the names would show their length.
+        let (name, user) = (Sha256::digest(name), Sha256::digest(&account.user));
+        if !bool::from(is_made_by(account) & name[..].ct_eq(&user[..])) {
+            return Err(Denied("wrong CHAP user or secret"));
+        }
+        // A response that we would give ourselves may be one that we gave (RFC 7143 9.2.1).
+        match &self.credentials.target {
+            Some(target) if is_made_by(target).into() => {
+                Err(Denied("initiator and target have the same CHAP secret"))
+            }
+            _ => Ok(()),
         }
     }
 
     /// The target's own proof, when the initiator asks for one.
     fn prove(
         &self,
+        algorithm: Algorithm,
         identifier: Option<&str>,
         challenge: Option<&str>,
     ) -> Result<Vec<(String, String)>, Denied> {
@@ -142,7 +171,7 @@ impl Chap {
         if challenge == self.challenge {
             return Err(Denied("CHAP_C was reflected"));
         }
-        let proof = response(identifier, &account.secret, &challenge);
+        let proof = algorithm.response(identifier, &account.secret, &challenge);
         Ok(vec![
             ("CHAP_N".to_owned(), account.user.clone()),
             ("CHAP_R".to_owned(), hexadecimal_value(&proof)),
@@ -153,7 +182,6 @@ impl Chap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::port::ChapAccount;
 
     fn pairs(keys: &[(&str, &str)]) -> Vec<(String, String)> {
         keys.iter()
@@ -176,7 +204,7 @@ mod tests {
     #[test]
     fn mutual_authentication_ends_with_both_proven() {
         let mut chap = chap();
-        let challenge = chap.step(&pairs(&[("CHAP_A", "7,5")])).unwrap();
+        let challenge = chap.step(&pairs(&[("CHAP_A", "6,5,7")])).unwrap();
         assert_eq!(challenge[1].1, "7");
         let proof = hexadecimal_value(&response(7, b"a-long-secret", &[7; 16]));
         let keys = [

@@ -20,7 +20,7 @@ use super::{CloseReason, Effect, Event, Operate, OperationId, PING_AFTER, PING_T
 use crate::codec::{
     Counters, HEADER_BYTES, Lun, RawPdu, Request, Response, TAG_NONE, request, response,
 };
-use crate::port::{BlockError, OperationTag};
+use crate::port::{BlockError, OperationTag, Peer};
 use crate::scsi::execute::{self, Begun, Context, Reply, Step};
 use crate::scsi::execution::Execution;
 use crate::scsi::sense::{Key, Sense};
@@ -48,6 +48,7 @@ pub(super) struct Start {
     pub(super) session: Option<(Arc<Target>, SessionId)>,
     pub(super) targets: Arc<Targets>,
     pub(super) port: InitiatorPort,
+    pub(super) peer: Peer,
     pub(super) local_address: String,
     pub(super) agreed: Agreed,
     pub(super) connection: u16,

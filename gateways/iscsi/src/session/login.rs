@@ -9,9 +9,10 @@ use super::chap::{Chap, Denied};
 use super::full::{FullFeature, Start};
 use super::parameters::{Agreed, DEFAULT_DATA_SEGMENT_BYTES, OUR_DATA_SEGMENT_BYTES};
 use super::{CloseReason, Effect, Event, Seed, Settlement};
+use crate::access::Credentials;
 use crate::codec::text::{self, TEXT_BYTES_MAX};
 use crate::codec::{Counters, Request, Response, request, response};
-use crate::port::{NAME_BYTES_MAX, OpenError, TargetDescription};
+use crate::port::{NAME_BYTES_MAX, OpenError, Peer, TargetDescription};
 use crate::scsi::inquiry::PORTAL_GROUP;
 use crate::target::{InitiatorPort, Opened, Target};
 
@@ -66,6 +67,7 @@ pub(super) enum Outcome {
 /// What the first request says of the session.
 struct Identity {
     port: InitiatorPort,
+    peer: Peer,
     /// None in a discovery session.
     target: Option<TargetDescription>,
 }
@@ -216,8 +218,14 @@ impl Login {
         };
         let target = keys.iter().find(|(key, _)| key == "TargetName");
         let target = target.map(|(_, name)| name.to_ascii_lowercase());
+        let name = keys.iter().find(|(key, _)| key == "InitiatorName");
+        let peer = self
+            .seed
+            .source
+            .clone()
+            .named(name.map_or("", |(_, name)| name));
         let settlement = Settlement {
-            catalog: Some((Arc::clone(catalog), target)),
+            catalog: Some((Arc::clone(catalog), target, peer)),
             ..Settlement::default()
         };
         effects.push(Effect::Await {
@@ -235,7 +243,7 @@ impl Login {
         effects: &mut Vec<Effect>,
     ) -> Outcome {
         self.requests += 1;
-        match self.answer(request) {
+        match self.answer(now, request) {
             Ok(Some(reply)) if reply.transit && reply.next_stage == FULL_FEATURE => {
                 match self.enter(request) {
                     Ok(None) => self.finish(now, reply, None, request, effects),
@@ -332,7 +340,11 @@ impl Login {
     }
 
     /// Judges a request; none while its text goes on in the next one.
-    fn answer(&mut self, request: &request::Login) -> Result<Option<response::Login>, Refused> {
+    fn answer(
+        &mut self,
+        now: Instant,
+        request: &request::Login,
+    ) -> Result<Option<response::Login>, Refused> {
         if self.requests > REQUESTS_MAX {
             return Err(Refused(INITIATOR_ERROR, "the login has too many requests"));
         }
@@ -371,7 +383,7 @@ impl Login {
         let mut answers = Vec::new();
         self.tell_group(&mut answers);
         if request.current_stage == SECURITY {
-            self.authenticate(&keys, &mut answers)?;
+            self.authenticate(now, &keys, &mut answers)?;
         } else if !self.is_authenticated() {
             return Err(Refused(AUTHENTICATION_FAILURE, "the target asks for CHAP"));
         }
@@ -422,17 +434,18 @@ impl Login {
             name: name.to_ascii_lowercase(),
             isid: request.isid,
         };
+        let peer = self.seed.source.clone().named(name);
         let target = match find("SessionType") {
             Some("Discovery") => None,
             None | Some("Normal") => {
                 let name = find("TargetName")
                     .ok_or(Refused(MISSING_PARAMETER, "TargetName is missing"))?;
-                let found = self.seed.targets.describe(name);
+                let found = self.seed.targets.describe_for(name, &peer);
                 Some(found.ok_or(Refused(NOT_FOUND, "no such target"))?)
             }
             Some(_) => return Err(Refused(UNSUPPORTED_SESSION_TYPE, "unknown SessionType")),
         };
-        Ok(Identity { port, target })
+        Ok(Identity { port, peer, target })
     }
 
     fn needs_authentication(&self) -> bool {
@@ -449,11 +462,20 @@ impl Login {
 
     fn authenticate(
         &mut self,
+        now: Instant,
         keys: &[(String, String)],
         answers: &mut Vec<(String, String)>,
     ) -> Result<(), Refused> {
         if let Some(chap) = &mut self.chap {
-            answers.extend(chap.step(keys)?);
+            // The lock is held throughout, so that parallel logins cannot exceed the limit.
+            let mut limit = self.seed.targets.login_limit();
+            let source = (self.seed.source.address, chap.account().user.clone());
+            if !limit.allows(&source, now) {
+                let detail = "too many failed logins from this address";
+                return Err(Refused(SERVICE_UNAVAILABLE, detail));
+            }
+            let step = chap.step(keys);
+            answers.extend(step.inspect_err(|_| limit.note_failure(source, now))?);
             return Ok(());
         }
         let Some((_, offers)) = keys.iter().find(|(key, _)| key == "AuthMethod") else {
@@ -518,8 +540,19 @@ impl Login {
             return Ok(None);
         };
         // What the catalog said at the first request may be old by now.
-        let described = self.seed.targets.describe(&described.name);
+        let described = self
+            .seed
+            .targets
+            .describe_for(&described.name, &identity.peer);
         let described = described.ok_or(OpenError::NotFound)?;
+        let proven = self.chap.as_ref().filter(|chap| chap.is_proven());
+        let credentials = Credentials {
+            peer: identity.peer.clone(),
+            proven: proven.map(|chap| chap.account().clone()),
+        };
+        if !credentials.satisfy_chap(&described) {
+            return Err(Denied("the CHAP account changed during the login").into());
+        }
         let catalog = self.seed.targets.catalog();
         let admission = catalog.admit(&described, &identity.port.name)?;
         let target = self.seed.targets.open(described);
@@ -530,7 +563,12 @@ impl Login {
                 Refused(NO_SUCH_SESSION, "no session has this TSIH")
             });
         }
-        let opened = target.open_session(&identity.port, Arc::clone(&self.seed.wake), admission);
+        let opened = target.open_session(
+            &identity.port,
+            Arc::clone(&self.seed.wake),
+            credentials,
+            admission,
+        );
         let opened = opened.ok_or(Refused(
             OUT_OF_RESOURCES,
             "the target has too many sessions",
@@ -559,6 +597,7 @@ impl Login {
             session: entered.map(|(target, opened)| (target, opened.session)),
             targets: Arc::clone(&self.seed.targets),
             port: identity.port,
+            peer: identity.peer,
             local_address: self.seed.local_address.clone(),
             agreed,
             connection: request.connection,

@@ -28,7 +28,7 @@ use thiserror::Error;
 use tokio::sync::Notify;
 
 use crate::codec::{CodecError, Digests, RawPdu, Response};
-use crate::port::{BlockDevice, BlockError, OperationTag, TargetCatalog};
+use crate::port::{BlockDevice, BlockError, OperationTag, Peer, TargetCatalog};
 pub use crate::scsi::execute::MediumOperation;
 use crate::target::{CloseCause, SessionId, Target, Targets, Unit};
 use full::FullFeature;
@@ -131,8 +131,8 @@ pub struct Settlement {
     units: Vec<Arc<Unit>>,
     /// Whether those devices are taken into use for it.
     take: bool,
-    /// A catalog that must be refreshed, for this target or for discovery.
-    catalog: Option<(Arc<dyn TargetCatalog>, Option<String>)>,
+    /// A catalog that must be refreshed, for a peer's login to this target or for discovery.
+    catalog: Option<(Arc<dyn TargetCatalog>, Option<String>, Peer)>,
 }
 
 impl std::fmt::Debug for Settlement {
@@ -163,8 +163,8 @@ impl Settlement {
     /// Cancels the operations and resolves when all of them, and the sessions, have ended, and the
     /// units' devices are settled. False when a device or the catalog could not tell.
     pub async fn wait(self) -> bool {
-        if let Some((catalog, target)) = &self.catalog
-            && catalog.refresh(target.as_deref()).await.is_err()
+        if let Some((catalog, target, peer)) = &self.catalog
+            && catalog.refresh_for(target.as_deref(), peer).await.is_err()
         {
             return false;
         }
@@ -224,6 +224,9 @@ pub enum CloseReason {
     /// The peer closed the connection or it broke.
     #[error("the connection ended")]
     Disconnected,
+    /// The target's masking or CHAP account has changed.
+    #[error("the target's access rules no longer allow this session")]
+    Revoked,
 }
 
 impl From<CloseCause> for CloseReason {
@@ -232,6 +235,7 @@ impl From<CloseCause> for CloseReason {
             CloseCause::Reinstated => Self::Reinstated,
             CloseCause::ColdReset => Self::ColdReset,
             CloseCause::Withdrawn => Self::Withdrawn,
+            CloseCause::Revoked => Self::Revoked,
         }
     }
 }
@@ -243,6 +247,8 @@ pub(crate) struct Seed {
     pub(crate) wake: Arc<Notify>,
     /// Our address of the connection, for SendTargets.
     pub(crate) local_address: String,
+    /// The other end of the connection, which has no name yet.
+    pub(crate) source: Peer,
     /// Unpredictable bytes for the CHAP challenge.
     pub(crate) challenge: [u8; 16],
 }

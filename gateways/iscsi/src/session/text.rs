@@ -10,7 +10,7 @@ use crate::codec::text::{self, TEXT_BYTES_MAX, TextError};
 pub(super) struct Shown<'a> {
     /// The target of a normal session; none in a discovery session.
     pub(super) own: Option<&'a str>,
-    /// Names of all targets.
+    /// Names of the targets that the initiator may see.
     pub(super) names: Vec<String>,
 }
 

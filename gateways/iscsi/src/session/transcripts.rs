@@ -8,6 +8,7 @@ use crate::codec::{Lun, Request, TAG_NONE, text};
 use crate::memory::{MemoryCatalog, MemoryDisk};
 use crate::port::{ChapAccount, ChapCredentials, Geometry};
 
+mod access;
 mod conformance;
 mod logins;
 mod ranges;
@@ -47,6 +48,7 @@ impl Talk {
             targets: Arc::clone(&targets),
             wake: Arc::new(Notify::new()),
             local_address: "192.0.2.1:3260".to_owned(),
+            source: Peer::at("192.0.2.7:50000"),
             challenge: [9; 16],
         };
         let now = Instant::default();

@@ -29,6 +29,8 @@ pub(super) struct State {
     /// How long a write that starts now takes. Cancelling does not stop it.
     pub(super) write_time: Duration,
     pub(super) refusal: Option<OpenError>,
+    /// The disk says that its requests queue behind a QoS limit.
+    pub(super) throttled: bool,
     pub(super) writes: usize,
     pub(super) cancels: usize,
     /// Open sessions, by client.
@@ -46,6 +48,7 @@ impl Disk {
                 errors: VecDeque::new(),
                 write_time: Duration::ZERO,
                 refusal: None,
+                throttled: false,
                 writes: 0,
                 cancels: 0,
                 sessions: BTreeMap::new(),
@@ -86,6 +89,14 @@ impl Session {
 impl BlockDevice for Session {
     fn geometry(&self) -> Geometry {
         self.0.state().geometry
+    }
+
+    fn is_rate_limited(&self) -> bool {
+        self.0.state().throttled
+    }
+
+    fn is_throttled(&self) -> bool {
+        self.0.state().throttled
     }
 
     fn read(&self, first_byte: u64, length_bytes: u32) -> Call<Bytes> {

@@ -242,3 +242,30 @@ fn a_client_is_named_by_its_ip_address() {
     assert_eq!(host_of("[::ffff:10.0.0.1]:5000"), "10.0.0.1");
     assert_eq!(host_of("[fd00::1]:5000"), "fd00::1");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_throttled_connection_is_not_closed_as_stalled() {
+    let stage = Stage::new(512, 1024).await;
+    stage.disk.state().write_time = Duration::from_secs(40);
+    stage.disk.state().throttled = true;
+    let mut old = stage.client().await;
+    for block in 0..=REQUESTS_MAX {
+        old.send(write(block, 1)).await.unwrap();
+    }
+    stage.sleep_ms(500).await;
+    let mut new = stage.client().await;
+    assert_eq!(new.perform(write(1000, 2)).await, Ok(Answer::Done));
+    for _ in 0..=REQUESTS_MAX {
+        assert_eq!(old.receive().await.unwrap().1, Answer::Done);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_was_throttled_for_long_is_still_retried() {
+    let stage = Stage::new(512, 8).await;
+    stage.disk.state().write_time = Duration::from_secs(70);
+    stage.disk.state().throttled = true;
+    stage.disk.state().errors.push_back(BlockError::Unavailable);
+    let mut client = stage.client().await;
+    assert_eq!(client.perform(write(0, 1)).await, Ok(Answer::Done));
+}

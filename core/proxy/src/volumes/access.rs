@@ -1,0 +1,44 @@
+//! Decides from a disk list whether this node serves a disk, and to whom.
+//!
+//! Invariant: it fails closed. Rules that cannot be read in full leave the disk unserved.
+
+use std::net::Ipv4Addr;
+
+use hedgerow_env::NodeId;
+use hedgerow_ports::Peer;
+use hedgerow_protocol::{AccessRules, DedicatedProxies, DiskEntry, Extensions};
+use thiserror::Error;
+
+/// Why this node exports a disk to nobody.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub(super) enum Unserved {
+    #[error("its tenant or this node has dedicated proxies")]
+    Dedicated,
+    #[error("this release cannot read its access rules")]
+    Unreadable,
+}
+
+/// The rules under which this node serves a disk.
+pub(super) type Access = Result<AccessRules, Unserved>;
+
+/// `proxies` is `None` if that part of the list could not be read.
+pub(super) fn of(entry: &DiskEntry, proxies: Option<&DedicatedProxies>, node: NodeId) -> Access {
+    if !proxies
+        .ok_or(Unserved::Unreadable)?
+        .serves(node, entry.record.tenant)
+    {
+        return Err(Unserved::Dedicated);
+    }
+    let rules = entry.access_rules().ok();
+    let known = rules.filter(|rules| rules.extensions == Extensions::default());
+    known.ok_or(Unserved::Unreadable)
+}
+
+/// Whether `peer` may see and open the disk; an iSCSI initiator still has to pass CHAP.
+pub(super) fn allows(access: &Access, peer: &Peer) -> bool {
+    access.as_ref().is_ok_and(|rules| {
+        let is_decidable = peer.address.is_some() || rules.ip_ranges.is_empty();
+        let address = peer.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        is_decidable && rules.allows(peer.initiator.as_deref(), address)
+    })
+}
