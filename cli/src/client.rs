@@ -6,7 +6,7 @@ use clap::Args;
 use hedgerow_admin::AdminClient;
 use hedgerow_env::Env;
 
-use crate::{dev, progress};
+use crate::{dev, progress, tls};
 
 /// Where to connect, and the output format.
 #[derive(Args, Debug, Clone)]
@@ -23,6 +23,10 @@ pub(crate) struct ClientOptions {
     /// Connect to the `hedgerow dev` cluster in this directory
     #[arg(long, global = true, value_name = "DIR", conflicts_with = "connect")]
     pub(crate) dir: Option<PathBuf>,
+    /// Authenticate with this credential, over TLS [default: ~/.config/hedgerow/credential.pem or
+    /// /etc/hedgerow/credential.pem, if there is one]
+    #[arg(long, global = true, value_name = "FILE", env = "HEDGEROW_CREDENTIAL")]
+    pub(crate) credential: Option<PathBuf>,
     /// Print results and errors as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
@@ -46,6 +50,7 @@ impl Session {
             Some(address) => vec![address.clone()],
             None => dev::addresses(options.dir.as_deref())?,
         };
+        let env = tls::session_env(env, &options)?;
         Ok(Self {
             client: AdminClient::new(env.clone(), addresses)?,
             env,
@@ -77,7 +82,14 @@ impl ClientOptions {
             (None, Some(directory)) => ("--dir", directory.display().to_string()),
             (None, None) => return format!("hedgerow {arguments}"),
         };
-        format!("hedgerow {arguments} {flag} {}", shell_word(&value))
+        let line = format!("hedgerow {arguments} {flag} {}", shell_word(&value));
+        match &self.credential {
+            Some(path) => format!(
+                "{line} --credential {}",
+                shell_word(&path.to_string_lossy())
+            ),
+            None => line,
+        }
     }
 }
 
@@ -100,6 +112,7 @@ mod tests {
             let options = ClientOptions {
                 connect: connect.map(Into::into),
                 dir: dir.map(Into::into),
+                credential: None,
                 json: false,
             };
             options.command_line("status")

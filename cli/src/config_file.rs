@@ -4,6 +4,7 @@
 //! anything is created. Does not: decide what is allowed beyond the syntax (`NodeConfig::check`).
 
 mod location;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,15 +23,18 @@ use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
 use self::location::LocationTable;
+use self::tls::TlsTable;
 use crate::snitch::Subject;
 #[cfg(feature = "testing")]
 use crate::testing::TestSection;
+use crate::tls::TlsConfig;
 
 /// A node's file, read and checked.
 #[derive(Debug)]
 pub(crate) struct NodeFile {
     pub(crate) data_directory: PathBuf,
     pub(crate) node: NodeConfig,
+    pub(crate) tls: Option<TlsConfig>,
     #[cfg(feature = "testing")]
     pub(crate) test: Option<TestSection>,
 }
@@ -52,6 +56,7 @@ struct File {
     nbd: Option<Nbd>,
     shards: Option<Spanned<u32>>,
     timing: Option<Timing>,
+    tls: Option<TlsTable>,
     #[cfg(feature = "testing")]
     test: Option<TestSection>,
 }
@@ -237,6 +242,7 @@ fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile> {
     node.check()
         .map_err(|error| places.wrong(error.key, error.entry, &error.problem))?;
     Ok(NodeFile {
+        tls: tls::resolve(&mut places, file.tls, &data_directory, directory)?,
         data_directory: data_directory.into(),
         node,
         #[cfg(feature = "testing")]

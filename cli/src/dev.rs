@@ -193,7 +193,9 @@ async fn start_nodes(
         };
         let total_bytes = env.disk().total_bytes(&config.pools[0].directory).await;
         let config = fitted(config, total_bytes.ok().flatten());
-        nodes.push(Node::start(env, config).await?);
+        let node = Node::start(env, config).await?;
+        crate::tls::report(&node, None);
+        nodes.push(node);
     }
     Ok(nodes)
 }

@@ -28,6 +28,10 @@ fn remedy(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::Unreachable => {
             Some("is the cluster running? Name one of its nodes with --connect HOST:PORT")
         }
+        ErrorCode::Unauthenticated => Some(
+            "a cluster with TLS needs a valid credential of its own authority, in --credential \
+             FILE or HEDGEROW_CREDENTIAL; one without TLS needs neither to be set",
+        ),
         ErrorCode::Unavailable => Some("repeat the command in a while"),
         ErrorCode::UnknownOutcome => Some(
             "look with `hedgerow disk list` before you repeat it: it may have taken effect, or \

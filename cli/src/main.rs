@@ -25,12 +25,14 @@ mod progress;
 mod reference;
 mod render;
 mod scrub;
+mod secret_file;
 mod settings;
 mod shard;
 mod snitch;
 mod status;
 #[cfg(feature = "testing")]
 mod testing;
+mod tls;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

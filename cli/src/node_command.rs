@@ -8,7 +8,8 @@ use hedgerow_node::Node;
 
 pub(crate) use crate::process::stop_signal;
 use crate::production::{Logging, production_env};
-use crate::{config_file, out, progress};
+use crate::tls::{self, NodeTls};
+use crate::{config_file, out, progress, secret_file};
 
 /// Pause between two checks of whether the node serves yet.
 const SERVING_LOOK_PAUSE: Duration = Duration::from_millis(50);
@@ -36,15 +37,21 @@ pub(crate) async fn run(
     let file = config_file::read(path)?;
     let name = file.node.name.clone();
     let env = node_env(&file, logging)?;
+    if (file.node.iscsi.as_ref()).is_some_and(|iscsi| iscsi.chap.is_some()) {
+        secret_file::warn_if_readable(&env, path);
+    }
+    let tls = (file.tls.map(|config| NodeTls::load(&env, config))).transpose()?;
+    let env = tls.as_ref().map_or(env, NodeTls::env);
     let node = tokio::select! {
         biased;
         // Opening a large pool takes minutes. It can be abandoned at any point, as by a crash.
         () = stop_signal() => return Ok(()),
-        started = Node::start(env.clone(), file.node) => {
+        started = Node::start_as(env.clone(), file.node, tls.as_ref().map(NodeTls::node)) => {
             // An error's text holds its causes already; printed as a chain it would say them twice.
             started.map_err(|error| anyhow::Error::msg(error.to_string()))?
         }
     };
+    tls::report(&node, tls.as_ref());
     let portal = node.portal_address();
     out::offer(&ready(
         &name,

@@ -29,6 +29,9 @@ const DISK_ROWS_MAX: usize = 20;
 fn text(status: &ClusterStatus) -> String {
     let (nodes, pools) = (nodes(&status.nodes), pools(&status.pools));
     let mut text = format!("{}\n\n{nodes}\n\n{pools}", totals(status));
+    if let Some(certificates) = certificates(&status.nodes) {
+        text.push_str(&format!("\n\n{certificates}"));
+    }
     if let Some(disks) = status.disk_health.as_deref().and_then(disks) {
         text.push_str(&format!("\n\n{disks}"));
     }
@@ -121,6 +124,28 @@ fn notes(node: &Node, all: &[Node]) -> Vec<String> {
     ];
     let set = flags.into_iter().filter(|(is_set, _)| *is_set);
     set.map(|(_, note)| note).collect()
+}
+
+/// Each node's TLS; `None` if no node has any. A row starts with the mode, so that a script which
+/// looks for a node's row finds only one.
+fn certificates(nodes: &[Node]) -> Option<String> {
+    let columns = [
+        Left("TLS", 10),
+        Left("NODE", 16),
+        Left("CERTIFICATE EXPIRES", 0),
+    ];
+    let row = |node: &Node| {
+        [
+            node.tls.unwrap_or("-").to_owned(),
+            node.name.clone(),
+            node.certificate_expires
+                .as_deref()
+                .unwrap_or("-")
+                .to_owned(),
+        ]
+    };
+    let has_tls = nodes.iter().any(|node| node.certificate_expires.is_some());
+    has_tls.then(|| render::table(columns, nodes.iter().map(row)))
 }
 
 /// The disks that lack or move copies, worst first; `None` if there are none.

@@ -1,15 +1,15 @@
 //! The drivers of a handshake: the caller's and the called side's.
 //!
 //! Invariants: no request moves before both sides agreed; what each side learned of stores reaches
-//! the observer even when the connection is refused; a lost or doubled message of the handshake
-//! costs a new connection at most.
-//! Does not: decide; `handshake.rs` does.
+//! the observer even when the connection is refused, but only from a peer that is trusted as a node;
+//! a lost or doubled message of the handshake costs a new connection at most.
+//! Does not: decide; `trust.rs` and `handshake.rs` do.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{NetworkError, NodeId, Stream, StreamKind, event};
+use hedgerow_env::{Authentication, NetworkError, NodeId, Stream, StreamKind, event};
 
 use crate::frame::{self, Decoded, Decoder, FrameError, Header, Kind, RequestId, body_checksum};
 use crate::handshake::{self, Agreement};
@@ -18,8 +18,9 @@ use crate::link::Link;
 use crate::node::Inner;
 use crate::outbound::Outbound;
 use crate::pool::Entry;
+use crate::trust::{self, Trust};
 use crate::wire::WireError;
-use crate::{CallError, Message, Peer};
+use crate::{CallError, Identity, Message, Peer, Refusal, RefusalCode, RoleSet};
 
 /// Attempts when a message of the handshake was lost or damaged, before the peer is left alone.
 const ATTEMPTS: usize = 3;
@@ -28,6 +29,8 @@ const ATTEMPTS: usize = 3;
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(12);
 /// A hello with the most stores and the longest address fits well.
 const HELLO_BYTES_MAX: u64 = 8 << 10;
+/// The largest request of a peer without a certificate; one to join takes a few KiB.
+const ANONYMOUS_MESSAGE_BYTES_MAX: u64 = 64 << 10;
 
 /// Why a handshake failed.
 enum Failure {
@@ -35,11 +38,16 @@ enum Failure {
     Lost(String),
     /// The answer will not change by itself.
     Refused(CallError),
+    /// One side does not accept the other's certificate, or its lack of one.
+    Untrusted(String),
 }
 
 impl From<NetworkError> for Failure {
     fn from(error: NetworkError) -> Self {
-        Self::Lost(error.to_string())
+        match error {
+            NetworkError::Untrusted { reason } => Self::Untrusted(reason),
+            error => Self::Lost(error.to_string()),
+        }
     }
 }
 
@@ -82,6 +90,9 @@ pub(crate) async fn open(
             .await
         {
             Ok(Ok(stream)) => stream,
+            Ok(Err(NetworkError::Untrusted { reason })) => {
+                return Err(untrusted(inner, address, reason));
+            }
             Ok(Err(error)) => return Err(unreachable(error.to_string())),
             Err(_) => {
                 return Err(unreachable(
@@ -102,11 +113,23 @@ pub(crate) async fn open(
                 event!(inner.env, Warn, "net", "handshake refused: {error}");
                 return Err(error);
             }
+            Ok(Err(Failure::Untrusted(reason))) => return Err(untrusted(inner, address, reason)),
             Ok(Err(Failure::Lost(reason))) => lost = reason,
             Err(_) => "no answer to the hello".clone_into(&mut lost),
         }
     }
     Err(unreachable(format!("handshake failed: {lost}")))
+}
+
+/// A client is told that its credential is the problem. To a node the peer is unreachable.
+fn untrusted(inner: &Inner, address: &str, reason: String) -> CallError {
+    if trust::is_client(&inner.identity()) {
+        let text = format!("{address}: {reason}");
+        return Refusal::new(RefusalCode::Unauthenticated, text).into();
+    }
+    event!(inner.env, Warn, "net", "cannot call {address}: {reason}");
+    let address = address.to_owned();
+    CallError::Unreachable { address, reason }
 }
 
 fn start(
@@ -139,6 +162,11 @@ async fn greet(
     peer: &Peer,
     mut stream: Stream,
 ) -> Result<(Agreement, Stream, Decoder), Failure> {
+    let authentication = stream.reader.authentication();
+    if let Some(denial) = trust::denial(&inner.env, &authentication) {
+        let reason = format!("refusing the peer: {}", trust::reason(denial));
+        return Err(Failure::Untrusted(reason));
+    }
     let hello = Hello {
         from: introduction(inner),
         expected: peer.node,
@@ -163,6 +191,7 @@ async fn greet(
             break reply;
         }
     };
+    check_trust(inner, &authentication, &reply)?;
     let (confirm, agreement) = handshake::conclude(&hello, &reply, &|store| inner.knowledge(store));
     let identity = &reply.from.identity;
     inner.tell_met(identity, confirm.judgement.verdict);
@@ -176,6 +205,24 @@ async fn greet(
     inner.note_latency(identity, inner.env.now().since(began));
     decoder.set_limit(inner.config.maximum_message_bytes);
     Ok((agreement, stream, decoder))
+}
+
+/// Fails unless the peer is who its `reply` says, and has accepted this side's certificate.
+fn check_trust(
+    inner: &Inner,
+    authentication: &Authentication,
+    reply: &HelloReply,
+) -> Result<(), Failure> {
+    let identity = &reply.from.identity;
+    trust::check_server(authentication, identity).map_err(Failure::Untrusted)?;
+    let verdict = reply.judgement.verdict;
+    if verdict == Verdict::Removed && matches!(authentication, Authentication::Certificate(_)) {
+        inner.tell_removed(identity.node);
+    }
+    if matches!(verdict, Verdict::Unauthenticated | Verdict::Removed) {
+        return Err(Failure::Untrusted(reply.judgement.text.clone()));
+    }
+    Ok(())
 }
 
 /// What a refused handshake means for the calls that wait for it.
@@ -205,7 +252,7 @@ pub(crate) async fn welcome(
     inner: &Arc<Inner>,
     mut stream: Stream,
     room: bool,
-) -> Option<(Agreement, Stream, Decoder)> {
+) -> Option<(Agreement, Trust, Stream, Decoder)> {
     let env = &inner.env;
     let from = stream.peer_address.clone();
     let result = env
@@ -215,14 +262,22 @@ pub(crate) async fn welcome(
         )
         .await;
     match result {
-        Ok(Ok((_, Some(agreement), decoder))) => return Some((agreement, stream, decoder)),
-        Ok(Ok((caller, None, decoder))) => {
+        Ok(Ok((_, trust, Some(agreement), decoder))) => {
+            return Some((agreement, trust, stream, decoder));
+        }
+        Ok(Ok((caller, trust, None, decoder))) => {
             let confirm = last_word(&mut stream, decoder);
             let confirm = env.timeout(inner.config.handshake_timeout, confirm).await;
             // The caller's knowledge of our stores still counts.
-            if let Ok(Some(confirm)) = confirm {
+            if let (Trust::Node, Ok(Some(confirm))) = (trust, confirm) {
                 inner.tell_judged(caller, &confirm.judgement.known);
             }
+        }
+        Ok(Err(Failure::Untrusted(reason))) => {
+            event!(env, Warn, "net", "refused {from}: {reason}");
+            // An older caller reports the reason only once it has sent its confirmation.
+            let confirm = last_word(&mut stream, Decoder::new(HELLO_BYTES_MAX));
+            drop(env.timeout(inner.config.handshake_timeout, confirm).await);
         }
         Ok(Err(Failure::Lost(reason))) => {
             event!(env, Warn, "net", "handshake with {from} failed: {reason}");
@@ -249,9 +304,56 @@ async fn answer(
     inner: &Arc<Inner>,
     stream: &mut Stream,
     room: bool,
-) -> Result<(NodeId, Option<Agreement>, Decoder), Failure> {
+) -> Result<(NodeId, Trust, Option<Agreement>, Decoder), Failure> {
     let mut decoder = Decoder::new(HELLO_BYTES_MAX);
-    let (header, message) = match receive(stream, &mut decoder).await {
+    let hello = receive_hello(inner, stream, &mut decoder).await?;
+    let authentication = stream.reader.authentication();
+    let denial = trust::denial(&inner.env, &authentication);
+    let trust = match trust::of_caller(&authentication, denial, &hello.from) {
+        Ok(trust) => trust,
+        Err(Judgement { verdict, text, .. }) => {
+            reject(inner, stream, verdict, &text).await;
+            return Err(Failure::Untrusted(text));
+        }
+    };
+    let own = introduction_to(inner, trust);
+    let (reply, agreement) = handshake::answer(own, &hello, &|store| inner.knowledge(store));
+    let (reply, agreement) = if room {
+        (reply, agreement)
+    } else {
+        (busy(reply), None)
+    };
+    let session = handshake::session(hello.from.nonce, reply.from.nonce);
+    send(stream, Kind::HelloReply, session, reply.encode()).await?;
+    if trust == Trust::Node {
+        inner.tell_met(&hello.from.identity, reply.judgement.verdict);
+        if agreement.is_some() {
+            inner.tell_learned(&hello.from.identity);
+        }
+    }
+    if agreement.is_some() {
+        decoder.set_limit(reply.from.maximum_message_bytes);
+    } else {
+        event!(
+            inner.env,
+            Warn,
+            "net",
+            "refused {} at {}: {}",
+            hello.from.identity.node,
+            stream.peer_address,
+            reply.judgement.text
+        );
+    }
+    Ok((hello.from.identity.node, trust, agreement, decoder))
+}
+
+/// The caller's hello. Anything else is rejected.
+async fn receive_hello(
+    inner: &Inner,
+    stream: &mut Stream,
+    decoder: &mut Decoder,
+) -> Result<Hello, Failure> {
+    let (header, message) = match receive(stream, decoder).await {
         Ok(received) => received,
         Err(Failure::Lost(reason)) => {
             reject(inner, stream, Verdict::Malformed, &reason).await;
@@ -264,38 +366,13 @@ async fn answer(
         reject(inner, stream, Verdict::Malformed, &reason).await;
         return Err(Failure::Lost(reason));
     }
-    let hello = match Hello::decode(&message.head) {
-        Ok(hello) => hello,
+    match Hello::decode(&message.head) {
+        Ok(hello) => Ok(hello),
         Err(error) => {
             reject(inner, stream, Verdict::Malformed, &error.to_string()).await;
-            return Err(error.into());
+            Err(error.into())
         }
-    };
-    let (reply, agreement) =
-        handshake::answer(introduction(inner), &hello, &|store| inner.knowledge(store));
-    let (reply, agreement) = if room {
-        (reply, agreement)
-    } else {
-        (busy(reply), None)
-    };
-    let session = handshake::session(hello.from.nonce, reply.from.nonce);
-    send(stream, Kind::HelloReply, session, reply.encode()).await?;
-    inner.tell_met(&hello.from.identity, reply.judgement.verdict);
-    if agreement.is_some() {
-        inner.tell_learned(&hello.from.identity);
-        decoder.set_limit(inner.config.maximum_message_bytes);
-    } else {
-        event!(
-            inner.env,
-            Warn,
-            "net",
-            "refused {} at {}: {}",
-            hello.from.identity.node,
-            stream.peer_address,
-            reply.judgement.text
-        );
     }
-    Ok((hello.from.identity.node, agreement, decoder))
 }
 
 /// The reply for want of room; a graver reason and what is known of stores stay.
@@ -315,14 +392,34 @@ async fn reject(inner: &Inner, stream: &mut Stream, verdict: Verdict, text: &str
         text: text.to_owned(),
         known: Vec::new(),
     };
+    let trust = match stream.reader.authentication() {
+        Authentication::Plaintext => Trust::Node,
+        _ => Trust::Anonymous,
+    };
     let reply = HelloReply {
         answers: 0,
         version: 0,
         judgement,
-        from: introduction(inner),
+        from: introduction_to(inner, trust),
     };
     // The connection ends in any case.
     drop(send(stream, Kind::HelloReply, 0, reply.encode()).await);
+}
+
+/// An anonymous caller learns only the node's id, which its certificate shows anyway.
+fn introduction_to(inner: &Inner, trust: Trust) -> Introduction {
+    let mut own = introduction(inner);
+    if trust == Trust::Anonymous {
+        own.maximum_message_bytes = own.maximum_message_bytes.min(ANONYMOUS_MESSAGE_BYTES_MAX);
+        own.identity = Identity {
+            cluster: None,
+            node: own.identity.node,
+            stores: Vec::new(),
+            roles: RoleSet::NONE,
+            address: String::new(),
+        };
+    }
+    own
 }
 
 fn introduction(inner: &Inner) -> Introduction {

@@ -78,6 +78,10 @@ pub enum Verdict {
     Busy = 5,
     /// The other's message does not decode.
     Malformed = 6,
+    /// The other lacks TLS, or a certificate for what it claims. Since protocol version 6.
+    Unauthenticated = 7,
+    /// The other's certificate is that of a removed node. Since protocol version 6.
+    Removed = 8,
 }
 
 impl Verdict {
@@ -90,6 +94,8 @@ impl Verdict {
             4 => Self::StoreBehind,
             5 => Self::Busy,
             6 => Self::Malformed,
+            7 => Self::Unauthenticated,
+            8 => Self::Removed,
             _ => return Err(WireError::Wrong { field: "verdict" }),
         })
     }

@@ -171,4 +171,6 @@ pub trait PeerObserver: Send + Sync {
     /// A peer told what it knows of *our* stores; each store judges itself by it. Stores that the
     /// peer never met are left out.
     fn judged(&self, by: NodeId, known: &[StoreStamp]);
+    /// The authenticated node `by` refused this one as removed from the cluster.
+    fn removed(&self, _by: NodeId) {}
 }

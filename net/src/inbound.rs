@@ -17,12 +17,18 @@ use crate::link::{Handler, Link, Outgoing};
 use crate::multiplexer::ServeTable;
 use crate::node::{Inner, Serving, TIMEOUT_MAX};
 use crate::signal::CloseReason;
+use crate::trust::{self, Trust};
 use crate::{Caller, Message, Refusal, RefusalCode, refusal};
 
 /// The side that was called pings once after so many intervals, to know how far away a peer is that it does
 /// not call itself, and then only after as many without a word (or half of the other side's time-out, if that
 /// is less). The caller's pings show that the caller lives, and a node has many connections that are idle.
 const PING_INTERVALS: u32 = 4;
+
+/// A connection without a certificate ends after this time: enough to ask to join, with retries.
+const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
+/// Requests of such a connection that are served at once.
+const ANONYMOUS_REQUESTS: u32 = 1;
 
 /// What a request holds while it is served, until its answer is written.
 struct Permits {
@@ -37,12 +43,14 @@ pub(crate) struct Inbound {
     running: Arc<Mutex<ServeTable<TaskHandle>>>,
     slots: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
+    trust: Trust,
+    began: Instant,
     /// One of the accepted connections.
     _connection: OwnedSemaphorePermit,
 }
 
 impl Inbound {
-    pub(crate) fn new(inner: &Arc<Inner>, connection: OwnedSemaphorePermit) -> Self {
+    pub(crate) fn new(inner: &Arc<Inner>, connection: OwnedSemaphorePermit, trust: Trust) -> Self {
         let permits = |count: u32| {
             Arc::new(Semaphore::new(
                 usize::try_from(count).expect("32 bits fit a usize"),
@@ -51,8 +59,13 @@ impl Inbound {
         Self {
             inner: Arc::clone(inner),
             running: Arc::default(),
-            slots: permits(inner.config.served_requests),
+            slots: permits(match trust {
+                Trust::Node | Trust::Client => inner.config.served_requests,
+                Trust::Anonymous => ANONYMOUS_REQUESTS,
+            }),
             bytes: permits(inner.config.served_bytes),
+            trust,
+            began: inner.env.now(),
             _connection: connection,
         }
     }
@@ -69,6 +82,7 @@ impl Inbound {
             inner: Arc::clone(&self.inner),
             link: Arc::clone(link),
             running: Arc::clone(&self.running),
+            trust: self.trust,
             header,
             deadline,
         };
@@ -141,11 +155,15 @@ impl Handler for Inbound {
                         stop.abort();
                     }
                 }
-                Kind::HelloConfirm => self.confirmed(link, &message),
+                Kind::HelloConfirm if self.trust == Trust::Node => self.confirmed(link, &message),
+                Kind::HelloConfirm => {}
                 _ => link.close(CloseReason::Protocol(
                     "the caller sent a called side's frame",
                 )),
             },
+            Decoded::Damaged(_) | Decoded::Oversized(_) if self.trust == Trust::Anonymous => {
+                link.close(CloseReason::Denied("a bad frame without a certificate"));
+            }
             Decoded::Damaged(header) => {
                 event!(link.env, Warn, "net", "damaged {:?} dropped", header.kind);
                 if header.kind == Kind::Request {
@@ -180,12 +198,15 @@ impl Handler for Inbound {
     }
 
     fn round_trip(&self, link: &Link, sample: Duration) {
-        self.inner
-            .note_latency(&link.agreement.peer.identity, sample);
+        if self.trust == Trust::Node {
+            self.inner
+                .note_latency(&link.agreement.peer.identity, sample);
+        }
     }
 
-    fn unneeded(&self, _: Instant) -> Option<CloseReason> {
-        None
+    fn unneeded(&self, now: Instant) -> Option<CloseReason> {
+        let is_over = self.trust == Trust::Anonymous && now.since(self.began) >= ANONYMOUS_LIFETIME;
+        is_over.then_some(CloseReason::Denied("open too long without a certificate"))
     }
 
     fn closed(&self, _: &Link, _: &CloseReason) {
@@ -201,6 +222,7 @@ struct Job {
     inner: Arc<Inner>,
     link: Arc<Link>,
     running: Arc<Mutex<ServeTable<TaskHandle>>>,
+    trust: Trust,
     header: Header,
     deadline: Instant,
 }
@@ -230,7 +252,7 @@ impl Job {
         let env = &self.link.env;
         let result = match self.service() {
             Ok((service, caller)) => {
-                let call = service.call(caller, message, self.deadline);
+                let call = service.call_from(&self.link.origin, caller, message, self.deadline);
                 match env.deadline(self.deadline, call).await {
                     Ok(result) => result,
                     // The caller has stopped waiting by its own clock, or soon will.
@@ -258,7 +280,17 @@ impl Job {
         let mut caller = Caller::of(&agreement.peer.identity, agreement.version);
         caller.tenant = self.header.tenant;
         caller.class = self.header.class;
+        if let Some(denial) = trust::denial(&self.link.env, &self.link.origin.authentication) {
+            return Err(Refusal::new(
+                RefusalCode::Unauthenticated,
+                trust::reason(denial),
+            ));
+        }
         let service = self.inner.service(self.header.service)?;
+        if self.trust != Trust::Node && !service.open_to_clients() {
+            let text = format!("{} is for nodes only", self.header.service);
+            return Err(Refusal::new(RefusalCode::Unauthenticated, text));
+        }
         if caller.cluster.is_none() && !service.open_to_blank() {
             return Err(Refusal::new(
                 RefusalCode::NotMember,

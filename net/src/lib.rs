@@ -9,8 +9,8 @@
 //! corrupt frames: a request may then run twice (its names make that harmless), a response is
 //! delivered at most once.
 //!
-//! Does not: encode messages (that is `core/protocol`'s), retry calls, or encrypt. Only `tcp`
-//! touches the operating system.
+//! Does not: encode messages (that is `core/protocol`'s), or retry calls. Only `tcp` touches the
+//! operating system; `tls` wraps it in production.
 
 pub mod admin;
 mod backoff;
@@ -38,6 +38,8 @@ pub mod tcp;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+pub mod tls;
+mod trust;
 mod wire;
 
 pub use config::RpcConfig;
@@ -47,7 +49,7 @@ pub use hello::VersionRange;
 pub use identity::{Identity, Peer, PeerObserver, RoleSet, StoreStamp};
 pub use rpc::Rpc;
 pub use service::{
-    CallError, CallOptions, Caller, Lane, Message, NetError, Refusal, RefusalCode, Service,
+    CallError, CallOptions, Caller, Lane, Message, NetError, Origin, Refusal, RefusalCode, Service,
     ServiceId,
 };
 pub use wire::WireError;

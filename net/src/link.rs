@@ -19,7 +19,7 @@ use crate::frame::{self, Decoded, Decoder, Header, Kind, RequestId};
 use crate::handshake::Agreement;
 use crate::keep_alive::{KeepAlive, Step};
 use crate::signal::{CloseReason, Signal};
-use crate::{Message, RpcConfig};
+use crate::{Message, Origin, RpcConfig, trust};
 
 /// Room in the queue for pings, pongs and cancels, beyond that for requests or responses. When it
 /// is full they are dropped: each is a hint.
@@ -81,8 +81,7 @@ pub(crate) struct Link {
     pub(crate) agreement: Agreement,
     pub(crate) began: Instant,
     pub(crate) closed: Signal,
-    /// The peer's address of the stream, for logs.
-    peer_address: String,
+    pub(crate) origin: Origin,
     /// In boxes: the channel takes its places in turn, so that no cache still holds the next one.
     outgoing: mpsc::Sender<Box<Outgoing>>,
     keep_alive: Mutex<KeepAlive>,
@@ -110,7 +109,10 @@ impl Link {
             agreement,
             began: now,
             closed: Signal::default(),
-            peer_address: stream.peer_address,
+            origin: Origin {
+                authentication: stream.reader.authentication(),
+                address: stream.peer_address,
+            },
             outgoing: sender,
             keep_alive: Mutex::new(keep_alive),
             handler,
@@ -157,7 +159,7 @@ impl Link {
                     "net",
                     "connection with {} ({}) closed: {reason}",
                     peer.node,
-                    self.peer_address
+                    self.origin.address
                 );
             }
             _ => event!(
@@ -166,7 +168,7 @@ impl Link {
                 "net",
                 "connection with {} ({}) closed: {reason}",
                 peer.node,
-                self.peer_address
+                self.origin.address
             ),
         }
         self.handler.closed(self, &reason);
@@ -296,6 +298,9 @@ impl Link {
                 Step::Ping(id) => self.hint(Kind::Ping, id),
                 Step::Dead => return self.close(CloseReason::Silent),
                 Step::Wait(until) => {
+                    if let Some(denial) = trust::denial(&self.env, &self.origin.authentication) {
+                        return self.close(CloseReason::Denied(trust::reason(denial)));
+                    }
                     if let Some(reason) = self.handler.unneeded(now) {
                         return self.close(reason);
                     }

@@ -11,7 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use hedgerow_env::{Env, Instant, Listener, NodeId, Random, StoreId, Stream, event};
+use hedgerow_env::{
+    Authentication, Env, Instant, Listener, NodeId, Random, StoreId, Stream, event,
+};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::hello::Verdict;
@@ -33,6 +35,8 @@ const LATENCIES_MAX: usize = 8192;
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 /// Connections beyond the limit that are told so at the same time; others are just dropped.
 const REFUSED_AT_ONCE: usize = 64;
+/// Connections without a certificate. They have a limit of their own, so they cannot crowd out nodes.
+const ANONYMOUS_AT_ONCE: usize = 32;
 /// After an error of the listener (out of file descriptors, mostly).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -65,6 +69,7 @@ struct Links {
 /// The accepted connections: those that are served, and those that are told why they are not.
 struct Accepted {
     served: Arc<Semaphore>,
+    anonymous: Arc<Semaphore>,
     refused: Semaphore,
 }
 
@@ -268,6 +273,12 @@ impl Inner {
         }
     }
 
+    pub(crate) fn tell_removed(&self, by: NodeId) {
+        if let Some(observer) = self.observer() {
+            observer.removed(by);
+        }
+    }
+
     pub(crate) fn note_latency(&self, peer: &Identity, sample: Duration) {
         let mut latencies = locked(&self.latencies);
         if latencies.len() >= LATENCIES_MAX && !latencies.contains_key(&peer.node) {
@@ -322,6 +333,7 @@ impl Inner {
         let limit = usize::try_from(self.config.accepted_connections).unwrap_or(usize::MAX);
         let connections = Arc::new(Accepted {
             served: Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS))),
+            anonymous: Arc::new(Semaphore::new(ANONYMOUS_AT_ONCE)),
             refused: Semaphore::new(REFUSED_AT_ONCE),
         });
         let mut accepting = Accepting {
@@ -353,7 +365,11 @@ impl Inner {
     }
 
     async fn admit(self: Arc<Self>, stream: Stream, connections: Arc<Accepted>) {
-        let room = Arc::clone(&connections.served).try_acquire_owned().ok();
+        let limit = match stream.reader.authentication() {
+            Authentication::Plaintext | Authentication::Certificate(_) => &connections.served,
+            Authentication::TlsRequired | Authentication::Anonymous => &connections.anonymous,
+        };
+        let room = Arc::clone(limit).try_acquire_owned().ok();
         let _refused = if room.is_none() {
             let Ok(refused) = connections.refused.try_acquire() else {
                 event!(self.env, Warn, "net", "no time for {}", stream.peer_address);
@@ -364,10 +380,10 @@ impl Inner {
             None
         };
         let welcome = connect::welcome(&self, stream, room.is_some()).await;
-        let (Some((agreement, stream, decoder)), Some(connection)) = (welcome, room) else {
+        let (Some((agreement, trust, stream, decoder)), Some(connection)) = (welcome, room) else {
             return;
         };
-        let handler = Arc::new(Inbound::new(&self, connection));
+        let handler = Arc::new(Inbound::new(&self, connection, trust));
         let queue = self.config.served_requests;
         let stream = (stream, decoder);
         let link = Link::start(&self.env, &self.config, agreement, stream, queue, handler);

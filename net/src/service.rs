@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, ClusterId, Instant, NetworkError, NodeId, TenantId};
+use hedgerow_env::{Authentication, BoxFuture, ClusterId, Instant, NetworkError, NodeId, TenantId};
 
 use crate::{Identity, RoleSet};
 
@@ -86,6 +86,15 @@ impl Caller {
     }
 }
 
+/// The connection that a request came over.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Origin {
+    /// How the peer was authenticated.
+    pub authentication: Authentication,
+    /// The peer's address of the connection.
+    pub address: String,
+}
+
 /// One service of a node.
 pub trait Service: Send + Sync {
     /// Answers one request. The future is *dropped* at any suspension when `deadline` passes, the
@@ -97,6 +106,23 @@ pub trait Service: Send + Sync {
         request: Message,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>>;
+
+    /// As [`Service::call`], for a request that came over the network.
+    fn call_from(
+        &self,
+        _origin: &Origin,
+        caller: Caller,
+        request: Message,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        self.call(caller, request, deadline)
+    }
+
+    /// Whether TLS peers that are not nodes may use it, with a client's certificate or with none.
+    /// Such a service decides in [`Service::call_from`] what each may do.
+    fn open_to_clients(&self) -> bool {
+        false
+    }
 
     /// Whether callers that belong to no cluster (blank nodes, tools) may use it. Bootstrap
     /// services say yes.
@@ -124,6 +150,8 @@ pub enum RefusalCode {
     Stopping,
     /// The frame arrived damaged.
     Damaged,
+    /// The caller has no valid certificate for this.
+    Unauthenticated,
     /// A code of a newer version.
     Other(u16),
 }
@@ -141,6 +169,7 @@ impl RefusalCode {
             Self::NotMember => 6,
             Self::Stopping => 7,
             Self::Damaged => 8,
+            Self::Unauthenticated => 9,
             Self::Other(number) => number,
         }
     }
@@ -157,6 +186,7 @@ impl RefusalCode {
             6 => Self::NotMember,
             7 => Self::Stopping,
             8 => Self::Damaged,
+            9 => Self::Unauthenticated,
             other => Self::Other(other),
         }
     }

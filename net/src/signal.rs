@@ -26,6 +26,8 @@ pub(crate) enum CloseReason {
     Retired,
     #[error("this node is stopping")]
     Stopped,
+    #[error("{0}")]
+    Denied(&'static str),
 }
 
 /// Fired once; everyone who waits, or comes later, sees it.

@@ -9,6 +9,7 @@ mod limits;
 mod raw;
 mod relay;
 mod tcp;
+mod tls;
 mod versions;
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -6,7 +6,7 @@
 
 use hedgerow_net::admin::AskError;
 use hedgerow_net::{CallError, RefusalCode};
-use hedgerow_protocol::{AdminReply, AdminRequest};
+use hedgerow_protocol::{AdminReply, AdminRequest, RefusalKind};
 
 use crate::{AdminError, ErrorCode};
 
@@ -34,6 +34,14 @@ impl Response {
                 if refusal.code == RefusalCode::Internal =>
             {
                 Self::Unknown(text)
+            }
+            AskError::Call(CallError::Refused(refusal))
+                if refusal.code == RefusalCode::Unauthenticated =>
+            {
+                Self::Answer(AdminReply::RefusedWithCode {
+                    kind: RefusalKind::UNAUTHENTICATED,
+                    message: refusal.text,
+                })
             }
             AskError::Call(CallError::Older { address, .. }) => Self::TooOld(address),
             AskError::Call(
@@ -139,7 +147,6 @@ impl Failover {
 #[cfg(test)]
 mod tests {
     use hedgerow_env::VirtualDiskId;
-    use hedgerow_protocol::RefusalKind;
 
     use super::*;
 

@@ -5,7 +5,7 @@
 use hedgerow_env::{ByteCount, NodeId};
 use hedgerow_protocol::{
     ClusterReport, HealthReport, LEVEL_1_WARNING, LEVEL_DISK_OPTIONS, LEVEL_HEALING, NodeRecord,
-    NodeState, Policy,
+    NodeState, Policy, SecurityReport,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -54,6 +54,7 @@ pub(crate) fn assess(
     findings.extend(unreported(pools));
     findings.extend(suspects(status));
     findings.extend(healing.and_then(unreported_shards));
+    findings.extend(plaintext(&status.nodes));
     findings.extend(level(report.feature_level));
     findings.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
     let health = findings.first().map_or(Health::Ok, |(health, _)| *health);
@@ -196,6 +197,20 @@ fn unreported_shards(report: &HealthReport) -> Option<Finding> {
         false => Health::Ok,
     };
     (!shards.is_empty()).then_some((health, text))
+}
+
+/// Nodes whose RPC other hosts can use without authentication.
+fn plaintext(nodes: &[Node]) -> Option<Finding> {
+    let is_open = |node: &&Node| node.security.as_ref().is_some_and(SecurityReport::is_open);
+    let names: Vec<&str> = (nodes.iter().filter(is_open))
+        .map(|node| node.name.as_str())
+        .collect();
+    let text = format!(
+        "RPC accepts plaintext connections without TLS on {}, so anyone who reaches it can read or \
+         delete every disk: see `hedgerow cluster secure --help`",
+        names.join(", ")
+    );
+    (!names.is_empty()).then_some((Health::Ok, text))
 }
 
 fn level(committed: u16) -> Vec<Finding> {

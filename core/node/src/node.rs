@@ -1,7 +1,7 @@
 //! [`Node`]: one node from its start to its stop.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -13,7 +13,7 @@ use hedgerow_env::{ClusterId, Env, HaltReason, NodeId, Phase, StoreId, VirtualDi
 use hedgerow_hblock::DiskStore;
 use hedgerow_net::{Directory, GroupClient, Identity, RoleSet, Rpc, ServiceId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, NodeRecord, NodeState, SERVICE_ADMIN, SERVICE_NODE,
+    AdminReply, AdminRequest, NodeRecord, NodeState, SERVICE_ADMIN, SERVICE_NODE, SecurityReport,
 };
 use hedgerow_proxy::Proxy;
 use tokio::sync::Notify;
@@ -22,6 +22,7 @@ use crate::admin::endpoint::{AdminEndpoint, AdminState};
 use crate::admin::pools;
 use crate::bootstrap;
 use crate::config::NodeConfig;
+use crate::config::check::ConfigError;
 use crate::error::{self, NodeError, RolesError};
 use crate::gateways;
 use crate::refresh;
@@ -55,6 +56,7 @@ struct Inner {
     claimed: Arc<Notify>,
     /// What it waits for while it gets into a cluster; none once it serves.
     admin_state: Arc<AdminState>,
+    security: Arc<Mutex<Option<SecurityReport>>>,
 }
 
 impl Node {
@@ -63,9 +65,36 @@ impl Node {
     /// # Errors
     /// [`NodeError`].
     pub async fn start(env: Env, config: NodeConfig) -> Result<Self, NodeError> {
+        Self::start_as(env, config, None).await
+    }
+
+    /// The id of the node that `config` describes, which is drawn when its first pool is created.
+    /// Creates or opens the pools, and closes them.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn identify(env: Env, config: &NodeConfig) -> Result<NodeId, NodeError> {
+        config.check()?;
+        let (stores, _) = Stores::open(&env, config).await?;
+        for store in stores.all.iter().rev() {
+            store.close().await;
+        }
+        Ok(stores.node)
+    }
+
+    /// As [`Node::start`], for a process whose certificate names the node `certified`.
+    ///
+    /// # Errors
+    /// [`NodeError`], also if the pools are another node's.
+    pub async fn start_as(
+        env: Env,
+        config: NodeConfig,
+        certified: Option<NodeId>,
+    ) -> Result<Self, NodeError> {
         config.check()?;
         let _phase = env.phase(Phase::Recovery);
         let (stores, recoveries) = Stores::open(&env, &config).await?;
+        check_certified(stores.node, certified)?;
         let stores = Arc::new(stores);
         for store in &stores.all {
             let barred = store.superblock().content().rolled_back;
@@ -83,7 +112,12 @@ impl Node {
         let limits = config.scale.rpc(config.versions);
         let rpc = Rpc::start(env.clone(), identity, limits, &config.listen).await?;
         let directory = Arc::new(Directory::new(config.seeds.clone()));
-        let peers = Peers::start(env.clone(), Arc::clone(&stores), Arc::clone(&directory));
+        let peers = Peers::start(
+            env.clone(),
+            config.name.clone(),
+            Arc::clone(&stores),
+            Arc::clone(&directory),
+        );
         rpc.on_peer(peers);
         if let Some(root) = bootstrap::contacts::known_root(&stores) {
             directory.bootstrap_root(root);
@@ -111,6 +145,7 @@ impl Node {
             own,
             claimed: Arc::default(),
             admin_state,
+            security: Arc::default(),
         }));
         node.serve();
         node.spawn_main(recoveries);
@@ -128,6 +163,7 @@ impl Node {
             groups: inner.groups.clone(),
             running: Arc::clone(&inner.running),
             claimed: Arc::clone(&inner.claimed),
+            security: Arc::clone(&inner.security),
         });
         inner
             .rpc
@@ -456,6 +492,13 @@ impl Node {
         }
     }
 
+    /// Changes what it reports of its TLS and its certificates. Until the first call it reports
+    /// nothing.
+    pub fn update_security(&self, change: impl FnOnce(&mut SecurityReport)) {
+        let mut report = self.0.security.lock().expect("no panic under this lock");
+        change(report.get_or_insert_default());
+    }
+
     /// Its proxy, once it runs.
     #[must_use]
     pub fn proxy(&self) -> Option<Proxy> {
@@ -508,5 +551,19 @@ impl Node {
         for store in self.0.stores.all.iter().rev() {
             store.close().await;
         }
+    }
+}
+
+fn check_certified(node: NodeId, certified: Option<NodeId>) -> Result<(), ConfigError> {
+    match certified {
+        Some(certified) if certified != node => Err(ConfigError {
+            key: "tls.credential",
+            entry: 0,
+            problem: format!(
+                "the certificate is that of {certified}, but the pools are those of {node}. A node \
+                 whose first pool was emptied is a new node: get it a certificate with `hedgerow cluster join`"
+            ),
+        }),
+        _ => Ok(()),
     }
 }

@@ -15,7 +15,8 @@ use crate::stores::Stores;
 /// The directory is refreshed this often.
 const PERIOD: Duration = Duration::from_secs(1);
 
-fn removed(name: &str) -> HaltReason {
+/// Why the node called `name` stops after its removal.
+pub(crate) fn removed(name: &str) -> HaltReason {
     HaltReason::Removed(format!(
         "an operator removed {name:?} with `hedgerow cluster remove`, and its data is no longer \
          used. To add this machine again, empty its pools, keep its {MARKER_FILE}, and start it: \

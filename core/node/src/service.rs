@@ -1,13 +1,13 @@
 //! What a node answers as such: who it is, claims, the table, replicas, heartbeats.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub, ScrubAction, ShardTable, decode,
-    encode,
+    NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub, ScrubAction, SecurityReport,
+    ShardTable, decode, encode,
 };
 use tokio::sync::Notify;
 
@@ -30,6 +30,8 @@ pub(crate) struct NodeService {
     pub(crate) running: Arc<Running>,
     /// Rung when the node was claimed.
     pub(crate) claimed: Arc<Notify>,
+    /// `None` until the process that runs the node sets it.
+    pub(crate) security: Arc<Mutex<Option<SecurityReport>>>,
 }
 
 /// The RPC service around it.
@@ -131,7 +133,11 @@ impl NodeService {
             }
             NodeRequest::ExportsOf(_) => NodeReply::Exports(self.running.exports()),
             NodeRequest::Pools => {
-                NodeReply::Pools(pools::report(&self.env, &self.pools, &self.stores.all).await)
+                let mut pools = pools::report(&self.env, &self.pools, &self.stores.all).await;
+                if let Some(security) = &*self.security.lock().expect("no panic under this lock") {
+                    security.attach_to(&mut pools);
+                }
+                NodeReply::Pools(pools)
             }
             NodeRequest::Scrub(action) => self.scrub(action).await,
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),

@@ -1,16 +1,19 @@
 //! The RPC endpoint for operators' requests. It is open from the node's start, and until the node
 //! serves it tells callers and the log what the node is waiting for.
 //!
-//! Invariant: a request that arrives before then changes nothing, and its answer says so.
+//! Invariants: a request that arrives before then changes nothing, and its answer says so; a caller's
+//! principal comes from its connection, and one without a certificate can only ask to join.
 //! Does not: answer requests itself (`AdminService` does).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, Env, Instant, event};
-use hedgerow_net::{Caller, Message, Refusal, RefusalCode, Service};
-use hedgerow_protocol::{AdminReply, AdminRequest, Principal, decode, encode};
+use hedgerow_env::{
+    Authentication, BoxFuture, CertificateSubject, ClientRole, Env, Instant, event,
+};
+use hedgerow_net::{Caller, Message, Origin, Refusal, RefusalCode, Service};
+use hedgerow_protocol::{AdminReply, AdminRequest, PkiRequest, Principal, Role, decode, encode};
 use tokio::sync::oneshot;
 
 use crate::admin::AdminService;
@@ -112,6 +115,36 @@ impl Service for AdminEndpoint {
         request: Message,
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        self.serve(None, caller, request)
+    }
+
+    fn call_from(
+        &self,
+        origin: &Origin,
+        caller: Caller,
+        request: Message,
+        _deadline: Instant,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        self.serve(Some(origin.clone()), caller, request)
+    }
+
+    fn open_to_clients(&self) -> bool {
+        true
+    }
+
+    fn open_to_blank(&self) -> bool {
+        true
+    }
+}
+
+impl AdminEndpoint {
+    /// A call from this node itself has no `origin`.
+    fn serve(
+        &self,
+        origin: Option<Origin>,
+        caller: Caller,
+        request: Message,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
         let admin_state = Arc::clone(&self.0);
         Box::pin(async move {
             let request = decode::<AdminRequest>(&request.head)
@@ -121,7 +154,10 @@ impl Service for AdminEndpoint {
                 let text = format!("not a request of protocol version {}", caller.version);
                 return Err(Refusal::new(RefusalCode::Malformed, text));
             }
-            let principal = Principal::anonymous(String::new());
+            let principal = match origin {
+                Some(origin) => principal(origin, &request)?,
+                None => Principal::local(),
+            };
             let (answer, answered) = oneshot::channel();
             let env = admin_state.env.clone();
             // In a task of its own: whoever does not wait any more leaves nothing half-way, such as
@@ -137,8 +173,94 @@ impl Service for AdminEndpoint {
             Ok(Message::new(encode(&reply), Bytes::new()))
         })
     }
+}
 
-    fn open_to_blank(&self) -> bool {
-        true
+/// Who makes `request`, by how its connection was authenticated.
+fn principal(origin: Origin, request: &AdminRequest) -> Result<Principal, Refusal> {
+    let (name, role) = match &origin.authentication {
+        Authentication::Plaintext => return Ok(Principal::anonymous(origin.address)),
+        Authentication::Certificate(certificate) => match &certificate.subject {
+            CertificateSubject::Node(node) => (format!("node:{:016x}", node.0), Role::Admin),
+            CertificateSubject::Client { name, role } => {
+                let role = match role {
+                    ClientRole::Admin => Role::Admin,
+                    ClientRole::Operator => Role::Operator,
+                    ClientRole::Viewer => Role::Viewer,
+                };
+                (format!("credential:{name}"), role)
+            }
+        },
+        // The request's join token authenticates it.
+        Authentication::Anonymous if is_join(request) => ("join".into(), Role::Viewer),
+        Authentication::Anonymous | Authentication::TlsRequired => {
+            let text = "this request needs a certificate: pass --credential FILE";
+            return Err(Refusal::new(RefusalCode::Unauthenticated, text));
+        }
+    };
+    let source = origin.address;
+    Ok(Principal { name, role, source })
+}
+
+fn is_join(request: &AdminRequest) -> bool {
+    let is_bare_join = |request: &_| matches!(request, AdminRequest::Pki(PkiRequest::Join { .. }));
+    match request {
+        AdminRequest::WithErrorCodes { request } => {
+            decode(request).is_ok_and(|request| is_bare_join(&request))
+        }
+        request => is_bare_join(request),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::{CertificateInfo, WallTime};
+
+    use super::*;
+
+    fn check(authentication: Authentication, request: &AdminRequest) -> Option<(String, Role)> {
+        let address = "10.0.0.9:4000".to_owned();
+        let principal = principal(
+            Origin {
+                authentication,
+                address,
+            },
+            request,
+        )
+        .ok()?;
+        assert_eq!(principal.source, "10.0.0.9:4000");
+        Some((principal.name, principal.role))
+    }
+
+    #[test]
+    fn a_principal_has_the_name_and_role_of_its_certificate() {
+        let (name, role) = ("ana".into(), ClientRole::Viewer);
+        let certificate = Authentication::Certificate(Arc::new(CertificateInfo {
+            subject: CertificateSubject::Client { name, role },
+            serial: 1,
+            expires: WallTime(0),
+        }));
+        let list = AdminRequest::ListDisks;
+        assert_eq!(
+            check(certificate, &list),
+            Some(("credential:ana".into(), Role::Viewer))
+        );
+        assert_eq!(
+            check(Authentication::Plaintext, &list),
+            Some(("anonymous".into(), Role::Admin))
+        );
+    }
+
+    #[test]
+    fn a_caller_without_a_certificate_cannot_even_read() {
+        for request in [
+            AdminRequest::ListDisks,
+            AdminRequest::Pki(PkiRequest::ListJoinTokens),
+        ] {
+            assert_eq!(check(Authentication::Anonymous, &request), None);
+            assert_eq!(
+                check(Authentication::Anonymous, &request.with_error_codes()),
+                None
+            );
+        }
     }
 }

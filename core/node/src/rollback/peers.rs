@@ -14,12 +14,15 @@ use hedgerow_net::{Directory, PeerObserver, StoreStamp};
 use tokio::sync::Notify;
 
 use crate::error;
+use crate::removal;
 use crate::rollback::judge::{History, judge};
 use crate::stores::Stores;
 
 /// The node's memory of stores.
 pub(crate) struct Peers {
     env: Env,
+    /// This node's name.
+    name: String,
     stores: Arc<Stores>,
     directory: Arc<Directory>,
     pending: Mutex<BTreeMap<StoreId, PeerKnowledge>>,
@@ -27,9 +30,15 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    pub(crate) fn start(env: Env, stores: Arc<Stores>, directory: Arc<Directory>) -> Arc<Self> {
+    pub(crate) fn start(
+        env: Env,
+        name: String,
+        stores: Arc<Stores>,
+        directory: Arc<Directory>,
+    ) -> Arc<Self> {
         let peers = Arc::new(Self {
             env: env.clone(),
+            name,
             stores,
             directory,
             pending: Mutex::default(),
@@ -66,6 +75,11 @@ impl Peers {
 impl PeerObserver for Peers {
     fn met(&self, node: NodeId, address: &str) {
         self.directory.told(node, address);
+    }
+
+    /// Its peers refuse it, so it cannot read its tombstone from them.
+    fn removed(&self, _by: NodeId) {
+        self.env.halt(removal::removed(&self.name));
     }
 
     fn knowledge(&self, store: StoreId) -> Option<StoreStamp> {

@@ -1,0 +1,258 @@
+//! [`NodeTls`]: a node's credential and deny list, kept current while it runs.
+//!
+//! Invariant: a credential replaces the one in use only if it is valid and names the same node.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use hedgerow_env::{CertificateInfo, CertificateSubject, Env, NodeId, WallTime, event};
+use hedgerow_net::tls::{Credential, DenyList, Plaintext, Tls};
+use hedgerow_node::Node;
+use hedgerow_protocol::TlsMode;
+
+use super::deny_file;
+use crate::secret_file;
+
+/// A node's credential, below its data directory, unless its configuration names another file.
+pub(crate) const NODE_CREDENTIAL: &str = "tls/node.pem";
+
+/// How often removed nodes and the credential file are checked; the directory is refreshed as often.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// The table `[tls]`, unless TLS is off.
+#[derive(Debug, Clone)]
+pub(crate) struct TlsConfig {
+    pub(crate) mode: TlsMode,
+    pub(crate) credential: PathBuf,
+}
+
+/// The TLS of a running node. Clones share it.
+#[derive(Clone)]
+pub(crate) struct NodeTls(Arc<Inner>);
+
+struct Inner {
+    env: Env,
+    config: TlsConfig,
+    tls: Tls,
+    loaded: Mutex<Loaded>,
+    denied: Mutex<DenyList>,
+}
+
+/// The credential in use.
+struct Loaded {
+    node: NodeId,
+    credential: Arc<Credential>,
+    certificate: CertificateInfo,
+    authority_expires: Option<WallTime>,
+}
+
+impl Loaded {
+    fn read(path: &Path) -> anyhow::Result<Self> {
+        let (credential, certificate) = super::parse(&super::read(path)?)?;
+        let CertificateSubject::Node(node) = certificate.subject else {
+            bail!("it is a client's credential, not a node's");
+        };
+        let expiries = credential.authorities().iter();
+        let expiries = expiries.filter_map(|authority| hedgerow_pki::expiry(authority).ok());
+        Ok(Self {
+            node,
+            authority_expires: expiries.max(),
+            credential: Arc::new(credential),
+            certificate,
+        })
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no panic under this lock")
+}
+
+fn deny_path(config: &TlsConfig) -> PathBuf {
+    config.credential.with_added_extension("denied")
+}
+
+impl NodeTls {
+    /// Reads the node's credential and its copy of the deny list.
+    pub(crate) fn load(env: &Env, config: TlsConfig) -> anyhow::Result<Self> {
+        let path = &config.credential;
+        let context = || format!("tls.credential {}", path.display());
+        let loaded = Loaded::read(path).with_context(context)?;
+        let plaintext = match config.mode {
+            TlsMode::Required => Plaintext::Refused,
+            TlsMode::Permissive | TlsMode::Off => Plaintext::Allowed,
+        };
+        let tls = Tls::new(&loaded.credential, hedgerow_pki::identify, plaintext);
+        let tls = tls.with_context(context)?;
+        secret_file::warn_if_readable(env, path);
+        let deny_path = deny_path(&config);
+        let denied = deny_file::read(&deny_path).with_context(|| {
+            let path = deny_path.display();
+            format!("{path} cannot be read (if it is deleted, the node fetches it again)")
+        })?;
+        tls.set_deny_list(denied.clone());
+        Ok(Self(Arc::new(Inner {
+            env: env.clone(),
+            config,
+            tls,
+            loaded: Mutex::new(loaded),
+            denied: Mutex::new(denied),
+        })))
+    }
+
+    /// The `Env` to start the node with.
+    pub(crate) fn env(&self) -> Env {
+        self.0.tls.secure(&self.0.env)
+    }
+
+    /// The node that the certificate names.
+    pub(crate) fn node(&self) -> NodeId {
+        locked(&self.0.loaded).node
+    }
+
+    /// The credential file.
+    pub(crate) fn path(&self) -> &Path {
+        &self.0.config.credential
+    }
+
+    /// The credential in use.
+    pub(crate) fn credential(&self) -> Arc<Credential> {
+        Arc::clone(&locked(&self.0.loaded).credential)
+    }
+
+    /// What its certificate states.
+    pub(crate) fn certificate(&self) -> CertificateInfo {
+        locked(&self.0.loaded).certificate.clone()
+    }
+
+    /// Reads the credential file again, and uses it for new connections.
+    pub(crate) fn reload(&self) -> anyhow::Result<()> {
+        let context = || format!("tls.credential {}", self.path().display());
+        let new = Loaded::read(self.path()).with_context(context)?;
+        let mut loaded = locked(&self.0.loaded);
+        if new.node != loaded.node {
+            bail!("{}: it names {}, not {}", context(), new.node, loaded.node);
+        }
+        self.0.tls.replace(&new.credential).with_context(context)?;
+        if new.certificate != loaded.certificate {
+            let (env, until) = (&self.0.env, new.certificate.expires);
+            event!(env, Info, "security", "new certificate, valid to {until}");
+        }
+        *loaded = new;
+        Ok(())
+    }
+
+    /// Refuses the certificates with these serial numbers, in place of those given before.
+    pub(crate) fn set_revoked(&self, serials: BTreeSet<u128>) {
+        self.change_denied(|list| list.revoked = serials);
+    }
+
+    fn change_denied(&self, change: impl FnOnce(&mut DenyList)) {
+        let mut denied = locked(&self.0.denied);
+        change(&mut denied);
+        self.0.tls.set_deny_list(denied.clone());
+    }
+
+    /// Follows the cluster's removed nodes and the credential file, and saves the deny list.
+    async fn maintain(self, node: Node) {
+        let env = &self.0.env;
+        let mut saved = locked(&self.0.denied).clone();
+        let mut content = None;
+        loop {
+            env.sleep(PERIOD).await;
+            let state = node.groups().directory().view().state;
+            // Removal is final, and the state is empty until the node has heard from the cluster.
+            let removed = state.removed.iter().map(|tombstone| tombstone.node);
+            self.change_denied(|list| list.removed.extend(removed));
+            let this = self.clone();
+            let files = env.blocking("tls-files", move || {
+                this.save_denied(&mut saved);
+                this.reload_if_changed(&mut content);
+                (saved, content)
+            });
+            (saved, content) = files.await;
+            self.publish(&node);
+        }
+    }
+
+    fn save_denied(&self, saved: &mut DenyList) {
+        let denied = locked(&self.0.denied).clone();
+        let path = deny_path(&self.0.config);
+        if denied != *saved
+            && let Err(error) = deny_file::write(&path, &denied)
+        {
+            let (env, path) = (&self.0.env, path.display());
+            event!(env, Warn, "security", "{path} cannot be written: {error}");
+        }
+        // Also after an error, which is logged once: the next change tries again.
+        *saved = denied;
+    }
+
+    /// `content` is what the file held at the last call.
+    fn reload_if_changed(&self, content: &mut Option<Vec<u8>>) {
+        let current = super::read(self.path()).ok();
+        if current != *content
+            && let Err(error) = self.reload()
+        {
+            let env = &self.0.env;
+            event!(env, Warn, "security", "keeping the certificate: {error:#}");
+        }
+        *content = current;
+    }
+
+    fn publish(&self, node: &Node) {
+        let loaded = locked(&self.0.loaded);
+        node.update_security(|report| {
+            report.mode = self.0.config.mode;
+            report.certificate_expires = Some(loaded.certificate.expires);
+            report.authority_expires = loaded.authority_expires;
+        });
+    }
+}
+
+/// Makes a node that has started report its security, warns if anyone can reach it, and keeps its
+/// `tls` current.
+pub(crate) fn report(node: &Node, tls: Option<&NodeTls>) {
+    let (env, address) = (node.env(), node.rpc_address());
+    let exposed = !is_loopback(&address);
+    if let Some(tls) = tls {
+        tls.publish(node);
+        env.spawn("tls-maintenance", tls.clone().maintain(node.clone()));
+    }
+    node.update_security(|report| report.exposed = exposed);
+    let remedy = match tls.map_or(TlsMode::Off, |tls| tls.0.config.mode) {
+        TlsMode::Off if exposed => "see `hedgerow cluster secure --help`",
+        TlsMode::Permissive if exposed => "set tls.mode to \"required\" once every node has TLS",
+        _ => return,
+    };
+    event!(
+        env,
+        Warn,
+        "security",
+        "RPC at {address} accepts plaintext connections without TLS, so anyone who reaches it can \
+         read or delete every disk: {remedy}"
+    );
+}
+
+fn is_loopback(address: &str) -> bool {
+    let address = address.parse::<SocketAddr>();
+    address.is_ok_and(|address| address.ip().to_canonical().is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_address_is_not_loopback() {
+        for address in ["127.0.3.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
+            assert!(is_loopback(address), "{address}");
+        }
+        for address in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1"] {
+            assert!(!is_loopback(address), "{address}");
+        }
+    }
+}
