@@ -1,0 +1,169 @@
+//! [`Problem`]: an error as `application/problem+json` (RFC 9457).
+//!
+//! Invariants: a 4xx answer has changed nothing; users' text appears only in the body.
+
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use hedgerow_admin::{AdminError, ErrorCode};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// The media type of every error.
+pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
+/// A detail may quote a whole request; this much is enough to find the mistake.
+const DETAIL_BYTES_MAX: usize = 2048;
+
+/// Why a request failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Problem {
+    status: StatusCode,
+    code: &'static str,
+    detail: String,
+}
+
+/// An error (RFC 9457). After a 4xx status nothing has changed.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Problem)]
+pub(crate) struct ProblemBody {
+    /// Always `about:blank`; `code` tells errors apart.
+    #[serde(rename = "type")]
+    #[schema(example = "about:blank")]
+    kind: String,
+    /// The reason phrase of the status.
+    #[schema(example = "Not Found")]
+    title: String,
+    /// The HTTP status.
+    #[schema(minimum = 400, maximum = 599, example = 404)]
+    status: u16,
+    /// A stable name of the cause, for programs.
+    #[schema(example = "not_found")]
+    code: String,
+    /// The cause, for people. It may quote the request.
+    #[schema(example = "no virtual disk is called \"db-1\"")]
+    detail: String,
+}
+
+impl Problem {
+    pub(crate) fn new(status: StatusCode, code: &'static str, detail: impl Into<String>) -> Self {
+        let mut detail = detail.into();
+        if detail.len() > DETAIL_BYTES_MAX {
+            detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
+            detail.push_str("...");
+        }
+        Self {
+            status,
+            code,
+            detail,
+        }
+    }
+
+    /// The request does not have the form that the OpenAPI document gives.
+    pub(crate) fn malformed(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "malformed", detail)
+    }
+
+    /// The request is well-formed, but a value is not allowed.
+    pub(crate) fn invalid(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", detail)
+    }
+
+    pub(crate) fn not_found(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "not_found", detail)
+    }
+
+    /// The request would lose data or cut hosts off, and does not say `force`.
+    pub(crate) fn force_required(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, "force_required", detail)
+    }
+
+    /// For an error about an object that the body names: 404 would say that the URL is wrong.
+    pub(crate) fn of_reference(error: AdminError) -> Self {
+        match error.code {
+            ErrorCode::NotFound => Self::invalid(error.message),
+            _ => error.into(),
+        }
+    }
+}
+
+impl From<AdminError> for Problem {
+    /// The codes are those of `hedgerow --json`.
+    fn from(error: AdminError) -> Self {
+        let (status, code) = match error.code {
+            ErrorCode::Unauthenticated => (StatusCode::UNAUTHORIZED, "unauthenticated"),
+            ErrorCode::Forbidden => (StatusCode::FORBIDDEN, "forbidden"),
+            ErrorCode::NotFound => (StatusCode::NOT_FOUND, "not_found"),
+            ErrorCode::Invalid => (StatusCode::UNPROCESSABLE_ENTITY, "invalid"),
+            ErrorCode::Exists => (StatusCode::CONFLICT, "exists"),
+            ErrorCode::InUse => (StatusCode::CONFLICT, "in_use"),
+            ErrorCode::Protected => (StatusCode::CONFLICT, "protected"),
+            ErrorCode::NeedsUpgrade => (StatusCode::CONFLICT, "needs_upgrade"),
+            ErrorCode::QuotaExceeded => (StatusCode::CONFLICT, "quota_exceeded"),
+            ErrorCode::Changed => (StatusCode::CONFLICT, "changed"),
+            ErrorCode::Refused => (StatusCode::CONFLICT, "refused"),
+            ErrorCode::Unreachable => (StatusCode::SERVICE_UNAVAILABLE, "unreachable"),
+            ErrorCode::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+            // A code that is not listed here promises nothing about the outcome.
+            _ => (StatusCode::SERVICE_UNAVAILABLE, "unknown_outcome"),
+        };
+        Self::new(status, code, error.to_string())
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let body = ProblemBody {
+            kind: "about:blank".into(),
+            title: self.status.canonical_reason().unwrap_or_default().into(),
+            status: self.status.as_u16(),
+            code: self.code.into(),
+            detail: self.detail,
+        };
+        let mut response = (self.status, axum::Json(body)).into_response();
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
+        if self.status == StatusCode::UNAUTHORIZED {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        } else if self.status == StatusCode::SERVICE_UNAVAILABLE {
+            headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn codes_are_those_of_the_command_line_and_only_a_refusal_is_4xx() {
+        use ErrorCode::*;
+        let refusals = [
+            NotFound,
+            Exists,
+            InUse,
+            Invalid,
+            Protected,
+            NeedsUpgrade,
+            Refused,
+            Unauthenticated,
+            Forbidden,
+            QuotaExceeded,
+            Changed,
+        ];
+        for code in refusals
+            .into_iter()
+            .chain([Unreachable, Unavailable, UnknownOutcome])
+        {
+            let problem = Problem::from(AdminError::new(code, "why"));
+            assert_eq!(serde_json::json!(code), problem.code);
+            assert_eq!(problem.status.is_client_error(), refusals.contains(&code));
+        }
+    }
+
+    #[test]
+    fn a_long_detail_is_cut_between_characters() {
+        let problem = Problem::invalid("€".repeat(DETAIL_BYTES_MAX));
+        assert!(problem.detail.ends_with("€...") && problem.detail.len() <= DETAIL_BYTES_MAX + 3);
+    }
+}

@@ -1,0 +1,222 @@
+//! `/settings`, `/upgrade`, `/scrub` and `/shards`.
+
+use axum::Json;
+use axum::response::Response;
+use hedgerow_admin::{ClusterSettings, FeatureLevels, Scrub, Shards, Task, TaskKind};
+use hedgerow_protocol::Settings;
+use serde::{Deserialize, Deserializer};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::extract::{Body, Empty, Path, Query};
+use super::idempotency::{IdempotencyKey, Keyed};
+use super::tasks;
+use crate::Caller;
+use crate::problem::Problem;
+
+pub(super) fn routes() -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(get_settings, change_settings))
+        .routes(routes!(get_feature_levels, upgrade_cluster))
+        .routes(routes!(get_scrub, start_scrub))
+        .routes(routes!(list_shards))
+        .routes(routes!(split_shard))
+}
+
+/// Show the cluster's settings and their defaults
+#[utoipa::path(
+    get, path = "/settings", tag = "cluster",
+    responses((status = 200, description = "The settings.", body = ClusterSettings))
+)]
+async fn get_settings(caller: Caller) -> Result<Json<ClusterSettings>, Problem> {
+    Ok(Json(caller.client.settings().await?))
+}
+
+/// The settings that are to change.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SettingsChange {
+    /// A node that has been down for so long is rebuilt elsewhere: 1 second to 30 days.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(minimum = 1000, maximum = 2_592_000_000_u64, nullable = false)]
+    rebuild_after_ms: Option<u64>,
+    /// The limit on each node's background work; `null` for none.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<u64>, minimum = 1_048_576)]
+    background_bytes_per_second: Option<Option<u64>>,
+    /// Whether data moves to even out the pools.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(nullable = false)]
+    rebalance: Option<bool>,
+    /// A shard with more live blobs than this is split; `null` for never.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<u64>, minimum = 8)]
+    split_after_blobs: Option<Option<u64>>,
+}
+
+/// Leaves `None` to absent fields, so that `null` is a value like any other.
+fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    field: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(field).map(Some)
+}
+
+impl SettingsChange {
+    fn apply(&self, settings: &mut Settings) {
+        fn set<T>(setting: &mut T, value: Option<T>) {
+            if let Some(value) = value {
+                *setting = value;
+            }
+        }
+        set(&mut settings.rebuild_after_ms, self.rebuild_after_ms);
+        set(
+            &mut settings.background_bytes_per_second,
+            self.background_bytes_per_second,
+        );
+        set(&mut settings.rebalance, self.rebalance);
+        set(&mut settings.split_after_blobs, self.split_after_blobs);
+    }
+}
+
+/// Change the cluster's settings
+#[utoipa::path(
+    patch, path = "/settings", tag = "cluster",
+    request_body(content = SettingsChange, example = json!({ "rebuild_after_ms": 600_000 })),
+    responses((status = 200, description = "The settings, changed.", body = ClusterSettings))
+)]
+async fn change_settings(
+    caller: Caller,
+    Body(change): Body<SettingsChange>,
+) -> Result<Json<ClusterSettings>, Problem> {
+    Ok(Json(
+        caller
+            .client
+            .change_settings(|settings| change.apply(settings))
+            .await?,
+    ))
+}
+
+/// Show the feature level of the cluster and of each node
+#[utoipa::path(
+    get, path = "/upgrade", tag = "cluster",
+    responses((status = 200, description = "The levels.", body = FeatureLevels))
+)]
+async fn get_feature_levels(caller: Caller) -> Result<Json<FeatureLevels>, Problem> {
+    Ok(Json(caller.client.feature_levels().await?))
+}
+
+/// How to upgrade.
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Upgrade {
+    /// Do not wait for nodes that are marked down. Upgrade them before they start again.
+    #[serde(default)]
+    ignore_down: bool,
+}
+
+/// Raise the cluster to the newest feature level of its nodes
+///
+/// After this, nodes cannot be downgraded.
+#[utoipa::path(
+    post, path = "/upgrade", tag = "cluster", request_body = Option<Upgrade>,
+    responses(
+        (status = 200, description = "The cluster is at the newest level.", body = FeatureLevels),
+        (status = 409, description = "A node runs an older version (`needs_upgrade`)."),
+    )
+)]
+async fn upgrade_cluster(
+    caller: Caller,
+    Body(body): Body<Option<Upgrade>>,
+) -> Result<Json<FeatureLevels>, Problem> {
+    let level = caller.client.feature_levels().await?.newest_level;
+    Ok(Json(
+        caller
+            .client
+            .finalise(level, body.unwrap_or_default().ignore_down)
+            .await?,
+    ))
+}
+
+/// The nodes of a scrub.
+#[derive(Default, Deserialize, IntoParams, ToSchema)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct ScrubScope {
+    /// Only the pools of the node with this name or id.
+    node: Option<String>,
+}
+
+/// Show the running or last scrub
+#[utoipa::path(
+    get, path = "/scrub", tag = "cluster", params(ScrubScope),
+    responses((status = 200, description = "What it has checked and found.", body = Scrub))
+)]
+async fn get_scrub(
+    caller: Caller,
+    Query(scope): Query<ScrubScope>,
+) -> Result<Json<Scrub>, Problem> {
+    Ok(Json(
+        caller.client.scrub_status(scope.node.as_deref()).await?,
+    ))
+}
+
+/// Check every stored copy now, and repair those that are damaged
+///
+/// A scrub that is running starts over.
+#[utoipa::path(
+    post, path = "/scrub", tag = "cluster", params(IdempotencyKey), request_body = Option<ScrubScope>,
+    responses((status = 202, description = "The scrub has begun.", body = Task))
+)]
+async fn start_scrub(
+    caller: Caller,
+    request: Keyed<Option<ScrubScope>>,
+) -> Result<Response, Problem> {
+    let starting = request.once(caller, |attempt| async move {
+        let client = attempt.client;
+        let node = match attempt.body.unwrap_or_default().node {
+            Some(node) => Some(client.node(&node).await.map_err(Problem::of_reference)?),
+            None => None,
+        };
+        let id = node.as_ref().map(|node| node.id.as_str());
+        client
+            .start_scrub(id)
+            .await
+            .map_err(Problem::of_reference)?;
+        let target = node.as_ref().map_or("cluster", |node| &node.name);
+        tasks::begun(&client, TaskKind::Scrub, target).await
+    });
+    starting.await
+}
+
+/// Show the table of metadata shards
+#[utoipa::path(
+    get, path = "/shards", tag = "cluster",
+    responses((status = 200, description = "The whole table, of one epoch.", body = Shards))
+)]
+async fn list_shards(caller: Caller) -> Result<Json<Shards>, Problem> {
+    Ok(Json(caller.client.list_shards().await?))
+}
+
+/// Split a shard in two
+///
+/// A split cannot be undone. Send an `Idempotency-Key`, or a late retry splits the shard again.
+#[utoipa::path(
+    post, path = "/shards/{shard}/split", tag = "cluster",
+    params(("shard" = u32, Path, description = "The shard's number."), IdempotencyKey),
+    responses(
+        (status = 202, description = "The split has begun, or was already running.", body = Task),
+        (status = 409, description = "Another split is in progress."),
+    )
+)]
+async fn split_shard(
+    caller: Caller,
+    Path(shard): Path<u32>,
+    request: Keyed<Option<Empty>>,
+) -> Result<Response, Problem> {
+    let splitting = request.once(caller, move |attempt| async move {
+        attempt.client.start_split(shard).await?;
+        tasks::begun(&attempt.client, TaskKind::Split, &shard.to_string()).await
+    });
+    splitting.await
+}

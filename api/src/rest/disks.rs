@@ -1,0 +1,380 @@
+//! `/disks`.
+//!
+//! Invariant: without `force`, no request cuts data off a disk or deletes one that a host uses.
+//! Both checks hold under races: the root applies a resize only to the size that was checked here,
+//! and checks a deletion itself.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use hedgerow_admin::{
+    AdminError, Diagnosis, Disk, DiskChange, DiskCopies, DiskDetails, DiskFilter, DiskSpec,
+    ErrorCode, Rates, RatesQuery, Task, TaskKind,
+};
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::extract::{Body, Path, Query};
+use super::idempotency::{IdempotencyKey, Keyed};
+use super::monitoring::RateWindow;
+use super::page::{Page, Paging, list_of};
+use super::reply::Located;
+use super::{may_retry, tasks};
+use crate::Caller;
+use crate::problem::Problem;
+
+/// As on the command line: every initiator supports it.
+const BLOCK_SIZE_DEFAULT: u32 = 512;
+/// A shrink that takes longer than this is answered with its task.
+const SHRINK_WAIT: Duration = Duration::from_secs(2);
+
+pub(super) fn routes() -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(list_disks, create_disk))
+        .routes(routes!(get_disk, change_disk, delete_disk))
+        .routes(routes!(resize_disk))
+        .routes(routes!(admit_clients))
+        .routes(routes!(get_disk_copies))
+        .routes(routes!(get_disk_rates))
+        .routes(routes!(diagnose_disk))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+struct DiskPath {
+    /// The disk's name.
+    #[param(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1")]
+    name: String,
+}
+
+list_of!(DiskList, DiskDetails);
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct DiskQuery {
+    #[param(ignore)]
+    limit: Option<u32>,
+    #[param(ignore)]
+    cursor: Option<String>,
+    /// Only names that contain this, whatever its case.
+    search: Option<String>,
+    /// Only the disks of this tenant.
+    tenant: Option<String>,
+}
+
+/// List disks
+///
+/// By name. A tenant sees only its own.
+#[utoipa::path(
+    get, path = "/disks", tag = "disks", params(Paging, DiskQuery),
+    responses((status = 200, description = "A page of disks.", body = DiskList))
+)]
+async fn list_disks(
+    caller: Caller,
+    Query(query): Query<DiskQuery>,
+) -> Result<Json<DiskList>, Problem> {
+    let DiskQuery {
+        limit,
+        cursor,
+        search,
+        tenant,
+    } = query;
+    let paging = Paging { limit, cursor };
+    let (after, limit) = (paging.after()?, Some(paging.limit()?));
+    let page = caller
+        .client
+        .page_disks(DiskFilter {
+            after,
+            limit,
+            search,
+            tenant,
+        })
+        .await?;
+    Ok(DiskList::of(Page {
+        items: page.disks,
+        next: page.next,
+        total: Some(page.total),
+    }))
+}
+
+/// Create a thin virtual disk
+///
+/// Answers once hosts can log in to it. Without a class, it has three copies on HDD and blocks of
+/// 512 bytes.
+#[utoipa::path(
+    post, path = "/disks", tag = "disks", params(IdempotencyKey),
+    request_body(content = DiskSpec, example = json!({ "name": "db-1", "size_bytes": 1_073_741_824 })),
+    responses(
+        (status = 201, description = "The disk.", body = DiskDetails),
+        (status = 409, description = "The name is taken (`exists`), or `quota_exceeded`."),
+    )
+)]
+async fn create_disk(caller: Caller, request: Keyed<DiskSpec>) -> Result<Response, Problem> {
+    let creating = request.once(caller, |attempt| async move {
+        let mut spec = attempt.body;
+        if spec.class.is_none() {
+            spec.block_size.get_or_insert(BLOCK_SIZE_DEFAULT);
+        }
+        let created = attempt
+            .client
+            .provision_disk(spec, Some(attempt.nonce))
+            .await?;
+        Ok(Located::created("disks", &created.disk.name, &created))
+    });
+    creating.await
+}
+
+/// Show a disk's policy, its usage and who is attached
+#[utoipa::path(
+    get, path = "/disks/{name}", tag = "disks", params(DiskPath),
+    responses((status = 200, description = "The disk.", body = DiskDetails))
+)]
+async fn get_disk(
+    caller: Caller,
+    Path(path): Path<DiskPath>,
+) -> Result<Json<DiskDetails>, Problem> {
+    Ok(Json(caller.client.show_disk(&path.name).await?))
+}
+
+/// Change a disk's policy, owner, access rules or limits
+///
+/// The change applies whole or not at all, also while the disk is in use.
+#[utoipa::path(
+    patch, path = "/disks/{name}", tag = "disks", params(DiskPath),
+    request_body(content = DiskChange, example = json!({ "qos": { "max_iops": 5000 } })),
+    responses(
+        (status = 200, description = "The disk, changed.", body = DiskDetails),
+        (status = 202, description = "The disk is changed, and its data is moving.", body = Task),
+    )
+)]
+async fn change_disk(
+    caller: Caller,
+    Path(path): Path<DiskPath>,
+    Body(change): Body<DiskChange>,
+) -> Result<Response, Problem> {
+    let (client, mut attempt) = (&caller.client, 1);
+    let (before, after) = loop {
+        let seen = client.show_disk(&path.name).await?;
+        let result = client.change_disk(&seen, change.clone()).await;
+        if !may_retry(&result, attempt) {
+            break (seen, result?);
+        }
+        attempt += 1;
+    };
+    if moves_data(&before, &after)
+        && let Some(task) = tasks::running(client, TaskKind::PolicyChange, &path.name).await
+    {
+        return Ok(task.into_response());
+    }
+    Ok(Json(after).into_response())
+}
+
+fn moves_data(before: &DiskDetails, after: &DiskDetails) -> bool {
+    let placed = |details: &DiskDetails| {
+        let policy = &details.disk.policy;
+        (
+            policy.replication_factor,
+            policy.placement,
+            policy.residence,
+        )
+    };
+    placed(before) != placed(after) || before.data_centres != after.data_centres
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct DeleteQuery {
+    /// Delete it even if a host uses it. A protected disk is never deleted.
+    #[serde(default)]
+    force: bool,
+}
+
+/// Delete a disk and all of its data
+#[utoipa::path(
+    delete, path = "/disks/{name}", tag = "disks", params(DiskPath, DeleteQuery),
+    responses(
+        (status = 204, description = "It is deleted. Its space is reclaimed in the background."),
+        (status = 409, description = "A host uses it (`force_required`), or it is `protected`."),
+    )
+)]
+async fn delete_disk(
+    caller: Caller,
+    Path(path): Path<DiskPath>,
+    Query(query): Query<DeleteQuery>,
+) -> Result<StatusCode, Problem> {
+    let disk = caller.client.find_disk(&path.name).await?;
+    let deleted = match query.force {
+        true => caller.client.delete_disk(&disk).await.map(drop),
+        false => caller.client.delete_unattached_disk(&disk).await,
+    };
+    match deleted {
+        Ok(()) => Ok(StatusCode::NO_CONTENT),
+        Err(error) if error.code == ErrorCode::InUse && !query.force => Err(
+            Problem::force_required(format!("{error}; add ?force=true to delete it anyway")),
+        ),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// A disk's new size.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Resize {
+    /// A multiple of the disk's block size, at most 1 EiB.
+    #[schema(minimum = 512, multiple_of = 512, example = 2_147_483_648_u64)]
+    size_bytes: u64,
+    /// Allow shrinking, which discards the data beyond the new size.
+    #[serde(default)]
+    force: bool,
+}
+
+impl Resize {
+    fn check(&self, disk: &Disk) -> Result<(), Problem> {
+        // The node refuses any other size, and `force` would not help.
+        let is_valid =
+            self.size_bytes > 0 && self.size_bytes.is_multiple_of(disk.block_size.into());
+        if is_valid && self.size_bytes < disk.size_bytes && !self.force {
+            return Err(Problem::force_required(format!(
+                "shrinking {} from {} to {} bytes discards the data beyond the new size; set \
+                 \"force\": true to do so",
+                disk.name, disk.size_bytes, self.size_bytes
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Grow or shrink a disk
+///
+/// A disk can grow while it is in use. Shrinking needs `force`, and that no host is attached.
+#[utoipa::path(
+    post, path = "/disks/{name}/resize", tag = "disks", params(DiskPath), request_body = Resize,
+    responses(
+        (status = 200, description = "The disk, resized.", body = Disk),
+        (status = 202, description = "It has shrunk, and what was cut off is being cleared.", body = Task),
+        (status = 409, description = "`force_required`, `in_use`, `protected` or `quota_exceeded`."),
+    )
+)]
+async fn resize_disk(
+    caller: Caller,
+    Path(path): Path<DiskPath>,
+    Body(resize): Body<Resize>,
+) -> Result<Response, Problem> {
+    let mut attempt = 1;
+    loop {
+        let disk = caller.client.find_disk(&path.name).await?;
+        resize.check(&disk)?;
+        let result = resize_or_follow(&caller, &disk, resize.size_bytes).await;
+        // A forced retry could cut off what another request has added meanwhile.
+        if resize.force || !may_retry(&result, attempt) {
+            return Ok(result?);
+        }
+        attempt += 1;
+    }
+}
+
+/// The node finishes the work if nobody waits for it.
+async fn resize_or_follow(
+    caller: &Caller,
+    disk: &Disk,
+    size_bytes: u64,
+) -> Result<Response, AdminError> {
+    let mut resizing = pin!(caller.client.resize_disk(disk, size_bytes));
+    loop {
+        if let Ok(resized) = caller.env.timeout(SHRINK_WAIT, resizing.as_mut()).await {
+            return Ok(Json(resized?).into_response());
+        }
+        // The task of an earlier shrink says nothing of this request, so the size must be in force.
+        let now = caller.client.find_disk(&disk.name).await;
+        if now.is_ok_and(|now| now.id == disk.id && now.size_bytes == size_bytes)
+            && let Some(task) = tasks::running(&caller.client, TaskKind::Shrink, &disk.name).await
+        {
+            return Ok(task.into_response());
+        }
+    }
+}
+
+/// The clients to admit. Give either `clients` or `all`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Admission {
+    /// Their names, as in the disk's `refused_clients`.
+    #[serde(default)]
+    clients: Vec<String>,
+    /// Admit every client that the disk refuses.
+    #[serde(default)]
+    all: bool,
+}
+
+/// Let clients of a deleted disk use the new disk of the same name
+#[utoipa::path(
+    post, path = "/disks/{name}/admit", tag = "disks", params(DiskPath),
+    request_body(content = Admission, example = json!({ "all": true })),
+    responses((status = 200, description = "The disk.", body = DiskDetails))
+)]
+async fn admit_clients(
+    caller: Caller,
+    Path(path): Path<DiskPath>,
+    Body(Admission { clients, all }): Body<Admission>,
+) -> Result<Json<DiskDetails>, Problem> {
+    if all != clients.is_empty() {
+        return Err(Problem::invalid("give either \"clients\" or \"all\": true"));
+    }
+    let disk = caller.client.find_disk(&path.name).await?;
+    Ok(Json(
+        caller
+            .client
+            .admit_clients(&disk, (!all).then_some(clients))
+            .await?,
+    ))
+}
+
+/// Show which nodes hold a disk's copies
+#[utoipa::path(
+    get, path = "/disks/{name}/copies", tag = "disks", params(DiskPath),
+    responses((status = 200, description = "The copies, by node.", body = DiskCopies))
+)]
+async fn get_disk_copies(
+    caller: Caller,
+    Path(path): Path<DiskPath>,
+) -> Result<Json<DiskCopies>, Problem> {
+    Ok(Json(caller.client.locate_disk(&path.name).await?))
+}
+
+/// Show a disk's live IOPS, throughput and latency
+#[utoipa::path(
+    get, path = "/disks/{name}/rates", tag = "disks", params(DiskPath, RateWindow),
+    responses((status = 200, description = "The rates of this disk alone.", body = Rates))
+)]
+async fn get_disk_rates(
+    caller: Caller,
+    Path(path): Path<DiskPath>,
+    Query(window): Query<RateWindow>,
+) -> Result<Json<Rates>, Problem> {
+    let query = RatesQuery {
+        disk: Some(path.name),
+        window_seconds: window.window_seconds,
+        history_seconds: window.history_seconds,
+        limit: None,
+    };
+    Ok(Json(caller.client.rates(&query).await?))
+}
+
+/// Name the stage and node behind a disk's slowest requests
+#[utoipa::path(
+    get, path = "/disks/{name}/why", tag = "disks", params(DiskPath),
+    responses((status = 200, description = "As `hedgerow why --json`.", body = Diagnosis))
+)]
+async fn diagnose_disk(
+    caller: Caller,
+    Path(path): Path<DiskPath>,
+) -> Result<Json<Diagnosis>, Problem> {
+    Ok(Json(caller.client.why(&path.name).await?))
+}

@@ -1,0 +1,80 @@
+//! [`Located`]: an answer that names a new object or task.
+//!
+//! Invariant: a name reaches the `Location` header only percent-encoded.
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::http::header::{CACHE_CONTROL, LOCATION};
+use axum::response::{IntoResponse, Response};
+use hedgerow_admin::Task;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::PREFIX;
+
+/// A 201 or 202 answer. It has no `Debug`, since the body may hold a secret.
+pub(super) struct Located {
+    pub(super) status: StatusCode,
+    /// A path, percent-encoded.
+    pub(super) location: String,
+    pub(super) body: Value,
+    /// The fields of `body` that are shown once, and never stored.
+    pub(super) secrets: &'static [&'static str],
+}
+
+impl Located {
+    /// 201: the object `name` of `collection` exists now.
+    pub(super) fn created(collection: &str, name: &str, body: &impl Serialize) -> Self {
+        Self {
+            status: StatusCode::CREATED,
+            location: format!("{PREFIX}/{collection}/{}", percent_encoded(name)),
+            body: json!(body),
+            secrets: &[],
+        }
+    }
+
+    /// 202: the work goes on as `task`.
+    pub(super) fn accepted(task: &Task) -> Self {
+        Self {
+            status: StatusCode::ACCEPTED,
+            ..Self::created("tasks", &task.id, task)
+        }
+    }
+
+    pub(super) fn with_secrets(self, secrets: &'static [&'static str]) -> Self {
+        Self { secrets, ..self }
+    }
+}
+
+impl IntoResponse for Located {
+    fn into_response(self) -> Response {
+        let headers = [
+            (LOCATION, self.location.as_str()),
+            (CACHE_CONTROL, "no-store"),
+        ];
+        (self.status, headers, Json(&self.body)).into_response()
+    }
+}
+
+/// Encodes all but the unreserved characters of RFC 3986 2.3.
+fn percent_encoded(segment: &str) -> String {
+    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    segment.bytes().map(encode).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_one_segment_of_one_header() {
+        let response = Located::created("tokens", "a@b/ä\r\nX: 1", &()).into_response();
+        assert_eq!(
+            response.headers()[LOCATION],
+            "/api/v1/tokens/a%40b%2F%C3%A4%0D%0AX%3A%201"
+        );
+    }
+}

@@ -1,0 +1,105 @@
+//! The OpenAPI document against its committed copy, and the router against the document.
+//!
+//! The end-to-end scenario `api` (`tests/api`) tests the handlers on a real cluster.
+
+use std::collections::BTreeSet;
+
+use axum::body::Body;
+use axum::http::{Request, StatusCode};
+use axum::response::Response;
+use hyper::service::Service as _;
+use hyper_util::service::TowerToHyperService;
+use serde_json::Value;
+
+use super::{openapi, router};
+use crate::problem::PROBLEM_JSON;
+
+const COPY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.json");
+const REGENERATE: &str =
+    "HEDGEROW_GOLDEN=write cargo test -p hedgerow-api --lib committed_document";
+
+fn document() -> Value {
+    serde_json::from_str(&openapi()).unwrap()
+}
+
+/// Each operation, with its method and path.
+fn operations(document: &Value) -> Vec<(String, &str, &Value)> {
+    let mut all = Vec::new();
+    for (path, item) in document["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            all.push((method.to_uppercase(), path.as_str(), operation));
+        }
+    }
+    all
+}
+
+async fn send(router: &axum::Router, method: &str, path: &str) -> Response {
+    let uri = path.replace(['{', '}'], "");
+    let request = Request::builder()
+        .method(method)
+        .uri(uri)
+        .body(Body::empty());
+    let response = TowerToHyperService::new(router.clone())
+        .call(request.unwrap())
+        .await
+        .unwrap();
+    assert_eq!(
+        response.headers()["content-type"],
+        PROBLEM_JSON,
+        "{method} {path}"
+    );
+    response
+}
+
+#[test]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the test writes a file of the repository"
+)]
+fn the_committed_document_is_current() {
+    if std::env::var_os("HEDGEROW_GOLDEN").is_some_and(|mode| mode == "write") {
+        std::fs::write(COPY, openapi()).unwrap();
+    }
+    let kept = std::fs::read_to_string(COPY).unwrap_or_default();
+    assert!(
+        kept == openapi(),
+        "docs/openapi.json is stale; run: {REGENERATE}"
+    );
+}
+
+#[test]
+fn every_operation_is_described_and_every_reference_resolves() {
+    let (document, mut ids) = (document(), BTreeSet::new());
+    for (method, path, operation) in operations(&document) {
+        assert!(operation["summary"].is_string(), "{method} {path}");
+        assert!(
+            ids.insert(operation["operationId"].as_str().unwrap()),
+            "{method} {path}"
+        );
+    }
+    for rest in openapi().split("\"$ref\": \"#").skip(1) {
+        let (pointer, _) = rest.split_once('"').unwrap();
+        assert!(document.pointer(pointer).is_some(), "{pointer}");
+    }
+}
+
+#[tokio::test]
+async fn every_operation_has_a_route_that_needs_a_caller() {
+    let router = router();
+    for (method, path, _) in operations(&document()) {
+        let status = send(&router, &method, path).await.status();
+        assert_eq!(status, StatusCode::UNAUTHORIZED, "{method} {path}");
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_path_or_method_is_a_problem() {
+    let router = router();
+    assert_eq!(
+        send(&router, "GET", "/api/v1/volumes").await.status(),
+        StatusCode::NOT_FOUND
+    );
+    let response = send(&router, "PUT", "/api/v1/disks").await;
+    assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED);
+    assert_eq!(response.headers()["allow"], "GET,HEAD,POST");
+}
