@@ -2,11 +2,13 @@
 //!
 //! Invariant: a proxy that did not answer is named, never counted as idle without notice.
 
+mod exposition;
 mod rates;
 mod why;
 
 use hedgerow_protocol::{AdminReply, AdminRequest, MetricsReply, MetricsReport, MetricsRequest};
 
+pub use exposition::Exposition;
 pub use rates::{
     DiskRates, IoRates, OperationRates, OperationSeries, ProxyRates, RateHistory, Rates, RatesQuery,
 };

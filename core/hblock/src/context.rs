@@ -5,6 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use hedgerow_env::metrics::Counter;
 use hedgerow_env::{BlobName, Env, StoreId, event};
 use hedgerow_protocol::{HBlockRefusal, NameState, ShardReply, ShardRequest};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
@@ -62,6 +63,7 @@ pub(crate) struct Context {
     pub(crate) late: Room,
     pub(crate) reads: Arc<Semaphore>,
     pub(crate) background: Background,
+    pub(crate) fetched_bytes: Counter,
     /// For each [`Priority`].
     fetch_slots: [Semaphore; 3],
     fetch_budget: Mutex<Budget>,
@@ -78,7 +80,10 @@ impl Context {
     ) -> Arc<Self> {
         let permits = |count: u32| usize::try_from(count.max(1)).expect("32 bits fit usize here");
         let budget = Budget::new(config.fetch_bytes_per_second, env.now());
+        let help = "Data fetched from other nodes for rebuilds, moves, catch-up and repair.";
+        let name = "hedgerow_rebuild_fetched_bytes_total";
         Arc::new(Self {
+            fetched_bytes: env.metrics().counter(name, help, &[]),
             background: Background::new(env.clone(), Arc::clone(&shards)),
             members,
             shards,

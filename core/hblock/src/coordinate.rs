@@ -196,13 +196,19 @@ async fn decide(
 ) -> (HBlockReply, Outcomes) {
     let mut time_is_up = context.env.sleep_until(answer_by);
     loop {
-        let verdict = match select(outcomes.next(), &mut time_is_up).await {
-            Either::Left((Some((index, outcome)), _)) => counting.record(index, &outcome),
-            Either::Left((None, _)) | Either::Right(((), _)) => counting.deadline(),
+        let (verdict, last) = match select(outcomes.next(), &mut time_is_up).await {
+            Either::Left((Some((index, outcome)), _)) => {
+                (counting.record(index, &outcome), counting.store(index))
+            }
+            Either::Left((None, _)) | Either::Right(((), _)) => (counting.deadline(), None),
         };
         let reply = match verdict {
             None => continue,
-            Some(Verdict::Written(acknowledged)) => HBlockReply::Written { acknowledged },
+            Some(Verdict::Written(mut acknowledged)) => {
+                // The member that completed the quorum goes last, for `hedgerow why`.
+                acknowledged.sort_by_key(|store| Some(*store) == last);
+                HBlockReply::Written { acknowledged }
+            }
             Some(Verdict::TooFew(acknowledged)) => {
                 HBlockReply::Refused(HBlockRefusal::TooFew { acknowledged })
             }

@@ -90,7 +90,9 @@ impl<'a> Fetch<'a> {
             self.remaining.retain(|(names, _)| !names.is_empty());
             let blobs: Vec<Blob> = answers.into_iter().flatten().collect();
             if !blobs.is_empty() {
-                self.context.pace_fetch(payload_bytes(&blobs)).await;
+                let bytes = payload_bytes(&blobs);
+                self.context.fetched_bytes.add(bytes);
+                self.context.pace_fetch(bytes).await;
                 let unavailable = Vec::new();
                 return Some(Round { blobs, unavailable });
             }

@@ -140,6 +140,11 @@ impl Acknowledgements {
         self.decided
     }
 
+    /// The store of the target at `index`.
+    pub(crate) fn store(&self, index: usize) -> Option<StoreId> {
+        self.targets.get(index).map(|target| target.store)
+    }
+
     fn held(&self) -> Vec<StoreId> {
         self.targets
             .iter()

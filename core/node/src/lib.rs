@@ -12,6 +12,7 @@ mod compaction;
 mod config;
 mod error;
 mod gateways;
+mod metrics;
 mod node;
 mod refresh;
 mod removal;

@@ -25,6 +25,7 @@ use crate::config::NodeConfig;
 use crate::config::check::ConfigError;
 use crate::error::{self, NodeError, RolesError};
 use crate::gateways;
+use crate::metrics::{self, StatusCache};
 use crate::refresh;
 use crate::removal;
 use crate::reserve;
@@ -57,6 +58,7 @@ struct Inner {
     /// What it waits for while it gets into a cluster; none once it serves.
     admin_state: Arc<AdminState>,
     security: Arc<Mutex<Option<SecurityReport>>>,
+    scraped_status: Arc<StatusCache>,
 }
 
 impl Node {
@@ -144,6 +146,7 @@ impl Node {
             stores,
             own,
             claimed: Arc::default(),
+            scraped_status: Arc::default(),
             admin_state,
             security: Arc::default(),
         }));
@@ -527,6 +530,32 @@ impl Node {
     #[must_use]
     pub fn replicas(&self) -> Vec<Arc<dyn hedgerow_pages::GroupReplica>> {
         self.0.running.replicas()
+    }
+
+    /// Its metrics and the cluster's, in Prometheus's text format. Takes two seconds at most.
+    pub async fn metrics_text(&self) -> String {
+        let inner = &self.0;
+        let security = inner
+            .security
+            .lock()
+            .expect("no panic under this lock")
+            .clone();
+        let sources = metrics::Sources {
+            env: &inner.env,
+            own: &inner.own,
+            pools: &inner.config.pools,
+            stores: &inner.stores,
+            running: &inner.running,
+            admin: inner.admin_state.service(),
+            status: &inner.scraped_status,
+            security,
+        };
+        metrics::text(sources).await
+    }
+
+    /// Turns the metrics of single disks on, which is the default, or off.
+    pub fn set_disk_metrics(&self, enabled: bool) {
+        self.0.running.set_disk_metrics(enabled);
     }
 
     /// Answers an operator's request as the RPC service would.

@@ -51,6 +51,7 @@ struct Parts {
     /// None on a node without gateways.
     volumes: Option<Volumes>,
     gateways: Vec<Arc<dyn Gateway>>,
+    disk_metrics_off: bool,
 }
 
 /// What runs at this node now.
@@ -255,7 +256,10 @@ impl Running {
                 stores.node,
                 config.scale.proxy(),
             );
-            self.with(|parts| parts.proxy = Some(proxy.clone()));
+            self.with(|parts| {
+                proxy.metrics().set_per_disk(!parts.disk_metrics_off);
+                parts.proxy = Some(proxy.clone());
+            });
             admin.proxy = Some(proxy.clone());
             let volumes = Volumes::new(proxy);
             let gateways = gateways::start_all(&self.env, config, &volumes).await?;
@@ -369,6 +373,15 @@ impl Running {
 
     pub(crate) fn proxy(&self) -> Option<Proxy> {
         self.with(|parts| parts.proxy.clone())
+    }
+
+    pub(crate) fn set_disk_metrics(&self, enabled: bool) {
+        self.with(|parts| {
+            parts.disk_metrics_off = !enabled;
+            if let Some(proxy) = &parts.proxy {
+                proxy.metrics().set_per_disk(enabled);
+            }
+        });
     }
 
     pub(crate) fn gateways(&self) -> Vec<Arc<dyn Gateway>> {

@@ -73,7 +73,7 @@ impl Service for NodeEndpoint {
 fn is_for_blanks(request: &NodeRequest) -> bool {
     !matches!(
         request,
-        NodeRequest::StartReplica { .. } | NodeRequest::Relay { .. }
+        NodeRequest::StartReplica { .. } | NodeRequest::Relay { .. } | NodeRequest::Metrics(_)
     )
 }
 
@@ -118,7 +118,10 @@ impl NodeService {
                     .start_replica(group, member, members, initialise)
                     .await
             }
-            NodeRequest::Metrics(_) => NodeReply::Refused("STUB".into()),
+            NodeRequest::Metrics(query) => match self.running.proxy() {
+                Some(proxy) => NodeReply::Metrics(Box::new(proxy.metrics().answer(&query))),
+                None => NodeReply::Refused("the proxy is not running".into()),
+            },
             NodeRequest::Heartbeat { .. } => NodeReply::Alive,
             NodeRequest::Vitals => {
                 NodeReply::Vitals(crate::watch::vitals(&self.stores, &self.directory))

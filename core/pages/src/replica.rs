@@ -87,6 +87,10 @@ pub trait GroupReplica: Send + Sync {
     /// The index of the last entry applied here, without a look at the state: what is read
     /// afterwards reflects it or a later one. While it stands, so does every answer.
     fn applied_index(&self) -> u64;
+    /// The index of the last entry that it knows to be committed.
+    fn commit_index(&self) -> u64 {
+        self.applied_index()
+    }
     /// For people: its role, term and logs, and how far the others are if it leads.
     fn describe(&self) -> String;
     /// Runs a job on a consistent view of the local state, away from the async threads.

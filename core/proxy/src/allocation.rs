@@ -5,14 +5,16 @@
 //! asked; asking about a container that was never used does not create it.
 
 use std::ops::Range;
+use std::pin::pin;
 
 use hedgerow_env::BLOCK_UNIT_BYTES;
 use hedgerow_ports::AllocationExtent;
-use hedgerow_protocol::MapTarget;
+use hedgerow_protocol::{IoStage, MapTarget};
 
 use crate::container::Container;
 use crate::disk::{Attachment, BACKOFF_FIRST, IoError, READ_TIMEOUT, VirtualDisk};
 use crate::metacache::KnownExtent;
+use crate::metrics::Trace;
 use crate::pieces::pieces;
 
 /// The range of one look-up: no larger than that of the largest read.
@@ -30,6 +32,16 @@ impl VirtualDisk {
         &self,
         offset: u64,
         length: u64,
+    ) -> Result<Vec<AllocationExtent>, IoError> {
+        self.allocation_traced(offset, length, &Trace::default())
+            .await
+    }
+
+    pub(crate) async fn allocation_traced(
+        &self,
+        offset: u64,
+        length: u64,
+        trace: &Trace,
     ) -> Result<Vec<AllocationExtent>, IoError> {
         self.check(offset, length)?;
         let _under_way = self.0.begin();
@@ -53,7 +65,12 @@ impl VirtualDisk {
             for piece in pieces(at, step, container_bytes, container_bytes) {
                 let container = self.0.container(piece.index);
                 let range = piece.first_block..piece.first_block + piece.blocks;
-                for extent in self.0.map_of(&container, range).await? {
+                let map = pin!(self.0.map_of(&container, range));
+                for extent in self
+                    .0
+                    .at_shard(trace, IoStage::Lookup, &container, map)
+                    .await?
+                {
                     let allocated = matches!(extent.target, MapTarget::Data { .. });
                     let length_bytes = u64::from(extent.blocks) * BLOCK_UNIT_BYTES;
                     append(&mut runs, length_bytes, allocated);

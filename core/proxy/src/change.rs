@@ -15,10 +15,11 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::{Either, join_all, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::BLOB_BYTES_MAX;
+use hedgerow_protocol::{BLOB_BYTES_MAX, IoKind, IoStage};
 
 use crate::disk::{Attachment, BACKOFF_FIRST, IoError, VirtualDisk};
 use crate::inflight::{Operation, OperationTag};
+use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
 use crate::proxy::{AttachError, Proxy};
 use crate::range_locks::Sharing;
@@ -45,6 +46,7 @@ pub struct WriteRequest {
     /// It covers a part of one block, whose other bytes stay as they are.
     partial: bool,
     space_timeout: Duration,
+    trace: Trace,
 }
 
 impl WriteRequest {
@@ -60,6 +62,7 @@ impl WriteRequest {
             data: Some(data),
             partial: false,
             space_timeout: NO_SPACE_TIMEOUT,
+            trace: Trace::default(),
         }
     }
 
@@ -81,6 +84,7 @@ impl WriteRequest {
             data: None,
             partial: false,
             space_timeout: NO_SPACE_TIMEOUT,
+            trace: Trace::default(),
         }
     }
 
@@ -90,6 +94,16 @@ impl WriteRequest {
             space_timeout,
             ..self
         }
+    }
+
+    /// Times its stages in `trace`.
+    pub(crate) fn traced(self, trace: Trace) -> Self {
+        Self { trace, ..self }
+    }
+
+    /// The class that it is counted in.
+    pub(crate) fn kind(&self) -> IoKind {
+        self.data.as_ref().map_or(IoKind::Other, |_| IoKind::Write)
     }
 
     pub(crate) fn offset_and_length(&self) -> (u64, u64) {
@@ -134,7 +148,7 @@ impl WriteRequest {
             return Ok(Some(self));
         };
         let length = block.end - block.start;
-        let reading = std::pin::pin!(disk.read(block.start, length));
+        let reading = std::pin::pin!(disk.read_traced(block.start, length, &operation.trace));
         let before = match select(std::pin::pin!(operation.cancelled()), reading).await {
             Either::Left(_) => return Err(IoError::Cancelled),
             // Nothing has been written, so the outcome is known.
@@ -228,15 +242,13 @@ impl Proxy {
         let blocks = change.blocks(disk)?;
         let claim = (blocks.clone(), Sharing::Exclusive);
         let (proxy, first) = (self.clone(), disk.clone());
-        let done = disk
-            .0
-            .inflight
-            .run(self.env(), tag, claim, |operation| async move {
-                match change.merged(&first, blocks, &operation).await? {
-                    Some(change) => proxy.see_through(first, &change, &operation).await,
-                    None => Ok(()),
-                }
-            });
+        let (inflight, trace) = (&disk.0.inflight, change.trace.clone());
+        let done = inflight.run(self.env(), tag, claim, trace, |operation| async move {
+            match change.merged(&first, blocks, &operation).await? {
+                Some(change) => proxy.see_through(first, &change, &operation).await,
+                None => Ok(()),
+            }
+        });
         done.await.unwrap_or(Err(ChangeError::OutcomeUnknown))
     }
 
@@ -254,7 +266,9 @@ impl Proxy {
             known => return Ok(known?),
         }
         loop {
+            let wait = operation.trace.wait(IoStage::Attach, || None);
             disk = self.successor(disk).await?;
+            drop(wait);
             match disk.0.attempt(change, operation).await {
                 Ok(()) => return Ok(()),
                 Err(IoError::Fenced) => {}

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, MaybeDone, join, maybe_done, select};
 use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerIndex, Instant, Sequence};
+use hedgerow_protocol::IoStage;
 use hedgerow_protocol::MARKS_MAX;
 use tokio::sync::Notify;
 
@@ -230,6 +231,7 @@ impl Attachment {
                 }
             }
         });
+        let _wait = operation.trace.wait(IoStage::Pacing, || None);
         let (cancelled, lost) = (pin!(operation.cancelled()), pin!(self.wait_lost()));
         let over = select(select(cancelled, lost), below_limit);
         let _over_or_overdue = self.env.timeout(WRITE_DELAY_MAX, over).await;

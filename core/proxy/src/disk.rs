@@ -33,6 +33,7 @@ use crate::container::Container;
 use crate::hedge::HedgeDelay;
 use crate::inflight::{InflightOperations, Operation, OperationTag};
 use crate::lease::Lease;
+use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
 use crate::policy::KnownPolicy;
 use crate::range_locks::Sharing;
@@ -248,11 +249,20 @@ impl VirtualDisk {
     /// # Errors
     /// [`IoError`].
     pub async fn read(&self, offset: u64, length: u64) -> Result<Bytes, IoError> {
+        self.read_traced(offset, length, &Trace::default()).await
+    }
+
+    pub(crate) async fn read_traced(
+        &self,
+        offset: u64,
+        length: u64,
+        trace: &Trace,
+    ) -> Result<Bytes, IoError> {
         self.check(offset, length)?;
         let _under_way = self.0.begin();
         let container_bytes = self.0.record.container_bytes;
         let cut = pieces(offset, length, container_bytes, container_bytes);
-        let parts = cut.iter().map(|piece| self.0.read_piece(piece));
+        let parts = cut.iter().map(|piece| self.0.read_piece(piece, trace));
         let parts: Result<Vec<Bytes>, IoError> = join_all(parts).await.into_iter().collect();
         let mut parts = parts?;
         if parts.len() == 1 {
@@ -356,7 +366,11 @@ impl VirtualDisk {
         if self.is_lost() {
             return Err(IoError::Fenced);
         }
-        let done = self.0.inflight.run(&self.0.env, tag, claim, work).await;
+        let done = self
+            .0
+            .inflight
+            .run(&self.0.env, tag, claim, Trace::default(), work)
+            .await;
         done.unwrap_or(Err(IoError::Fenced))
     }
 

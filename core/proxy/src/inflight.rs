@@ -12,8 +12,10 @@ use std::time::Duration;
 
 use hedgerow_env::Env;
 pub use hedgerow_ports::OperationTag;
+use hedgerow_protocol::IoStage;
 use tokio::sync::Notify;
 
+use crate::metrics::Trace;
 use crate::range_locks::{RangeLocks, Sharing, Ticket};
 use crate::write::NO_SPACE_TIMEOUT;
 
@@ -25,6 +27,7 @@ pub(crate) struct Operation {
     settled: AtomicBool,
     settle: Notify,
     space_timeout: OnceLock<Duration>,
+    pub(crate) trace: Trace,
 }
 
 impl Operation {
@@ -112,13 +115,17 @@ impl InflightOperations {
         env: &Env,
         tag: OperationTag,
         (range, sharing): (Range<u64>, Sharing),
+        trace: Trace,
         work: impl FnOnce(Arc<Operation>) -> W,
     ) -> Option<T>
     where
         T: Send + 'static,
         W: Future<Output = T> + Send + 'static,
     {
-        let operation = Arc::new(Operation::default());
+        let operation = Arc::new(Operation {
+            trace,
+            ..Operation::default()
+        });
         self.operations().insert(tag, Arc::clone(&operation));
         let claim = RangeGuard {
             inflight: Arc::clone(self),
@@ -128,7 +135,13 @@ impl InflightOperations {
         let work = work(Arc::clone(&operation));
         let inflight = Arc::clone(self);
         env.spawn("proxy-operation", async move {
-            claim.granted(&operation).await;
+            let trace = &operation.trace;
+            trace
+                .during(
+                    IoStage::RangeLock,
+                    std::pin::pin!(claim.granted(&operation)),
+                )
+                .await;
             let result = work.await;
             drop(claim);
             inflight.operations().remove(&tag);

@@ -7,7 +7,7 @@
 //! `hedge` (when a read asks a second one), `pacer` (what is compacted when).
 //! Drivers: [`Proxy`] (attach, renew, detach; changes that outlast an attachment) and [`VirtualDisk`]
 //! (read, write, zero). [`Volumes`] serves disks to gateways through the block port; [`Compactor`] compacts
-//! detached disks.
+//! detached disks; [`IoMetrics`] counts and times clients' requests.
 //!
 //! Invariants: a write is acknowledged only after its map commit; nothing of a container is read or
 //! cached before it is fenced under this attachment; a cached entry answers only while the lease
@@ -16,6 +16,7 @@
 
 mod ack_tracker;
 mod allocation;
+mod blame;
 mod budget;
 mod change;
 mod commit;
@@ -29,6 +30,7 @@ mod in_doubt;
 mod inflight;
 mod lease;
 mod metacache;
+mod metrics;
 mod nearest;
 mod pacer;
 mod pieces;
@@ -53,6 +55,7 @@ pub use disk::{IoError, VirtualDisk};
 pub use inflight::OperationTag;
 pub use lease::Lease;
 pub use metacache::{CommitToken, FillToken, KnownExtent, Metacache};
+pub use metrics::{DiskTotals, IoMetrics};
 pub use pieces::{Piece, pieces};
 pub use proxy::{AttachError, Proxy, ProxyConfig};
 pub use sequences::Sequences;

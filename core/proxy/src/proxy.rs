@@ -20,6 +20,7 @@ use crate::disk::VirtualDisk;
 use crate::in_doubt::InDoubt;
 use crate::inflight::InflightOperations;
 use crate::lease::Lease;
+use crate::metrics::IoMetrics;
 
 /// How long a clean stop tries to settle and release each disk. The root and a quorum answer in
 /// milliseconds when they answer at all, and the lease ends five seconds after the last renewal.
@@ -70,6 +71,7 @@ struct Inner {
     groups: GroupClient,
     committers: Arc<Committers>,
     budget: Arc<Budget>,
+    metrics: Arc<IoMetrics>,
     config: ProxyConfig,
     state: Mutex<State>,
 }
@@ -108,6 +110,7 @@ impl Proxy {
         let committers = Arc::new(Committers::new(env.clone(), groups.clone()));
         let proxy = Self(Arc::new(Inner {
             budget: Budget::new(env.clone(), Arc::clone(groups.directory())),
+            metrics: IoMetrics::new(env.clone(), node),
             env: env.clone(),
             rpc,
             groups,
@@ -165,6 +168,12 @@ impl Proxy {
             self.groups().clone(),
         );
         Compactor::with_budget(env, rpc, groups, Arc::clone(&self.0.budget))
+    }
+
+    /// The counts and times of the requests that its gateways pass on.
+    #[must_use]
+    pub fn metrics(&self) -> &Arc<IoMetrics> {
+        &self.0.metrics
     }
 
     /// The present session.

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -17,14 +18,15 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, NodeId, Phase, StoreId, event};
 use hedgerow_net::{CallOptions, Message, Peer, ServiceId};
 use hedgerow_protocol::{
-    Digest, HBlockRefusal, HBlockReply, HBlockRequest, MapTarget, PlacementMember, SERVICE_HBLOCK,
-    ShardReply, ShardRequest, decode, encode,
+    Digest, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, MapTarget, PlacementMember,
+    SERVICE_HBLOCK, ShardReply, ShardRequest, decode, encode,
 };
 
 use crate::container::{Container, known_extents};
 use crate::disk::{Attachment, BACKOFF_FIRST, IoError, READ_TIMEOUT};
 use crate::hedge::HedgeDelay;
 use crate::metacache::{FillToken, KnownExtent};
+use crate::metrics::Trace;
 use crate::nearest::Nearest;
 use crate::pieces::Piece;
 use crate::suspects::{Lacking, suspects};
@@ -58,7 +60,11 @@ pub(crate) type Units = BTreeMap<(BlobName, u16), Bytes>;
 
 impl Attachment {
     /// Reads one piece.
-    pub(crate) async fn read_piece(self: &Arc<Self>, piece: &Piece) -> Result<Bytes, IoError> {
+    pub(crate) async fn read_piece(
+        self: &Arc<Self>,
+        piece: &Piece,
+        trace: &Trace,
+    ) -> Result<Bytes, IoError> {
         let container = self.container(piece.index);
         let range = piece.first_block..piece.first_block + piece.blocks;
         let give_up = self.env.now() + READ_TIMEOUT;
@@ -71,7 +77,9 @@ impl Attachment {
                 return Err(IoError::Fenced);
             }
             if !active(Mutant::FenceSkippedOnRead) {
-                self.ensure_fenced(&container).await?;
+                let fence = pin!(self.ensure_fenced(&container));
+                self.at_shard(trace, IoStage::Placement, &container, fence)
+                    .await?;
             }
             let use_cache = !distrust_cache && self.lease_holds();
             let cached = if use_cache {
@@ -82,11 +90,17 @@ impl Attachment {
             let from_cache = cached.is_some();
             let extents = match cached {
                 Some(extents) => Some(extents),
-                None => self.look_up(&container, range.clone()).await?,
+                None => {
+                    let look_up = pin!(self.look_up(&container, range.clone()));
+                    self.at_shard(trace, IoStage::Lookup, &container, look_up)
+                        .await?
+                }
             };
             if let Some(extents) = extents {
                 let lacking = Mutex::default();
-                let fetched = self.fetch(&container, &range, &extents, &lacking).await;
+                let fetched = self
+                    .fetch(&container, &range, &extents, &lacking, trace)
+                    .await;
                 let lacking: Vec<Lacking> = lacking.into_inner().expect("no panic");
                 if !lacking.is_empty() || self.may_have_nearer_member(&container) {
                     self.look_again(&container, &range, lacking);
@@ -115,6 +129,7 @@ impl Attachment {
                     container.id
                 )));
             }
+            let _wait = trace.backoff();
             self.pause(&mut pause, None).await;
         }
     }
@@ -217,9 +232,10 @@ impl Attachment {
         range: &Range<u32>,
         extents: &[KnownExtent],
         lacking: &Mutex<Vec<Lacking>>,
+        trace: &Trace,
     ) -> Result<Bytes, FetchError> {
         let _phase = self.env.phase(Phase::Read);
-        let units = self.fetch_units(container, extents, lacking).await?;
+        let units = self.fetch_units(container, extents, lacking, trace).await?;
         Ok(assemble(range, extents, &units))
     }
 
@@ -229,6 +245,7 @@ impl Attachment {
         container: &Container,
         extents: &[KnownExtent],
         lacking: &Mutex<Vec<Lacking>>,
+        trace: &Trace,
     ) -> Result<Units, FetchError> {
         let mut wanted: BTreeMap<BlobName, Wanted> = BTreeMap::new();
         for extent in extents {
@@ -243,7 +260,10 @@ impl Attachment {
             }
         }
         let fetches = wanted.iter().map(|(blob, want)| async move {
-            match self.fetch_blob(container, *blob, want, lacking).await {
+            match self
+                .fetch_blob(container, *blob, want, lacking, trace)
+                .await
+            {
                 Err(_) if active(Mutant::MissingUnitReadsAsZeros) => Ok(Vec::new()),
                 fetched => fetched,
             }
@@ -258,6 +278,7 @@ impl Attachment {
         blob: BlobName,
         want: &Wanted,
         lacking: &Mutex<Vec<Lacking>>,
+        trace: &Trace,
     ) -> Result<Vec<((BlobName, u16), Bytes)>, FetchError> {
         let placement = container.with(|state| state.placements.get(&blob.container).cloned());
         let placement = placement.ok_or(FetchError::Unreachable)?;
@@ -268,7 +289,7 @@ impl Attachment {
         loop {
             // Each turn follows a failed request, or one that has become slow.
             let next = readers.next();
-            asked.extend(next.map(|member| self.read_from(member, blob, want)));
+            asked.extend(next.map(|member| self.read_from(member, blob, want, trace)));
             let answer = if asked.len() < MEMBERS_AT_ONCE && readers.len() > 0 {
                 let delay = self.hedge_delay().get();
                 match self.env.timeout(delay, asked.next()).await {
@@ -298,7 +319,9 @@ impl Attachment {
         PlacementMember { store, node, .. }: PlacementMember,
         blob: BlobName,
         want: &Wanted,
+        trace: &Trace,
     ) -> (StoreId, Fetched) {
+        let _wait = trace.wait(IoStage::Read, || Some(node));
         let Some(address) = self.groups.directory().address_of(node) else {
             self.refresh_directory().await;
             return (store, Fetched::Nothing);

@@ -26,6 +26,7 @@ use hedgerow_protocol::{
 use crate::container::{Container, known_extents};
 use crate::disk::{Attachment, IoError};
 use crate::metacache::KnownExtent;
+use crate::metrics::Trace;
 use crate::pacer::Outcome;
 use crate::read::{FetchError, Units, unit_to_copy};
 use crate::unit::encode_units;
@@ -108,7 +109,7 @@ impl Attachment {
         for some in listed.chunks(RANGES_AT_ONCE) {
             let mut some = some.to_vec();
             let fetched = loop {
-                match self.fetch_units(container, &some, &Mutex::default()).await {
+                match self.fetch_units(container, &some, &Mutex::default(), &Trace::default()).await {
                     Ok(fetched) => break fetched,
                     Err(FetchError::Unreachable) => return None,
                     Err(FetchError::NoIntactCopy(gone)) => some.retain(|extent| {

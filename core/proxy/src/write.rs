@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,9 +20,9 @@ use hedgerow_env::{BlobName, Phase, PlacementEpoch, Sequence, StoreId, event};
 use hedgerow_net::{CallOptions, Message, Peer, ServiceId};
 use hedgerow_protocol::{
     AttemptEnd, BlobHeader, Commit, CommitExtent, CommitTarget, HBlockReply, HBlockRequest,
-    MapTarget, Move, Placement, PlacementMember, Quorum, Relocate, SERVICE_HBLOCK, ShardCommand,
-    ShardOutcome, ShardRefusal, ShardReply, ShardRequest, UnitRecord, Version, WriteTarget, decode,
-    encode,
+    IoStage, MapTarget, Move, Placement, PlacementMember, Quorum, Relocate, SERVICE_HBLOCK,
+    ShardCommand, ShardOutcome, ShardRefusal, ShardReply, ShardRequest, UnitRecord, Version,
+    WriteTarget, decode, encode,
 };
 
 use crate::ack_tracker::{AckOutcome, AckTracker, Shortfall};
@@ -116,7 +117,9 @@ impl Attachment {
         let units = data.map(|data| encode_units(&data, self.policy().compression));
         let range = piece.first_block..piece.first_block + piece.blocks;
         loop {
-            self.ensure_fenced(&container).await?;
+            let (trace, fence) = (&operation.trace, pin!(self.ensure_fenced(&container)));
+            self.at_shard(trace, IoStage::Placement, &container, fence)
+                .await?;
             let sequence = self.take_sequence(&container, operation).await?;
             let frame = units.as_ref().map(|(units, payload)| {
                 self.frame(&container, piece, sequence, units.clone(), payload.clone())
@@ -179,6 +182,7 @@ impl Attachment {
             if let Some(sequence) = container.with(|state| state.sequences.begin()) {
                 return Ok(sequence);
             }
+            let _wait = operation.trace.wait(IoStage::Queue, || None);
             self.pause(&mut pause, Some(operation)).await;
         }
     }
@@ -224,6 +228,7 @@ impl Attachment {
         let mut former = BTreeSet::new();
         // Since when lack of room is all that is in the way.
         let mut full_since = None;
+        let trace = &attempt.operation.trace;
         loop {
             if self.is_lost() {
                 return Err(IoError::Fenced);
@@ -248,6 +253,10 @@ impl Attachment {
                         };
                         return Ok((ended, BTreeSet::new()));
                     }
+                    let _wait = match lack {
+                        Shortfall::Room => trace.wait(IoStage::Space, || None),
+                        Shortfall::Other => trace.backoff(),
+                    };
                     self.pause(&mut rounds.pause, Some(attempt.operation)).await;
                     continue;
                 }
@@ -259,7 +268,11 @@ impl Attachment {
             };
             let low_water = attempt.container.with(|state| state.sequences.low_water());
             let command = self.command_of(attempt, epoch, &counted, low_water);
-            match self.commit(attempt, command, low_water).await? {
+            let commit = pin!(self.commit(attempt, command, low_water));
+            match self
+                .at_shard(trace, IoStage::Commit, attempt.container, commit)
+                .await?
+            {
                 Some(ended) => return Ok((ended, acknowledged)),
                 None if active(Mutant::UnknownTakenForApplied) => {
                     return Ok((Ended::Applied, acknowledged));
@@ -267,9 +280,10 @@ impl Attachment {
                 None if active(Mutant::RetryWithoutVoid) => {
                     return Ok((Ended::Void, acknowledged));
                 }
-                None => self.pause(&mut rounds.pause, Some(attempt.operation)).await,
+                None => former.extend(acknowledged),
             }
-            former.extend(acknowledged);
+            let _wait = trace.backoff();
+            self.pause(&mut rounds.pause, Some(attempt.operation)).await;
         }
     }
 
@@ -281,7 +295,10 @@ impl Attachment {
             return Ok(Stored::Enough(PlacementEpoch(0), BTreeSet::new()));
         };
         let began = self.env.now();
-        let Some(placement) = self.ensure_placed(attempt.container).await? else {
+        let (trace, container) = (&attempt.operation.trace, attempt.container);
+        let placing = pin!(self.ensure_placed(container));
+        let placed = self.at_shard(trace, IoStage::Placement, container, placing);
+        let Some(placement) = placed.await? else {
             return Ok(NOT_YET);
         };
         let targets = self.targets(&placement);
@@ -332,8 +349,8 @@ impl Attachment {
             ControlFlow::Continue(()) => {}
         }
         if self.env.now().since(began) >= SUBSTITUTE_AFTER || rounds.pause > SUBSTITUTE_AFTER {
-            self.substitute(attempt.container, &placement, acknowledged)
-                .await;
+            let _wait = trace.backoff();
+            self.substitute(container, &placement, acknowledged).await;
         }
         Ok(Stored::NotYet(tracker.lack()))
     }
@@ -346,6 +363,7 @@ impl Attachment {
         placement: &Placement,
         tracker: &mut AckTracker,
     ) -> Result<ControlFlow<Round>, IoError> {
+        let _wait = attempt.operation.trace.wait(IoStage::Replication, || None);
         let name = frame.header.name;
         let asking = |(store, peer): (StoreId, Peer)| async move {
             let request = HBlockRequest::Acknowledge {
@@ -380,7 +398,15 @@ impl Attachment {
     ) -> Result<ControlFlow<Round>, IoError> {
         for (store, peer) in self.members_to_ask(placement, attempt.sequence) {
             let message = Message::new(encode(&request(store)), frame.payload.clone());
+            let mut wait = attempt
+                .operation
+                .trace
+                .wait(IoStage::Replication, || peer.node);
             let reply = self.ask_hblock(&peer, message, STORE_TIMEOUT).await;
+            wait.blame(|waited| {
+                self.slowest_member(peer.node?, waited, placement, reply.as_ref()?)
+            });
+            drop(wait);
             let next = self.act_on(attempt, tracker.hear(reply.as_ref()))?;
             if next.is_break() {
                 return Ok(next);
@@ -630,6 +656,7 @@ impl Attachment {
     /// Ends the attempt: the shard says whether it was applied, else it never will be.
     async fn void(&self, attempt: &Attempt<'_>) -> Result<Ended, IoError> {
         let _phase = self.env.phase(Phase::Void);
+        let _wait = attempt.operation.trace.wait(IoStage::Commit, || None);
         let mut pause = BACKOFF_FIRST;
         loop {
             if self.is_lost() {

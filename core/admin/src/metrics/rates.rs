@@ -152,7 +152,9 @@ pub struct OperationSeries {
 }
 
 impl Rates {
-    pub(super) fn new(report: &MetricsReport, span: RateSpan) -> Self {
+    /// The rates in `report`, which was asked for with `span`.
+    #[must_use]
+    pub fn new(report: &MetricsReport, span: RateSpan) -> Self {
         let rates = |counts: &IoCounts| IoRates::new(counts, span.window_seconds);
         let proxies = report.proxies.iter().map(|(node, counts)| ProxyRates {
             name: node_name(report, *node).unwrap_or_default(),

@@ -142,6 +142,14 @@ async fn a_write_without_its_quorum_says_who_has_it_and_a_repeat_completes_it() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_member_that_completes_the_quorum_is_listed_last() {
+    let cluster = Cluster::start(3).await;
+    cluster.store(1).set_append_time(Duration::from_millis(50));
+    cluster.store(2).set_append_time(Duration::from_millis(200));
+    assert_eq!(written(cluster.write(blob(1, 1), 1, vec![]).await), [3, 1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_acknowledging_set_spans_two_racks_where_the_members_do() {
     let cluster = Cluster::start(3).await;
     cluster.store(3).set_append_time(Duration::from_millis(100));

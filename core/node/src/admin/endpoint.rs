@@ -92,6 +92,11 @@ impl AdminState {
         }
     }
 
+    /// The service, once the node serves.
+    pub(crate) fn service(&self) -> Option<Arc<AdminService>> {
+        self.state().admin.clone()
+    }
+
     /// Answers a request, or says why not yet.
     pub(crate) async fn reply(&self, principal: &Principal, request: AdminRequest) -> AdminReply {
         let admin = self.state().admin.clone();

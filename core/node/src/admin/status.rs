@@ -79,7 +79,7 @@ impl AdminService {
         })
     }
 
-    pub(super) async fn health(&self) -> Result<HealthReport, AdminError> {
+    pub(crate) async fn health(&self) -> Result<HealthReport, AdminError> {
         let Survey {
             status,
             disks,

@@ -157,9 +157,12 @@ impl HostState {
             network,
             failover: Failover::new(self.timing.election_min, self.env.now()),
             quiet: Quiescence::default(),
+            proposals: super::counters::proposals(&self.env, group),
             _tasks: [copying.abort_on_drop(), watching],
         });
         self.all_running().insert(group, Arc::clone(&replica));
+        // Exported from zero, so that the first election shows as an increase.
+        super::counters::elections(&self.env, group).add(0);
         let member = replica.me.member;
         event!(self.env, Info, "raft", "{group} runs as {member}");
         Ok(replica)

@@ -542,6 +542,7 @@ impl RaftLogStorage<Types> for LogHandle {
         give_up(&self.0.journal, superseded, by);
         self.0.promises.vote(vote);
         let (group, leader) = (self.0.group, vote.leader_id);
+        super::counters::elections(&self.0.env, group).add(vote.committed.into());
         let says = match vote.committed {
             true => "follows",
             false => "votes for",

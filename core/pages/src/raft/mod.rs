@@ -6,6 +6,7 @@
 
 mod backend;
 mod channels;
+mod counters;
 mod describe;
 mod durability_audit;
 mod failover;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hedgerow_env::metrics::Counter;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{AbortOnDrop, BoxFuture, Env, GroupId, Phase, with_current_env};
 use hedgerow_protocol::{GroupMember, MemberId};
@@ -39,6 +40,7 @@ pub(crate) struct Replica {
     pub(crate) network: Network,
     pub(crate) failover: Failover,
     pub(crate) quiet: Quiescence,
+    pub(crate) proposals: Counter,
     pub(crate) _tasks: [AbortOnDrop; 2],
 }
 
@@ -90,6 +92,7 @@ impl Replica {
             return Err(ProposeError::Stopped { reason });
         }
         self.quiet.stir(&self.raft);
+        self.proposals.increment();
         let written = self
             .raft
             .client_write(Batch(batch))
@@ -215,6 +218,12 @@ impl GroupReplica for ReplicaHandle {
 
     fn applied_index(&self) -> u64 {
         self.0.state.store.applied_index()
+    }
+
+    fn commit_index(&self) -> u64 {
+        let metrics = self.0.raft.metrics();
+        let committed = metrics.borrow_watched().local_committed;
+        committed.map_or(0, |id| id.index)
     }
 
     fn describe(&self) -> String {

@@ -5,6 +5,7 @@
 //! a request waits for the QoS limits before any of its time-outs starts.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -12,10 +13,12 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, Either, select};
 use hedgerow_env::event;
 use hedgerow_ports::{AllocationExtent, BlockDevice, BlockError, Geometry, OperationTag};
+use hedgerow_protocol::{IoKind, IoStage};
 use tokio::sync::Notify;
 
 use super::throttle::Queued;
 use super::volume::{ATTACH_PAUSE, ATTACH_TIMEOUT, SessionGuard, Volume};
+use crate::metrics::{Timer, Trace};
 use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
 
 /// How long a client's write waits for space. Space that a trim has freed comes back within it, and
@@ -131,15 +134,20 @@ impl Drop for PendingWrite {
 
 impl PendingWrite {
     /// Waits for the attachment and then for the QoS limits.
-    async fn prepare(&self, bytes: u64, queued: &Queued) -> Result<VirtualDisk, BlockError> {
+    async fn prepare(
+        &self,
+        bytes: u64,
+        queued: &Queued,
+        trace: &Trace,
+    ) -> Result<VirtualDisk, BlockError> {
         let volume = &self.volume;
-        let disk = volume.attach().await?;
+        let disk = trace.during(IoStage::Attach, pin!(volume.attach())).await?;
         if !volume.throttle.is_limited() {
             return Ok(disk);
         }
-        let cancelled = std::pin::pin!(volume.tags.cancellation(self.key));
-        let turn = std::pin::pin!(volume.throttle.wait(volume.env(), bytes, queued));
-        if let Either::Left(_) = select(cancelled, turn).await {
+        let cancelled = pin!(volume.tags.cancellation(self.key));
+        let turn = pin!(volume.throttle.wait(volume.env(), bytes, queued));
+        if let Either::Left(_) = select(cancelled, trace.during(IoStage::Throttle, turn)).await {
             return Err(BlockError::Cancelled);
         }
         if !disk.is_lost() {
@@ -147,7 +155,7 @@ impl PendingWrite {
         }
         // If another node has had the disk meanwhile, the host may have moved there and written
         // newer data. Nothing was begun, so a host that is still here can simply retry.
-        let next = volume.attach().await?;
+        let next = trace.during(IoStage::Attach, pin!(volume.attach())).await?;
         next.follows(&disk)
             .then_some(next)
             .ok_or(BlockError::Unavailable)
@@ -194,8 +202,8 @@ impl Device {
     /// Runs a query that changes nothing. If its attachment is lost it is retried under the next.
     fn query<T, F>(
         &self,
-        bytes: u64,
-        ask: impl Fn(VirtualDisk) -> F + Send + 'static,
+        timer: Timer,
+        ask: impl Fn(VirtualDisk, Trace) -> F + Send + 'static,
     ) -> BoxFuture<'static, Result<T, BlockError>>
     where
         T: Send,
@@ -203,14 +211,21 @@ impl Device {
     {
         let (volume, queued) = (Arc::clone(&self.volume), Arc::clone(&self.queued));
         Box::pin(async move {
-            let env = volume.env();
-            volume.throttle.wait(env, bytes, &queued).await;
+            let (env, trace) = (volume.env(), timer.trace().clone());
+            let throttled = pin!(volume.throttle.wait(env, timer.data_bytes(), &queued));
+            trace.during(IoStage::Throttle, throttled).await;
             let give_up = env.now() + ATTACH_TIMEOUT;
             loop {
-                let disk = volume.attach().await?;
-                match ask(disk).await {
-                    Ok(answer) => return Ok(answer),
-                    Err(IoError::Fenced) if env.now() < give_up => env.sleep(ATTACH_PAUSE).await,
+                let disk = trace.during(IoStage::Attach, pin!(volume.attach())).await?;
+                match ask(disk, trace.clone()).await {
+                    Ok(answer) => {
+                        timer.succeed();
+                        return Ok(answer);
+                    }
+                    Err(IoError::Fenced) if env.now() < give_up => {
+                        let _wait = trace.wait(IoStage::Attach, || None);
+                        env.sleep(ATTACH_PAUSE).await;
+                    }
                     Err(error @ IoError::Damaged(_)) => {
                         event!(env, Warn, "volumes", "{}: {error}", volume.name());
                         return Err(error.into());
@@ -230,13 +245,20 @@ impl Device {
     ) -> BoxFuture<'static, Result<(), BlockError>> {
         let (volume, key) = (Arc::clone(&self.volume), (self.scope, tag));
         volume.tags.table().writes.insert(key, Progress::Waiting);
+        let (first_byte, length_bytes) = request.offset_and_length();
+        let timer = volume.meter.begin(request.kind(), first_byte, length_bytes);
         let (write, queued) = (PendingWrite { volume, key }, Arc::clone(&self.queued));
         Box::pin(async move {
-            let disk = write.prepare(request.data_bytes(), &queued).await?;
+            let trace = timer.trace().clone();
+            let disk = write.prepare(request.data_bytes(), &queued, &trace).await?;
             let (answer, result) = tokio::sync::oneshot::channel();
             let env = write.volume.env().clone();
             env.spawn("volume-write", async move {
-                let result = write.run(&disk, request).await;
+                let result = write.run(&disk, request.traced(trace)).await;
+                match result {
+                    Ok(()) => timer.succeed(),
+                    Err(_) => drop(timer),
+                }
                 // The caller may reuse the tag as soon as it has the answer.
                 drop(write);
                 drop(answer.send(result));
@@ -264,9 +286,13 @@ impl BlockDevice for Device {
         first_byte: u64,
         length_bytes: u32,
     ) -> BoxFuture<'static, Result<Bytes, BlockError>> {
-        let bytes = u64::from(length_bytes);
-        self.query(bytes, move |disk| async move {
-            disk.read(first_byte, bytes).await
+        let length_bytes = u64::from(length_bytes);
+        let timer = self
+            .volume
+            .meter
+            .begin(IoKind::Read, first_byte, length_bytes);
+        self.query(timer, move |disk, trace| async move {
+            disk.read_traced(first_byte, length_bytes, &trace).await
         })
     }
 
@@ -303,8 +329,13 @@ impl BlockDevice for Device {
         first_byte: u64,
         length_bytes: u64,
     ) -> BoxFuture<'static, Result<Vec<AllocationExtent>, BlockError>> {
-        self.query(0, move |disk| async move {
-            disk.allocation(first_byte, length_bytes).await
+        let timer = self
+            .volume
+            .meter
+            .begin(IoKind::Other, first_byte, length_bytes);
+        self.query(timer, move |disk, trace| async move {
+            disk.allocation_traced(first_byte, length_bytes, &trace)
+                .await
         })
     }
 

@@ -19,6 +19,7 @@ use super::clients::Clients;
 use super::device::Tags;
 use super::reports::Reporter;
 use super::throttle::Throttle;
+use crate::metrics::DiskMeter;
 use crate::{AttachError, Proxy, VirtualDisk};
 
 /// How long a command waits for an attachment held elsewhere: the lease of a dead proxy ends
@@ -48,6 +49,7 @@ pub(super) struct Volume {
     pub(super) proxy: Proxy,
     pub(super) tags: Tags,
     pub(super) throttle: Throttle,
+    pub(super) meter: Arc<DiskMeter>,
     reporter: Arc<Reporter>,
     id: VirtualDiskId,
     name: String,
@@ -77,7 +79,9 @@ impl Volume {
         let own = reported.filter(|(node, _)| *node == reporter.session.node);
         let inherited = own.map(|(_, client)| client.clone()).collect();
         let clients = Clients::new(inherited, proxy.env().now());
+        let DiskRecord { disk, name, .. } = &entry.record;
         Arc::new(Self {
+            meter: DiskMeter::new(Arc::clone(proxy.metrics()), *disk, name.clone()),
             proxy,
             tags: Tags::default(),
             throttle: Throttle::default(),

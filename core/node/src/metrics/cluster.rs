@@ -1,0 +1,142 @@
+//! The series about the whole cluster: the figures of `hedgerow status`. Every node reports them.
+//!
+//! Invariant: a label with a fixed set of values has a sample for each, so that rules see zeros.
+
+use hedgerow_admin::{ClusterStatus, Exposition, Health};
+use hedgerow_protocol::{ActivityKind, NodeState};
+
+const HEALTHS: [(Health, &str); 3] = [
+    (Health::Ok, "ok"),
+    (Health::Degraded, "degraded"),
+    (Health::Critical, "critical"),
+];
+const NODE_STATES: [(NodeState, &str); 3] = [
+    (NodeState::Up, "up"),
+    (NodeState::Draining, "draining"),
+    (NodeState::Down, "down"),
+];
+const ACTIVITIES: [(ActivityKind, &str); 4] = [
+    (ActivityKind::Rebuild, "rebuild"),
+    (ActivityKind::Drain, "drain"),
+    (ActivityKind::Policy, "policy"),
+    (ActivityKind::Rebalance, "rebalance"),
+];
+
+pub(super) fn status(page: &mut Exposition, status: Option<&ClusterStatus>) {
+    let help = "Whether this node could collect the cluster's status; if not, the other \
+                hedgerow_cluster series are missing.";
+    page.gauge("hedgerow_cluster_up", help, &[], u8::from(status.is_some()));
+    if let Some(status) = status {
+        health(page, status);
+        totals(page, status);
+        activities(page, status);
+    }
+}
+
+fn health(page: &mut Exposition, status: &ClusterStatus) {
+    for (health, name) in HEALTHS {
+        let (labels, is_so) = ([("health", name)], u8::from(status.health == health));
+        let help = "1 for the cluster's present health, 0 for the others.";
+        page.gauge("hedgerow_cluster_health", help, &labels, is_so);
+        if let Some(disks) = &status.disk_health {
+            let disks = disks.iter().filter(|disk| disk.copies.health == health);
+            let help = "Disks by the health of their copies.";
+            page.gauge(
+                "hedgerow_cluster_disks_by_health",
+                help,
+                &labels,
+                disks.count(),
+            );
+        }
+    }
+    for (state, name) in NODE_STATES {
+        let current = status
+            .nodes
+            .iter()
+            .filter(|node| node.replaced_by.is_none());
+        let nodes = current.filter(|node| node.state == state).count();
+        page.gauge(
+            "hedgerow_cluster_nodes",
+            "Nodes by state.",
+            &[("state", name)],
+            nodes,
+        );
+    }
+}
+
+fn totals(page: &mut Exposition, status: &ClusterStatus) {
+    let mut gauge = |name, help, value: Option<u64>| {
+        if let Some(value) = value {
+            page.gauge(name, help, &[], value);
+        }
+    };
+    let (help, level) = ("The cluster's feature level.", status.feature_level);
+    gauge("hedgerow_cluster_feature_level", help, Some(level.into()));
+    gauge(
+        "hedgerow_cluster_disks",
+        "Virtual disks.",
+        Some(status.disks),
+    );
+    let help = "The configured capacity of all pools that hold data.";
+    gauge(
+        "hedgerow_cluster_capacity_bytes",
+        help,
+        Some(status.capacity_bytes),
+    );
+    let help = "The raw space in use, in the pools that reported.";
+    gauge("hedgerow_cluster_used_bytes", help, status.used_bytes);
+    let help = "The raw space that writes can still take.";
+    gauge(
+        "hedgerow_cluster_available_bytes",
+        help,
+        status.available_bytes,
+    );
+    let (help, bytes) = (
+        "Copies that no live node holds.",
+        status.under_replicated_bytes,
+    );
+    gauge("hedgerow_cluster_under_replicated_bytes", help, Some(bytes));
+    let help = "Copies that exist but are to move.";
+    gauge(
+        "hedgerow_cluster_misplaced_bytes",
+        help,
+        status.misplaced_bytes,
+    );
+    let help = "Copies that were found damaged and are not repaired yet.";
+    gauge(
+        "hedgerow_cluster_damaged_copies",
+        help,
+        Some(status.damaged),
+    );
+    let (help, shards) = ("Metadata shards.", status.shards.len() as u64);
+    gauge("hedgerow_cluster_shards", help, Some(shards));
+    let (help, silent) = (
+        "Shards without a leader.",
+        status.silent_groups.len() as u64,
+    );
+    gauge("hedgerow_cluster_leaderless_shards", help, Some(silent));
+}
+
+fn activities(page: &mut Exposition, status: &ClusterStatus) {
+    for (kind, name) in ACTIVITIES {
+        let progress = status.activities.iter().find(|one| one.kind == kind);
+        let (done, left, containers) = progress.map_or((0, 0, 0), |progress| {
+            (
+                progress.done_bytes,
+                progress.left_bytes,
+                progress.containers,
+            )
+        });
+        let mut gauge = |metric, help, value| page.gauge(metric, help, &[("kind", name)], value);
+        let help = "What the rebuild or move under way has copied.";
+        gauge("hedgerow_cluster_rebuild_done_bytes", help, done);
+        let help = "What the rebuild or move under way has yet to copy.";
+        gauge("hedgerow_cluster_rebuild_backlog_bytes", help, left);
+        let help = "Containers that the rebuild or move under way has not finished.";
+        gauge(
+            "hedgerow_cluster_rebuild_backlog_containers",
+            help,
+            containers,
+        );
+    }
+}

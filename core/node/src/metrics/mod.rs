@@ -1,0 +1,64 @@
+//! A node's page of Prometheus metrics, listed in docs/operations/monitoring.md.
+//!
+//! Invariants: a scrape takes bounded time, also without a quorum; a figure that is not known is
+//! left out, never 0; every series about one node has the label `node`.
+//! Does not: report on the process, which only the binary can see.
+
+mod cluster;
+mod io;
+mod local;
+mod status_cache;
+
+use std::sync::Arc;
+
+use futures_util::future::join;
+use hedgerow_admin::Exposition;
+use hedgerow_env::Env;
+use hedgerow_protocol::{NodeRecord, SecurityReport};
+
+pub(crate) use status_cache::StatusCache;
+
+use crate::admin::{AdminService, pools};
+use crate::config::PoolConfig;
+use crate::roles::Running;
+use crate::stores::Stores;
+
+/// The parts of a node that have figures.
+pub(crate) struct Sources<'a> {
+    pub(crate) env: &'a Env,
+    pub(crate) own: &'a NodeRecord,
+    pub(crate) pools: &'a [PoolConfig],
+    pub(crate) stores: &'a Stores,
+    pub(crate) running: &'a Running,
+    /// `None` until the node serves.
+    pub(crate) admin: Option<Arc<AdminService>>,
+    pub(crate) status: &'a Arc<StatusCache>,
+    pub(crate) security: Option<SecurityReport>,
+}
+
+/// The page.
+pub(crate) async fn text(sources: Sources<'_>) -> String {
+    let Sources {
+        env, own, running, ..
+    } = sources;
+    let status = async { sources.status.get(sources.admin.as_ref()?).await };
+    let pools = pools::report(env, sources.pools, &sources.stores.all);
+    let (status, pools) = join(status, pools).await;
+
+    let mut page = Exposition::default();
+    let node = own.name.as_str();
+    local::node(&mut page, own, sources.admin.is_some(), running.damaged());
+    local::pools(&mut page, node, &pools);
+    if let Some(security) = &sources.security {
+        local::certificates(&mut page, node, security);
+    }
+    for replica in running.replicas() {
+        local::replica(&mut page, node, &*replica);
+    }
+    if let Some(proxy) = running.proxy() {
+        io::proxy(&mut page, node, &proxy);
+    }
+    page.registry(&env.metrics().snapshot(), &[("node", node)]);
+    cluster::status(&mut page, status.as_deref());
+    page.to_string()
+}
