@@ -450,7 +450,11 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
             after,
         } => usage::page(view, family, disk, after),
         ShardRequest::Garbage { container, after } => garbage::count(view, container, after),
-        ShardRequest::Copies { .. } => Err(StateError::Damaged("STUB".into())),
+        ShardRequest::Copies {
+            family,
+            disk,
+            after,
+        } => crate::shard::copies::page(view, family, disk, after),
         ShardRequest::Moving { to, from } => moving::page(view, to, &from),
         ShardRequest::Propose(_)
         | ShardRequest::EnsurePlaced { .. }

@@ -87,8 +87,7 @@ pub enum NodeRequest {
     Scrub(crate::ScrubAction),
     /// Its live figures.
     Metrics(crate::MetricsQuery),
-    /// As [`NodeRequest::Exports`], for the disks of these names and from the last list of disks.
-    /// Since protocol version 6.
+    /// As [`NodeRequest::Exports`], for the disks of these names. Since protocol version 6.
     ExportsOf(Vec<String>),
 }
 

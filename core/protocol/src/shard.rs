@@ -660,14 +660,14 @@ pub enum ShardRequest {
         /// Where the page before ended.
         after: Option<BlobName>,
     },
-    /// One page of the bytes that each store holds of a disk. Since protocol version 6.
+    /// One page of what each node holds of a disk. Since protocol version 6.
     Copies {
         /// The disk's family.
         family: FamilyId,
         /// The disk.
         disk: VirtualDiskId,
         /// Where the page before ended.
-        after: Option<BlobName>,
+        after: Option<ContainerIndex>,
     },
 }
 
@@ -764,10 +764,12 @@ pub enum ShardReply {
     },
     /// To `Copies`.
     Copies {
-        /// The stored bytes of this page, by store.
-        held: Vec<(StoreId, u64)>,
+        /// The placed containers of this page.
+        containers: u64,
+        /// Each node that has a copy of some: how many, and the stored bytes that it holds.
+        held: Vec<(hedgerow_env::NodeId, u64, u64)>,
         /// Where to go on; `None` after the last page.
-        next: Option<BlobName>,
+        next: Option<ContainerIndex>,
     },
 }
 

@@ -67,7 +67,7 @@ pub struct NewClass {
     pub residence: Option<Residence>,
     /// Whether writes are compressed.
     pub compression: Option<bool>,
-    /// The logical block size in bytes: 512, 4096 or 65536.
+    /// The logical block size in bytes: 512 (the default), 4096 or 65536.
     #[schema(minimum = 512, maximum = 65536, example = 4096)]
     pub block_size: Option<u32>,
     /// The limits of each of its disks.
@@ -93,7 +93,7 @@ pub struct ClassChange {
     pub residence: Option<Residence>,
     /// Whether writes are compressed.
     pub compression: Option<bool>,
-    /// The logical block size in bytes: 512, 4096 or 65536.
+    /// The logical block size in bytes: 512 (the default), 4096 or 65536.
     #[schema(minimum = 512, maximum = 65536, example = 4096)]
     pub block_size: Option<u32>,
     /// The limits of each of its disks.

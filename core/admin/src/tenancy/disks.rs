@@ -5,8 +5,8 @@
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
-    DiskEdit, DiskRange, Extensions, NodeHolding, NodeState, PlacementRule, Policy, PolicyChange,
-    PolicyEdit, Residence, TenancyReply, TenancyRequest,
+    DiskEdit, DiskRange, Edit, Extensions, NodeHolding, NodeState, PlacementRule, Policy,
+    PolicyChange, PolicyEdit, Residence, TenancyReply, TenancyRequest,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -48,7 +48,7 @@ pub struct DiskSpec {
     pub residence: Option<Residence>,
     /// Whether writes are compressed.
     pub compression: Option<bool>,
-    /// The logical block size in bytes: 512, 4096 or 65536.
+    /// The logical block size in bytes: 512 (the default), 4096 or 65536.
     #[schema(minimum = 512, maximum = 65536, example = 4096)]
     pub block_size: Option<u32>,
     /// The data centres that its copies stay within; empty for any.
@@ -178,7 +178,7 @@ impl From<NodeHolding> for NodeCopies {
 impl AdminClient {
     /// Creates a disk with all its settings at once, and returns when clients can log in to it. A
     /// repeat with the same `nonce` returns the disk made first. An owner, a class or a rule needs
-    /// feature level 4.
+    /// feature level 4; a `nonce` needs a node of this release.
     ///
     /// # Errors
     /// `Exists`, `Invalid` (also for an unknown tenant or class), `QuotaExceeded`, `Forbidden`,
@@ -204,10 +204,12 @@ impl AdminClient {
             qos: spec.qos.into(),
             ..spec.access.into_edit()?
         };
+        let is_repeatable = nonce.is_some();
         let (nonce, name, size_bytes) = (self.nonce_or_drawn(nonce), spec.name, spec.size_bytes);
         // A form that sends empty lists and `null` limits asks for nothing new.
         let has_rules = edit.applied_to(Default::default()) != Default::default();
-        if has_rules || edit.tenant != Default::default() || edit.class != Default::default() {
+        let has_labels = edit.tenant != Edit::Keep || edit.class != Edit::Keep;
+        if has_rules || has_labels || is_repeatable {
             let request = TenancyRequest::CreateDisk {
                 nonce,
                 name,
@@ -219,7 +221,7 @@ impl AdminClient {
         let disk = NewDisk {
             name,
             size_bytes,
-            policy: edit.policy.applied_to(Policy::default()),
+            policy: edit.policy.applied_to(Policy::of_new_disk()),
             description: edit.description.unwrap_or_default(),
             protected: spec.protected,
         };

@@ -5,12 +5,14 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_env::VirtualDiskId;
+use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_net::Peer;
+use hedgerow_pages::root::DESCRIPTION_BYTES_MAX;
 use hedgerow_protocol::{
-    AdminReply, DEFAULT_CONTAINER_BYTES, DiskEntry, DiskOptions, DiskRecord, NewDisk, NodeRecord,
-    NodeState, Policy, RefusalKind, Roles, RootAnswer, RootCommand, RootOutcome, RootQuery,
-    RootRefusal, Topology, check_disk_name,
+    AdminReply, DEFAULT_CONTAINER_BYTES, DiskEntries, DiskEntry, DiskOptions, DiskRecord,
+    DiskTenancy, DiskView, ENCODED_BYTES_MAX, NewDisk, NodeRecord, NodeState, Policy, RefusalKind,
+    Roles, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, TenancyAnswer,
+    TenancyCommand, TenancyQuery, Topology, check_disk_name,
 };
 
 use crate::admin::{
@@ -54,7 +56,7 @@ pub(super) fn check_size(size_bytes: u64, block_size: u32) -> Result<(), AdminEr
 }
 
 /// Writes to a disk with more copies than there are nodes would stall without a visible cause.
-fn check_copies(topology: &Topology, copies: u8) -> Result<(), AdminError> {
+fn check_copies(topology: &Topology, copies: u8) -> Result<(), String> {
     let keepers = topology.nodes.iter().filter(|node| node.keeps_data());
     let (draining, nodes): (Vec<&NodeRecord>, Vec<_>) =
         keepers.partition(|node| node.state == NodeState::Draining);
@@ -66,10 +68,28 @@ fn check_copies(topology: &Topology, copies: u8) -> Result<(), AdminError> {
         let names: Vec<&str> = draining.iter().map(|node| node.name.as_str()).collect();
         has.push_str(&format!(" beside those that drain ({})", names.join(", ")));
     }
-    Err(AdminError::TryAgain(format!(
+    Err(format!(
         "replication factor {copies} needs {copies} nodes that keep data (role hblock), the \
              cluster has {has}: add nodes, or choose a smaller --replication-factor"
-    )))
+    ))
+}
+
+/// An upper bound on the encoded size of a disk's view, or of the fixed part of its report.
+pub(super) fn view_bytes(view: &DiskView) -> usize {
+    let urls: usize = view.urls.iter().map(|url| url.len() + 8).sum();
+    384 + view.record.name.len() + view.record.description.len() + urls
+}
+
+/// Refuses a list of about this many bytes if it might not fit one reply.
+pub(super) fn check_fits(bytes: usize) -> Result<(), AdminError> {
+    if bytes > ENCODED_BYTES_MAX / 4 * 3 {
+        let text = "the list of all disks is too long for one answer: ask for pages of it";
+        return Err(AdminError::Refused(
+            RefusalKind::QUOTA_EXCEEDED,
+            text.into(),
+        ));
+    }
+    Ok(())
 }
 
 pub(super) fn no_such_disk(name: &str) -> AdminError {
@@ -95,12 +115,40 @@ fn create_command(new: NewDisk) -> RootCommand {
 
 impl AdminService {
     pub(super) async fn create(&self, new: NewDisk) -> Result<DiskRecord, AdminError> {
+        self.create_with(new, None).await
+    }
+
+    /// `tenancy` comes with a request of protocol version 6 or of a tenant. Any but the default one
+    /// needs feature level 4.
+    pub(super) async fn create_with(
+        &self,
+        new: NewDisk,
+        tenancy: Option<DiskTenancy>,
+    ) -> Result<DiskRecord, AdminError> {
         check_disk_name(&new.name).map_err(AdminError::invalid)?;
         new.policy.check().map_err(AdminError::invalid)?;
         check_size(new.size_bytes, new.policy.block_size)?;
+        // The root checks this too; here it keeps oversized input out of its log.
+        if new.description.len() > DESCRIPTION_BYTES_MAX {
+            let text = format!("the description is longer than {DESCRIPTION_BYTES_MAX} bytes");
+            return Err(AdminError::invalid(text));
+        }
         // From the root: the cached list may lack a node that has just joined.
-        check_copies(&self.topology().await?, new.policy.replication_factor)?;
-        self.disk_command(create_command(new)).await
+        if let Err(text) = check_copies(&self.topology().await?, new.policy.replication_factor) {
+            return Err(match tenancy {
+                Some(_) => AdminError::invalid(text),
+                // Released clients expect this answer, and wait for nodes to join.
+                None => AdminError::TryAgain(text),
+            });
+        }
+        let command = match tenancy.filter(|tenancy| *tenancy != DiskTenancy::default()) {
+            Some(tenancy) => RootCommand::Tenancy(TenancyCommand::CreateDisk {
+                disk: Box::new(new),
+                tenancy: Box::new(tenancy),
+            }),
+            None => create_command(new),
+        };
+        self.disk_command(command).await
     }
 
     /// Waits until nodes of feature level 1 export a new disk. Later ones look it up on demand.
@@ -118,8 +166,21 @@ impl AdminService {
         }
     }
 
-    pub(super) async fn delete(&self, disk: VirtualDiskId) -> Result<AdminReply, AdminError> {
-        match self.command(RootCommand::DeleteDisk { disk }).await? {
+    /// Deletes a disk; with an `owner`, only if it is that tenant's.
+    pub(super) async fn delete(
+        &self,
+        owner: Option<TenantId>,
+        disk: VirtualDiskId,
+    ) -> Result<AdminReply, AdminError> {
+        let command = match owner {
+            Some(_) => RootCommand::Tenancy(TenancyCommand::DeleteDisk {
+                disk,
+                owner,
+                unless_attached: false,
+            }),
+            None => RootCommand::DeleteDisk { disk },
+        };
+        match self.command(command).await? {
             RootOutcome::Disk(record) => Ok(AdminReply::Disk(view(record, &self.exports().await))),
             // The disk existed when its id was read, and ids are never reused: an earlier attempt
             // whose answer was lost has deleted it, or somebody else has.
@@ -158,12 +219,32 @@ impl AdminService {
         Ok(self.report_changed(record, protected).await)
     }
 
-    pub(super) async fn entry(&self, disk: VirtualDiskId) -> Result<DiskEntry, AdminError> {
-        let listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
-        let mut entries = listed.entries.into_iter();
-        let entry = entries.find(|entry| entry.record.disk == disk);
+    pub(crate) async fn entry(&self, disk: VirtualDiskId) -> Result<DiskEntry, AdminError> {
+        let entry = self.entries_by_id(disk).await?.entries.pop();
         let disk = disk.to_string();
         entry.ok_or_else(|| RootRefusal::NoSuchDisk { disk }.into())
+    }
+
+    /// A list with the disk of this id, or with none.
+    pub(super) async fn entries_by_id(
+        &self,
+        disk: VirtualDiskId,
+    ) -> Result<DiskEntries, AdminError> {
+        let answer = self.ask_tenancy(TenancyQuery::DiskById(disk)).await?;
+        if let Some(TenancyAnswer::Page { entries, .. }) = answer {
+            return Ok(entries);
+        }
+        let mut listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
+        listed.entries.retain(|entry| entry.record.disk == disk);
+        Ok(listed)
+    }
+
+    /// The reply that lists `records`.
+    pub(super) async fn list(&self, records: Vec<DiskRecord>) -> Result<AdminReply, AdminError> {
+        let exports = self.exports().await;
+        let views: Vec<_> = records.into_iter().map(|one| view(one, &exports)).collect();
+        check_fits(views.iter().map(view_bytes).sum())?;
+        Ok(AdminReply::Disks(views))
     }
 
     /// Proposes a command whose outcome is the disk's record.

@@ -177,12 +177,7 @@ impl AdminService {
                 let record = self.create(new).await?;
                 Ok(AdminReply::Disk(view(record, &self.exports().await)))
             }
-            AdminRequest::ListDisks => {
-                let records = self.disks().await?;
-                let exports = self.exports().await;
-                let views = records.into_iter().map(|disk| view(disk, &exports));
-                Ok(AdminReply::Disks(views.collect()))
-            }
+            AdminRequest::ListDisks => self.list(self.disks().await?).await,
             AdminRequest::ShowDisk { name } => {
                 let record = self.find(&name).await?;
                 Ok(AdminReply::Disk(view(record, &self.exports().await)))
@@ -204,8 +199,10 @@ impl AdminService {
                 let seen = (from_bytes, generation);
                 self.resize(disk, seen, size_bytes).await
             }
-            AdminRequest::DeleteDisk { name } => self.delete(self.find(&name).await?.disk).await,
-            AdminRequest::DeleteDiskById { disk } => self.delete(disk).await,
+            AdminRequest::DeleteDisk { name } => {
+                self.delete(None, self.find(&name).await?.disk).await
+            }
+            AdminRequest::DeleteDiskById { disk } => self.delete(None, disk).await,
             AdminRequest::Status => Ok(AdminReply::Status(self.status().await?.status.view)),
             AdminRequest::SetDraining { node, draining } => {
                 self.set_draining(&node, draining).await
@@ -241,7 +238,7 @@ impl AdminService {
             create @ AdminRequest::CreateDiskInDataCentres { .. } => {
                 self.create_in_data_centres(create).await
             }
-            AdminRequest::ReportDisk { name } => self.report_disk(&name).await,
+            AdminRequest::ReportDisk { name } => self.report_disk(None, &name).await,
             AdminRequest::ReportDisks => self.report_disks().await,
             AdminRequest::ReportCluster => {
                 Ok(AdminReply::ClusterReport(self.health().await?.cluster))
@@ -324,27 +321,34 @@ impl AdminService {
             .await
     }
 
-    /// What the nodes with a proxy export, as far as they answer in time.
+    /// What the nodes with a proxy export, by disk, as far as they answer in time.
     pub(crate) async fn exports(&self) -> Vec<Export> {
+        self.ask_exports(&NodeRequest::Exports).await
+    }
+
+    async fn ask_exports(&self, request: &NodeRequest) -> Vec<Export> {
         let topology = self.known_topology().await;
         let nodes = topology.nodes.iter();
         let asked = nodes
             .filter(|node| node.state == NodeState::Up && node.roles.contains(Roles::PROXY))
             .map(|node| async {
-                match self.ask_node(node, &NodeRequest::Exports).await {
+                match self.ask_node(node, request).await {
                     Some(NodeReply::Exports(exports)) => exports,
                     _ => Vec::new(),
                 }
             });
-        join_all(asked).await.into_iter().flatten().collect()
+        let mut exports: Vec<Export> = join_all(asked).await.into_iter().flatten().collect();
+        exports.sort_by_key(|export| export.disk);
+        exports
     }
 }
 
-/// A disk with the URLs at which nodes export it.
+/// A disk with the URLs at which nodes export it. `exports` is sorted by disk.
 pub(crate) fn view(record: DiskRecord, exports: &[Export]) -> DiskView {
-    let mut urls: Vec<String> = exports
+    let first = exports.partition_point(|export| export.disk < record.disk);
+    let mut urls: Vec<String> = exports[first..]
         .iter()
-        .filter(|export| export.disk == record.disk)
+        .take_while(|export| export.disk == record.disk)
         .map(|export| export.url.clone())
         .collect();
     // Scripts pick iSCSI URLs by position, so those of other gateways come after all of them.

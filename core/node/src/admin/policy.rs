@@ -39,19 +39,29 @@ impl AdminService {
         else {
             unreachable!("called for this request alone");
         };
-        check_data_centre_names(&data_centres).map_err(AdminError::invalid)?;
-        // The command is of level 2, where the root would store the names and nothing would obey
-        // them. A level is never lowered, so the check still holds when the command is applied.
-        let listed = self.groups.disk_entries(Some(&name), GROUP_TIMEOUT).await?;
-        let (needed, committed) = (LEVEL_HEALING, listed.feature_level);
-        if committed < needed {
-            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
-        }
+        self.check_data_centres(&name, &data_centres).await?;
         let mut new = new_disk(nonce, name, size_bytes, policy, description);
         new.options.protected = protected;
         new.options.set_data_centres(&data_centres);
         let record = self.create(new).await?;
         Ok(self.report_changed(record, protected).await)
+    }
+
+    /// Checks that the new disk `name` can be kept within data centres of these names.
+    pub(super) async fn check_data_centres(
+        &self,
+        name: &str,
+        data_centres: &[String],
+    ) -> Result<(), AdminError> {
+        check_data_centre_names(data_centres).map_err(AdminError::invalid)?;
+        // The command is of level 2, where the root would store the names and nothing would obey
+        // them. A level is never lowered, so the check still holds when the command is applied.
+        let listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await?;
+        let (needed, committed) = (LEVEL_HEALING, listed.feature_level);
+        if committed < needed {
+            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
+        }
+        Ok(())
     }
 }
 

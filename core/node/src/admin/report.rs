@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, join4};
 use futures_util::{StreamExt as _, stream};
-use hedgerow_env::{NodeId, VirtualDiskId};
+use hedgerow_env::{NodeId, TenantId, VirtualDiskId};
 use hedgerow_net::GroupError;
 use hedgerow_protocol::{
-    AdminReply, DiskEntry, DiskRecord, DiskReport, DiskUsage, Extensions, LEVEL_1_WARNING,
-    LEVEL_DISK_OPTIONS, NodeReply, NodeRequest, NodeState, Roles, Topology,
+    AdminReply, DISK_PAGE_MAX, DiskEntries, DiskEntry, DiskRecord, DiskReport, DiskUsage,
+    Extensions, FEATURE_LEVEL, LEVEL_1_WARNING, LEVEL_DISK_OPTIONS, NodeReply, NodeRequest,
+    NodeState, Roles, TAG_ACCESS_RULES, Topology,
 };
 
-use crate::admin::disks::no_such_disk;
+use crate::admin::disks::{check_fits, no_such_disk, view_bytes};
+use crate::admin::scope::owns;
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, view};
 
 /// For the usage of all disks of one request together. With the requests to the root around it,
@@ -22,6 +24,9 @@ use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, view};
 const USAGE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Each disk takes a request to every shard, so a long list is measured a few disks at a time.
 const USAGE_CONCURRENCY_MAX: usize = 8;
+
+const UNREAD_WARNING: &str =
+    "access rules and refused clients are unknown: the disk could not be read back";
 
 /// The open sessions of the cluster.
 #[derive(Default)]
@@ -35,12 +40,30 @@ struct Sessions {
 impl AdminService {
     pub(super) async fn report_disks(&self) -> Result<AdminReply, AdminError> {
         let listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
-        Ok(AdminReply::DiskReports(self.reports(listed.entries).await))
+        self.report_all(listed).await
     }
 
-    pub(super) async fn report_disk(&self, name: &str) -> Result<AdminReply, AdminError> {
-        let listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await?;
-        let report = self.reports(listed.entries).await.pop();
+    pub(super) async fn report_all(&self, listed: DiskEntries) -> Result<AdminReply, AdminError> {
+        let rules = listed.entries.iter();
+        let rules = rules.filter_map(|entry| entry.extensions.get(TAG_ACCESS_RULES));
+        let rule_bytes: usize = rules.map(<[u8]>::len).sum();
+        let reports = self.reports(listed).await;
+        let bytes = reports.iter().map(|report| {
+            view_bytes(&report.view) + report.warnings.iter().map(String::len).sum::<usize>()
+        });
+        check_fits(rule_bytes + bytes.sum::<usize>())?;
+        Ok(AdminReply::DiskReports(reports))
+    }
+
+    /// Reports on the disk `name`; with an `owner`, only if it is that tenant's.
+    pub(super) async fn report_disk(
+        &self,
+        owner: Option<TenantId>,
+        name: &str,
+    ) -> Result<AdminReply, AdminError> {
+        let mut listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await?;
+        listed.entries.retain(|entry| owns(owner, &entry.record));
+        let report = self.reports(listed).await.pop();
         report
             .map(|report| AdminReply::DiskReport(Box::new(report)))
             .ok_or_else(|| no_such_disk(name))
@@ -49,37 +72,60 @@ impl AdminService {
     /// Reports on a disk that was just created or changed. The change is committed, so a failure to
     /// read the disk back is only a warning.
     pub(super) async fn report_changed(&self, record: DiskRecord, protected: bool) -> AdminReply {
+        AdminReply::DiskReport(Box::new(self.report_of_changed(record, protected).await))
+    }
+
+    pub(super) async fn report_of_changed(
+        &self,
+        record: DiskRecord,
+        protected: bool,
+    ) -> DiskReport {
         let listed = self.groups.disk_entries(Some(&record.name), GROUP_TIMEOUT);
-        let listed = listed.await.ok();
-        let is_level_1 = listed
-            .as_ref()
-            .is_some_and(|listed| listed.feature_level < LEVEL_DISK_OPTIONS);
-        let mut entries = listed.into_iter().flat_map(|listed| listed.entries);
-        let entry = entries.find(|entry| entry.record.disk == record.disk);
-        let warning = "refused clients are unknown: the disk could not be read back";
-        let warning = entry.is_none().then(|| warning.to_owned());
-        let entry = entry.unwrap_or_else(|| {
+        let mut listed = listed.await.unwrap_or(DiskEntries {
+            feature_level: FEATURE_LEVEL,
+            entries: Vec::new(),
+            extensions: Extensions::default(),
+        });
+        // A disk that has changed hands since is no longer the requester's to see.
+        let key = |record: &DiskRecord| (record.disk, record.tenant);
+        listed
+            .entries
+            .retain(|one| key(&one.record) == key(&record));
+        let mut warnings = Vec::new();
+        if listed.entries.is_empty() {
+            warnings.push(UNREAD_WARNING.to_owned());
             let mut entry = DiskEntry::from(record);
             entry.options.protected = protected;
-            entry
-        });
-        let mut report = self.reports(vec![entry]).await.remove(0);
-        report.warnings.extend(warning);
+            listed.entries.push(entry);
+        }
+        if listed.feature_level < LEVEL_DISK_OPTIONS {
+            warnings.push(LEVEL_1_WARNING.to_owned());
+        }
+        let mut report = self.reports(listed).await.remove(0);
+        report.warnings.extend(warnings);
         report
-            .warnings
-            .extend(is_level_1.then(|| LEVEL_1_WARNING.to_owned()));
-        AdminReply::DiskReport(Box::new(report))
+    }
+
+    /// The names of the clients that have a session on `disk`, at the nodes that answer.
+    pub(super) async fn clients_of(&self, disk: VirtualDiskId) -> Vec<String> {
+        let sessions = self.sessions(&*self.known_topology().await).await;
+        let open = sessions.open.into_iter().filter(|open| open.0 == disk);
+        open.map(|(_, _, client)| client).collect()
     }
 
     /// One report for each entry.
-    async fn reports(&self, entries: Vec<DiskEntry>) -> Vec<DiskReport> {
-        let topology = self.known_topology().await;
+    pub(super) async fn reports(&self, listed: DiskEntries) -> Vec<DiskReport> {
+        if listed.entries.is_empty() {
+            return Vec::new();
+        }
+        let wanted = exports_request(&listed);
+        let (topology, entries) = (self.known_topology().await, listed.entries);
         let records = entries.iter().map(|entry| entry.record.clone()).collect();
         let cluster = self.groups.directory().view();
         let (usages, sessions, exports, copies) = join4(
             self.usages(records),
             self.sessions(&topology),
-            self.exports(),
+            self.ask_exports(&wanted),
             self.copies(&cluster),
         )
         .await;
@@ -91,6 +137,7 @@ impl AdminService {
             warnings.extend(super::policy::warning(&entry, &topology));
             let mut extensions = Extensions::default();
             entry.options.report_data_centres(&mut extensions);
+            entry.report_tenancy(&mut extensions);
             DiskReport {
                 protected: entry.options.protected,
                 revision: entry.revision,
@@ -149,6 +196,15 @@ impl AdminService {
         sessions.open.dedup();
         sessions
     }
+}
+
+/// Only a list of many disks has a revision, and only in a cluster whose nodes know `ExportsOf`.
+fn exports_request(listed: &DiskEntries) -> NodeRequest {
+    if listed.revision().is_none() || listed.entries.len() > DISK_PAGE_MAX as usize {
+        return NodeRequest::Exports;
+    }
+    let names = listed.entries.iter().map(|one| one.record.name.clone());
+    NodeRequest::ExportsOf(names.collect())
 }
 
 fn name_of(topology: &Topology, id: NodeId) -> String {

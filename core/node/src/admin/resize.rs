@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hedgerow_env::{Generation, VirtualDiskId};
+use hedgerow_env::{Generation, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AdminReply, DiskRecord, RefusalKind, RootCommand, RootOutcome, RootRefusal,
+    AdminReply, DiskRecord, RefusalKind, RootCommand, RootOutcome, RootRefusal, TenancyCommand,
 };
 use hedgerow_proxy::{AttachError, OperationTag, Proxy, VirtualDisk};
 use tokio::sync::oneshot;
@@ -67,6 +67,17 @@ impl AdminService {
     pub(crate) async fn resize(
         self: &Arc<Self>,
         disk: VirtualDiskId,
+        seen: (u64, Generation),
+        size_bytes: u64,
+    ) -> Result<AdminReply, AdminError> {
+        self.resize_for(None, disk, seen, size_bytes).await
+    }
+
+    /// As [`AdminService::resize`]; with an `owner`, only if the disk is that tenant's.
+    pub(super) async fn resize_for(
+        self: &Arc<Self>,
+        owner: Option<TenantId>,
+        disk: VirtualDiskId,
         (from_bytes, generation): (u64, Generation),
         size_bytes: u64,
     ) -> Result<AdminReply, AdminError> {
@@ -77,11 +88,20 @@ impl AdminService {
         }
         let answer_by = self.env.now() + ANSWER_TIMEOUT;
         loop {
-            let command = RootCommand::Resize {
-                disk,
-                from_bytes,
-                generation,
-                size_bytes,
+            let command = match owner {
+                Some(owner) => RootCommand::Tenancy(TenancyCommand::ResizeDisk {
+                    owner,
+                    disk,
+                    from_bytes,
+                    generation,
+                    size_bytes,
+                }),
+                None => RootCommand::Resize {
+                    disk,
+                    from_bytes,
+                    generation,
+                    size_bytes,
+                },
             };
             let (record, end) = match self.command(command).await? {
                 RootOutcome::Resized {

@@ -13,8 +13,9 @@ use hedgerow_protocol::{
 use super::keys::{self, Counter};
 use super::leases::floor_pending;
 use super::tables::{self, Stop, invalid};
-use super::{clients, options, policy, status};
-use crate::Update;
+use super::tenancy::quota;
+use super::{clients, listing, options, policy, status};
+use crate::{StateError, Update, View};
 
 /// Longest description, in bytes.
 pub const DESCRIPTION_BYTES_MAX: usize = 1024;
@@ -70,13 +71,30 @@ pub(super) fn create(
     index: u64,
     new: &NewDisk,
 ) -> Result<RootOutcome, Stop> {
-    let creation = keys::creation(new.nonce);
-    if let Some(made) = tables::read_number(state, &creation)?
-        && let Some(record) = tables::disk(state, VirtualDiskId(made))?
-        && !active(Mutant::CreationNotRemembered)
-    {
-        return Ok(RootOutcome::Disk(record));
+    let record = match made_with(state, new.nonce)? {
+        Some(record) => record,
+        None => create_for(state, index, new, TenantId(0))?,
+    };
+    Ok(RootOutcome::Disk(record))
+}
+
+/// The disk that a creation with this nonce made.
+pub(super) fn made_with(view: &dyn View, nonce: u64) -> Result<Option<DiskRecord>, StateError> {
+    match tables::read_number(view, &keys::creation(nonce))? {
+        Some(made) if !active(Mutant::CreationNotRemembered) => {
+            tables::disk(view, VirtualDiskId(made))
+        }
+        _ => Ok(None),
     }
+}
+
+/// Creates a disk that `tenant` owns, for a nonce that has made none.
+pub(super) fn create_for(
+    state: &mut dyn Update,
+    index: u64,
+    new: &NewDisk,
+    tenant: TenantId,
+) -> Result<DiskRecord, Stop> {
     check_new(new)?;
     let name_key = keys::name(&new.name);
     if state.get(&name_key)?.is_some() {
@@ -85,6 +103,8 @@ pub(super) fn create(
         }
         .into());
     }
+    listing::check_room(state, 1)?;
+    quota::check(state, tenant, new.size_bytes)?;
     let options = policy::options_of_new(state, new)?;
     if !options.data_centres().is_empty() && status::is_enabled(state)? {
         status::touch_policies(state, index)?;
@@ -101,16 +121,17 @@ pub(super) fn create(
         generation: Generation(1),
         attachments: Vec::new(),
         state: DiskState::Ready,
-        tenant: TenantId(0),
+        tenant,
         qos_class: 0,
         description: new.description.clone(),
     };
     tables::write_disk(state, &record)?;
     options::create(state, record.disk, &options)?;
     tables::write_number(state, &name_key, disk)?;
-    tables::write_number(state, &creation, disk)?;
+    tables::write_number(state, &keys::creation(new.nonce), disk)?;
     tables::write_number(state, &keys::nonce_of(record.disk), new.nonce)?;
-    Ok(RootOutcome::Disk(record))
+    quota::add_disk(state, &record)?;
+    Ok(record)
 }
 
 /// The record of a disk that can be used.
@@ -140,6 +161,7 @@ pub(super) fn resize_unseen(
         record.generation.0 += 1;
     }
     if size_bytes != record.size_bytes {
+        quota::resize(state, record.tenant, record.size_bytes, size_bytes)?;
         record.size_bytes = size_bytes;
         tables::write_disk(state, &record)?;
     }
@@ -162,12 +184,14 @@ pub(super) fn resize(
         }
         if size_bytes > record.size_bytes {
             grow(&record, cut)?;
+            quota::resize(state, record.tenant, seen.0, size_bytes)?;
             record.size_bytes = size_bytes;
         } else {
             options::check_unprotected(state, &record)?;
             // Of two cuts the farther end counts: nothing between them was zeroed.
             cut = cut.max(Some(record.size_bytes));
             cut_to(state, &mut record, size_bytes, cut)?;
+            quota::resize(state, record.tenant, seen.0, size_bytes)?;
         }
         tables::write_disk(state, &record)?;
     }
@@ -247,6 +271,8 @@ pub(super) fn delete(state: &mut dyn Update, disk: VirtualDiskId) -> Result<Root
     }
     options::check_unprotected(state, &record)?;
     state.delete(&keys::name(&record.name))?;
+    quota::remove_disk(state, &record)?;
+    state.delete(&keys::disk_access(disk))?;
     for attachment in std::mem::take(&mut record.attachments) {
         state.delete(&keys::attached(attachment.session, disk))?;
     }

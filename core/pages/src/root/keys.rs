@@ -35,8 +35,16 @@
 //! | 33 newest report | node | start count, sequence number of its report on its stores |
 //! | 40 record | table, key | record row |
 //! | 41 record table | table | newest revision, revision of the newest deletion, number of rows |
+//! | 45 tenant | tenant | tenant record |
+//! | 46 tenant name | name | tenant |
+//! | 47 tenant usage | tenant | number of disks, their bytes |
+//! | 48 tenant's disk | tenant, name | disk |
+//! | 49 disk access | disk | class, a zero byte, access rules |
+//! | 50 dedicated | tenant | tenant, if it has dedicated proxies |
+//! | 51 newest tenant | | the id handed out last |
+//! | 52 list summary | | log index of the newest change to the disk list, its disks, its bytes |
 
-use hedgerow_env::{GroupId, NodeId, StoreId, VirtualDiskId};
+use hedgerow_env::{GroupId, NodeId, StoreId, TenantId, VirtualDiskId};
 use hedgerow_protocol::ProxySession;
 
 use crate::StateError;
@@ -48,10 +56,19 @@ pub(super) const NAME: u8 = 7;
 pub(super) const LEASE: u8 = 10;
 pub(super) const PENDING_FLOOR: u8 = 13;
 pub(super) const PENDING_DROP: u8 = 14;
+pub(super) const FEATURE: u8 = 16;
 const NEWEST_ATTACH: u8 = 21;
+pub(super) const OPTIONS: u8 = 22;
+pub(super) const CLIENTS: u8 = 23;
 pub(super) const NODE_STATUS: u8 = 27;
 pub(super) const STORE_STATUS: u8 = 28;
 pub(super) const REMOVED: u8 = 29;
+pub(super) const TENANT: u8 = 45;
+pub(super) const TENANT_NAME: u8 = 46;
+pub(super) const DISK_ACCESS: u8 = 49;
+pub(super) const DEDICATED: u8 = 50;
+pub(super) const NEWEST_TENANT: u8 = 51;
+pub(super) const LIST_SUMMARY: u8 = 52;
 
 /// What the root numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -217,7 +234,7 @@ pub(super) fn counter(counter: Counter) -> Vec<u8> {
 }
 
 pub(super) fn feature() -> Vec<u8> {
-    kind(16)
+    kind(FEATURE)
 }
 
 pub(super) fn offered(group: GroupId, store: StoreId) -> Vec<u8> {
@@ -225,7 +242,7 @@ pub(super) fn offered(group: GroupId, store: StoreId) -> Vec<u8> {
 }
 
 pub(super) fn options(disk: VirtualDiskId) -> Vec<u8> {
-    Put::new(22).u64(disk.0).done()
+    Put::new(OPTIONS).u64(disk.0).done()
 }
 
 pub(super) fn state_index() -> Vec<u8> {
@@ -262,10 +279,34 @@ pub(super) fn newest_report(node: NodeId) -> Vec<u8> {
 
 /// The zero byte, which no name contains, keeps a name from being a prefix of a longer one.
 pub(super) fn clients_of(name: &str) -> Vec<u8> {
-    Put::new(23).bytes(name.as_bytes()).u8(0).done()
+    Put::new(CLIENTS).bytes(name.as_bytes()).u8(0).done()
 }
 
 pub(super) fn clients(name: &str, disk: VirtualDiskId, node: NodeId) -> Vec<u8> {
     let key = Put::value().bytes(&clients_of(name));
     key.u64(disk.0).u64(node.0).done()
+}
+
+pub(super) fn tenant(tenant: TenantId) -> Vec<u8> {
+    Put::new(TENANT).u32(tenant.0).done()
+}
+
+pub(super) fn tenant_name(name: &str) -> Vec<u8> {
+    Put::new(TENANT_NAME).bytes(name.as_bytes()).done()
+}
+
+pub(super) fn tenant_usage(tenant: TenantId) -> Vec<u8> {
+    Put::new(47).u32(tenant.0).done()
+}
+
+pub(super) fn tenant_disk(tenant: TenantId, name: &str) -> Vec<u8> {
+    Put::new(48).u32(tenant.0).bytes(name.as_bytes()).done()
+}
+
+pub(super) fn disk_access(disk: VirtualDiskId) -> Vec<u8> {
+    Put::new(DISK_ACCESS).u64(disk.0).done()
+}
+
+pub(super) fn dedicated(tenant: TenantId) -> Vec<u8> {
+    Put::new(DEDICATED).u32(tenant.0).done()
 }

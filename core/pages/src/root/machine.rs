@@ -5,6 +5,7 @@ use hedgerow_protocol::{
     DiskOptions, NewDisk, RootBatch, RootCommand, RootOutcome, decode, encode,
 };
 
+use super::listing::Tracked;
 use super::tables::{self, Stop};
 use super::{
     clients, cluster, disks, keys, leases, lifecycle, options, settings, split, status, verdicts,
@@ -28,11 +29,13 @@ impl RootMachine {
     ) -> Result<Vec<RootOutcome>, StateError> {
         let mut outcomes = Vec::with_capacity(commands.len());
         for command in commands {
-            outcomes.push(match apply_one(state, index, command) {
+            let mut tracked = Tracked::new(state);
+            outcomes.push(match apply_one(&mut tracked, index, command) {
                 Ok(outcome) => outcome,
                 Err(Stop::Refused(refusal)) => RootOutcome::Refused(refusal),
                 Err(Stop::State(error)) => return Err(error),
             });
+            tracked.finish(index)?;
         }
         Ok(outcomes)
     }

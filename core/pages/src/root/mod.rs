@@ -1,7 +1,7 @@
 //! The root group's state machine and the questions to it.
 //!
 //! `machine` takes one log entry apart; `cluster`, `lifecycle`, `settings`, `disks`, `options`,
-//! `clients`, `leases` and `split` hold one family of commands each; `query` answers.
+//! `clients`, `leases`, `split` and `tenancy` hold one family of commands each; `query` answers.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, Raft or the network; hold the authority over placements.
@@ -14,6 +14,7 @@ mod disks;
 mod keys;
 mod leases;
 mod lifecycle;
+mod listing;
 mod machine;
 mod options;
 mod policy;
@@ -28,6 +29,7 @@ mod tenancy;
 pub(crate) mod verdicts;
 
 pub use disks::{CONTAINER_BYTES, DESCRIPTION_BYTES_MAX};
+pub use listing::DISKS_MAX;
 pub use machine::RootMachine;
 pub use policy::check_policy_change;
 

@@ -12,7 +12,7 @@ use hedgerow_protocol::{
 
 use super::sites::{self, Sites};
 use super::tables::{self, Stop, invalid};
-use super::{disks, keys, options, query, status};
+use super::{disks, keys, listing, options, query, status};
 use crate::{StateError, Update, View};
 
 /// Checks what can be checked of a change without the disk and the cluster.
@@ -36,8 +36,17 @@ pub(super) fn set(
     index: u64,
     request: &SetPolicy,
 ) -> Result<RootOutcome, Stop> {
+    check_policy_change(&request.change)?;
+    change(state, index, request).map(RootOutcome::Disk)
+}
+
+/// Applies a change that is checked or empty, and raises the revision of the disk's options.
+pub(super) fn change(
+    state: &mut dyn Update,
+    index: u64,
+    request: &SetPolicy,
+) -> Result<DiskRecord, Stop> {
     let change = &request.change;
-    check_policy_change(change)?;
     let before = disks::ready(state, request.disk)?;
     let present = options::read(state, before.disk)?;
     let record = changed(&before, change);
@@ -51,12 +60,15 @@ pub(super) fn set(
             && protected == present.options.protected
             && named.is_none_or(|named| sorted(named) == former);
         if is_retry {
-            return Ok(RootOutcome::Disk(record));
+            return Ok(record);
         }
         let revision = present.revision;
         return Err(RootRefusal::OptionsChanged { revision }.into());
     }
     record.policy.check().map_err(invalid)?;
+    if record.description.len() > before.description.len() {
+        listing::check_room(state, 0)?;
+    }
     let sites = read_sites(state)?;
     let data_centres = decide(&sites, (&before, &former), &record, change).map_err(invalid)?;
 
@@ -74,7 +86,7 @@ pub(super) fn set(
     if record.policy != before.policy || data_centres != former {
         status::touch_policies(state, index)?;
     }
-    Ok(RootOutcome::Disk(record))
+    Ok(record)
 }
 
 fn changed(before: &DiskRecord, change: &PolicyChange) -> DiskRecord {

@@ -93,6 +93,14 @@ fn entries(view: &dyn View, name: Option<&str>) -> Result<DiskEntries, StateErro
         Some(name) => disk_by_name(view, name)?.into_iter().collect(),
         None => disks(view)?,
     };
+    entries_of(view, records)
+}
+
+/// Everything that the root knows of these disks.
+pub(super) fn entries_of(
+    view: &dyn View,
+    records: Vec<DiskRecord>,
+) -> Result<DiskEntries, StateError> {
     let entry = |record: DiskRecord| {
         let row = options::read(view, record.disk)?;
         let mut entry = DiskEntry {
@@ -103,14 +111,16 @@ fn entries(view: &dyn View, name: Option<&str>) -> Result<DiskEntries, StateErro
         clients::fill(view, &mut entry)?;
         Ok(entry)
     };
-    Ok(DiskEntries {
+    let mut list = DiskEntries {
         feature_level: tables::feature_level(view)?,
         entries: records
             .into_iter()
             .map(entry)
             .collect::<Result<_, StateError>>()?,
         extensions: Extensions::default(),
-    })
+    };
+    super::tenancy::fill(view, &mut list)?;
+    Ok(list)
 }
 
 /// Disks with floors or drops outstanding, each with the shards that still have to.

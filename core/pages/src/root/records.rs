@@ -6,10 +6,10 @@
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
     RECORD_KEY_BYTES_MAX, RECORD_PAGE_MAX, RECORD_VALUE_BYTES_MAX, RECORDS_MAX, RecordChange,
-    RecordPage, RecordQuery, RecordRow, RecordTable, RefusalKind, RootOutcome, RootRefusal, encode,
+    RecordPage, RecordQuery, RecordRow, RecordTable, RefusalKind, RootOutcome, encode,
 };
 
-use super::tables::{self, Stop, invalid};
+use super::tables::{self, Stop, invalid, refusal};
 use crate::fields::{Put, Take, after_prefix};
 use crate::{StateError, Update, View};
 
@@ -44,10 +44,6 @@ fn summary(view: &dyn View, table: RecordTable) -> Result<Summary, StateError> {
     };
     take.end()?;
     Ok(summary)
-}
-
-fn refusal(kind: RefusalKind, message: String) -> Stop {
-    RootRefusal::Coded { kind, message }.into()
 }
 
 /// `ChangeRecord`.

@@ -3,8 +3,8 @@
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ClusterId, GroupId, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, Envelope, GroupRecord, NodeRecord, ProxySession, RootRefusal, ShardTable,
-    SplitRecord, decode, encode,
+    DiskRecord, Envelope, GroupRecord, NodeRecord, ProxySession, RefusalKind, RootRefusal,
+    ShardTable, SplitRecord, decode, encode,
 };
 
 use super::keys::{self, Counter};
@@ -39,6 +39,12 @@ pub(super) fn invalid(reason: impl Into<String>) -> RootRefusal {
     RootRefusal::Invalid {
         reason: reason.into(),
     }
+}
+
+/// A refusal of feature level 4 or later.
+pub(super) fn refusal(kind: RefusalKind, message: impl Into<String>) -> Stop {
+    let message = message.into();
+    RootRefusal::Coded { kind, message }.into()
 }
 
 /// Reads an enveloped value.

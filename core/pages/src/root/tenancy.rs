@@ -1,17 +1,179 @@
-//! STUB
-use hedgerow_protocol::{RootOutcome, TenancyAnswer, TenancyCommand, TenancyQuery};
+//! Tenants, and the owner, class and access rules of disks. Feature level 4.
+//!
+//! Invariants: a disk's owner exists; a disk has its rules from the command that creates it; a
+//! change of owner or rules raises the revision of the disk's options, so a delayed request of the
+//! former owner fails.
+//! Does not: know classes beyond their names, or who is asking.
 
-use super::tables::Stop;
+mod query;
+pub(super) mod quota;
+mod tenants;
+
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_protocol::{
+    AccessRules, DiskRecord, DiskTenancy, NewDisk, PolicyChange, RefusalKind, RootOutcome,
+    RootRefusal, SetPolicy, TenancyCommand, check_label, encode,
+};
+
+pub(super) use self::query::{answer, fill};
+use super::tables::{self, Stop, invalid, refusal};
+use super::{disks, keys, listing, options, policy};
+use crate::fields::Put;
 use crate::{StateError, Update, View};
 
 pub(super) fn apply(
-    _state: &mut dyn Update,
-    _index: u64,
-    _command: &TenancyCommand,
+    state: &mut dyn Update,
+    index: u64,
+    command: &TenancyCommand,
 ) -> Result<RootOutcome, Stop> {
-    Err(super::tables::invalid("STUB").into())
+    match command {
+        TenancyCommand::PutTenant(record) => tenants::put(state, record),
+        TenancyCommand::DeleteTenant(tenant) => tenants::delete(state, *tenant),
+        TenancyCommand::CreateDisk { disk, tenancy } => create(state, index, disk, tenancy),
+        TenancyCommand::ChangeDisk {
+            disk,
+            revision,
+            policy,
+            tenancy,
+        } => {
+            let request = SetPolicy {
+                disk: *disk,
+                revision: *revision,
+                change: (**policy).clone(),
+            };
+            change(state, index, &request, tenancy)
+        }
+        TenancyCommand::ResizeDisk {
+            owner,
+            disk,
+            from_bytes,
+            generation,
+            size_bytes,
+        } => {
+            check_owner(&disks::ready(state, *disk)?, Some(*owner))?;
+            disks::resize(state, *disk, (*from_bytes, *generation), *size_bytes)
+        }
+        TenancyCommand::DeleteDisk {
+            disk,
+            owner,
+            unless_attached,
+        } => {
+            if let Some(record) = tables::disk(state, *disk)? {
+                check_owner(&record, *owner)?;
+                if let Some(held) = record.attachments.first().filter(|_| *unless_attached) {
+                    let holder = held.session;
+                    return Err(RootRefusal::Held { holder }.into());
+                }
+            }
+            disks::delete(state, *disk)
+        }
+    }
 }
 
-pub(super) fn answer(_view: &dyn View, _query: &TenancyQuery) -> Result<TenancyAnswer, StateError> {
-    Err(StateError::Damaged("STUB".into()))
+fn check_owner(record: &DiskRecord, owner: Option<TenantId>) -> Result<(), Stop> {
+    if owner.is_none_or(|owner| owner == record.tenant) || active(Mutant::TenantNotConfined) {
+        return Ok(());
+    }
+    // Not `NoSuchDisk`, which tells a deletion that it is done.
+    let disk = record.disk.to_string();
+    let message = RootRefusal::NoSuchDisk { disk }.to_string();
+    Err(refusal(RefusalKind::NOT_FOUND, message))
+}
+
+fn check(tenancy: &DiskTenancy) -> Result<(), RootRefusal> {
+    if let Some(class) = &tenancy.class {
+        check_label("class", class, "").map_err(invalid)?;
+    }
+    tenancy.rules.check().map_err(invalid)
+}
+
+fn create(
+    state: &mut dyn Update,
+    index: u64,
+    new: &NewDisk,
+    tenancy: &DiskTenancy,
+) -> Result<RootOutcome, Stop> {
+    if let Some(made) = disks::made_with(state, new.nonce)? {
+        // The requester chooses the nonce, and must not learn of another's disk by it.
+        if (made.tenant, &made.name) != (tenancy.tenant, &new.name) {
+            return Err(invalid("this request's nonce was used for another disk").into());
+        }
+        return Ok(RootOutcome::Disk(made));
+    }
+    check(tenancy)?;
+    let record = disks::create_for(state, index, new, tenancy.tenant)?;
+    write_access(state, record.disk, tenancy)?;
+    Ok(RootOutcome::Disk(record))
+}
+
+fn change(
+    state: &mut dyn Update,
+    index: u64,
+    request: &SetPolicy,
+    wanted: &DiskTenancy,
+) -> Result<RootOutcome, Stop> {
+    if request.change != PolicyChange::default() {
+        policy::check_policy_change(&request.change)?;
+    }
+    let before = disks::ready(state, request.disk)?;
+    let present = read(state, &before)?;
+    if present == *wanted {
+        return policy::change(state, index, request).map(RootOutcome::Disk);
+    }
+    let revision = options::read(state, before.disk)?.revision;
+    if revision != request.revision {
+        return Err(RootRefusal::OptionsChanged { revision }.into());
+    }
+    check(wanted)?;
+    if access_row(wanted).len() > access_row(&present).len() {
+        listing::check_room(state, 0)?;
+    }
+    let changes_owner = wanted.tenant != before.tenant;
+    if changes_owner {
+        quota::check(state, wanted.tenant, before.size_bytes)?;
+    }
+    // The last step that can refuse, and the first that writes.
+    let mut record = policy::change(state, index, request)?;
+    if changes_owner {
+        quota::remove_disk(state, &record)?;
+        record.tenant = wanted.tenant;
+        quota::add_disk(state, &record)?;
+        tables::write_disk(state, &record)?;
+    }
+    write_access(state, record.disk, wanted)?;
+    Ok(RootOutcome::Disk(record))
+}
+
+/// The class, a zero byte, and the envelope of the rules.
+fn access_row(tenancy: &DiskTenancy) -> Vec<u8> {
+    let class = tenancy.class.as_deref().unwrap_or_default();
+    let row = Put::value().bytes(class.as_bytes()).u8(0);
+    row.bytes(&encode(&tenancy.rules)).done()
+}
+
+fn write_access(
+    state: &mut dyn Update,
+    disk: VirtualDiskId,
+    tenancy: &DiskTenancy,
+) -> Result<(), StateError> {
+    let key = keys::disk_access(disk);
+    if tenancy.class.is_none() && tenancy.rules == AccessRules::default() {
+        return state.delete(&key);
+    }
+    state.put(&key, &access_row(tenancy))
+}
+
+fn read(view: &dyn View, record: &DiskRecord) -> Result<DiskTenancy, StateError> {
+    let mut tenancy = DiskTenancy {
+        tenant: record.tenant,
+        ..DiskTenancy::default()
+    };
+    if let Some(row) = view.get(&keys::disk_access(record.disk))? {
+        let mut parts = row.splitn(2, |byte| *byte == 0);
+        let class = parts.next().filter(|class| !class.is_empty());
+        tenancy.class = class.map(|class| String::from_utf8_lossy(class).into_owned());
+        tenancy.rules = tables::read_value(parts.next().unwrap_or_default())?;
+    }
+    Ok(tenancy)
 }

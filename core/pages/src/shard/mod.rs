@@ -14,6 +14,7 @@ mod apply;
 mod attempt;
 mod blobs;
 mod commit;
+pub(crate) mod copies;
 mod drop;
 pub(crate) mod feeds;
 mod fence;

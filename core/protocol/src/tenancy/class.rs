@@ -44,7 +44,7 @@ impl ClassRecord {
                 placement,
                 residence,
                 compression: name == "silver",
-                ..Policy::default()
+                ..Policy::of_new_disk()
             },
             ..Self::default()
         };
@@ -61,6 +61,17 @@ impl ClassRecord {
     #[must_use]
     pub fn built_in_named(name: &str) -> Option<Self> {
         Self::built_in().into_iter().find(|one| one.name == name)
+    }
+}
+
+impl Policy {
+    /// The policy of a disk or class that names no setting. Every initiator supports its blocks.
+    #[must_use]
+    pub fn of_new_disk() -> Self {
+        Self {
+            block_size: 512,
+            ..Self::default()
+        }
     }
 }
 

@@ -1,0 +1,249 @@
+//! Creates, changes, deletes and lists disks with their owners, classes and rules.
+//!
+//! Invariant: with an `owner`, which is the tenant that asks, only that tenant's disks are touched
+//! or shown, and they stay its own.
+
+use std::time::Duration;
+
+use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_pages::root::check_policy_change;
+use hedgerow_protocol::{
+    AccessRules, ClassRecord, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit, DiskEntries, DiskRange,
+    DiskReport, DiskTenancy, Edit, LEVEL_MANAGEMENT, PolicyChange, RefusalKind, RootCommand,
+    RootOutcome, RootRefusal, TenancyAnswer, TenancyCommand, TenancyQuery, TenancyReply,
+};
+
+use super::{changed_meanwhile, no_such_tenant, settings};
+use crate::admin::disks::{new_disk, no_such_disk};
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions, scope, unexpected};
+
+/// A node releases a disk within three seconds of its last session.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Pause between looks at whether it has.
+const RELEASE_PAUSE: Duration = Duration::from_millis(250);
+
+/// A tenant or class that a request refers to is part of its input.
+fn as_invalid(error: AdminError) -> AdminError {
+    match error {
+        AdminError::Refused(RefusalKind::NOT_FOUND, text) => AdminError::invalid(text),
+        other => other,
+    }
+}
+
+fn in_use(name: &str, how: &str) -> AdminError {
+    let text = format!("disk {name} is {how}: disconnect its hosts, or force the deletion");
+    AdminError::Refused(RefusalKind::IN_USE, text)
+}
+
+impl AdminService {
+    pub(super) async fn provision(
+        &self,
+        owner: Option<TenantId>,
+        nonce: u64,
+        name: String,
+        size_bytes: u64,
+        edit: &DiskEdit,
+    ) -> Result<DiskReport, AdminError> {
+        check_extensions(&edit.extensions)?;
+        let class = self.class_of(edit).await?;
+        let (class, none) = (class.as_ref(), AccessRules::default());
+        let tenancy = DiskTenancy {
+            tenant: (self.tenant_of(edit, owner.unwrap_or_default(), owner)).await?,
+            class: class.map(|class| class.name.clone()),
+            rules: settings::rules(edit, class, none, owner.is_some())?,
+        };
+        let policy = settings::new_policy(edit, class);
+        let description = edit.description.clone().unwrap_or_default();
+        let mut new = new_disk(nonce, name, size_bytes, policy, description);
+        let protected = edit.protected.unwrap_or(false);
+        new.options.protected = protected;
+        if let Some(names) = edit.data_centres.as_ref().filter(|names| !names.is_empty()) {
+            self.check_data_centres(&new.name, names).await?;
+            new.options.set_data_centres(names);
+        }
+        let is_plain = tenancy == DiskTenancy::default();
+        let record = self.create_with(new, Some(tenancy)).await?;
+        if is_plain {
+            self.wait_for_old_portals().await;
+        }
+        Ok(self.report_of_changed(record, protected).await)
+    }
+
+    pub(super) async fn change_disk(
+        &self,
+        owner: Option<TenantId>,
+        (name, disk): (&str, VirtualDiskId),
+        revision: u64,
+        edit: &DiskEdit,
+    ) -> Result<DiskReport, AdminError> {
+        check_extensions(&edit.extensions)?;
+        let entry = self.entry_for(owner, disk).await?;
+        if entry.record.name != name {
+            return Err(no_such_disk(name));
+        }
+        // What follows builds on `entry`, so the root must not apply it to a later revision.
+        if revision > entry.revision {
+            return Err(changed_meanwhile("disk"));
+        }
+        let class = self.class_of(edit).await?;
+        let policy = settings::policy_change(edit, class.as_ref())?;
+        if policy != PolicyChange::default() {
+            check_policy_change(&policy)?;
+        }
+        let present = entry.access_rules().map_err(AdminError::invalid)?;
+        let tenancy = DiskTenancy {
+            tenant: self.tenant_of(edit, entry.record.tenant, owner).await?,
+            class: edit.class.applied_to(entry.labels().class),
+            rules: settings::rules(edit, class.as_ref(), present, owner.is_some())?,
+        };
+        let command = TenancyCommand::ChangeDisk {
+            disk,
+            revision,
+            policy: Box::new(policy),
+            tenancy: Box::new(tenancy),
+        };
+        let record = self.disk_command(RootCommand::Tenancy(command)).await?;
+        let protected = edit.protected.unwrap_or(entry.options.protected);
+        Ok(self.report_of_changed(record, protected).await)
+    }
+
+    async fn class_of(&self, edit: &DiskEdit) -> Result<Option<ClassRecord>, AdminError> {
+        match &edit.class {
+            Edit::Set(name) => self.class_named(name).await.map(Some).map_err(as_invalid),
+            Edit::Keep | Edit::Clear => Ok(None),
+        }
+    }
+
+    /// The owner after `edit` of a disk that `present` owns.
+    async fn tenant_of(
+        &self,
+        edit: &DiskEdit,
+        present: TenantId,
+        owner: Option<TenantId>,
+    ) -> Result<TenantId, AdminError> {
+        match (&edit.tenant, owner) {
+            (Edit::Keep, _) => Ok(present),
+            (Edit::Clear, None) => Ok(TenantId(0)),
+            (Edit::Set(name), None) => {
+                let tenant = self.tenant_named(name).await.map_err(as_invalid)?;
+                Ok(tenant.record.tenant)
+            }
+            (Edit::Set(name), Some(owner)) if self.is_called(owner, name).await? => Ok(owner),
+            (Edit::Set(_) | Edit::Clear, Some(_)) => Err(AdminError::Refused(
+                RefusalKind::FORBIDDEN,
+                "a tenant cannot give a disk another owner".into(),
+            )),
+        }
+    }
+
+    async fn is_called(&self, tenant: TenantId, name: &str) -> Result<bool, AdminError> {
+        let found = self.tenant_by_id(tenant).await?;
+        Ok(found.is_some_and(|found| found.record.name == name))
+    }
+
+    pub(super) async fn delete_unattached(
+        &self,
+        owner: Option<TenantId>,
+        (name, disk): (&str, VirtualDiskId),
+    ) -> Result<(), AdminError> {
+        let give_up = self.env.now() + RELEASE_TIMEOUT;
+        let feature_level = loop {
+            let mut listed = self.entries_by_id(disk).await?;
+            let Some(entry) = listed.entries.pop() else {
+                return Ok(());
+            };
+            if !scope::owns(owner, &entry.record) || entry.record.name != name {
+                return Err(no_such_disk(name));
+            }
+            // A host that has logged in has not attached the disk before its first command.
+            if let Some(client) = self.clients_of(disk).await.first() {
+                return Err(in_use(name, &format!("in use by {client}")));
+            }
+            if entry.record.attachments.is_empty() {
+                break listed.feature_level;
+            }
+            if self.env.now() >= give_up {
+                return Err(in_use(name, "attached"));
+            }
+            self.env.sleep(RELEASE_PAUSE).await;
+        };
+        let command = match feature_level < LEVEL_MANAGEMENT {
+            true => RootCommand::DeleteDisk { disk },
+            false => RootCommand::Tenancy(TenancyCommand::DeleteDisk {
+                disk,
+                owner,
+                unless_attached: true,
+            }),
+        };
+        match self.command(command).await? {
+            RootOutcome::Disk(_) | RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => Ok(()),
+            RootOutcome::Refused(RootRefusal::Held { .. }) => Err(in_use(name, "attached")),
+            RootOutcome::Refused(refusal) => Err(refusal.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn page_disks(
+        &self,
+        owner: Option<TenantId>,
+        range: DiskRange,
+        tenant: Option<&str>,
+    ) -> Result<TenancyReply, AdminError> {
+        check_range(&range)?;
+        let tenant = match (tenant, owner) {
+            (None, _) => owner,
+            (Some(name), None) => Some(self.tenant_named(name).await?.record.tenant),
+            (Some(name), Some(own)) if self.is_called(own, name).await? => owner,
+            (Some(name), Some(_)) => return Err(no_such_tenant(name)),
+        };
+        let (entries, total, has_more) = self.entry_page(range, tenant).await?;
+        Ok(TenancyReply::Page {
+            disks: self.reports(entries).await,
+            total,
+            has_more,
+        })
+    }
+
+    /// One page of entries, how many match, and whether more follow.
+    async fn entry_page(
+        &self,
+        range: DiskRange,
+        tenant: Option<TenantId>,
+    ) -> Result<(DiskEntries, u64, bool), AdminError> {
+        let query = TenancyQuery::Page {
+            range: range.clone(),
+            tenant,
+        };
+        if let Some(TenancyAnswer::Page {
+            entries,
+            total,
+            has_more,
+        }) = self.ask_tenancy(query).await?
+        {
+            return Ok((entries, total, has_more));
+        }
+        let mut listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
+        let entries = &mut listed.entries;
+        entries.retain(|one| {
+            one.record.name.contains(&range.search) && scope::owns(tenant, &one.record)
+        });
+        let total = entries.len() as u64;
+        entries.retain(|one| one.record.name > range.after);
+        let has_more = entries.len() > range.limit as usize;
+        entries.truncate(range.limit as usize);
+        Ok((listed, total, has_more))
+    }
+}
+
+fn check_range(range: &DiskRange) -> Result<(), AdminError> {
+    if !(1..=DISK_PAGE_MAX).contains(&range.limit) {
+        let text = format!("limit {}: use 1 to {DISK_PAGE_MAX}", range.limit);
+        return Err(AdminError::invalid(text));
+    }
+    if range.after.len().max(range.search.len()) > DISK_NAME_BYTES_MAX {
+        return Err(AdminError::invalid(format!(
+            "a search, like the name that a page follows, has at most {DISK_NAME_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,147 @@
+//! Combines a disk's present settings, its class and a request into its new settings.
+//!
+//! Invariants: what a request gives overrides the class; a tenant never raises a QoS limit.
+
+use hedgerow_protocol::{
+    AccessRules, ClassRecord, DiskEdit, Extensions, Policy, PolicyChange, QosLimits, RefusalKind,
+};
+
+use crate::admin::AdminError;
+
+/// The policy of a new disk.
+pub(super) fn new_policy(edit: &DiskEdit, class: Option<&ClassRecord>) -> Policy {
+    let base = class.map_or_else(Policy::of_new_disk, |class| class.policy.clone());
+    edit.policy.applied_to(base)
+}
+
+/// What changes of the policy of an existing disk. A class does not change its block size.
+pub(super) fn policy_change(
+    edit: &DiskEdit,
+    class: Option<&ClassRecord>,
+) -> Result<PolicyChange, AdminError> {
+    let (given, class) = (&edit.policy, class.map(|class| &class.policy));
+    if given.block_size.is_some() {
+        return Err(AdminError::invalid(
+            "the block size of a disk cannot change: create a new disk and copy the data",
+        ));
+    }
+    Ok(PolicyChange {
+        replication_factor: (given.replication_factor).or(class.map(|c| c.replication_factor)),
+        placement: given.placement.or(class.map(|c| c.placement)),
+        residence: given.residence.or(class.map(|c| c.residence)),
+        compression: given.compression.or(class.map(|c| c.compression)),
+        description: edit.description.clone(),
+        data_centres: edit.data_centres.clone(),
+        protected: edit.protected,
+        extensions: Extensions::default(),
+    })
+}
+
+/// The rules of a disk that has `present`. For a tenant, the QoS limits must stay within the present
+/// ones and those of the class.
+pub(super) fn rules(
+    edit: &DiskEdit,
+    class: Option<&ClassRecord>,
+    present: AccessRules,
+    is_tenant: bool,
+) -> Result<AccessRules, AdminError> {
+    let ceilings: [QosLimits; 2] = [present.qos, class.map_or(present.qos, |class| class.qos)];
+    let rules = edit.applied_to(AccessRules {
+        qos: ceilings[1],
+        ..present
+    });
+    rules.check().map_err(AdminError::invalid)?;
+    if is_tenant && !ceilings.iter().all(|ceiling| rules.qos.is_within(ceiling)) {
+        let text = "a tenant cannot raise or remove the QoS limits of a disk or of its class";
+        return Err(AdminError::Refused(RefusalKind::FORBIDDEN, text.into()));
+    }
+    Ok(rules)
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_protocol::{DiskChap, Edit, PlacementRule};
+
+    use super::*;
+
+    fn limits(iops: Option<u64>) -> QosLimits {
+        QosLimits {
+            iops,
+            bytes_per_second: None,
+        }
+    }
+
+    /// The IOPS limit of a disk that has `present` after a request with a class and a limit.
+    fn iops(
+        present: Option<u64>,
+        class: Option<Option<u64>>,
+        given: Edit<u64>,
+        is_tenant: bool,
+    ) -> Result<Option<u64>, RefusalKind> {
+        let mut edit = DiskEdit::default();
+        edit.qos.iops = given;
+        let class = class.map(|iops| ClassRecord {
+            qos: limits(iops),
+            ..ClassRecord::default()
+        });
+        let present = AccessRules {
+            qos: limits(present),
+            ..AccessRules::default()
+        };
+        match rules(&edit, class.as_ref(), present, is_tenant) {
+            Ok(rules) => Ok(rules.qos.iops),
+            Err(AdminError::Refused(kind, _)) => Err(kind),
+            Err(other) => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_tenant_lowers_a_limit_but_never_raises_it() {
+        for (present, class, given, raised) in [
+            (Some(100), None, Edit::Set(101), Some(101)),
+            (Some(100), None, Edit::Clear, None),
+            (Some(100), Some(None), Edit::Keep, None),
+            (None, Some(Some(100)), Edit::Clear, None),
+            (None, Some(Some(100)), Edit::Set(200), Some(200)),
+        ] {
+            assert_eq!(iops(present, class, given.clone(), false), Ok(raised));
+            let refused = Err(RefusalKind::FORBIDDEN);
+            assert_eq!(iops(present, class, given, true), refused);
+        }
+        assert_eq!(iops(Some(100), None, Edit::Set(50), true), Ok(Some(50)));
+        assert_eq!(iops(Some(100), None, Edit::Keep, true), Ok(Some(100)));
+        assert_eq!(iops(None, Some(Some(70)), Edit::Keep, true), Ok(Some(70)));
+    }
+
+    #[test]
+    fn what_is_given_overrides_the_class() {
+        let silver = ClassRecord::built_in_named("silver");
+        let mut edit = DiskEdit::default();
+        edit.policy.replication_factor = Some(2);
+        let policy = new_policy(&edit, silver.as_ref());
+        assert_eq!((policy.replication_factor, policy.compression), (2, true));
+        let change = policy_change(&edit, silver.as_ref()).unwrap();
+        assert_eq!(change.replication_factor, Some(2));
+        assert_eq!(change.placement, Some(PlacementRule::RackAware));
+        assert_eq!(policy_change(&edit, None).unwrap().placement, None);
+    }
+
+    #[test]
+    fn turning_chap_off_turns_mutual_chap_off() {
+        let chap = |secret: &str| {
+            let (user, secret) = ("user".into(), secret.into());
+            Some(DiskChap { user, secret })
+        };
+        let present = AccessRules {
+            chap: chap("first-secret"),
+            mutual_chap: chap("second-secret"),
+            ..AccessRules::default()
+        };
+        let edit = DiskEdit {
+            chap: Edit::Clear,
+            ..DiskEdit::default()
+        };
+        let after = rules(&edit, None, present, true).unwrap();
+        assert_eq!(after, AccessRules::default());
+    }
+}

@@ -1,0 +1,163 @@
+//! Finds, creates, changes and deletes tenants.
+
+use hedgerow_env::TenantId;
+use hedgerow_protocol::{
+    DEDICATED_PROXIES_MAX, DiskRecord, LABEL_BYTES_MAX, RefusalKind, RootCommand, RootOutcome,
+    RootRefusal, TenancyAnswer, TenancyCommand, TenancyQuery, TenantEdit, TenantRecord,
+    TenantReport, check_label,
+};
+
+use super::changed_meanwhile;
+use crate::admin::{AdminError, AdminService, check_extensions, unexpected};
+
+/// Attempts to take the next id before the caller is told to try again.
+const CREATE_ATTEMPTS_MAX: usize = 32;
+/// Longest name of a node in bytes: the 64 characters that its configuration allows.
+const NODE_NAME_BYTES_MAX: usize = 256;
+
+pub(in crate::admin) fn no_such_tenant(name: &str) -> AdminError {
+    let name: String = name.chars().take(LABEL_BYTES_MAX + 1).collect();
+    let text = format!("no tenant is called {name:?}; `hedgerow tenant list` shows them");
+    AdminError::Refused(RefusalKind::NOT_FOUND, text)
+}
+
+/// Keeps oversized input out of the root's log.
+fn check(record: &TenantRecord) -> Result<(), AdminError> {
+    check_label("tenant", &record.name, &record.description).map_err(AdminError::invalid)?;
+    let names = &record.proxies;
+    let is_too_long = |name: &String| name.len() > NODE_NAME_BYTES_MAX;
+    if names.len() > DEDICATED_PROXIES_MAX || names.iter().any(is_too_long) {
+        return Err(AdminError::invalid(format!(
+            "dedicated proxies: give the names of at most {DEDICATED_PROXIES_MAX} nodes"
+        )));
+    }
+    Ok(())
+}
+
+impl AdminService {
+    /// Every tenant, by name.
+    pub(crate) async fn tenants(&self) -> Result<Vec<TenantReport>, AdminError> {
+        Ok(self.ask_tenants(TenancyQuery::Tenants).await?.0)
+    }
+
+    /// The tenant of this name.
+    pub(crate) async fn tenant_named(&self, name: &str) -> Result<TenantReport, AdminError> {
+        if name.len() > LABEL_BYTES_MAX {
+            return Err(no_such_tenant(name));
+        }
+        let query = TenancyQuery::TenantByName(name.to_owned());
+        let found = self.ask_tenants(query).await?.0.pop();
+        found.ok_or_else(|| no_such_tenant(name))
+    }
+
+    /// The tenant of this id, unless it was deleted.
+    pub(crate) async fn tenant_by_id(
+        &self,
+        tenant: TenantId,
+    ) -> Result<Option<TenantReport>, AdminError> {
+        let query = TenancyQuery::TenantById(tenant);
+        Ok(self.ask_tenants(query).await?.0.pop())
+    }
+
+    /// The disks that `tenant` owns, by name.
+    pub(crate) async fn tenant_disks(
+        &self,
+        tenant: TenantId,
+    ) -> Result<Vec<DiskRecord>, AdminError> {
+        match self.ask_tenancy(TenancyQuery::DisksOf(tenant)).await? {
+            Some(TenancyAnswer::Disks(records)) => Ok(records),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    pub(super) async fn create_tenant(
+        &self,
+        nonce: u64,
+        name: &str,
+        edit: &TenantEdit,
+    ) -> Result<TenantReport, AdminError> {
+        check_extensions(&edit.extensions)?;
+        let mut record = edit.applied_to(TenantRecord {
+            nonce,
+            name: name.to_owned(),
+            ..TenantRecord::default()
+        });
+        check(&record)?;
+        for _ in 0..CREATE_ATTEMPTS_MAX {
+            let query = TenancyQuery::TenantByName(name.to_owned());
+            let (mut found, newest) = self.ask_tenants(query).await?;
+            if let Some(made) = found.pop().filter(|found| found.record.nonce == nonce) {
+                return Ok(made);
+            }
+            record.tenant = TenantId(newest.0.saturating_add(1));
+            if self.put_tenant(&record).await? {
+                return Ok(TenantReport {
+                    record,
+                    ..TenantReport::default()
+                });
+            }
+        }
+        let text = "other requests keep creating tenants";
+        Err(AdminError::TryAgain(text.into()))
+    }
+
+    pub(super) async fn set_tenant(
+        &self,
+        (name, tenant): (&str, TenantId),
+        revision: u64,
+        edit: &TenantEdit,
+    ) -> Result<TenantReport, AdminError> {
+        check_extensions(&edit.extensions)?;
+        let present = self.tenant_named(name).await?;
+        if present.record.tenant != tenant {
+            return Err(changed_meanwhile("tenant"));
+        }
+        let mut record = edit.applied_to(present.record.clone());
+        record.revision = revision.saturating_add(1);
+        check(&record)?;
+        // The root takes it as the next revision, or as a retry if it has exactly this record.
+        if revision > present.record.revision || !self.put_tenant(&record).await? {
+            return Err(changed_meanwhile("tenant"));
+        }
+        Ok(TenantReport { record, ..present })
+    }
+
+    pub(super) async fn delete_tenant(&self, name: &str, id: TenantId) -> Result<(), AdminError> {
+        // The audit log records the name, so it must be that of the tenant which is deleted.
+        let found = self.tenant_by_id(id).await?;
+        if found.is_some_and(|found| found.record.name != name) {
+            return Err(no_such_tenant(name));
+        }
+        let command = RootCommand::Tenancy(TenancyCommand::DeleteTenant(id));
+        match self.command(command).await? {
+            RootOutcome::Done => Ok(()),
+            RootOutcome::Refused(refusal) => Err(refusal.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// False if another change came first.
+    async fn put_tenant(&self, record: &TenantRecord) -> Result<bool, AdminError> {
+        let command = TenancyCommand::PutTenant(Box::new(record.clone()));
+        match self.command(RootCommand::Tenancy(command)).await? {
+            RootOutcome::Done => Ok(true),
+            RootOutcome::Refused(RootRefusal::Coded {
+                kind: RefusalKind::CHANGED,
+                ..
+            }) => Ok(false),
+            RootOutcome::Refused(refusal) => Err(refusal.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// The tenants that match, and the id that was handed out last.
+    async fn ask_tenants(
+        &self,
+        query: TenancyQuery,
+    ) -> Result<(Vec<TenantReport>, TenantId), AdminError> {
+        match self.ask_tenancy(query).await? {
+            Some(TenancyAnswer::Tenants { tenants, newest }) => Ok((tenants, newest)),
+            _ => Ok((Vec::new(), TenantId(0))),
+        }
+    }
+}

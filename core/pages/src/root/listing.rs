@@ -1,0 +1,163 @@
+//! The summary of the list of disks: its revision, its length and its size.
+//!
+//! Every proxy polls that list. The revision lets it skip a list that has not changed, and the size
+//! keeps the list within one message. [`Tracked`] derives all three from the writes of a command, so
+//! no command can forget them.
+//!
+//! Invariant: the summary exists from feature level 4 on, once [`SUMMARY_FROM_DISKS`] disks have
+//! been created, and is exact from then on.
+
+use hedgerow_protocol::{LEVEL_MANAGEMENT, RefusalKind};
+
+use super::keys::{self, Counter};
+use super::tables::{self, Stop, refusal};
+use crate::fields::{Put, Take};
+use crate::{Pair, StateError, Update, View};
+
+/// A shorter list is cheap to send, and its commands are spared the write of the summary.
+pub(super) const SUMMARY_FROM_DISKS: u64 = 64;
+/// Most disks of a cluster. With [`LIST_BYTES_MAX`], their list fits one message of 16 MiB.
+pub const DISKS_MAX: u64 = 16_384;
+/// Disks are created, and their descriptions and rules grow, only while their rows take less.
+pub(super) const LIST_BYTES_MAX: u64 = 8 << 20;
+
+/// The tables whose values are sent with the list.
+const LISTED: [u8; 4] = [keys::DISK, keys::OPTIONS, keys::CLIENTS, keys::DISK_ACCESS];
+/// The other tables that the list depends on.
+const CONSULTED: [u8; 4] = [keys::NAME, keys::NODE, keys::TENANT, keys::FEATURE];
+
+/// The summary.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Summary {
+    /// The log index of the newest change to the list.
+    pub(super) revision: u64,
+    /// The disks that are not being deleted.
+    pub(super) disks: u64,
+    /// The bytes of the listed rows.
+    pub(super) bytes: u64,
+}
+
+pub(super) fn summary(view: &dyn View) -> Result<Option<Summary>, StateError> {
+    let Some(bytes) = view.get(&keys::kind(keys::LIST_SUMMARY))? else {
+        return Ok(None);
+    };
+    let mut take = Take::new(&bytes, "summary of the disk list");
+    let summary = Summary {
+        revision: take.u64()?,
+        disks: take.u64()?,
+        bytes: take.u64()?,
+    };
+    take.end()?;
+    Ok(Some(summary))
+}
+
+/// The summary from a walk over the tables, without its revision.
+pub(super) fn counted(view: &dyn View) -> Result<Summary, StateError> {
+    let mut summary = Summary {
+        disks: tables::rows(view, &keys::kind(keys::NAME))?.len() as u64,
+        ..Summary::default()
+    };
+    for kind in LISTED {
+        let rows = tables::rows(view, &keys::kind(kind))?;
+        summary.bytes += rows.iter().map(|row| row.1.len() as u64).sum::<u64>();
+    }
+    Ok(summary)
+}
+
+/// Refuses to let the list grow once it is full, by `new_disks` disks or by longer rows.
+pub(super) fn check_room(view: &dyn View, new_disks: u64) -> Result<(), Stop> {
+    let summary = summary(view)?.unwrap_or_default();
+    let message = if new_disks > 0 && summary.disks + new_disks > DISKS_MAX {
+        format!("a cluster has at most {DISKS_MAX} disks: delete some")
+    } else if summary.bytes >= LIST_BYTES_MAX {
+        format!(
+            "the names, descriptions and access rules of all disks take {} MiB, which is the \
+             limit: delete disks, or shorten those",
+            LIST_BYTES_MAX >> 20
+        )
+    } else {
+        return Ok(());
+    };
+    Err(refusal(RefusalKind::QUOTA_EXCEEDED, message))
+}
+
+/// The state, noting what one command does to the list.
+pub(super) struct Tracked<'a> {
+    state: &'a mut dyn Update,
+    is_changed: bool,
+    disks: i64,
+    bytes: i64,
+}
+
+impl<'a> Tracked<'a> {
+    pub(super) fn new(state: &'a mut dyn Update) -> Self {
+        Self {
+            state,
+            is_changed: false,
+            disks: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Brings the summary up to date with the command of the log entry at `index`.
+    pub(super) fn finish(self, index: u64) -> Result<(), StateError> {
+        if !self.is_changed || tables::feature_level(self.state)? < LEVEL_MANAGEMENT {
+            return Ok(());
+        }
+        let created = tables::read_number(self.state, &keys::counter(Counter::Disk))?;
+        let (disks, bytes) = match summary(self.state)? {
+            Some(before) => (
+                before.disks.saturating_add_signed(self.disks),
+                before.bytes.saturating_add_signed(self.bytes),
+            ),
+            None if created.unwrap_or(0) < SUMMARY_FROM_DISKS => return Ok(()),
+            None => counted(self.state).map(|now| (now.disks, now.bytes))?,
+        };
+        let value = Put::value().u64(index).u64(disks).u64(bytes).done();
+        self.state.put(&keys::kind(keys::LIST_SUMMARY), &value)
+    }
+
+    fn note(&mut self, key: &[u8], after: Option<&[u8]>) -> Result<(), StateError> {
+        let kind = key[0];
+        if !LISTED.contains(&kind) && !CONSULTED.contains(&kind) {
+            return Ok(());
+        }
+        let before = self.state.get(key)?;
+        let before = before.as_deref();
+        self.is_changed |= before != after;
+        if kind == keys::NAME {
+            self.disks += i64::from(after.is_some()) - i64::from(before.is_some());
+        }
+        if LISTED.contains(&kind) {
+            let length = |value: Option<&[u8]>| value.map_or(0, |value| value.len() as u64);
+            self.bytes += length(after).cast_signed() - length(before).cast_signed();
+        }
+        Ok(())
+    }
+}
+
+impl View for Tracked<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        self.state.get(key)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Pair>, StateError> {
+        self.state.scan(from, to, limit)
+    }
+
+    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<Pair>, StateError> {
+        self.state.last(from, to)
+    }
+}
+
+impl Update for Tracked<'_> {
+    fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StateError> {
+        self.note(key, Some(value))?;
+        self.state.put(key, value)
+    }
+
+    fn delete(&mut self, key: &[u8]) -> Result<(), StateError> {
+        self.note(key, None)?;
+        self.state.delete(key)
+    }
+}

@@ -1,0 +1,137 @@
+//! Questions on tenants and pages of disks.
+//!
+//! Invariant: a page without a search reads only its own rows, however many disks there are.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_protocol::{
+    DISK_PAGE_MAX, DiskEntries, DiskLabels, DiskRange, DiskRecord, DiskState, Extensions,
+    TenancyAnswer, TenancyQuery, TenantRecord, TenantReport,
+};
+
+use super::{quota, tenants};
+use crate::fields::after_prefix;
+use crate::root::{keys, listing, query, tables};
+use crate::{Pair, StateError, View};
+
+pub(in crate::root) fn answer(
+    view: &dyn View,
+    question: &TenancyQuery,
+) -> Result<TenancyAnswer, StateError> {
+    match question {
+        TenancyQuery::Tenants => reports(view, tenants::listed(view, keys::TENANT_NAME)?),
+        TenancyQuery::TenantByName(name) => reports(view, tenants::named(view, name)?),
+        TenancyQuery::TenantById(tenant) => reports(view, tenants::read(view, *tenant)?),
+        TenancyQuery::DiskById(disk) => {
+            let record = tables::disk(view, *disk)?;
+            let ready = record.filter(|record| record.state == DiskState::Ready);
+            only_page(view, ready.into_iter().collect())
+        }
+        TenancyQuery::DisksOf(tenant) => {
+            let rows = tables::rows(view, &keys::tenant_disk(*tenant, ""))?;
+            Ok(TenancyAnswer::Disks(records(view, &rows)?))
+        }
+        TenancyQuery::Page { range, tenant } => page(view, range, *tenant),
+        TenancyQuery::EntriesUnless(known) => match listing::summary(view)? {
+            Some(summary) if summary.revision == *known => Ok(TenancyAnswer::Unchanged),
+            _ => only_page(view, query::disks(view)?),
+        },
+    }
+}
+
+fn reports(
+    view: &dyn View,
+    records: impl IntoIterator<Item = TenantRecord>,
+) -> Result<TenancyAnswer, StateError> {
+    let mut reports = Vec::new();
+    for record in records {
+        let usage = quota::usage(view, record.tenant)?;
+        reports.push(TenantReport {
+            record,
+            disks: usage.disks,
+            provisioned_bytes: usage.bytes,
+            extensions: Extensions::default(),
+        });
+    }
+    Ok(TenancyAnswer::Tenants {
+        tenants: reports,
+        newest: tenants::newest(view)?,
+    })
+}
+
+/// The disks that the rows of an index by name point to.
+fn records(view: &dyn View, rows: &[Pair]) -> Result<Vec<DiskRecord>, StateError> {
+    let mut found = Vec::with_capacity(rows.len());
+    for (_, value) in rows {
+        found.extend(tables::disk(view, VirtualDiskId(tables::number(value)?))?);
+    }
+    Ok(found)
+}
+
+fn only_page(view: &dyn View, records: Vec<DiskRecord>) -> Result<TenancyAnswer, StateError> {
+    Ok(TenancyAnswer::Page {
+        total: records.len() as u64,
+        entries: query::entries_of(view, records)?,
+        has_more: false,
+    })
+}
+
+fn page(
+    view: &dyn View,
+    range: &DiskRange,
+    tenant: Option<TenantId>,
+) -> Result<TenancyAnswer, StateError> {
+    let prefix = tenant.map_or_else(|| keys::name(""), |tenant| keys::tenant_disk(tenant, ""));
+    let from = [&prefix, range.after.as_bytes(), &[0]].concat();
+    let limit = range.limit.min(DISK_PAGE_MAX) as usize;
+    let known_total = match tenant {
+        _ if !range.search.is_empty() => None,
+        Some(tenant) => Some(quota::usage(view, tenant)?.disks),
+        None => listing::summary(view)?.map(|summary| summary.disks),
+    };
+    let (total, mut rows) = if let Some(total) = known_total {
+        (total, view.scan(&from, &after_prefix(&prefix), limit + 1)?)
+    } else {
+        let mut rows = tables::rows(view, &prefix)?;
+        rows.retain(|(key, _)| {
+            String::from_utf8_lossy(&key[prefix.len()..]).contains(&range.search)
+        });
+        let total = rows.len() as u64;
+        rows.retain(|(key, _)| *key >= from);
+        (total, rows)
+    };
+    let has_more = rows.len() > limit;
+    rows.truncate(limit);
+    Ok(TenancyAnswer::Page {
+        entries: query::entries_of(view, records(view, &rows)?)?,
+        total,
+        has_more,
+    })
+}
+
+/// Adds owners, classes, rules, dedicated proxies and the revision to a list of disks.
+pub(in crate::root) fn fill(view: &dyn View, list: &mut DiskEntries) -> Result<(), StateError> {
+    let mut names = BTreeMap::from([(TenantId(0), None)]);
+    for entry in &mut list.entries {
+        let tenancy = super::read(view, &entry.record)?;
+        let name = match names.entry(tenancy.tenant) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => {
+                unknown.insert(tenants::read(view, tenancy.tenant)?.map(|record| record.name))
+            }
+        };
+        entry.set_access_rules(&tenancy.rules);
+        entry.set_labels(&DiskLabels {
+            tenant: name.clone(),
+            class: tenancy.class,
+            extensions: Extensions::default(),
+        });
+    }
+    list.set_dedicated_proxies(&tenants::dedicated_proxies(view)?);
+    if let Some(summary) = listing::summary(view)? {
+        list.set_revision(summary.revision);
+    }
+    Ok(())
+}

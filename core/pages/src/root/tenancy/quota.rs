@@ -1,0 +1,122 @@
+//! What each tenant owns, and its quota.
+//!
+//! Invariants: a tenant's usage is the sum of the sizes of its disks that are not being deleted;
+//! no command raises it above the quota. Tenant 0 has neither usage nor quota.
+
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{ByteCount, TenantId};
+use hedgerow_protocol::{DiskRecord, RefusalKind};
+
+use super::tenants;
+use crate::fields::{Put, Take};
+use crate::root::keys;
+use crate::root::tables::{self, Stop, refusal};
+use crate::{StateError, Update, View};
+
+const NO_TENANT: TenantId = TenantId(0);
+
+/// What a tenant owns.
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    pub(super) disks: u64,
+    pub(super) bytes: u64,
+}
+
+pub(super) fn usage(view: &dyn View, tenant: TenantId) -> Result<Usage, StateError> {
+    let Some(row) = view.get(&keys::tenant_usage(tenant))? else {
+        return Ok(Usage::default());
+    };
+    let mut take = Take::new(&row, "usage of a tenant");
+    let (disks, bytes) = (take.u64()?, take.u64()?);
+    take.end()?;
+    Ok(Usage { disks, bytes })
+}
+
+fn update(
+    state: &mut dyn Update,
+    tenant: TenantId,
+    change: impl FnOnce(&mut Usage),
+) -> Result<(), StateError> {
+    let mut usage = usage(state, tenant)?;
+    change(&mut usage);
+    let row = Put::value().u64(usage.disks).u64(usage.bytes).done();
+    state.put(&keys::tenant_usage(tenant), &row)
+}
+
+/// Refuses unless `tenant` exists and has room for `more_bytes`.
+pub(in crate::root) fn check(
+    view: &dyn View,
+    tenant: TenantId,
+    more_bytes: u64,
+) -> Result<(), Stop> {
+    if tenant == NO_TENANT {
+        return Ok(());
+    }
+    let record = tenants::read(view, tenant)?.ok_or_else(tenants::deleted)?;
+    // Without a quota the sum must still fit its counter.
+    let quota = record.quota_bytes.unwrap_or(u64::MAX);
+    let used = usage(view, tenant)?.bytes;
+    if used.checked_add(more_bytes).is_some_and(|sum| sum <= quota) {
+        return Ok(());
+    }
+    let message = format!(
+        "quota exceeded: tenant {} has provisioned {} of {}, and this needs {} more; delete or \
+         shrink its disks, or have the quota raised",
+        record.name,
+        ByteCount(used),
+        ByteCount(quota),
+        ByteCount(more_bytes)
+    );
+    Err(refusal(RefusalKind::QUOTA_EXCEEDED, message))
+}
+
+/// Counts a disk for its owner, after [`check`].
+pub(in crate::root) fn add_disk(
+    state: &mut dyn Update,
+    record: &DiskRecord,
+) -> Result<(), StateError> {
+    if record.tenant == NO_TENANT {
+        return Ok(());
+    }
+    let key = keys::tenant_disk(record.tenant, &record.name);
+    tables::write_number(state, &key, record.disk.0)?;
+    update(state, record.tenant, |usage| {
+        usage.disks += 1;
+        usage.bytes += record.size_bytes;
+    })
+}
+
+/// Stops counting a disk for its owner.
+pub(in crate::root) fn remove_disk(
+    state: &mut dyn Update,
+    record: &DiskRecord,
+) -> Result<(), StateError> {
+    if record.tenant == NO_TENANT {
+        return Ok(());
+    }
+    state.delete(&keys::tenant_disk(record.tenant, &record.name))?;
+    update(state, record.tenant, |usage| {
+        usage.disks -= 1;
+        if !active(Mutant::QuotaNotReleased) {
+            usage.bytes -= record.size_bytes;
+        }
+    })
+}
+
+/// Counts a disk's change from `from_bytes` to `size_bytes`. Only growth can be refused.
+pub(in crate::root) fn resize(
+    state: &mut dyn Update,
+    tenant: TenantId,
+    from_bytes: u64,
+    size_bytes: u64,
+) -> Result<(), Stop> {
+    if tenant == NO_TENANT {
+        return Ok(());
+    }
+    if size_bytes > from_bytes && !active(Mutant::QuotaIgnoredOnResize) {
+        check(state, tenant, size_bytes - from_bytes)?;
+    }
+    Ok(update(state, tenant, |usage| {
+        usage.bytes = usage.bytes - from_bytes + size_bytes;
+    })?)
+}
