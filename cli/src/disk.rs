@@ -3,16 +3,20 @@
 //! Invariant: a disk is looked up by name once, and the change names that disk by its id. What a
 //! person confirms is therefore the disk that is changed.
 
+mod access;
+mod list;
 mod set;
 mod text;
 
 use clap::{Args, Subcommand, ValueEnum};
-use hedgerow_admin::{AdminError, Disk, DiskDetails, ErrorCode, NewDisk};
+use futures_util::future::join;
+use hedgerow_admin::{AdminError, Disk, DiskDetails, DiskSpec, ErrorCode};
 use hedgerow_env::parse_disk_size;
 use hedgerow_protocol::{PlacementRule, Policy, Residence, RootRefusal};
 use serde_json::json;
 
 use crate::client::Session;
+use crate::limit::QosFlags;
 use crate::out::say;
 use crate::{confirm, render};
 
@@ -25,8 +29,8 @@ pub(crate) enum DiskCommand {
     /// Create a thin virtual disk, and wait until clients can log in to it
     Create(CreateDisk),
     /// List the virtual disks
-    List,
-    /// Show a disk's policy, its usage and who is attached
+    List(list::ListDisks),
+    /// Show a disk's policy, its usage, who is attached and where its copies are
     Show {
         /// The disk's name
         name: String,
@@ -49,7 +53,8 @@ pub(crate) enum DiskCommand {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Change a disk's policy or options, also while it is in use. Data moves in the background
+    /// Change a disk's policy, owner, access rules or limits, also while it is in use. Data moves in
+    /// the background
     Set(set::SetDisk),
     /// Let clients of a deleted disk use the new disk of the same name
     Admit {
@@ -72,36 +77,48 @@ pub(crate) struct CreateDisk {
     /// Its size, such as 10GiB, 10Gi or 10G (all units are binary). A fraction such as 1.1G is
     /// rounded up to a whole block
     size: String,
-    /// Number of copies of the data, 1 to 6
-    #[arg(long, default_value_t = 3)]
-    replication_factor: u8,
-    /// Spread the copies over nodes, racks or data centres
-    #[arg(long, value_enum, default_value = "agnostic")]
-    placement: Placement,
+    /// Take the policy and the limits from this class of service, such as gold, silver or bronze.
+    /// Other flags override it
+    #[arg(long)]
+    class: Option<String>,
+    /// The tenant that owns the disk
+    #[arg(long)]
+    tenant: Option<String>,
+    /// Number of copies of the data, 1 to 6 [default: 3]
+    #[arg(long)]
+    replication_factor: Option<u8>,
+    /// Spread the copies over nodes, racks or data centres [default: agnostic]
+    #[arg(long, value_enum)]
+    placement: Option<Placement>,
     /// Keep the copies within these data centres, separated by commas. A rack-aware disk takes
     /// one, and by default the cluster chooses it
     #[arg(long, value_name = "NAMES", value_delimiter = ',', aliases = DATA_CENTRES_ALIASES)]
     data_centres: Vec<String>,
     /// Block size in bytes: 512, 4096 or 65536. Every initiator supports 512; with larger blocks,
-    /// qemu 10 aborts on reads of 64 KiB or more
-    #[arg(long, default_value_t = 512)]
-    block_size: u32,
-    /// The kind of device that stores the data
-    #[arg(long, value_enum, default_value = "hdd")]
-    residence: ResidenceName,
-    /// Compress data inline (Snappy)
+    /// qemu 10 aborts on reads of 64 KiB or more [default: 512]
     #[arg(long)]
-    compression: bool,
+    block_size: Option<u32>,
+    /// The kind of device that stores the data [default: hdd]
+    #[arg(long, value_enum)]
+    residence: Option<ResidenceName>,
+    /// Compress data inline (Snappy); `--compression=false` overrides a class
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new())]
+    compression: Option<bool>,
     /// Free text that `disk show` prints
     #[arg(long, default_value = "")]
     description: String,
     /// Refuse to delete or shrink the disk until `disk set NAME --protect false`
     #[arg(long)]
     protect: bool,
+    #[command(flatten)]
+    access: access::AccessFlags,
+    #[command(flatten)]
+    qos: QosFlags,
 }
 
 #[derive(ValueEnum, Debug, Clone, Copy)]
-enum Placement {
+pub(crate) enum Placement {
     Agnostic,
     RackAware,
     #[value(alias = "data-center-aware")]
@@ -119,7 +136,7 @@ impl From<Placement> for PlacementRule {
 }
 
 #[derive(ValueEnum, Debug, Clone, Copy)]
-enum ResidenceName {
+pub(crate) enum ResidenceName {
     Hdd,
     Flash,
 }
@@ -134,28 +151,35 @@ impl From<ResidenceName> for Residence {
 }
 
 /// People put a space after a comma.
-fn trimmed(names: &[String]) -> Vec<String> {
+pub(crate) fn trimmed(names: &[String]) -> Vec<String> {
     names.iter().map(|name| name.trim().to_owned()).collect()
 }
 
 impl CreateDisk {
-    fn into_new_disk(self) -> Result<NewDisk, AdminError> {
-        let policy = Policy {
-            replication_factor: self.replication_factor,
-            placement: self.placement.into(),
-            block_size: self.block_size,
-            residence: self.residence.into(),
-            compression: self.compression,
-            ..Policy::default()
-        };
-        Ok(NewDisk {
+    /// A fraction in the size is rounded up to `block_size`.
+    fn into_spec(self, block_size: u32) -> anyhow::Result<DiskSpec> {
+        Ok(DiskSpec {
             name: self.name,
-            size_bytes: size_bytes(&self.size, self.block_size)?,
-            policy,
+            size_bytes: size_bytes(&self.size, block_size)?,
             description: self.description,
+            tenant: self.tenant.and_then(unless_none),
+            class: self.class.and_then(unless_none),
+            replication_factor: self.replication_factor,
+            placement: self.placement.map(Into::into),
+            residence: self.residence.map(Into::into),
+            compression: self.compression,
+            block_size: self.block_size,
+            data_centres: trimmed(&self.data_centres),
             protected: self.protect,
+            access: self.access.into_change()?,
+            qos: self.qos.change(),
         })
     }
+}
+
+/// No tenant and no class can be called `none`.
+fn unless_none(name: String) -> Option<String> {
+    Some(name).filter(|name| name != "none")
 }
 
 fn size_bytes(text: &str, block_size: u32) -> Result<u64, AdminError> {
@@ -170,15 +194,8 @@ pub(crate) async fn run(session: &Session, command: DiskCommand) -> anyhow::Resu
     let client = &session.client;
     match command {
         DiskCommand::Create(options) => create(session, options).await?,
-        DiskCommand::List if session.options.json => {
-            let disks = session.wait("listing disks", client.show_disks()).await?;
-            say!("{}", render::json(&json!({ "disks": disks })));
-        }
-        DiskCommand::List => {
-            let disks = session.wait("listing disks", client.list_disks()).await?;
-            say!("{}", text::table(&disks));
-        }
-        DiskCommand::Show { name } => print_details(session, &show(session, &name).await?),
+        DiskCommand::List(options) => list::run(session, options).await?,
+        DiskCommand::Show { name } => show_with_copies(session, &name).await?,
         DiskCommand::Resize { name, size, yes } => resize(session, &name, &size, yes).await?,
         DiskCommand::Delete { name, yes } => delete(session, &name, yes).await?,
         DiskCommand::Set(options) => set::run(session, options).await?,
@@ -192,9 +209,12 @@ pub(crate) async fn run(session: &Session, command: DiskCommand) -> anyhow::Resu
 }
 
 async fn create(session: &Session, options: CreateDisk) -> anyhow::Result<()> {
-    let data_centres = trimmed(&options.data_centres);
-    let disk = options.into_new_disk()?;
-    let creating = session.client.create_disk_in(disk, data_centres);
+    let block_size = match (options.block_size, options.class.as_deref()) {
+        (Some(given), _) => given,
+        (None, None | Some("none")) => Policy::of_new_disk().block_size,
+        (None, Some(class)) => crate::class::show(session, class).await?.policy.block_size,
+    };
+    let creating = (session.client).provision_disk(options.into_spec(block_size)?, None);
     let created = session.wait("creating the disk", creating).await?;
     if session.options.json {
         print_details(session, &created);
@@ -207,6 +227,20 @@ async fn create(session: &Session, options: CreateDisk) -> anyhow::Result<()> {
     }
     if !created.warnings.is_empty() {
         eprintln!("{}", render::warnings(&created.warnings).trim_start());
+    }
+    Ok(())
+}
+
+async fn show_with_copies(session: &Session, name: &str) -> anyhow::Result<()> {
+    let (details, copies) = join(show(session, name), session.client.locate_disk(name)).await;
+    // A node of an older release cannot locate them, and the rest is still worth showing.
+    let (details, copies) = (details?, copies.ok());
+    if session.options.json {
+        let document = json!({ "disk": details, "copies": copies });
+        say!("{}", render::json(&document));
+    } else {
+        let copies = copies.as_ref().map(text::copies).unwrap_or_default();
+        say!("{}{copies}", text::details(&details, &session.options));
     }
     Ok(())
 }

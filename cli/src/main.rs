@@ -6,6 +6,7 @@
 )]
 
 mod bench_proxy;
+mod class;
 mod client;
 mod cluster;
 mod config_file;
@@ -16,6 +17,7 @@ mod duration;
 mod failure;
 mod jepsen;
 mod lifecycle;
+mod limit;
 mod node_command;
 mod out;
 mod process;
@@ -30,6 +32,7 @@ mod settings;
 mod shard;
 mod snitch;
 mod status;
+mod tenant;
 #[cfg(feature = "testing")]
 mod testing;
 mod tls;
@@ -88,6 +91,20 @@ enum Command {
         #[command(subcommand)]
         command: disk::DiskCommand,
     },
+    /// Create, inspect, change and delete tenants, which own disks within a quota
+    Tenant {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: tenant::TenantCommand,
+    },
+    /// List, create, change and delete classes of service: named settings for disks
+    Class {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: class::ClassCommand,
+    },
     /// Show the cluster's health, nodes and space
     Status {
         #[command(flatten)]
@@ -141,6 +158,8 @@ impl Command {
             Self::Dev(options) => options.json,
             Self::Node { json, .. } => *json,
             Self::Disk { options, .. }
+            | Self::Tenant { options, .. }
+            | Self::Class { options, .. }
             | Self::Status { options }
             | Self::Drain { options, .. }
             | Self::Cluster { options, .. }
@@ -225,6 +244,8 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         }
         Command::Node { config, json } => node_command::run(&config, json, logging).await,
         Command::Disk { options, command } => disk::run(&open(options)?, command).await,
+        Command::Tenant { options, command } => tenant::run(&open(options)?, command).await,
+        Command::Class { options, command } => class::run(&open(options)?, command).await,
         Command::Status { options } => status::run(&open(options)?).await,
         Command::Drain {
             options,

@@ -110,7 +110,7 @@ impl Key {
 }
 
 /// Bytes a second. Units are binary, as for sizes.
-fn rate(text: &str) -> Result<u64, String> {
+pub(crate) fn rate(text: &str) -> Result<u64, String> {
     let (size, per) = text.split_once('/').unwrap_or((text, "s"));
     let is_per_second = matches!(per.trim(), "s" | "S" | "sec" | "second");
     match parse_byte_count(size) {

@@ -1,19 +1,32 @@
-//! `hedgerow disk set`: changes the policy and options of a disk.
+//! `hedgerow disk set`: changes the policy, options, owner and rules of a disk.
 
 use clap::{ArgAction, ArgGroup, Args};
-use hedgerow_admin::DiskDetails;
-use hedgerow_protocol::{Policy, PolicyChange};
+use hedgerow_admin::{DiskChange, DiskDetails};
+use hedgerow_protocol::Policy;
 
-use super::{DATA_CENTRES_ALIASES, Placement, ResidenceName, print_details, show, trimmed};
+use super::access::AccessFlags;
+use super::{
+    DATA_CENTRES_ALIASES, Placement, ResidenceName, print_details, show, trimmed, unless_none,
+};
 use crate::client::Session;
+use crate::limit::QosFlags;
 
 /// `hedgerow disk set`
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("setting").required(true).multiple(true)))]
+#[command(group(
+    ArgGroup::new("setting").required(true).multiple(true).args(AccessFlags::IDS).args(QosFlags::IDS)
+))]
 #[command(override_usage = "hedgerow disk set <NAME> <OPTION>...")]
 pub(crate) struct SetDisk {
     /// The disk's name
     name: String,
+    /// Take the policy and the limits from this class of service; other flags override it. `none`
+    /// removes only the class's name
+    #[arg(long, group = "setting")]
+    class: Option<String>,
+    /// The tenant that owns the disk, or `none`
+    #[arg(long, group = "setting")]
+    tenant: Option<String>,
     /// Number of copies of the data, 1 to 6
     #[arg(long, group = "setting")]
     replication_factor: Option<u8>,
@@ -43,6 +56,16 @@ pub(crate) struct SetDisk {
     /// Whether the disk refuses to be deleted or shrunk
     #[arg(long, group = "setting", action = ArgAction::Set, value_name = "BOOL")]
     protect: Option<bool>,
+    #[command(flatten)]
+    access: AccessFlags,
+    /// Turn the disk's CHAP and mutual CHAP off
+    #[arg(long, group = "setting", conflicts_with_all = ["chap_user", "mutual_chap_user"])]
+    no_chap: bool,
+    /// Turn the disk's mutual CHAP off
+    #[arg(long, group = "setting", conflicts_with = "mutual_chap_user")]
+    no_mutual_chap: bool,
+    #[command(flatten)]
+    qos: QosFlags,
     /// Accepted only to explain that it cannot change.
     #[arg(long, hide = true, value_parser = refuse_block_size)]
     block_size: Option<String>,
@@ -53,9 +76,14 @@ fn refuse_block_size(_: &str) -> Result<String, &'static str> {
 }
 
 impl SetDisk {
-    fn into_change(self) -> PolicyChange {
+    fn into_change(self) -> anyhow::Result<DiskChange> {
         let named = self.data_centres.as_deref().map(trimmed);
-        PolicyChange {
+        let mut access = self.access.into_change()?;
+        access.chap = access.chap.or(self.no_chap.then_some(None));
+        access.mutual_chap = access.mutual_chap.or(self.no_mutual_chap.then_some(None));
+        Ok(DiskChange {
+            tenant: self.tenant.map(unless_none),
+            class: self.class.map(unless_none),
             replication_factor: self.replication_factor,
             placement: self.placement.map(Into::into),
             residence: self.residence.map(Into::into),
@@ -63,42 +91,24 @@ impl SetDisk {
             description: self.description,
             data_centres: named.or(self.any_data_centre.then(Vec::new)),
             protected: self.protect,
-            ..PolicyChange::default()
-        }
+            access,
+            qos: self.qos.change(),
+        })
     }
 }
 
 pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<()> {
-    const ACTIVITY: &str = "changing the disk";
     let name = options.name.clone();
-    let change = options.into_change();
+    let change = options.into_change()?;
     let before = show(session, &name).await?;
-    let client = &session.client;
-    let after = match only_protection(&change) {
-        Some(protected) => {
-            let setting = client.protect_disk(&before, protected);
-            session.wait(ACTIVITY, setting).await?
-        }
-        None => {
-            let setting = client.set_policy(&before, change);
-            session.wait(ACTIVITY, setting).await?
-        }
-    };
+    let changing = session.client.change_disk(&before, change);
+    let after = session.wait("changing the disk", changing).await?;
     print_details(session, &after);
     if !session.options.json && moves_data(&before, &after) {
         let status = session.options.command_line("status");
         eprintln!("The data moves in the background; `{status}` shows the progress.");
     }
     Ok(())
-}
-
-/// The protection, if nothing else changes: feature level 2 is enough for that.
-fn only_protection(change: &PolicyChange) -> Option<bool> {
-    let rest = PolicyChange {
-        protected: None,
-        ..change.clone()
-    };
-    change.protected.filter(|_| rest == PolicyChange::default())
 }
 
 fn moves_data(before: &DiskDetails, after: &DiskDetails) -> bool {
@@ -132,8 +142,8 @@ mod tests {
         parsed.map(|all| all.set).map_err(|error| error.kind())
     }
 
-    fn change(flags: &[&str]) -> PolicyChange {
-        parse(flags).unwrap().into_change()
+    fn change(flags: &[&str]) -> DiskChange {
+        parse(flags).unwrap().into_change().unwrap()
     }
 
     #[test]
@@ -149,11 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn protection_alone_uses_the_request_of_level_2() {
-        let alone = change(&["--protect", "false"]);
-        assert_eq!(only_protection(&alone), Some(false));
-        let both = change(&["--protect", "true", "--residence", "flash"]);
-        assert_eq!(only_protection(&both), None);
+    fn none_and_any_unset_a_setting() {
+        assert_eq!(change(&["--tenant", "none"]).tenant, Some(None));
+        assert_eq!(change(&["--max-iops", "none"]).qos.max_iops, Some(None));
+        assert_eq!(change(&["--no-chap"]).access.chap, Some(None));
+        let open = change(&["--allow-ip", "any"]).access;
+        assert_eq!((open.ip_ranges, open.initiators), (Some(Vec::new()), None));
+        let without_secret = parse(&["--chap-user", "host"]).err();
+        assert_eq!(without_secret, Some(ErrorKind::MissingRequiredArgument));
     }
 
     #[test]

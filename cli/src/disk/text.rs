@@ -2,10 +2,11 @@
 //!
 //! Invariant: the table's columns and their order stay as they are, since scripts parse them.
 
-use hedgerow_admin::{Disk, DiskDetails};
+use hedgerow_admin::{Disk, DiskAccess, DiskCopies, DiskDetails, NodeCopies};
 use hedgerow_env::ByteCount;
 
 use crate::client::ClientOptions;
+use crate::limit::qos_text;
 use crate::render::Column::{Left, Right};
 use crate::render::{self, printable, size, word};
 
@@ -32,6 +33,100 @@ pub(super) fn table<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> String {
         ]
     };
     render::table(columns, disks.into_iter().map(row))
+}
+
+/// One row for each disk, with its owner and its rules.
+pub(super) fn long_table(disks: &[DiskDetails]) -> String {
+    let columns = [
+        Left("NAME", 20),
+        Right("SIZE", 10),
+        Right("USED", 10),
+        Left("TENANT", 10),
+        Left("CLASS", 8),
+        Left("ACCESS", 10),
+        Left("LIMITS", 0),
+    ];
+    let row = |details: &DiskDetails| {
+        [
+            details.disk.name.clone(),
+            ByteCount(details.disk.size_bytes).to_string(),
+            size(details.used_bytes),
+            or_none(details.tenant.as_ref()),
+            or_none(details.class.as_ref()),
+            access_summary(&details.access),
+            qos_text(&details.qos),
+        ]
+    };
+    render::table(columns, disks.iter().map(row))
+}
+
+fn or_none(name: Option<&String>) -> String {
+    name.map_or("none", String::as_str).to_owned()
+}
+
+/// The kinds of rule that are set.
+fn access_summary(access: &DiskAccess) -> String {
+    let kinds = [
+        (!access.initiators.is_empty(), "initiator"),
+        (!access.ip_ranges.is_empty(), "ip"),
+        (access.chap_user.is_some(), "chap"),
+    ];
+    let set: Vec<&str> = kinds.iter().filter(|one| one.0).map(|one| one.1).collect();
+    match set.is_empty() {
+        true => "open".into(),
+        false => set.join("+"),
+    }
+}
+
+/// The disk's owner, class, access rules and limits.
+fn tenancy_fields(details: &DiskDetails) -> [(&'static str, String); 7] {
+    let access = &details.access;
+    let or_any = |items: &[String]| match items {
+        [] => "any".into(),
+        _ => items.join(", "),
+    };
+    [
+        ("tenant", or_none(details.tenant.as_ref())),
+        ("class", or_none(details.class.as_ref())),
+        ("initiators", or_any(&access.initiators)),
+        ("IP ranges", or_any(&access.ip_ranges)),
+        ("CHAP user", or_none(access.chap_user.as_ref())),
+        (
+            "mutual CHAP user",
+            or_none(access.mutual_chap_user.as_ref()),
+        ),
+        ("limits", qos_text(&details.qos)),
+    ]
+}
+
+/// The nodes that have copies, after an empty line; nothing for a disk that was never written.
+pub(super) fn copies(copies: &DiskCopies) -> String {
+    let columns = [
+        Left("COPIES ON", 12),
+        Left("DATA CENTRE", 11),
+        Left("RACK", 8),
+        Left("STATE", 8),
+        Right("CONTAINERS", 10),
+        Right("STORED", 10),
+    ];
+    let row = |node: &NodeCopies| {
+        [
+            node.name.clone(),
+            node.data_centre.clone(),
+            node.rack.clone(),
+            word(node.state),
+            format!("{} of {}", node.containers, copies.containers),
+            ByteCount(node.stored_bytes).to_string(),
+        ]
+    };
+    let mut text = String::new();
+    if !copies.nodes.is_empty() {
+        text = format!(
+            "\n\n{}",
+            render::table(columns, copies.nodes.iter().map(row))
+        );
+    }
+    text + &render::warnings(&copies.warnings)
 }
 
 /// The table's URLs: those of iSCSI, which scripts take from it, or else whatever the disk has.
@@ -104,6 +199,7 @@ pub(super) fn details(details: &DiskDetails, options: &ClientOptions) -> String 
             clients(details).map_or("unknown".into(), |all| list(&all)),
         ),
     ];
+    fields.extend(tenancy_fields(details));
     if !disk.description.is_empty() {
         fields.push(("description", disk.description.clone()));
     }

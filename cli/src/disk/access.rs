@@ -1,0 +1,140 @@
+//! The flags of `disk create` and `disk set` that say who may use a disk.
+//!
+//! Invariant: a secret comes from a file or standard input. Other users can read a process's
+//! arguments, and shells keep them.
+
+use std::io::{BufRead, BufReader, IsTerminal as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use hedgerow_admin::{AdminError, ChapLogin, DiskAccessChange, ErrorCode};
+
+use super::trimmed;
+use crate::render;
+
+/// Well above the longest secret, so that the cluster refuses one that was cut off here.
+const SECRET_LINE_BYTES_MAX: u64 = 1024;
+
+/// Who may use a disk.
+#[derive(Args, Debug)]
+pub(super) struct AccessFlags {
+    /// Only these iSCSI initiator names may see and use the disk, or `any`. Repeat the flag or
+    /// separate them by commas. Such a disk is not served over NBD
+    #[arg(
+        long,
+        value_name = "IQN",
+        value_delimiter = ',',
+        alias = "allow-initiators"
+    )]
+    allow_initiator: Option<Vec<String>>,
+    /// Only these addresses or ranges, such as 10.0.0.0/24, may see and use the disk, or `any`.
+    /// With --allow-initiator, a host must match both
+    #[arg(long, value_name = "RANGE", value_delimiter = ',', alias = "allow-ips")]
+    allow_ip: Option<Vec<String>>,
+    /// Initiators must log in with CHAP as this user. Such a disk is not served over NBD
+    #[arg(long, value_name = "USER", requires = "chap_secret_file")]
+    chap_user: Option<String>,
+    /// The file whose first line is the CHAP secret, 12 to 255 bytes; `-` for standard input
+    #[arg(long, value_name = "FILE", requires = "chap_user")]
+    chap_secret_file: Option<PathBuf>,
+    /// The target proves itself to initiators as this user (mutual CHAP)
+    #[arg(long, value_name = "USER", requires = "mutual_chap_secret_file")]
+    mutual_chap_user: Option<String>,
+    /// The file with the target's secret, which must differ from the other; `-` for the next line
+    /// of standard input
+    #[arg(long, value_name = "FILE", requires = "mutual_chap_user")]
+    mutual_chap_secret_file: Option<PathBuf>,
+}
+
+impl AccessFlags {
+    /// The ids of the flags that are a setting, for a group of a command.
+    pub(super) const IDS: [&str; 4] = [
+        "allow_initiator",
+        "allow_ip",
+        "chap_user",
+        "mutual_chap_user",
+    ];
+
+    /// Reads the secrets.
+    pub(super) fn into_change(self) -> anyhow::Result<DiskAccessChange> {
+        let login = |user: Option<String>, file: Option<PathBuf>| {
+            let Some((user, file)) = user.zip(file) else {
+                return anyhow::Ok(None);
+            };
+            let secret = read_secret(&user, &file)
+                .with_context(|| format!("cannot read the CHAP secret from {}", file.display()))?;
+            Ok(Some(Some(ChapLogin { user, secret })))
+        };
+        Ok(DiskAccessChange {
+            initiators: self.allow_initiator.as_deref().map(list).transpose()?,
+            ip_ranges: self.allow_ip.as_deref().map(list).transpose()?,
+            chap: login(self.chap_user, self.chap_secret_file)?,
+            mutual_chap: login(self.mutual_chap_user, self.mutual_chap_secret_file)?,
+        })
+    }
+}
+
+/// `any` is the empty list. An empty item stays, and is refused: an unset shell variable must not
+/// open a disk.
+fn list(items: &[String]) -> Result<Vec<String>, AdminError> {
+    let items = trimmed(items);
+    match items.iter().any(|item| item.eq_ignore_ascii_case("any")) {
+        false => Ok(items),
+        true if items.len() == 1 => Ok(Vec::new()),
+        true => Err(AdminError::new(
+            ErrorCode::Invalid,
+            "`any` cannot be combined with other hosts",
+        )),
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the user's file is no part of a node's disk"
+)]
+fn read_secret(user: &str, path: &Path) -> std::io::Result<String> {
+    if path == Path::new("-") {
+        if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
+            eprint!("CHAP secret of {}: ", render::printable(user));
+            return console::Term::stderr().read_secure_line();
+        }
+        return first_line(std::io::stdin().lock());
+    }
+    let file = std::fs::File::open(path)?;
+    let metadata = file.metadata()?;
+    if metadata.is_file() && metadata.permissions().mode() & 0o044 != 0 {
+        let path = path.display();
+        let warning = format!("other users can read the secret in {path}: run `chmod 600 {path}`");
+        eprintln!("{}", render::warnings(&[warning]).trim_start());
+    }
+    first_line(BufReader::new(file))
+}
+
+fn first_line(input: impl BufRead) -> std::io::Result<String> {
+    let mut line = String::new();
+    input.take(SECRET_LINE_BYTES_MAX).read_line(&mut line)?;
+    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_word_any_empties_a_list() {
+        assert_eq!(list(&["Any".into()]), Ok(Vec::new()));
+        assert_eq!(list(&[String::new()]), Ok(vec![String::new()]));
+        assert!(list(&["any".into(), "10.0.0.1".into()]).is_err());
+    }
+
+    #[test]
+    fn a_secret_is_one_line_without_its_line_break() {
+        let mut input = &b" first secret\r\nsecond"[..];
+        assert_eq!(first_line(&mut input).unwrap(), " first secret");
+        assert_eq!(first_line(&mut input).unwrap(), "second");
+        let endless = BufReader::new(std::io::repeat(b'x'));
+        assert_eq!(first_line(endless).unwrap().len(), 1024);
+    }
+}

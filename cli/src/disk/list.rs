@@ -1,0 +1,83 @@
+//! `hedgerow disk list`.
+//!
+//! Invariant: without a flag it sends the requests that every release knows.
+
+use clap::Args;
+use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, ErrorCode};
+use hedgerow_protocol::DISK_PAGE_MAX;
+use serde_json::json;
+
+use super::text;
+use crate::client::Session;
+use crate::out::say;
+use crate::render;
+
+const ACTIVITY: &str = "listing disks";
+
+/// `hedgerow disk list`
+#[derive(Args, Debug)]
+pub(crate) struct ListDisks {
+    /// Only the disks of this tenant
+    #[arg(long)]
+    tenant: Option<String>,
+    /// Only disks whose names contain this text
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// Show usage, tenant, class, access rules and limits instead of policy and URLs
+    #[arg(long, short)]
+    long: bool,
+}
+
+pub(super) async fn run(session: &Session, options: ListDisks) -> anyhow::Result<()> {
+    let is_filtered = options.tenant.is_some() || options.search.is_some();
+    let (client, is_json) = (&session.client, session.options.json);
+    let whole = if is_filtered {
+        None
+    } else if is_json || options.long {
+        unless_too_long(session.wait(ACTIVITY, client.show_disks()).await)?
+    } else {
+        if let Some(disks) = unless_too_long(session.wait(ACTIVITY, client.list_disks()).await)? {
+            say!("{}", text::table(&disks));
+            return Ok(());
+        }
+        None
+    };
+    let disks = match whole {
+        Some(disks) => disks,
+        None => session.wait(ACTIVITY, pages(session, &options)).await?,
+    };
+    if is_json {
+        say!("{}", render::json(&json!({ "disks": disks })));
+    } else if options.long {
+        say!("{}", text::long_table(&disks));
+    } else {
+        say!("{}", text::table(disks.iter().map(|one| &one.disk)));
+    }
+    Ok(())
+}
+
+/// `None` if the list does not fit one answer.
+fn unless_too_long<T>(result: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
+    match result {
+        Err(error) if error.code == ErrorCode::QuotaExceeded => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+async fn pages(session: &Session, options: &ListDisks) -> Result<Vec<DiskDetails>, AdminError> {
+    let mut filter = DiskFilter {
+        after: None,
+        limit: Some(DISK_PAGE_MAX),
+        search: options.search.clone(),
+        tenant: options.tenant.clone(),
+    };
+    let mut disks = Vec::new();
+    loop {
+        let page = session.client.page_disks(filter.clone()).await?;
+        disks.extend(page.disks);
+        filter.after = page.next;
+        if filter.after.is_none() {
+            return Ok(disks);
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The commands `hedgerow tenant ...`.
+//!
+//! Invariant: a tenant is looked up by name once, and the change names that tenant by its id.
+
+use clap::{ArgGroup, Args, Subcommand};
+use hedgerow_admin::{AdminError, NewTenant, Tenant, TenantChange};
+use hedgerow_env::ByteCount;
+use serde_json::json;
+
+use crate::client::Session;
+use crate::limit::Limit;
+use crate::out::say;
+use crate::render::Column::{Left, Right};
+use crate::{confirm, render};
+
+/// `hedgerow tenant ...`
+#[derive(Subcommand, Debug)]
+pub(crate) enum TenantCommand {
+    /// Create a tenant
+    Create {
+        /// The tenant's name: 1 to 63 lower-case letters, digits, hyphens and dots
+        name: String,
+        #[command(flatten)]
+        flags: TenantFlags,
+    },
+    /// List the tenants with their usage
+    List,
+    /// Show a tenant's quota, usage and proxies
+    Show {
+        /// The tenant's name
+        name: String,
+    },
+    /// Change a tenant's quota, proxies or description
+    #[command(group(ArgGroup::new("setting").required(true).multiple(true).args(TenantFlags::IDS)))]
+    Set {
+        /// The tenant's name
+        name: String,
+        #[command(flatten)]
+        flags: TenantFlags,
+    },
+    /// Delete a tenant that owns no disks. Its tokens stop working
+    Delete {
+        /// The tenant's name
+        name: String,
+        /// Do not ask for confirmation (only a terminal is asked)
+        #[arg(long, short)]
+        yes: bool,
+    },
+}
+
+/// The settings of a tenant.
+#[derive(Args, Debug)]
+pub(crate) struct TenantFlags {
+    /// Limit on the sizes of its disks together, such as 1TiB, or `none`
+    #[arg(long, value_name = "SIZE", value_parser = Limit::bytes)]
+    quota: Option<Limit>,
+    /// Export its disks only at these nodes, separated by commas, which then serve only the tenants
+    /// that name them. `any` returns it to the shared proxies
+    #[arg(long, value_name = "NODES", value_delimiter = ',', alias = "proxy")]
+    proxies: Option<Vec<String>>,
+    /// Free text that `tenant show` prints
+    #[arg(long)]
+    description: Option<String>,
+}
+
+impl TenantFlags {
+    const IDS: [&str; 3] = ["quota", "proxies", "description"];
+
+    fn into_change(self) -> TenantChange {
+        let named = self.proxies.as_deref().map(crate::disk::trimmed);
+        TenantChange {
+            description: self.description,
+            quota_bytes: self.quota.map(|limit| limit.0),
+            proxies: named.map(|names| if names == ["any"] { Vec::new() } else { names }),
+        }
+    }
+}
+
+/// Runs a tenant command.
+pub(crate) async fn run(session: &Session, command: TenantCommand) -> anyhow::Result<()> {
+    let client = &session.client;
+    match command {
+        TenantCommand::Create { name, flags } => {
+            let change = flags.into_change();
+            let tenant = NewTenant {
+                name,
+                description: change.description.unwrap_or_default(),
+                quota_bytes: change.quota_bytes.flatten(),
+                proxies: change.proxies.unwrap_or_default(),
+            };
+            let creating = client.create_tenant(tenant, None);
+            let created = session.wait("creating the tenant", creating).await?;
+            print(session, &created);
+        }
+        TenantCommand::List => {
+            let tenants = (session.wait("listing tenants", client.list_tenants())).await?;
+            match session.options.json {
+                true => say!("{}", render::json(&json!({ "tenants": tenants }))),
+                false => say!("{}", table(&tenants)),
+            }
+        }
+        TenantCommand::Show { name } => print(session, &show(session, &name).await?),
+        TenantCommand::Set { name, flags } => {
+            let seen = show(session, &name).await?;
+            let changing = client.change_tenant(&seen, flags.into_change());
+            let changed = session.wait("changing the tenant", changing).await?;
+            print(session, &changed);
+        }
+        TenantCommand::Delete { name, yes } => {
+            let seen = show(session, &name).await?;
+            // One that owns disks is refused, so there is nothing to confirm.
+            if !yes && seen.disks == 0 && confirm::is_interactive() {
+                let consequence = format!("The tokens of {name} stop working for ever.");
+                confirm::ask(&consequence, &format!("Delete {name}?"))?;
+            }
+            (session.wait("deleting the tenant", client.delete_tenant(&seen))).await?;
+            match session.options.json {
+                true => say!("{}", render::json(&json!({ "tenant": seen }))),
+                false => say!("deleted tenant {}", seen.name),
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn show(session: &Session, name: &str) -> Result<Tenant, AdminError> {
+    let showing = session.client.show_tenant(name);
+    session.wait("looking up the tenant", showing).await
+}
+
+fn print(session: &Session, tenant: &Tenant) {
+    match session.options.json {
+        true => say!("{}", render::json(&json!({ "tenant": tenant }))),
+        false => say!("{}", details(tenant)),
+    }
+}
+
+fn quota(tenant: &Tenant) -> String {
+    (tenant.quota_bytes).map_or_else(|| "none".into(), |bytes| ByteCount(bytes).to_string())
+}
+
+fn proxies(tenant: &Tenant) -> String {
+    match tenant.proxies.is_empty() {
+        true => "shared".into(),
+        false => tenant.proxies.join(","),
+    }
+}
+
+fn table(tenants: &[Tenant]) -> String {
+    let columns = [
+        Left("NAME", 20),
+        Right("DISKS", 5),
+        Right("PROVISIONED", 11),
+        Right("QUOTA", 10),
+        Left("PROXIES", 0),
+    ];
+    let row = |tenant: &Tenant| {
+        [
+            tenant.name.clone(),
+            tenant.disks.to_string(),
+            ByteCount(tenant.provisioned_bytes).to_string(),
+            quota(tenant),
+            proxies(tenant),
+        ]
+    };
+    render::table(columns, tenants.iter().map(row))
+}
+
+fn details(tenant: &Tenant) -> String {
+    let used = tenant.provisioned_bytes;
+    let mut fields = vec![
+        ("name", tenant.name.clone()),
+        ("disks", tenant.disks.to_string()),
+        ("provisioned", ByteCount(used).to_string()),
+        ("quota", quota(tenant)),
+        ("proxies", proxies(tenant)),
+    ];
+    if !tenant.description.is_empty() {
+        fields.push(("description", tenant.description.clone()));
+    }
+    let mut text = render::fields(fields);
+    if tenant.quota_bytes.is_some_and(|quota| used > quota) {
+        let warning = "over its quota: its disks work, but none can be created or grown";
+        text.push_str(&render::warnings(&[warning.into()]));
+    }
+    text
+}
