@@ -1,1 +1,22 @@
-//! The HTTP server of a node: the REST API, metrics and the web UI.
+//! The HTTP side of a node: the REST API, metrics, the web UI, and the webhook for alerts.
+//!
+//! [`Server`] accepts connections, enforces limits and authenticates; `rest` turns requests into
+//! calls of the admin client, which the node answers in the caller's name.
+//!
+//! Invariant: nothing here decides what a caller may change. The node does, as for the CLI.
+//! Does not: read files or configuration, or run in the simulator.
+
+mod crypto;
+mod host;
+mod notifier;
+mod problem;
+mod rest;
+mod server;
+
+pub use crypto::crypto_provider;
+pub use host::{Host, RootRole};
+pub use notifier::notify;
+pub use rest::openapi;
+pub use server::{Server, ServerConfig};
+
+pub(crate) use server::Caller;

@@ -3,6 +3,7 @@
 //! An unknown key or a wrong value is refused with the file, the line, the key and the remedy, before
 //! anything is created. Does not: decide what is allowed beyond the syntax (`NodeConfig::check`).
 
+mod api;
 mod location;
 mod tls;
 
@@ -35,6 +36,7 @@ pub(crate) struct NodeFile {
     pub(crate) data_directory: PathBuf,
     pub(crate) node: NodeConfig,
     pub(crate) tls: Option<TlsConfig>,
+    pub(crate) api: Option<crate::api::ApiOptions>,
     #[cfg(feature = "testing")]
     pub(crate) test: Option<TestSection>,
 }
@@ -54,6 +56,7 @@ struct File {
     pool: Vec<Pool>,
     iscsi: Option<Iscsi>,
     nbd: Option<Nbd>,
+    api: Option<api::ApiTable>,
     shards: Option<Spanned<u32>>,
     timing: Option<Timing>,
     tls: Option<TlsTable>,
@@ -243,6 +246,10 @@ fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile> {
         .map_err(|error| places.wrong(error.key, error.entry, &error.problem))?;
     Ok(NodeFile {
         tls: tls::resolve(&mut places, file.tls, &data_directory, directory)?,
+        api: file
+            .api
+            .map(|table| api::resolve(&mut places, table, directory))
+            .transpose()?,
         data_directory: data_directory.into(),
         node,
         #[cfg(feature = "testing")]

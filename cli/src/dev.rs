@@ -1,10 +1,11 @@
 //! `hedgerow dev`: a three-node cluster in one process, with real TCP between the nodes and real
-//! files, and one disk exported over iSCSI and NBD.
+//! files, one disk exported over iSCSI and NBD, and the API with the web UI.
 //!
 //! The addresses are chosen at the first start and kept in `dev.toml`, so that the nodes find each
 //! other, and the initiators the disk, at every later start.
 
 mod nbd_address;
+mod web;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -55,6 +56,10 @@ pub(crate) struct DevOptions {
     /// 127.0.0.1:10809; a free port if that is taken]
     #[arg(long, value_name = "ADDR:PORT")]
     nbd: Option<String>,
+    /// Where the REST API and the web UI listen [default: 127.0.0.1:7480, or a free port if that is
+    /// taken]
+    #[arg(long, value_name = "ADDR:PORT")]
+    api: Option<String>,
     /// Size of the disk `demo`, when it is created
     #[arg(long, value_name = "SIZE", default_value = "10GiB")]
     disk_size: String,
@@ -66,7 +71,7 @@ pub(crate) struct DevOptions {
     bench_proxy: bool,
 }
 
-/// The URL of the disk for each service, by the service's name.
+/// The URL of the disk for each service, and that of the API, by the service's name.
 type Endpoints = BTreeMap<&'static str, String>;
 
 /// What later starts and other commands need to know.
@@ -261,9 +266,13 @@ fn default_portal() -> String {
     free.map_or_else(|_| usual.to_owned(), |address| address.to_string())
 }
 
+fn node_name(number: usize) -> String {
+    format!("node-{}", number + 1)
+}
+
 fn node_config(file: &DevFile, number: usize) -> NodeConfig {
     NodeConfig {
-        name: format!("node-{}", number + 1),
+        name: node_name(number),
         listen: file.rpc[number].clone(),
         advertise: file.rpc[number].clone(),
         seeds: file.rpc.clone(),
@@ -303,6 +312,10 @@ pub(crate) async fn run(options: DevOptions, logging: Logging) -> anyhow::Result
         None => default_directory()?,
     };
     let asked = options.nbd.map(NbdAddress::parse).transpose()?;
+    if let Some(address) = &options.api {
+        let checked = hedgerow_node::check_address(address, true);
+        checked.map_err(|problem| anyhow::anyhow!("--api: {problem}"))?;
+    }
     let Prepared { file, moved } = prepare(&directory, options.iscsi.as_deref())?;
     let nbd = NbdAddress::choose(&directory, asked, nbd_address::USUAL, &file.iscsi)?;
     note(&format!(
@@ -321,17 +334,25 @@ pub(crate) async fn run(options: DevOptions, logging: Logging) -> anyhow::Result
     };
     let first = &nodes[0];
     let serving = async {
-        let forming = || {
-            first
-                .waits_for()
-                .unwrap_or_else(|| "making the disk".into())
-        };
-        let endpoints = progress::shown(first.env(), forming, make_disk(first, size.0)).await?;
+        let server = web::serve(first, options.api.as_deref()).await?;
+        let (mut endpoints, token) = make_ready(&nodes, size.0).await?;
+        endpoints.insert("api", server.url());
         if moved {
             keep(&directory, &file)?;
         }
         nbd.save(&directory, &first.endpoints()["nbd"])?;
-        out::offer(&announcement(&endpoints, &directory, options.json));
+        out::offer(&announcement(
+            &endpoints,
+            token.as_deref(),
+            &directory,
+            options.json,
+        ));
+        if token.is_none() && !options.bench_proxy {
+            let link = web::login_link(&server.url(), &web::token_after_upgrade(first).await);
+            if !options.json {
+                out::offer(&format!("  web UI       {link}"));
+            }
+        }
         match options.bench_proxy {
             true => crate::bench_proxy::serve(first, DISK).await,
             false => std::future::pending().await,
@@ -349,13 +370,40 @@ pub(crate) async fn run(options: DevOptions, logging: Logging) -> anyhow::Result
     Ok(())
 }
 
-/// Writes to standard error. Unlike `eprintln!`, it does not panic once the terminal has closed.
+/// Waits for the cluster, and returns the disk's URLs and the token for the API.
+async fn make_ready(
+    nodes: &[Node],
+    size_bytes: u64,
+) -> anyhow::Result<(Endpoints, Option<String>)> {
+    for (number, node) in nodes.iter().enumerate() {
+        crate::api::start_notifier(node, &node_name(number));
+    }
+    let first = &nodes[0];
+    let forming = || {
+        first
+            .waits_for()
+            .unwrap_or_else(|| "making the disk".into())
+    };
+    let work = async {
+        Ok((
+            make_disk(first, size_bytes).await?,
+            web::token(first).await?,
+        ))
+    };
+    progress::shown(first.env(), forming, work).await
+}
+
 fn note(line: &str) {
-    drop(writeln!(std::io::stderr(), "{line}"));
+    crate::log::note(hedgerow_env::Level::Info, "", line);
 }
 
 /// What a person, or a script, needs next. Scripts take the one `ready` URL to be iSCSI's.
-fn announcement(endpoints: &Endpoints, directory: &Path, in_json: bool) -> String {
+fn announcement(
+    endpoints: &Endpoints,
+    token: Option<&str>,
+    directory: &Path,
+    in_json: bool,
+) -> String {
     let (url, nbd) = (&endpoints["iscsi"], &endpoints["nbd"]);
     let own = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("hedgerow"));
     let here = std::env::current_dir().ok();
@@ -364,7 +412,7 @@ fn announcement(endpoints: &Endpoints, directory: &Path, in_json: bool) -> Strin
     if in_json {
         let line = json!({
             "schema_version": 1, "ready": [url], "program": own, "directory": directory, "pid": stop,
-            "endpoints": endpoints,
+            "endpoints": endpoints, "token": token,
         });
         return line.to_string();
     }
@@ -372,8 +420,12 @@ fn announcement(endpoints: &Endpoints, directory: &Path, in_json: bool) -> Strin
         Ok(default) if default == directory => String::new(),
         _ => format!(" --dir {}", directory.display()),
     };
+    let ui = match token {
+        Some(token) => web::login_link(&endpoints["api"], token),
+        None => format!("needs a newer feature level: {own} cluster upgrade{at}"),
+    };
     format!(
-        "ready {url}\n  also NBD     {nbd}\n  \
+        "ready {url}\n  also NBD     {nbd}\n  web UI       {ui}\n  \
          list disks   {own} disk list{at}\n  status       {own} status{at}\n  \
          try it       qemu-io -f raw -c 'write -P 0xab 0 1M' -c 'read -P 0xab 0 1M' {url}\n  \
          stop         Ctrl-C, or kill {stop}"
@@ -497,7 +549,9 @@ mod tests {
         let url = "iscsi://127.0.0.1:3260/iqn.2026-11.io.hedgerow:demo/0";
         let directory = default_directory().expect("tests have a home");
         let urls = [url, "nbd://127.0.0.1:10809/demo"].map(String::from);
-        let told = announcement(&endpoints(&urls).unwrap(), &directory, false);
+        let mut endpoints = endpoints(&urls).unwrap();
+        endpoints.insert("api", "http://127.0.0.1:7480".into());
+        let told = announcement(&endpoints, Some("hrt_..."), &directory, false);
         let own = as_typed(
             &std::env::current_exe().unwrap(),
             std::env::current_dir().ok().as_deref(),
@@ -513,12 +567,18 @@ mod tests {
     fn scripts_get_one_line_of_json() {
         let urls = ["iscsi://a:1/b/0", "nbd://a:2/b"].map(String::from);
         assert_eq!(endpoints(&urls[..1]), None);
-        let told = announcement(&endpoints(&urls).unwrap(), Path::new("/data"), true);
+        let told = announcement(
+            &endpoints(&urls).unwrap(),
+            Some("t"),
+            Path::new("/data"),
+            true,
+        );
         let line: serde_json::Value = serde_json::from_str(&told).unwrap();
         assert_eq!(line["schema_version"], 1);
         assert_eq!(line["ready"], json!(["iscsi://a:1/b/0"]));
         assert_eq!(line["endpoints"], json!({"iscsi": urls[0], "nbd": urls[1]}));
         assert_eq!(line["directory"], "/data");
+        assert_eq!(line["token"], "t");
         assert!(!told.contains('\n'));
     }
 }

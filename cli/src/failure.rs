@@ -44,7 +44,10 @@ fn remedy(code: ErrorCode) -> Option<&'static str> {
 /// Prints `error` to standard error, and returns the process's exit code.
 pub(crate) fn tell(error: &anyhow::Error, in_json: bool) -> ExitCode {
     let (report, exit) = report(error, in_json);
-    eprintln!("{report}");
+    match in_json {
+        true => eprintln!("{report}"),
+        false => crate::log::note(hedgerow_env::Level::Error, "", &report),
+    }
     ExitCode::from(exit)
 }
 

@@ -5,6 +5,8 @@
     reason = "this crate is not simulated, and every `select` of it is `biased`"
 )]
 
+mod alert;
+mod api;
 mod bench_proxy;
 mod class;
 mod client;
@@ -18,6 +20,7 @@ mod failure;
 mod jepsen;
 mod lifecycle;
 mod limit;
+mod log;
 mod node_command;
 mod out;
 mod process;
@@ -40,7 +43,7 @@ mod tls;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
 use hedgerow_env::Level;
 
 use crate::client::{ClientOptions, Session};
@@ -59,6 +62,16 @@ struct CommandLine {
         env = "HEDGEROW_LOG"
     )]
     log: LogLevel,
+    /// The form of the log's lines
+    #[arg(
+        long,
+        global = true,
+        value_enum,
+        value_name = "FORMAT",
+        default_value = "text",
+        env = "HEDGEROW_LOG_FORMAT"
+    )]
+    log_format: log::LogFormat,
     #[command(subcommand)]
     command: Command,
 }
@@ -110,6 +123,13 @@ enum Command {
         #[command(flatten)]
         options: ClientOptions,
     },
+    /// List alerts, and set the webhook that receives them
+    Alert {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: alert::AlertCommand,
+    },
     /// Move all data and metadata off a node
     Drain {
         #[command(flatten)]
@@ -144,6 +164,11 @@ enum Command {
         #[command(subcommand)]
         command: shard::ShardCommand,
     },
+    /// Print a script that completes commands and flags in a shell
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
     /// Test a cluster under faults, and check histories of concurrent operations
     Jepsen {
         #[command(subcommand)]
@@ -161,11 +186,12 @@ impl Command {
             | Self::Tenant { options, .. }
             | Self::Class { options, .. }
             | Self::Status { options }
+            | Self::Alert { options, .. }
             | Self::Drain { options, .. }
             | Self::Cluster { options, .. }
             | Self::Scrub { options, .. }
             | Self::Shard { options, .. } => options.json,
-            Self::Jepsen { .. } => false,
+            Self::Completions { .. } | Self::Jepsen { .. } => false,
         }
     }
 }
@@ -201,6 +227,7 @@ fn main() -> ExitCode {
         Err(code) => return code,
     };
     abort_on_panic();
+    log::set_format(line.log_format);
     if let Err(error) = choose_mutant() {
         eprintln!("hedgerow: {error}");
         return ExitCode::from(EXIT_USAGE);
@@ -247,6 +274,13 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         Command::Tenant { options, command } => tenant::run(&open(options)?, command).await,
         Command::Class { options, command } => class::run(&open(options)?, command).await,
         Command::Status { options } => status::run(&open(options)?).await,
+        Command::Alert { options, command } => alert::run(&open(options)?, command).await,
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut CommandLine::command(), "hedgerow", &mut script);
+            out::write_bytes(&script);
+            Ok(())
+        }
         Command::Drain {
             options,
             node,

@@ -9,7 +9,7 @@ use hedgerow_node::Node;
 pub(crate) use crate::process::stop_signal;
 use crate::production::{Logging, production_env};
 use crate::tls::{self, NodeTls};
-use crate::{config_file, out, progress, secret_file};
+use crate::{api, config_file, out, progress, secret_file};
 
 /// Pause between two checks of whether the node serves yet.
 const SERVING_LOOK_PAUSE: Duration = Duration::from_millis(50);
@@ -52,6 +52,13 @@ pub(crate) async fn run(
         }
     };
     tls::report(&node, tls.as_ref());
+    api::start_notifier(&node, &name);
+    let server = match file.api {
+        Some(options) => {
+            Some(api::serve(&node, options, tls.as_ref().map(|tls| tls.path())).await?)
+        }
+        None => None,
+    };
     let portal = node.portal_address();
     out::offer(&ready(
         &name,
@@ -73,11 +80,14 @@ pub(crate) async fn run(
         () = stop_signal() => {}
         () = async {
             progress::shown(&env, waits_for, until_serving).await;
-            out::offer(&serving(&name, &node.endpoints(), in_json));
+            let mut endpoints = node.endpoints();
+            endpoints.extend(server.as_ref().map(|server| ("api", server.url())));
+            out::offer(&serving(&name, &endpoints, in_json));
             std::future::pending().await
         } => {}
     }
     event!(env, Info, "node", "stopping");
+    drop(server);
     node.shutdown().await;
     Ok(())
 }

@@ -3,7 +3,6 @@
 //! Invariant: a panic anywhere ends the process (no panic is caught on the data path); a halted
 //! node ends its process too, so that nothing of it acts afterwards.
 
-use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +10,15 @@ use std::time::Duration;
 use anyhow::Context as _;
 use hedgerow_disk::os::{OsDisk, descriptor_limit};
 use hedgerow_env::{
-    AbortHandle, BlockingFile, BoxFuture, Clock, Disk, DiskError, Env, EnvParts, Escaped, Events,
-    File, HaltReason, Instant, Level, OpenMode, Random, Seeds, TaskHandle, Tasks, WallTime,
+    AbortHandle, BlockingFile, BoxFuture, Clock, Disk, DiskError, Env, EnvParts, File, HaltReason,
+    Instant, Level, OpenMode, Random, Seeds, TaskHandle, Tasks, WallTime,
 };
 use hedgerow_net::tcp::TcpNetwork;
 use rand::TryRng as _;
 use rand::rngs::SysRng;
 use tokio::runtime::Handle;
+
+use crate::log::{self, Stderr};
 
 /// Exit code of a node that stopped itself (EX_SOFTWARE).
 pub(crate) const EXIT_HALTED: i32 = 70;
@@ -79,7 +80,7 @@ fn node_env(name: &str, logging: Logging, clock: Arc<dyn Clock>, disk: Arc<dyn D
         disk,
         events: Arc::new(Stderr {
             name: name.to_owned(),
-            logging,
+            level: logging.level,
         }),
     })
 }
@@ -98,7 +99,7 @@ pub(crate) fn client_env(logging: Logging) -> Env {
         disk: Arc::new(NoDisk),
         events: Arc::new(Stderr {
             name: "client".into(),
-            logging,
+            level: logging.level,
         }),
     })
 }
@@ -194,9 +195,8 @@ impl Tasks for TokioTasks {
     }
 
     fn halt(&self, reason: HaltReason) {
-        // Not `eprintln!`, which panics when the terminal is gone.
-        let line = format!("{}: stopped itself: {reason}\n", self.name);
-        drop(std::io::stderr().write_all(line.as_bytes()));
+        let line = format!("{}: stopped itself: {reason}", self.name);
+        log::note(Level::Error, &self.name, &line);
         std::process::exit(match reason {
             HaltReason::Removed(_) => EXIT_REMOVED,
             _ => EXIT_HALTED,
@@ -276,31 +276,5 @@ impl Seeds for SystemSeeds {
             .try_fill_bytes(&mut bytes)
             .expect("the operating system gives random bytes");
         bytes
-    }
-}
-
-struct Stderr {
-    name: String,
-    logging: Logging,
-}
-
-impl Events for Stderr {
-    fn enabled(&self, level: Level) -> bool {
-        level >= self.logging.level
-    }
-
-    fn emit(&self, level: Level, component: &'static str, message: std::fmt::Arguments<'_>) {
-        let level = match level {
-            Level::Debug => "debug",
-            Level::Info => "info",
-            Level::Warn => "warn",
-            Level::Error => "error",
-        };
-        let time = BootClock.wall();
-        let message = message.to_string();
-        let message = Escaped(&message);
-        let line = format!("{time} {level:5} {} {component}: {message}\n", self.name);
-        // A log that cannot be written is no reason to stop serving.
-        drop(std::io::stderr().lock().write_all(line.as_bytes()));
     }
 }

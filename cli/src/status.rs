@@ -41,6 +41,9 @@ fn text(status: &ClusterStatus) -> String {
     if let Some(split) = status.split {
         text.push_str(&format!("\n\n{}", split_text(split)));
     }
+    if !status.alerts.is_empty() {
+        text.push_str(&format!("\n\n{}", crate::alert::table(&status.alerts)));
+    }
     if !status.warnings.is_empty() {
         text.push_str(&format!("\n{}", render::warnings(&status.warnings)));
     }

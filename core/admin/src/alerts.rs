@@ -3,7 +3,7 @@
 //! Invariant: an alert keeps its id for as long as its condition lasts, while its message may change.
 //! Does not: remember anything, or post to the webhook (`hedgerow-api` does).
 
-use hedgerow_env::ByteCount;
+use hedgerow_env::{ByteCount, WallTime};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, AlertsRequest, NodeState, WebhookDelivery, WebhookRecord, WebhookUrl,
 };
@@ -12,6 +12,12 @@ use utoipa::ToSchema;
 
 use crate::healing::counted;
 use crate::{AdminClient, AdminError, ClusterStatus, Node, Pool, PoolState, USED_PERCENT_WARNING};
+
+const DAY_MS: u64 = 86_400_000;
+/// A node renews its certificate long before this, so the alert means that renewal fails.
+const CERTIFICATE_WARNING_DAYS: u64 = 14;
+/// Replacing the authority touches every node and every credential.
+const AUTHORITY_WARNING_DAYS: u64 = 90;
 
 /// What an alert is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
@@ -96,7 +102,7 @@ impl Alert {
 }
 
 /// The alerts that `status` gives cause for, the most urgent first.
-pub(crate) fn firing(status: &ClusterStatus) -> Vec<Alert> {
+pub(crate) fn firing(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
     let nodes = status
         .nodes
         .iter()
@@ -104,6 +110,7 @@ pub(crate) fn firing(status: &ClusterStatus) -> Vec<Alert> {
     let mut alerts: Vec<Alert> = nodes.chain(status.pools.iter().filter_map(space)).collect();
     alerts.extend(availability(status));
     alerts.extend(copies(status));
+    alerts.extend(certificates(status, now));
     alerts.sort_by_key(|alert| (alert.severity, alert.kind));
     alerts
 }
@@ -193,6 +200,49 @@ fn copies(status: &ClusterStatus) -> Vec<Alert> {
     alerts
 }
 
+fn certificates(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
+    let expiring = |subject: &str, name: &str, expires: Option<WallTime>, days: u64| {
+        let expires = expires.filter(|time| time.0.saturating_sub(now.0) < days * DAY_MS)?;
+        let (severity, verb) = match expires > now {
+            true => (Severity::Warning, "expires"),
+            false => (Severity::Critical, "expired"),
+        };
+        let message = format!("{name} {verb} at {expires}");
+        Some(Alert::new(
+            AlertKind::CertificateExpiring,
+            severity,
+            subject,
+            message,
+        ))
+    };
+    let reports = status.nodes.iter();
+    let reports = reports.filter_map(|node| Some((&node.name, node.security.as_ref()?)));
+    let mut alerts = Vec::new();
+    for (node, report) in reports.clone() {
+        for (kind, name, expires) in [
+            ("node", "certificate", report.certificate_expires),
+            ("api", "API certificate", report.api_certificate_expires),
+        ] {
+            let (subject, name) = (
+                format!("{node}/{kind}"),
+                format!("the {name} of node {node}"),
+            );
+            alerts.extend(expiring(&subject, &name, expires, CERTIFICATE_WARNING_DAYS));
+        }
+    }
+    let authority = reports
+        .filter_map(|(_, report)| report.authority_expires)
+        .min();
+    let name = "the cluster's certificate authority";
+    alerts.extend(expiring(
+        "authority",
+        name,
+        authority,
+        AUTHORITY_WARNING_DAYS,
+    ));
+    alerts
+}
+
 /// The webhook that receives alerts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Webhook {
@@ -220,7 +270,7 @@ impl AdminClient {
     /// # Errors
     /// As [`AdminClient::status`].
     pub async fn alerts(&self) -> Result<Vec<Alert>, AdminError> {
-        Ok(firing(&self.status().await?))
+        Ok(self.status().await?.alerts)
     }
 
     /// The webhook.

@@ -253,6 +253,8 @@ pub struct ClusterStatus {
     pub health: Health,
     /// Every reason for that verdict, worst first, and then advice that does not affect it.
     pub warnings: Vec<String>,
+    /// The conditions that need a person, the most urgent first.
+    pub alerts: Vec<crate::Alert>,
     /// The configured capacity of all pools that hold data.
     pub capacity_bytes: u64,
     /// The use of those pools that reported theirs; `None` if none did.
@@ -374,6 +376,7 @@ impl ClusterStatus {
             feature_level: report.feature_level,
             health: Health::Ok,
             warnings: Vec::new(),
+            alerts: Vec::new(),
             capacity_bytes: total(&pools, |pool| Some(pool.capacity_bytes)).unwrap_or(0),
             used_bytes,
             available_bytes,
@@ -416,6 +419,7 @@ impl AdminClient {
         };
         Ok(ClusterStatus {
             split: self.current_split().await?,
+            alerts: crate::alerts::firing(&status, self.env.wall()),
             ..status
         })
     }

@@ -1,5 +1,6 @@
 //! The client against scripted nodes of this release and the one before, and its JSON forms.
 
+mod alerts;
 mod healing;
 mod health;
 mod lifecycle;

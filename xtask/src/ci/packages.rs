@@ -34,6 +34,11 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("nbdinfo", "libnbd-bin"),
     ("nbdcopy", "libnbd-bin"),
     ("fio", "fio"),
+    // Clients of the API, its metrics and its web UI.
+    ("curl", "curl"),
+    ("openssl", "openssl"),
+    ("promtool", "prometheus"),
+    ("chromium", "chromium"),
     // The step `jepsen` tests it, as a known system beside ours.
     ("etcd", "etcd-server"),
     // Its partitions are cut between network namespaces.

@@ -4,6 +4,7 @@
 //! which is removed when the scenario passes and kept for a look when it does not.
 
 mod admin;
+mod alerts;
 mod chap;
 pub(crate) mod cluster;
 mod dev;
@@ -54,6 +55,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "admin",
         claim: "operators' commands show space and health, and guard against mistakes",
         tell: admin::tell,
+    },
+    Scenario {
+        name: "alerts",
+        claim: "a dead node and an expiring certificate reach status, the API and a webhook",
+        tell: alerts::tell,
     },
     Scenario {
         name: "nodes",

@@ -1,0 +1,25 @@
+//! [`Host`]: what this crate needs of the node that it runs in.
+
+use hedgerow_admin::LocalNode;
+use hedgerow_env::BoxFuture;
+
+/// The node in this process.
+pub trait Host: LocalNode {
+    /// Its metrics, in Prometheus's text format.
+    fn metrics(&self) -> BoxFuture<'static, String>;
+    /// Whether it serves, and can reach the cluster's metadata. Answers within a second or so.
+    fn is_ready(&self) -> BoxFuture<'static, bool>;
+    /// Its part in the root group.
+    fn root_role(&self) -> RootRole;
+}
+
+/// A node's part in the root group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RootRole {
+    /// It leads.
+    Leader,
+    /// It has a replica that does not lead.
+    Follower,
+    /// It has no replica.
+    None,
+}

@@ -1,0 +1,160 @@
+//! Posts changes of the cluster's alerts to its webhook.
+//!
+//! The root's leader posts, and records in the root what it has delivered, so that its successor
+//! continues from there. If the root has no leader, each of its replicas says so by itself.
+//!
+//! Invariant: a change is posted until it is accepted, so a receiver may get one twice.
+
+mod message;
+mod post;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hedgerow_admin::{AdminClient, AdminError, Alert, AlertKind, Severity};
+use hedgerow_env::{Env, Instant, event};
+use hedgerow_protocol::{Principal, WebhookDelivery, WebhookRecord, WebhookUrl};
+
+use self::message::{Message, bounded, has_changed, keys};
+use crate::{Host, RootRole};
+
+/// Between two looks at the alerts. A change is posted once two looks agree, which hides blips.
+const LOOK_PERIOD: Duration = Duration::from_secs(5);
+/// A root without a leader for this long is worth an alert; an election takes a second or two.
+const QUORUM_PATIENCE: Duration = Duration::from_secs(20);
+
+/// Runs for ever in the process of the node called `name`.
+pub async fn notify(env: Env, name: String, host: Arc<dyn Host>) {
+    let mut notifier = Notifier {
+        client: AdminClient::local(env.clone(), host.clone(), Principal::local()),
+        answered_at: env.now(),
+        env,
+        name,
+        url: None,
+        cluster: String::new(),
+        previous: Vec::new(),
+        outage: None,
+    };
+    loop {
+        notifier.env.sleep(LOOK_PERIOD).await;
+        match host.root_role() {
+            RootRole::None => notifier.url = None,
+            role => notifier.look(role).await,
+        }
+    }
+}
+
+struct Notifier {
+    env: Env,
+    name: String,
+    client: AdminClient,
+    /// The webhook and the cluster's id as last read, for when the root cannot be asked.
+    url: Option<WebhookUrl>,
+    cluster: String,
+    /// When the root last answered.
+    answered_at: Instant,
+    /// The alerts of the previous look, as keys.
+    previous: Vec<String>,
+    /// The key of this node's alert on the root's quorum, while that is delivered and not resolved.
+    outage: Option<Vec<String>>,
+}
+
+impl Notifier {
+    async fn look(&mut self, role: RootRole) {
+        let record = match self.client.webhook_record().await {
+            Ok(record) => record,
+            Err(_) => return self.report_outage().await,
+        };
+        self.answered_at = self.env.now();
+        self.url = record.as_ref().map(|record| record.url.clone());
+        let Some(record) = record else {
+            self.outage = None;
+            return;
+        };
+        let has_work = role == RootRole::Leader || self.outage.is_some() || self.cluster.is_empty();
+        if has_work && let Err(error) = self.report(role, record).await {
+            event!(self.env, Debug, "alerts", "will look again: {error}");
+        }
+    }
+
+    async fn report(&mut self, role: RootRole, record: WebhookRecord) -> Result<(), AdminError> {
+        let status = self.client.status().await?;
+        self.cluster = status.cluster;
+        let alerts = bounded(status.alerts);
+        if let Some(outage) = &self.outage {
+            let delivered = [outage.clone(), keys(&alerts)].concat();
+            if self.post(&record.url, &delivered, &alerts).await.is_ok() {
+                self.outage = None;
+            }
+        }
+        let firing = keys(&alerts);
+        let previous = std::mem::replace(&mut self.previous, firing.clone());
+        let WebhookRecord { url, delivery, .. } = record;
+        let is_due =
+            delivery.delivered_at.is_none() || has_changed(&delivery.firing, &previous, &firing);
+        if role != RootRole::Leader || !is_due {
+            return Ok(());
+        }
+        let after = match self.post(&url, &delivery.firing, &alerts).await {
+            Ok(()) => WebhookDelivery {
+                delivered_at: Some(self.env.wall()),
+                firing,
+                error: None,
+            },
+            Err(error) if delivery.error.as_ref() == Some(&error) => return Ok(()),
+            Err(error) => {
+                event!(
+                    self.env,
+                    Warn,
+                    "alerts",
+                    { webhook = url.redacted() },
+                    "not delivered, will retry: {error}"
+                );
+                let error = Some(error);
+                WebhookDelivery { error, ..delivery }
+            }
+        };
+        self.client.note_delivery(url, after).await
+    }
+
+    async fn report_outage(&mut self) {
+        let is_due = self.env.now().since(self.answered_at) >= QUORUM_PATIENCE;
+        let Some(url) = self
+            .url
+            .as_ref()
+            .filter(|_| is_due && self.outage.is_none())
+        else {
+            return;
+        };
+        let text = format!(
+            "node {} cannot reach a majority of the metadata nodes",
+            self.name
+        );
+        let alerts = [Alert::new(
+            AlertKind::NoQuorum,
+            Severity::Critical,
+            &self.name,
+            text,
+        )];
+        if self.post(url, &[], &alerts).await.is_ok() {
+            self.outage = Some(keys(&alerts));
+        }
+    }
+
+    async fn post(
+        &self,
+        url: &WebhookUrl,
+        delivered: &[String],
+        alerts: &[Alert],
+    ) -> Result<(), String> {
+        let message = Message::new(
+            &self.cluster,
+            &self.name,
+            self.env.wall(),
+            delivered,
+            alerts,
+        );
+        let body = serde_json::to_vec(&message).expect("a message has only string keys");
+        post::post(&self.env, url, body).await
+    }
+}

@@ -1,0 +1,99 @@
+//! Checks that every request passes, and the headers that every response gets.
+//!
+//! Invariant: a page of another origin can neither change anything nor read a response. Tokens are
+//! never sent by the browser itself, no CORS header is set, and such a change is refused outright.
+
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use hedgerow_env::Env;
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+
+use crate::problem::Problem;
+
+/// A request's body. The largest sound one, a disk with full access lists, is a fraction of this.
+pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
+/// For the whole body to arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+const RESPONSE_HEADERS: [(&str, &str); 6] = [
+    ("cache-control", "no-store"),
+    (
+        "content-security-policy",
+        "default-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'self'; \
+         frame-ancestors 'none'",
+    ),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("referrer-policy", "same-origin"),
+    ("x-content-type-options", "nosniff"),
+];
+
+/// Middleware for every request.
+pub(super) async fn guard(request: Request, next: Next) -> Response {
+    let mut response = if !request.method().is_safe() && is_cross_origin(request.headers()) {
+        let detail = "a page of another origin may not change anything";
+        Problem::new(StatusCode::FORBIDDEN, "cross_origin", detail).into_response()
+    } else if request.body().size_hint().lower() > BODY_BYTES_MAX as u64 {
+        too_large().into_response()
+    } else {
+        next.run(request).await
+    };
+    for (name, value) in RESPONSE_HEADERS {
+        let entry = response.headers_mut().entry(name);
+        entry.or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// Browsers send `Sec-Fetch-Site` to secure origins, and `Origin` with every change. A request
+/// with neither is not from a web page.
+fn is_cross_origin(headers: &HeaderMap) -> bool {
+    if let Some(site) = headers.get("sec-fetch-site") {
+        return site != "same-origin" && site != "none";
+    }
+    let Some(origin) = headers.get(header::ORIGIN) else {
+        return false;
+    };
+    let origin = origin
+        .to_str()
+        .ok()
+        .and_then(|origin| origin.split_once("://"));
+    match (origin, headers.get(header::HOST)) {
+        (Some((_, origin)), Some(host)) => !origin.as_bytes().eq_ignore_ascii_case(host.as_bytes()),
+        _ => true,
+    }
+}
+
+fn too_large() -> Problem {
+    let detail = format!("the request's body is larger than {BODY_BYTES_MAX} bytes");
+    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", detail)
+}
+
+/// Middleware that reads the whole body, within the limits on its size and time.
+pub(super) async fn read_body(
+    State(env): State<Env>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let (head, body) = request.into_parts();
+    let body = Limited::new(body, BODY_BYTES_MAX).collect();
+    let body = match env.timeout(BODY_TIMEOUT, body).await {
+        Ok(Ok(body)) => body.to_bytes(),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => return Err(too_large()),
+        Ok(Err(error)) => {
+            let detail = format!("the request's body cannot be read: {error}");
+            return Err(Problem::new(StatusCode::BAD_REQUEST, "invalid", detail));
+        }
+        Err(_) => {
+            let seconds = BODY_TIMEOUT.as_secs();
+            let detail = format!("the request's body did not arrive within {seconds} s");
+            return Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "timeout", detail));
+        }
+    };
+    Ok(next.run(Request::from_parts(head, Body::from(body))).await)
+}

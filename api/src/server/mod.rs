@@ -1,0 +1,295 @@
+//! [`Server`]: the listener, and the life of each connection.
+//!
+//! Invariants: connections are bounded in number, in memory and in time; a request that has been
+//! read runs to its end even if the client goes away.
+//! Does not: speak HTTP/2, or look into requests (`routes` does).
+
+mod assets;
+mod authentication;
+mod connections;
+mod guard;
+mod logins;
+mod routes;
+#[cfg(test)]
+mod tests;
+
+use std::convert::Infallible;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use hedgerow_env::{AbortOnDrop, Env, Listener, NetworkError, Stream, StreamKind, event};
+use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, BufReader};
+use tokio_rustls::TlsAcceptor;
+
+pub(crate) use self::authentication::Caller;
+use self::connections::{Admission, Connections};
+use crate::Host;
+use crate::problem::Problem;
+
+/// The request line and all headers. A longer head gets 431.
+const HEAD_BYTES_MAX: usize = 16 << 10;
+/// Headers of one request. More get 431.
+const HEADERS_MAX: usize = 64;
+/// For a TLS handshake, for a request's head, and for an idle connection.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(15);
+/// A connection is closed after the first response past this age.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
+/// That last response gets this long, which also ends a client that does not read.
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
+/// For telling a client that it is refused, and for discarding what it still sends.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Most bytes that are discarded so.
+const DISCARD_BYTES_MAX: u64 = 32 << 20;
+/// Pause after a failed `accept`, such as for lack of descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// The first byte of a TLS handshake (RFC 8446 5.1).
+const TLS_HANDSHAKE: u8 = 22;
+
+/// How a [`Server`] is set up.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ServerConfig {
+    /// Where it listens, `HOST:PORT`.
+    pub listen: String,
+    /// HTTPS; `None` for plain HTTP.
+    pub tls: Option<Arc<rustls::ServerConfig>>,
+    /// The operator's style sheet for the web UI.
+    pub theme: Bytes,
+}
+
+impl ServerConfig {
+    /// Plain HTTP at `listen`, with the built-in themes.
+    #[must_use]
+    pub fn new(listen: String) -> Self {
+        Self {
+            listen,
+            tls: None,
+            theme: Bytes::new(),
+        }
+    }
+}
+
+/// A listening server. It stops accepting when it is dropped.
+pub struct Server {
+    address: String,
+    is_https: bool,
+    _accepting: AbortOnDrop,
+}
+
+impl Server {
+    /// Listens, and serves `host`.
+    ///
+    /// # Errors
+    /// The address is wrong or taken.
+    pub async fn start(
+        env: Env,
+        config: ServerConfig,
+        host: Arc<dyn Host>,
+    ) -> Result<Self, NetworkError> {
+        let listener = env
+            .network()
+            .listen(&config.listen, StreamKind::Client)
+            .await?;
+        let (address, is_https) = (listener.local_address(), config.tls.is_some());
+        let acceptor = Arc::new(Acceptor {
+            env: env.clone(),
+            tls: config.tls.map(TlsAcceptor::from),
+            router: routes::router(&env, host, config.theme),
+        });
+        Ok(Self {
+            address,
+            is_https,
+            _accepting: env
+                .spawn("api-accept", acceptor.run(listener))
+                .abort_on_drop(),
+        })
+    }
+
+    /// Where it really listens, `HOST:PORT`.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Its URL, without a path.
+    #[must_use]
+    pub fn url(&self) -> String {
+        let scheme = if self.is_https { "https" } else { "http" };
+        format!("{scheme}://{}", self.address)
+    }
+}
+
+/// The client of a connection; an extension of each of its requests.
+#[derive(Debug, Clone, Copy)]
+struct Source(IpAddr);
+
+impl Source {
+    fn of(stream: &Stream) -> Self {
+        let address = stream.peer_address.parse::<SocketAddr>();
+        Self(address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| {
+            address.ip().to_canonical()
+        }))
+    }
+
+    /// What limits are counted by. One IPv6 host commonly has a whole /64.
+    fn network(self) -> IpAddr {
+        match self.0 {
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+            address => address,
+        }
+    }
+}
+
+/// What the requests of one connection get.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Treatment {
+    Serve,
+    TooManyConnections,
+    NeedsHttps,
+}
+
+impl Treatment {
+    fn refusal(self) -> Option<Response> {
+        match self {
+            Self::Serve => None,
+            Self::TooManyConnections => {
+                let detail = "too many open connections: close some, or retry";
+                let problem = Problem::new(
+                    StatusCode::TOO_MANY_REQUESTS,
+                    "too_many_connections",
+                    detail,
+                );
+                Some(([(header::RETRY_AFTER, HeaderValue::from(1))], problem).into_response())
+            }
+            Self::NeedsHttps => {
+                let detail = "this port serves HTTPS: use https:// in the URL";
+                Some(
+                    Problem::new(StatusCode::BAD_REQUEST, "https_required", detail).into_response(),
+                )
+            }
+        }
+    }
+}
+
+struct Acceptor {
+    env: Env,
+    tls: Option<TlsAcceptor>,
+    router: Router,
+}
+
+impl Acceptor {
+    async fn run(self: Arc<Self>, mut listener: Box<dyn Listener>) {
+        let connections = Connections::default();
+        loop {
+            let stream = match listener.accept().await {
+                Ok(stream) => stream,
+                Err(error) => {
+                    event!(self.env, Debug, "api", "accept failed: {error}");
+                    self.env.sleep(ACCEPT_BACKOFF).await;
+                    continue;
+                }
+            };
+            let source = Source::of(&stream);
+            let (slot, treatment, timeout) = match connections.admit(source.network()) {
+                Admission::Serve(slot) => (
+                    slot,
+                    Treatment::Serve,
+                    CONNECTION_AGE_MAX + LAST_RESPONSE_TIMEOUT,
+                ),
+                Admission::Refuse(slot) => (slot, Treatment::TooManyConnections, REFUSAL_TIMEOUT),
+                Admission::Drop => continue,
+            };
+            let this = Arc::clone(&self);
+            self.env.spawn("api-connection", async move {
+                let connection = this.connection(stream, source, treatment);
+                // However it ends, there is nobody to tell.
+                this.env.timeout(timeout, connection).await.ok();
+                drop(slot);
+            });
+        }
+    }
+
+    async fn connection(&self, stream: Stream, source: Source, treatment: Treatment) -> Option<()> {
+        let mut io = BufReader::new(stream.into_io());
+        let Some(tls) = &self.tls else {
+            return self.http(io, source, treatment).await;
+        };
+        let deadline = self.env.now() + HEAD_TIMEOUT;
+        let first = self
+            .env
+            .deadline(deadline, io.fill_buf())
+            .await
+            .ok()?
+            .ok()?;
+        if *first.first()? != TLS_HANDSHAKE {
+            return self.http(io, source, Treatment::NeedsHttps).await;
+        }
+        match self.env.deadline(deadline, tls.accept(io)).await.ok()? {
+            Ok(io) => self.http(io, source, treatment).await,
+            Err(error) => {
+                event!(
+                    self.env,
+                    Debug,
+                    "api",
+                    { peer = source.0 },
+                    "TLS handshake failed: {error}"
+                );
+                None
+            }
+        }
+    }
+
+    async fn http(
+        &self,
+        mut io: impl AsyncRead + AsyncWrite + Unpin,
+        source: Source,
+        treatment: Treatment,
+    ) -> Option<()> {
+        let router = TowerToHyperService::new(self.router.clone());
+        let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+            request.extensions_mut().insert(source);
+            let routed = treatment.refusal().ok_or_else(|| router.call(request));
+            async move {
+                match routed {
+                    Ok(refusal) => Ok::<_, Infallible>(refusal),
+                    Err(response) => response.await,
+                }
+            }
+        });
+        {
+            let mut connection = pin!(
+                http1::Builder::new()
+                    .timer(TokioTimer::new())
+                    .header_read_timeout(HEAD_TIMEOUT)
+                    .max_buf_size(HEAD_BYTES_MAX)
+                    .max_headers(HEADERS_MAX)
+                    .keep_alive(treatment == Treatment::Serve)
+                    // Otherwise a client that disconnects would cancel a change half-way.
+                    .half_close(true)
+                    .serve_connection(TokioIo::new(&mut io), service)
+            );
+            let served = self.env.timeout(CONNECTION_AGE_MAX, connection.as_mut());
+            if served.await.is_err() {
+                connection.as_mut().graceful_shutdown();
+                connection.await.ok()?;
+            }
+        }
+        // Closing with unread input resets the connection, and the client would lose the response
+        // that says why its request is too large (RFC 9112 9.6).
+        let (mut rest, mut sink) = (io.take(DISCARD_BYTES_MAX), tokio::io::sink());
+        let discarded = self
+            .env
+            .timeout(REFUSAL_TIMEOUT, tokio::io::copy(&mut rest, &mut sink));
+        discarded.await.ok()?.ok().map(drop)
+    }
+}

@@ -1,0 +1,138 @@
+//! Connects a node to its HTTP server and to the notifier of its alerts.
+
+mod certificate;
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use hedgerow_admin::LocalNode;
+use hedgerow_api::{Host, RootRole, Server, ServerConfig};
+use hedgerow_env::{BoxFuture, event};
+use hedgerow_node::Node;
+use hedgerow_protocol::{AdminReply, AdminRequest, Principal, ROOT_GROUP, RootQuery};
+
+pub(crate) use self::certificate::CertificateFiles;
+
+/// Under the second that Kubernetes gives a probe by default.
+const READY_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// The section `[api]`.
+#[derive(Debug)]
+pub(crate) struct ApiOptions {
+    pub(crate) listen: String,
+    pub(crate) https: Https,
+    pub(crate) theme: Bytes,
+}
+
+/// Whether the API is served over HTTPS, and with which certificate.
+#[derive(Debug)]
+pub(crate) enum Https {
+    Off,
+    /// With the node's certificate if it has one, else plain HTTP.
+    IfSecured,
+    /// With the node's certificate.
+    Required,
+    Own(CertificateFiles),
+}
+
+/// A node as the API sees it.
+pub(crate) struct NodeHost(pub(crate) Node);
+
+impl LocalNode for NodeHost {
+    fn admin(&self, principal: Principal, request: AdminRequest) -> BoxFuture<'static, AdminReply> {
+        let node = self.0.clone();
+        Box::pin(async move {
+            let env = node.env().clone();
+            let reply = async move { node.admin_as(&principal, request).await };
+            env.to_the_end("admin-request", reply).await
+        })
+    }
+}
+
+impl Host for NodeHost {
+    fn metrics(&self) -> BoxFuture<'static, String> {
+        let node = self.0.clone();
+        Box::pin(async move { node.metrics_text().await })
+    }
+
+    fn is_ready(&self) -> BoxFuture<'static, bool> {
+        let node = self.0.clone();
+        Box::pin(async move {
+            let asked = node.groups().root_query(RootQuery::Cluster, READY_TIMEOUT);
+            node.is_serving() && asked.await.is_ok()
+        })
+    }
+
+    fn root_role(&self) -> RootRole {
+        let replicas = self.0.replicas();
+        match replicas
+            .iter()
+            .find(|replica| replica.group() == ROOT_GROUP)
+        {
+            Some(replica) if replica.leadership().is_leader => RootRole::Leader,
+            Some(_) => RootRole::Follower,
+            None => RootRole::None,
+        }
+    }
+}
+
+/// Starts posting alerts. Every node does, with or without `[api]`, since any may lead the root.
+pub(crate) fn start_notifier(node: &Node, name: &str) {
+    let (env, host) = (node.env(), Arc::new(NodeHost(node.clone())));
+    env.spawn(
+        "alerts",
+        hedgerow_api::notify(env.clone(), name.into(), host),
+    );
+}
+
+/// Serves the API of `node`, whose own key and certificate are in the file `credential`.
+pub(crate) async fn serve(
+    node: &Node,
+    options: ApiOptions,
+    credential: Option<&Path>,
+) -> anyhow::Result<Server> {
+    let env = node.env();
+    let mut config = ServerConfig::new(options.listen);
+    config.theme = options.theme;
+    config.tls = match (options.https, credential) {
+        (Https::Own(files), _) => {
+            if let Some(warning) = crate::secret_file::warning(&files.key) {
+                event!(env, Warn, "api", "{warning}");
+            }
+            let node = node.clone();
+            let report =
+                move |time| node.update_security(|own| own.api_certificate_expires = Some(time));
+            Some(certificate::follow(env, files, report)?)
+        }
+        (Https::IfSecured | Https::Required, Some(path)) => {
+            let (certificate, key) = (path.to_owned(), path.to_owned());
+            Some(certificate::follow(
+                env,
+                CertificateFiles { certificate, key },
+                drop,
+            )?)
+        }
+        (Https::Required, None) => {
+            bail!("api.https: the node has no certificate: set api.certificate, or add [tls]")
+        }
+        (Https::Off, _) | (Https::IfSecured, None) => None,
+    };
+    let is_plain = config.tls.is_none();
+    let server = Server::start(env.clone(), config, Arc::new(NodeHost(node.clone())));
+    let server = server.await.context("the API cannot listen")?;
+    let address = server.address().parse::<SocketAddr>();
+    if is_plain && !address.is_ok_and(|address| address.ip().is_loopback()) {
+        event!(
+            env,
+            Warn,
+            "api",
+            "{} is plain HTTP beyond loopback: tokens cross the network unencrypted",
+            server.url()
+        );
+    }
+    Ok(server)
+}

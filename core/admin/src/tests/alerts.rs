@@ -1,0 +1,67 @@
+//! The alerts of a three-node cluster in various states.
+
+use hedgerow_env::WallTime;
+use hedgerow_protocol::{ClusterReport, NodeState, SecurityReport};
+
+use super::health::healthy;
+use crate::Severity::{self, Critical, Warning};
+use crate::alerts::firing;
+
+const DAY_MS: u64 = 86_400_000;
+const NOW: WallTime = WallTime(1000 * DAY_MS);
+
+#[track_caller]
+fn check(change: impl FnOnce(&mut ClusterReport), expected: &[(&str, Severity)]) {
+    let mut report = healthy();
+    change(&mut report);
+    let alerts = firing(&report.into(), NOW);
+    let found = alerts
+        .iter()
+        .map(|alert| (alert.id.as_str(), alert.severity));
+    assert_eq!(found.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn each_condition_has_its_alert_and_the_urgent_ones_come_first() {
+    check(|_| {}, &[]);
+    let change = |report: &mut ClusterReport| {
+        let view = &mut report.status.view;
+        view.nodes[0].state = NodeState::Down;
+        (view.under_replicated_bytes, view.damaged) = (4096, 1);
+        report.pools[1].1[0].available_bytes = Some(25);
+        report.pools[2].1[0].available_bytes = Some(0);
+    };
+    let expected = [
+        ("nearly_full:n3/pool-0", Critical),
+        ("node_down:n1", Warning),
+        ("nearly_full:n2/pool-0", Warning),
+        ("under_replicated", Warning),
+        ("damaged", Warning),
+    ];
+    check(change, &expected);
+}
+
+#[test]
+fn a_certificate_gets_an_alert_before_it_expires_and_the_authority_only_one() {
+    let in_days = |days: u64| Some(WallTime(NOW.0 + days * DAY_MS));
+    let secured = |node_days, authority_days, api| {
+        move |report: &mut ClusterReport| {
+            for (number, (_, pools)) in report.pools.iter_mut().enumerate() {
+                let security = SecurityReport {
+                    certificate_expires: in_days(if number == 0 { node_days } else { 30 }),
+                    authority_expires: in_days(authority_days),
+                    api_certificate_expires: (number == 1).then_some(api).flatten(),
+                    ..SecurityReport::default()
+                };
+                security.attach_to(pools);
+            }
+        }
+    };
+    check(secured(30, 3000, in_days(60)), &[]);
+    let expected = [
+        ("certificate_expiring:n2/api", Critical),
+        ("certificate_expiring:n1/node", Warning),
+        ("certificate_expiring:authority", Warning),
+    ];
+    check(secured(3, 60, Some(WallTime(1))), &expected);
+}
