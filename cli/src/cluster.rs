@@ -3,14 +3,26 @@
 use clap::Subcommand;
 use hedgerow_admin::{FeatureLevels, NodeLevel};
 
-use crate::client::Session;
+use crate::client::{ClientOptions, Session};
 use crate::out::say;
+use crate::production::{Logging, client_env};
 use crate::render::Column::Left;
-use crate::{confirm, lifecycle, render, settings};
+use crate::{confirm, lifecycle, pki, render, settings};
 
 /// `hedgerow cluster ...`
 #[derive(Subcommand, Debug)]
 pub(crate) enum ClusterCommand {
+    #[command(flatten)]
+    Setup(pki::SetupCommand),
+    #[command(flatten)]
+    Authority(pki::AuthorityCommand),
+    #[command(flatten)]
+    Operation(Operation),
+}
+
+/// The commands on settings, nodes and feature levels.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Operation {
     /// Show the settings with their defaults, or the value of one
     Get {
         /// rebuild-after, background-rate, rebalance or split-after
@@ -65,21 +77,34 @@ pub(crate) enum ClusterCommand {
 }
 
 /// Runs a cluster command.
-pub(crate) async fn run(session: &Session, command: ClusterCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    command: ClusterCommand,
+    options: ClientOptions,
+    logging: Logging,
+) -> anyhow::Result<()> {
+    let open = |options| Session::open(client_env(logging), options);
     match command {
-        ClusterCommand::Get { key } => settings::get(session, key.as_deref()).await,
-        ClusterCommand::Set { key, value } => settings::set(session, &key, &value).await,
-        ClusterCommand::Maintenance {
+        ClusterCommand::Setup(command) => pki::set_up(command, &options, logging).await,
+        ClusterCommand::Authority(command) => pki::run(&open(options)?, command).await,
+        ClusterCommand::Operation(command) => operate(&open(options)?, command).await,
+    }
+}
+
+async fn operate(session: &Session, command: Operation) -> anyhow::Result<()> {
+    match command {
+        Operation::Get { key } => settings::get(session, key.as_deref()).await,
+        Operation::Set { key, value } => settings::set(session, &key, &value).await,
+        Operation::Maintenance {
             node, off: true, ..
         } => lifecycle::end_maintenance(session, &node).await,
-        ClusterCommand::Maintenance {
+        Operation::Maintenance {
             node,
             duration,
             force,
             off: false,
         } => lifecycle::begin_maintenance(session, &node, duration.as_deref(), force).await,
-        ClusterCommand::Remove { node, yes } => lifecycle::remove(session, &node, yes).await,
-        ClusterCommand::Upgrade {
+        Operation::Remove { node, yes } => lifecycle::remove(session, &node, yes).await,
+        Operation::Upgrade {
             check,
             ignore_down,
             yes,

@@ -184,7 +184,7 @@ fn parse(text: &str) -> anyhow::Result<NodeFile> {
 }
 
 /// `directory` holds the file: the paths of snitches are relative to it.
-fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile> {
+pub(crate) fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile> {
     let file: File = toml::from_str(text)?;
     let mut places = Places {
         text,

@@ -23,6 +23,7 @@ mod limit;
 mod log;
 mod node_command;
 mod out;
+mod pki;
 mod process;
 mod production;
 mod progress;
@@ -143,7 +144,7 @@ enum Command {
         #[arg(long, conflicts_with = "undo")]
         wait: bool,
     },
-    /// Change the cluster's settings, maintain or remove a node, or upgrade the feature level
+    /// Set up, secure or upgrade the cluster, change its settings, or add, maintain or remove a node
     Cluster {
         #[command(flatten)]
         options: ClientOptions,
@@ -290,7 +291,7 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
             true => lifecycle::drain_and_wait(&open(options)?, &node).await,
             false => lifecycle::drain(&open(options)?, &node, !undo).await,
         },
-        Command::Cluster { options, command } => cluster::run(&open(options)?, command).await,
+        Command::Cluster { options, command } => cluster::run(command, options, logging).await,
         Command::Scrub { options, scrub } => scrub::run(&open(options)?, scrub).await,
         Command::Shard { options, command } => shard::run(&open(options)?, command).await,
         Command::Jepsen { .. } => unreachable!("answered before the runtime was built"),

@@ -9,7 +9,7 @@ use hedgerow_node::Node;
 pub(crate) use crate::process::stop_signal;
 use crate::production::{Logging, production_env};
 use crate::tls::{self, NodeTls};
-use crate::{api, config_file, out, progress, secret_file};
+use crate::{api, config_file, out, pki, progress, secret_file};
 
 /// Pause between two checks of whether the node serves yet.
 const SERVING_LOOK_PAUSE: Duration = Duration::from_millis(50);
@@ -35,6 +35,8 @@ pub(crate) async fn run(
     logging: Logging,
 ) -> anyhow::Result<()> {
     let file = config_file::read(path)?;
+    let site = pki::Site::of(path, &file);
+    pki::check_mode(&site)?;
     let name = file.node.name.clone();
     let env = node_env(&file, logging)?;
     if (file.node.iscsi.as_ref()).is_some_and(|iscsi| iscsi.chap.is_some()) {
@@ -52,6 +54,9 @@ pub(crate) async fn run(
         }
     };
     tls::report(&node, tls.as_ref());
+    if let Some(tls) = &tls {
+        pki::start(&node, site, tls)?;
+    }
     api::start_notifier(&node, &name);
     let server = match file.api {
         Some(options) => {

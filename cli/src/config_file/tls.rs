@@ -2,18 +2,25 @@
 
 use std::path::{Path, PathBuf};
 
-use hedgerow_protocol::TlsMode;
+use hedgerow_protocol::{CERTIFICATE_HOSTS_MAX, TlsMode};
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::Places;
+use crate::pki::{LIFETIME_DEFAULT, parse_lifetime};
 use crate::tls::{NODE_CREDENTIAL, TlsConfig};
+
+/// Leaves room in the certificate for the node's name and its three addresses.
+const HOSTS_MAX: usize = CERTIFICATE_HOSTS_MAX - 4;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TlsTable {
     mode: Option<TlsMode>,
     credential: Option<Spanned<String>>,
+    lifetime: Option<Spanned<String>>,
+    #[serde(default)]
+    hosts: Vec<Spanned<String>>,
 }
 
 /// `None` if TLS is off. `directory` holds the configuration file.
@@ -30,8 +37,38 @@ pub(super) fn resolve(
         Some(path) => directory.join(path),
         None => PathBuf::from(data_directory).join(NODE_CREDENTIAL),
     };
+    let lifetime = table
+        .lifetime
+        .map(|text| places.take("tls.lifetime", 0, text));
+    let lifetime = lifetime
+        .as_deref()
+        .map_or(Ok(LIFETIME_DEFAULT), parse_lifetime);
+    let lifetime = lifetime.map_err(|problem| places.wrong("tls.lifetime", 0, &problem))?;
+    let hosts = hosts(places, table.hosts)?;
     let mode = table.mode.unwrap_or(TlsMode::Required);
-    Ok((mode != TlsMode::Off).then_some(TlsConfig { mode, credential }))
+    Ok((mode != TlsMode::Off).then_some(TlsConfig {
+        mode,
+        credential,
+        lifetime,
+        hosts,
+    }))
+}
+
+fn hosts(places: &mut Places<'_>, list: Vec<Spanned<String>>) -> anyhow::Result<Vec<String>> {
+    const KEY: &str = "tls.hosts";
+    let mut hosts = Vec::new();
+    for (position, host) in list.into_iter().enumerate() {
+        let host = places.take(KEY, position, host);
+        if !hedgerow_pki::is_host(&host) {
+            let problem = format!("{host:?} is not a host name or an IP address, without a port");
+            return Err(places.wrong(KEY, position, &problem));
+        }
+        if position >= HOSTS_MAX {
+            return Err(places.wrong(KEY, position, &format!("at most {HOSTS_MAX}")));
+        }
+        hosts.push(host);
+    }
+    Ok(hosts)
 }
 
 #[cfg(test)]
@@ -61,5 +98,9 @@ mod tests {
         assert!(error.contains("`permissive`"), "{error}");
         let error = check("[tls]\ncredential = ''").unwrap_err();
         assert!(error.contains("tls.credential: it needs a path"), "{error}");
+        let error = check("[tls]\nlifetime = '29s'").unwrap_err();
+        assert!(error.contains("tls.lifetime: 30s to 730d"), "{error}");
+        let error = check("[tls]\nhosts = ['a', 'b:443']").unwrap_err();
+        assert!(error.contains("tls.hosts: \"b:443\""), "{error}");
     }
 }

@@ -17,7 +17,7 @@ use crate::{dev, secret_file};
 const SYSTEM_CREDENTIAL: &str = "/etc/hedgerow/credential.pem";
 
 /// Where this user's default credential belongs.
-pub(crate) fn default_credential_path() -> Option<PathBuf> {
+fn default_credential_path() -> Option<PathBuf> {
     let directory = |name| {
         let value = std::env::var_os(name).map(PathBuf::from);
         value.filter(|path| path.is_absolute())

@@ -13,7 +13,7 @@ use anyhow::{Context as _, bail};
 use hedgerow_env::CertificateInfo;
 use hedgerow_net::tls::Credential;
 
-pub(crate) use self::client::{credential_env, default_credential_path, pinned_env, session_env};
+pub(crate) use self::client::{credential_env, pinned_env, session_env};
 pub(crate) use self::node::{NODE_CREDENTIAL, NodeTls, TlsConfig, report};
 use crate::production::wall;
 
@@ -35,7 +35,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
 
 /// The credential in `pem`, and what its certificate states.
 fn parse(pem: &[u8]) -> anyhow::Result<(Credential, CertificateInfo)> {
-    let credential = Credential::from_pem(pem)?;
+    let credential = Credential::from_pem(hedgerow_pki::normalize_pem(pem)?.as_bytes())?;
     let certificate = hedgerow_pki::identify(credential.certificate())
         .map_err(|problem| anyhow::anyhow!("its certificate: {problem}"))?;
     if certificate.expires < wall() {

@@ -28,6 +28,10 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(crate) struct TlsConfig {
     pub(crate) mode: TlsMode,
     pub(crate) credential: PathBuf,
+    /// Of the certificates that the node signs for nodes, itself included.
+    pub(crate) lifetime: Duration,
+    /// Further host names and addresses for its certificate.
+    pub(crate) hosts: Vec<String>,
 }
 
 /// The TLS of a running node. Clones share it.
@@ -116,11 +120,6 @@ impl NodeTls {
     /// The credential file.
     pub(crate) fn path(&self) -> &Path {
         &self.0.config.credential
-    }
-
-    /// The credential in use.
-    pub(crate) fn credential(&self) -> Arc<Credential> {
-        Arc::clone(&locked(&self.0.loaded).credential)
     }
 
     /// What its certificate states.

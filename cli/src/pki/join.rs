@@ -1,0 +1,238 @@
+//! `hedgerow cluster join`.
+//!
+//! Invariants: the token's secret goes only to a node whose authority has the token's fingerprint;
+//! the key is on disk before the token is used, so a retry after any failure can use it again.
+
+use std::fmt;
+use std::io::Read as _;
+use std::net::{ToSocketAddrs as _, UdpSocket};
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use hedgerow_admin::{AdminClient, ErrorCode, JoinTicket};
+use hedgerow_env::NodeId;
+use hedgerow_pki::{Certificate, MODE_SECRET, PrivateKey, create_file, read_pem, replace_file};
+use hedgerow_protocol::TlsMode;
+
+use super::config_text::with_mode;
+use super::layout::Layout;
+use super::setup::Outcome;
+use super::site::{Site, mode_of, node_credential};
+use crate::production::Logging;
+use crate::progress;
+
+/// Several times a token with three addresses of the greatest length.
+const TOKEN_BYTES_MAX: u64 = 8192;
+
+/// A join token as it was typed.
+#[derive(Clone)]
+pub(crate) struct TokenText(pub(super) String);
+
+impl fmt::Debug for TokenText {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("TokenText(..)")
+    }
+}
+
+impl TokenText {
+    fn ticket(&self) -> anyhow::Result<JoinTicket> {
+        let mut text = self.0.clone();
+        if text == "-" {
+            text.clear();
+            std::io::stdin()
+                .take(TOKEN_BYTES_MAX)
+                .read_to_string(&mut text)?;
+        }
+        // The whole command may be pasted, and a terminal or a mail may have wrapped it.
+        let text = text.rsplit("cluster join ").next().unwrap_or_default();
+        let word: String = text.chars().filter(char::is_ascii_graphic).collect();
+        JoinTicket::parse(&word).context(
+            "this is not a whole join token: copy it again from `hedgerow cluster join-token`",
+        )
+    }
+}
+
+/// This server's address on the route to one of `addresses`. Connecting a UDP socket sends nothing.
+fn local_address(addresses: &[String]) -> Option<String> {
+    let resolved = addresses
+        .iter()
+        .filter_map(|address| address.to_socket_addrs().ok());
+    resolved.flatten().find_map(|peer| {
+        let socket = UdpSocket::bind(if peer.is_ipv4() {
+            "0.0.0.0:0"
+        } else {
+            "[::]:0"
+        })
+        .ok()?;
+        socket.connect(peer).ok()?;
+        Some(socket.local_addr().ok()?.ip().to_string())
+    })
+}
+
+pub(super) async fn run(
+    token: &TokenText,
+    config: &Path,
+    layout: &Layout,
+    connect: Option<&str>,
+    logging: Logging,
+) -> anyhow::Result<Outcome> {
+    let mut ticket = token.ticket()?;
+    ticket.addresses.splice(0..0, connect.map(str::to_owned));
+    if config.exists() {
+        ensure!(
+            *layout == Layout::default(),
+            "{} exists already, and is not overwritten. To get a certificate for that node, leave \
+             out the options that describe a new one",
+            config.display()
+        );
+        return certify_existing(&ticket, Site::read(config)?, logging).await;
+    }
+    let mut layout = layout.clone();
+    layout.listen = layout.listen.or_else(|| local_address(&ticket.addresses));
+    let (mut site, capacities) = Site::plan(config, &layout, logging).await?;
+    let (credential, seeds) = obtain(&ticket, &site, logging).await?;
+    ensure!(
+        seeds.iter().any(|seed| *seed != site.node.advertise),
+        "{} is the address of the cluster's only node: give this server's with --listen",
+        site.node.advertise
+    );
+    site.mode = cluster_mode(&ticket, &site, logging).await?;
+    replace_file(&site.credential, &credential, MODE_SECRET)?;
+    create_file(
+        config,
+        &with_mode(&layout.render(&seeds, &capacities)?, site.mode)?,
+        MODE_SECRET,
+    )?;
+    std::fs::remove_file(site.pending_key())?;
+    Ok(Outcome::of(&site)?.then_start())
+}
+
+async fn certify_existing(
+    ticket: &JoinTicket,
+    mut site: Site,
+    logging: Logging,
+) -> anyhow::Result<Outcome> {
+    let (credential, _) = obtain(ticket, &site, logging).await?;
+    let mode = match site.mode {
+        TlsMode::Off => cluster_mode(ticket, &site, logging).await?,
+        mode => mode,
+    };
+    let needs_restart = mode != site.mode;
+    replace_file(&site.credential, &credential, MODE_SECRET)?;
+    site.write_mode(mode)?;
+    std::fs::remove_file(site.pending_key())?;
+    let outcome = Outcome::of(&site)?;
+    Ok(match (needs_restart, mode) {
+        (false, _) => outcome.then_start(),
+        (true, TlsMode::Permissive) => outcome.then_restart().then_require(),
+        (true, _) => outcome.then_restart(),
+    })
+}
+
+/// Uses the token. Returns the node's credential, which is also in its pending file, and seeds.
+async fn obtain(
+    ticket: &JoinTicket,
+    site: &Site,
+    logging: Logging,
+) -> anyhow::Result<(String, Vec<String>)> {
+    let fingerprint = ticket.fingerprint;
+    if site
+        .certificates()
+        .is_some_and(|(_, trusted)| trusted.fingerprint() != fingerprint)
+    {
+        bail!(
+            "{}: this node's certificate is of another cluster than the token",
+            site.credential.display()
+        );
+    }
+    let node: NodeId = site.identify(logging).await?;
+    let pending = site.pending_key();
+    if !pending.exists() {
+        create_file(&pending, &PrivateKey::generate()?.to_pem(), MODE_SECRET)?;
+    }
+    let key = PrivateKey::from_pem(&read_pem(&pending)?)?;
+    let is_authority = move |der: &[u8]| {
+        Certificate::from_der(der).is_ok_and(|one| one.fingerprint() == fingerprint)
+    };
+    let env = crate::tls::pinned_env(logging, is_authority)?;
+    let client = AdminClient::new(env.clone(), ticket.addresses.clone())?;
+    let joining = client.join(ticket, site.signing_request(node, &key)?);
+    let what = || format!("joining through {}", client.current_address());
+    let issued = progress::shown(&env, what, joining)
+        .await
+        .map_err(|mut error| {
+            // Unlike other requests, this one is always safe to repeat.
+            if error.code == ErrorCode::UnknownOutcome {
+                error.code = ErrorCode::Unavailable;
+            }
+            error
+        })?;
+    let authority = Certificate::from_pem(&issued.authority)?;
+    ensure!(
+        authority.fingerprint() == fingerprint,
+        "the cluster's authority is not the token's"
+    );
+    let credential = node_credential(
+        node,
+        &key,
+        &Certificate::from_pem(&issued.certificate)?,
+        &authority,
+    )?;
+    replace_file(&pending, &credential, MODE_SECRET)?;
+    Ok((credential, issued.seeds))
+}
+
+/// The mode for a node that has just got its certificate: permissive only while the cluster is
+/// being secured.
+async fn cluster_mode(
+    ticket: &JoinTicket,
+    site: &Site,
+    logging: Logging,
+) -> anyhow::Result<TlsMode> {
+    let env = crate::tls::credential_env(logging, &site.pending_key())?;
+    let client = AdminClient::new(env, ticket.addresses.clone())?;
+    if client.authority().await?.replicated {
+        return Ok(TlsMode::Required);
+    }
+    let nodes = client.status().await?.nodes;
+    Ok(
+        match nodes
+            .iter()
+            .filter_map(mode_of)
+            .all(|mode| mode == TlsMode::Required)
+        {
+            true => TlsMode::Required,
+            false => TlsMode::Permissive,
+        },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_protocol::JoinSecret;
+
+    use super::*;
+
+    #[test]
+    fn a_token_survives_pasting_and_a_cut_one_is_refused_unquoted() {
+        let ticket = JoinTicket {
+            id: 1,
+            secret: JoinSecret([2; 16]),
+            fingerprint: [3; 32],
+            addresses: vec!["a:1".into(), "[::1]:2".into()],
+        };
+        let text = ticket.to_text();
+        let (head, tail) = text.split_at(60);
+        for typed in [
+            text.clone(),
+            format!("\u{feff}{head}\r\n  {tail}\r\n"),
+            format!("hedgerow cluster join {text}\n"),
+        ] {
+            assert_eq!(TokenText(typed).ticket().unwrap(), ticket);
+        }
+        for typed in ["", head, &text[..text.len() - 1], &text[1..]] {
+            let error = TokenText(typed.into()).ticket().unwrap_err().to_string();
+            assert!(error.contains("whole join token") && !error.contains(&text[5..40]));
+        }
+    }
+}

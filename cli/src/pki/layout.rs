@@ -1,0 +1,239 @@
+//! [`Layout`]: the options that describe a new node, and the configuration file made from them.
+//!
+//! Does not: check values. The text is parsed like any other configuration before it is written.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use hedgerow_node::{NbdConfig, check_address};
+
+const RPC_PORT: u16 = 7100;
+const ISCSI_PORT: u16 = 3260;
+const API_PORT: u16 = 7480;
+const DATA_DIRECTORY_DEFAULT: &str = "/var/lib/hedgerow";
+
+/// A new node.
+#[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
+#[command(next_help_heading = "The new node")]
+pub(crate) struct Layout {
+    /// Its name [default: the host name]
+    #[arg(long)]
+    name: Option<String>,
+    /// Its RPC address; the port is 7100 by default. Required by `init`; `join` takes the local
+    /// address on the route to the cluster
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub(super) listen: Option<String>,
+    /// Where other nodes reach it, if that is not --listen
+    #[arg(long, value_name = "HOST[:PORT]")]
+    advertise: Option<String>,
+    /// Holds everything that it stores [default: /var/lib/hedgerow]
+    #[arg(long, value_name = "DIR")]
+    data_directory: Option<PathBuf>,
+    /// A pool below the data directory, such as pool-0:2TiB:flash; up to four. The capacity is 90 %
+    /// of its file system by default [default: pool-0]
+    #[arg(long, value_name = "DIR[:SIZE][:flash|hdd]")]
+    pool: Vec<String>,
+    /// Its data centre [default: dc-1]
+    #[arg(long, alias = "data-center", value_name = "NAME")]
+    data_centre: Option<String>,
+    /// Its rack [default: rack-1]
+    #[arg(long, value_name = "NAME")]
+    rack: Option<String>,
+    /// Its iSCSI portal, or `off` [default: port 3260 of --listen's host]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    iscsi: Option<String>,
+    /// Its NBD server; the port is 10809 by default [default: off]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    nbd: Option<String>,
+    /// Its REST API and web UI, or `off` [default: port 7480 of --listen's host]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    api: Option<String>,
+}
+
+/// One `--pool`.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Pool<'a> {
+    pub(super) directory: &'a str,
+    capacity: Option<&'a str>,
+    residence: &'a str,
+}
+
+impl<'a> Pool<'a> {
+    fn parse(text: &'a str) -> Self {
+        let (rest, residence) = match text.rsplit_once(':') {
+            Some((rest, residence @ ("flash" | "hdd"))) => (rest, residence),
+            _ => (text, "hdd"),
+        };
+        let (directory, capacity) = rest.split_once(':').unwrap_or((rest, ""));
+        let capacity = Some(capacity).filter(|size| !size.is_empty());
+        Self {
+            directory,
+            capacity,
+            residence,
+        }
+    }
+}
+
+/// The host of `HOST:PORT`, without the brackets of an IPv6 address.
+pub(super) fn host_of(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_matches(['[', ']'])
+}
+
+/// Adds `port` to a bare host. Anything else is returned as it is, to be checked later.
+fn with_port(address: &str, port: u16) -> String {
+    let completed = match address.parse::<std::net::Ipv6Addr>() {
+        Ok(_) => format!("[{address}]:{port}"),
+        Err(_) => format!("{address}:{port}"),
+    };
+    match check_address(&completed, false) {
+        Ok(()) => completed,
+        Err(_) => address.to_owned(),
+    }
+}
+
+/// `text` as a TOML string. JSON's escapes are all valid there.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+fn host_name() -> anyhow::Result<String> {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
+    Ok(name
+        .context("the host name cannot be read: give --name")?
+        .trim()
+        .to_owned())
+}
+
+impl Layout {
+    pub(super) fn data_directory(&self) -> anyhow::Result<PathBuf> {
+        let directory = self.data_directory.as_deref();
+        Ok(std::path::absolute(
+            directory.unwrap_or(Path::new(DATA_DIRECTORY_DEFAULT)),
+        )?)
+    }
+
+    pub(super) fn pools(&self) -> Vec<Pool<'_>> {
+        match self.pool.is_empty() {
+            true => vec![Pool::parse("pool-0")],
+            false => self.pool.iter().map(|text| Pool::parse(text)).collect(),
+        }
+    }
+
+    /// The configuration file. Without `seeds` the node is its own only seed, and founds a cluster.
+    /// `capacities` has the default for each pool, in GiB.
+    pub(super) fn render(&self, seeds: &[String], capacities: &[u64]) -> anyhow::Result<String> {
+        let listen = self.listen.as_deref();
+        let listen = listen.context("give this server's address with --listen HOST[:PORT]")?;
+        let listen = with_port(listen, RPC_PORT);
+        let advertise = self
+            .advertise
+            .as_deref()
+            .map(|address| with_port(address, RPC_PORT));
+        let name = self.name.clone().map_or_else(host_name, Ok)?;
+        let directory = self.data_directory()?;
+        let directory = directory
+            .to_str()
+            .context("--data-directory is not UTF-8")?;
+        let mut seeds: Vec<String> = seeds.iter().map(|seed| quoted(seed)).collect();
+        let own = quoted(advertise.as_ref().unwrap_or(&listen));
+        // A node that replaces a seed at its address must not found a cluster of its own.
+        seeds.retain(|seed| *seed != own);
+        if seeds.is_empty() {
+            seeds.push(own);
+        }
+        let pair = |key: &str, value: &str| format!("{key} = {}\n", quoted(value));
+        let mut text =
+            String::from("# A Hedgerow node. docs/operations/configuration.md lists all keys.\n");
+        text +=
+            &(pair("name", &name) + &pair("data_directory", directory) + &pair("listen", &listen));
+        text.extend(advertise.iter().map(|address| pair("advertise", address)));
+        text += &format!("seeds = [{}]\n\n[location]\n", seeds.join(", "));
+        text += &pair("data_centre", self.data_centre.as_deref().unwrap_or("dc-1"));
+        text += &pair("rack", self.rack.as_deref().unwrap_or("rack-1"));
+        for (pool, default) in self.pools().iter().zip(capacities) {
+            let capacity = pool
+                .capacity
+                .map_or_else(|| format!("{default}GiB"), str::to_owned);
+            text += &format!("\n[[pool]]\n{}", pair("directory", pool.directory));
+            text += &(pair("residence", pool.residence) + &pair("capacity", &capacity));
+        }
+        let host = host_of(&listen);
+        for (table, address, port) in [
+            ("iscsi", self.iscsi.as_deref().unwrap_or(host), ISCSI_PORT),
+            (
+                "nbd",
+                self.nbd.as_deref().unwrap_or("off"),
+                NbdConfig::DEFAULT_PORT,
+            ),
+            ("api", self.api.as_deref().unwrap_or(host), API_PORT),
+        ] {
+            if address != "off" {
+                text += &format!("\n[{table}]\n{}", pair("listen", &with_port(address, port)));
+            }
+        }
+        Ok(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rendered(layout: &Layout, seeds: &[&str]) -> String {
+        let seeds: Vec<String> = seeds.iter().map(|&seed| seed.into()).collect();
+        let text = layout.render(&seeds, &[90, 90]).unwrap();
+        crate::config_file::parse_in(&text, Path::new("/")).unwrap();
+        text
+    }
+
+    fn layout(listen: &str) -> Layout {
+        let (name, listen) = (Some("a \"b\" \\".into()), Some(listen.into()));
+        Layout {
+            name,
+            listen,
+            ..Layout::default()
+        }
+    }
+
+    #[test]
+    fn a_host_alone_gives_a_node_with_a_portal_and_an_api() {
+        let text = rendered(&layout("fd00::1"), &[]);
+        for part in [
+            r#"name = "a \"b\" \\""#,
+            r#"seeds = ["[fd00::1]:7100"]"#,
+            "[iscsi]\nlisten = \"[fd00::1]:3260\"",
+            "[api]\nlisten = \"[fd00::1]:7480\"",
+            r#"capacity = "90GiB""#,
+        ] {
+            assert!(text.contains(part), "{part} in {text}");
+        }
+        assert!(!text.contains("[nbd]"), "{text}");
+    }
+
+    #[test]
+    fn a_joining_node_is_not_its_own_seed() {
+        let text = rendered(&layout("a:1"), &["a:1", "b:1"]);
+        assert!(text.contains(r#"seeds = ["b:1"]"#), "{text}");
+    }
+
+    #[test]
+    fn a_pool_may_leave_out_its_size_or_residence() {
+        for (text, capacity, residence) in [
+            ("p", None, "hdd"),
+            ("p:2TiB", Some("2TiB"), "hdd"),
+            ("p:flash", None, "flash"),
+            ("p:2TiB:flash", Some("2TiB"), "flash"),
+        ] {
+            assert_eq!(
+                Pool::parse(text),
+                Pool {
+                    directory: "p",
+                    capacity,
+                    residence
+                }
+            );
+        }
+    }
+}
