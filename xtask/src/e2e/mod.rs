@@ -19,6 +19,7 @@ mod power;
 mod process;
 pub(crate) mod qemu;
 mod scrub;
+mod secure;
 mod space;
 mod suites;
 mod unsynced;
@@ -70,6 +71,16 @@ const SCENARIOS: &[Scenario] = &[
         name: "lifecycle",
         claim: "every node is replaced, the cluster grows and shrinks, and no client sees an error",
         tell: lifecycle::tell,
+    },
+    Scenario {
+        name: "secure",
+        claim: "the manual's commands build a cluster with TLS, whose certificates renew",
+        tell: secure::tell_new,
+    },
+    Scenario {
+        name: "secure-running",
+        claim: "the manual's commands secure a plaintext cluster node by node",
+        tell: secure::tell_running,
     },
     Scenario {
         name: "scrub",

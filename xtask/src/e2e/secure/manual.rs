@@ -1,0 +1,226 @@
+//! Three servers on loopback, on which the shell blocks of the installation manual are run.
+//!
+//! Invariant: a block runs as it is written, but for addresses, directories and the placeholder
+//! `TOKEN`. `sudo` runs its command as the present user, and `systemctl` runs the `ExecStart` of the
+//! manual's unit.
+
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+
+use crate::e2e::cluster::{program, wait_until, whole};
+use crate::repository;
+use crate::run::{Background, collected, expected, limited};
+
+pub(super) const LIMIT: Duration = Duration::from_secs(90);
+pub(super) const SERVERS: [usize; 3] = [1, 2, 3];
+
+const MANUAL: &str = "docs/operations/install.md";
+/// RPC, iSCSI and the API, as the manual has them.
+const PORTS: [u16; 3] = [7100, 3260, 7480];
+const SUDO: &str = r#"sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }"#;
+
+pub(super) struct Servers {
+    folder: PathBuf,
+    manual: String,
+    /// Server N has the address `127.0.2.{decade}N`.
+    decade: u32,
+    nodes: [Option<Background>; 3],
+    /// The newest join token that a block printed.
+    token: String,
+}
+
+/// The shell blocks between `heading` and the next heading.
+fn blocks<'a>(manual: &'a str, heading: &str) -> Vec<&'a str> {
+    let section = manual.split(&format!("## {heading}\n")).nth(1);
+    let section = section.and_then(|rest| rest.split("\n##").next());
+    let opened = section.unwrap_or_default().split("```sh\n").skip(1);
+    opened.filter_map(|rest| rest.split("```").next()).collect()
+}
+
+impl Servers {
+    pub(super) fn new(folder: &Path) -> anyhow::Result<Self> {
+        let is_free = |decade: &u32| {
+            let hosts = SERVERS.map(|server| format!("127.0.2.{decade}{server}"));
+            (hosts.iter()).all(|host| {
+                PORTS
+                    .iter()
+                    .all(|port| TcpListener::bind((&host[..], *port)).is_ok())
+            })
+        };
+        // Two runs on one machine start their search at different addresses.
+        let mut decades = (0..24).map(|step| 1 + (std::process::id() + step) % 24);
+        for server in SERVERS {
+            std::fs::create_dir_all(folder.join(format!("{server}/etc")))?;
+        }
+        Ok(Self {
+            folder: folder.to_owned(),
+            manual: std::fs::read_to_string(repository::root().join(MANUAL))?,
+            decade: decades
+                .find(is_free)
+                .context("the manual's ports are in use on loopback")?,
+            nodes: [None, None, None],
+            token: String::new(),
+        })
+    }
+
+    /// `text` with the addresses of these servers and the directories of `server`.
+    pub(super) fn local(&self, server: usize, text: &str) -> String {
+        let home = self.folder.join(server.to_string());
+        text.replace("10.0.0.", &format!("127.0.2.{}", self.decade))
+            .replace("/etc/hedgerow", &home.join("etc").to_string_lossy())
+            .replace("/var/lib/hedgerow", &home.join("data").to_string_lossy())
+            .replace("/usr/local/bin/hedgerow", &program().to_string_lossy())
+    }
+
+    /// A shell on `server` that runs `script`. Exported variables last from one to the next.
+    pub(super) fn shell(&self, server: usize, script: &str) -> Command {
+        let home = self.folder.join(server.to_string());
+        let script = self.local(server, script);
+        let script =
+            format!("{SUDO}\n[ ! -f exported ] || . ./exported\n{script}\nexport -p > exported");
+        let path = std::env::var("PATH").unwrap_or_default();
+        let mut command = limited(LIMIT, "sh");
+        command
+            .args(["-ec", &script])
+            .current_dir(&home)
+            .env_clear()
+            .env("HOME", &home);
+        command.env(
+            "PATH",
+            format!("{}:{path}", program().with_file_name("").display()),
+        );
+        command
+    }
+
+    /// Runs `script`, which must succeed, on `server`.
+    pub(super) fn run(&self, server: usize, script: &str) -> anyhow::Result<String> {
+        expected(&mut self.shell(server, script))
+    }
+
+    /// Runs `script`, which must fail and name `cause`, on `server`.
+    pub(super) fn refused(&self, server: usize, script: &str, cause: &str) -> anyhow::Result<()> {
+        let finished = collected(&mut self.shell(server, script))?;
+        let is_refused = !finished.status.success() && finished.text.contains(cause);
+        ensure!(
+            is_refused,
+            "{script}: {}, expected {cause:?}: {}",
+            finished.status,
+            finished.text
+        );
+        Ok(())
+    }
+
+    /// What `hedgerow ARGUMENTS --json` prints on the first server, where the operator works.
+    pub(super) fn ask(&self, arguments: &str) -> anyhow::Result<Value> {
+        let text = self.run(1, &format!("hedgerow --log error {arguments} --json"))?;
+        serde_json::from_str(&text).context(text)
+    }
+
+    /// Waits until the three nodes are up, and each has a replica of the root and of every shard.
+    pub(super) fn wait_until_whole(&self) -> anyhow::Result<Value> {
+        wait_until(
+            LIMIT,
+            || self.ask("status"),
+            |status| {
+                let mut nodes = status["nodes"].as_array()?.iter();
+                whole(status, 3).filter(|()| nodes.all(|node| node["metadata_replicas"] == 5))?;
+                Some(status.clone())
+            },
+        )
+    }
+
+    /// Runs the blocks below `heading`, each on the server that its first line names. The manual
+    /// shows node 2 as an example; `other` takes its place. Returns what the blocks printed.
+    pub(super) fn follow(&mut self, heading: &str, other: usize) -> anyhow::Result<String> {
+        let blocks: Vec<String> = blocks(&self.manual, heading)
+            .into_iter()
+            .map(Into::into)
+            .collect();
+        ensure!(
+            !blocks.is_empty(),
+            "{MANUAL} has no commands below {heading:?}"
+        );
+        let mut printed = String::new();
+        for mut block in blocks {
+            for name in ["node-", "rack-", "10.0.0."] {
+                block = block.replace(&format!("{name}2"), &format!("{name}{other}"));
+            }
+            let server = SERVERS
+                .into_iter()
+                .find(|one| block.starts_with(&format!("# on node-{one}")));
+            let server = server.with_context(|| format!("no server is named in {block}"))?;
+            for line in block.replace("\\\n", " ").lines().skip(1) {
+                printed += &self.follow_line(server, line)?;
+            }
+        }
+        Ok(printed)
+    }
+
+    fn follow_line(&mut self, server: usize, line: &str) -> anyhow::Result<String> {
+        if line.starts_with("sudo systemctl ") {
+            return self.restart(server).map(|()| String::new());
+        }
+        let printed = self.run(server, &line.replace(" TOKEN", &format!(" {}", self.token)))?;
+        if let Some(token) = printed
+            .split_whitespace()
+            .find(|word| word.starts_with("hrj1_"))
+        {
+            self.token = token.to_owned();
+        }
+        Ok(printed)
+    }
+
+    /// The newest join token that the manual's commands printed.
+    pub(super) fn token(&self) -> &str {
+        &self.token
+    }
+
+    /// Starts the node of `server`, without waiting for it or keeping it.
+    pub(super) fn spawn(&self, server: usize) -> anyhow::Result<Background> {
+        let unit = self
+            .manual
+            .lines()
+            .find_map(|line| line.strip_prefix("ExecStart="));
+        let mut words = unit
+            .context("no ExecStart")?
+            .split(' ')
+            .map(|word| self.local(server, word));
+        let mut command = Command::new(words.next().unwrap_or_default());
+        Background::start(&format!("node-{server}"), command.args(words))
+    }
+
+    /// Stops the node of `server` in order, if it runs.
+    pub(super) fn stop(&mut self, server: usize) -> anyhow::Result<()> {
+        if let Some(mut node) = self.nodes[server - 1].take() {
+            let status = node.stop("TERM", LIMIT)?;
+            ensure!(status.success(), "{status}{}", node.tail());
+        }
+        Ok(())
+    }
+
+    /// Restarts the node of `server`, and waits until it serves.
+    pub(super) fn restart(&mut self, server: usize) -> anyhow::Result<()> {
+        self.stop(server)?;
+        self.start_all(&[server])
+    }
+
+    /// Starts these nodes together, and waits until they serve.
+    pub(super) fn start_all(&mut self, servers: &[usize]) -> anyhow::Result<()> {
+        let started: anyhow::Result<Vec<_>> = servers.iter().map(|one| self.spawn(*one)).collect();
+        for (server, mut node) in servers.iter().zip(started?) {
+            node.wait_line("serving node", LIMIT)?;
+            self.nodes[server - 1] = Some(node);
+        }
+        Ok(())
+    }
+
+    /// The newest log lines of every node, for the message of a failure.
+    pub(super) fn logs(&self) -> String {
+        self.nodes.iter().flatten().map(Background::tail).collect()
+    }
+}

@@ -1,0 +1,288 @@
+//! Secured clusters, built with the commands of the installation manual: a new one, and a
+//! plaintext one that is secured while it runs.
+
+mod manual;
+
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+
+use self::manual::{LIMIT, SERVERS, Servers};
+use super::cluster::{url_of, wait_until};
+use super::{qemu, step};
+
+const JOIN: &str = "hedgerow cluster join --config /etc/hedgerow/node.toml";
+const NODE_CREDENTIAL: &str = "/var/lib/hedgerow/tls/node.pem";
+
+fn with_logs(
+    folder: &Path,
+    story: fn(&mut Servers) -> anyhow::Result<()>,
+) -> anyhow::Result<String> {
+    let mut servers = Servers::new(folder)?;
+    story(&mut servers).map_err(|error| anyhow::anyhow!("{error:#}{}", servers.logs()))?;
+    Ok("3 nodes".into())
+}
+
+pub(super) fn tell_new(folder: &Path) -> anyhow::Result<String> {
+    with_logs(folder, |servers| {
+        step("the first node is set up", || {
+            servers.follow("The first node", 2)
+        })?;
+        step("two nodes join, and every group gets three voters", || {
+            servers.follow("Further nodes", 2)?;
+            servers.follow("Further nodes", 3)?;
+            all_require_tls(&servers.wait_until_whole()?)
+        })?;
+        let url = step("a disk is written", || {
+            servers.follow("A first disk", 2)?;
+            write_disk(servers)
+        })?;
+        step("curl trusts the API, which accepts the token", || {
+            let printed = servers.follow("The web UI and the API", 2)?;
+            ensure!(printed.contains(r#""name":"node-3""#), "{printed}");
+            Ok(())
+        })?;
+        step("plaintext, strangers and used tokens are refused", || {
+            refusals(servers)
+        })?;
+        step("a credential has its role until it is revoked", || {
+            credentials(servers)
+        })?;
+        step("a certificate renews without the first node", || {
+            renewal(servers)
+        })?;
+        step("a removed node's certificate is refused", || {
+            removal(servers)
+        })?;
+        step("the disk reads back", || {
+            qemu::io(
+                &url.replace(
+                    &servers.local(1, "10.0.0.1:"),
+                    &servers.local(1, "10.0.0.2:"),
+                ),
+                &["read -P 7 0 1M"],
+            )
+        })
+    })
+}
+
+pub(super) fn tell_running(folder: &Path) -> anyhow::Result<String> {
+    with_logs(folder, |servers| {
+        let url = step("a plaintext cluster has a disk", || {
+            start_plaintext(servers)?;
+            servers.follow("A first disk", 2)?;
+            write_disk(servers)
+        })?;
+        let require = "hedgerow cluster secure --require --config /etc/hedgerow/node.toml";
+        step("the first node makes the authority", || {
+            servers.follow("Make the authority", 2)?;
+            servers.wait_until_whole()?;
+            servers.refused(1, require, "runs without TLS")?;
+            let second = "hedgerow cluster secure --config /etc/hedgerow/node.toml";
+            servers.refused(2, second, "the cluster has an authority")?;
+            servers.refused(
+                2,
+                "hedgerow cluster join-token --connect 10.0.0.1:7100",
+                "needs TLS",
+            )
+        })?;
+        step("the others get certificates", || {
+            for server in [2, 3] {
+                servers.follow("Give the other nodes certificates", server)?;
+                servers.wait_until_whole()?;
+            }
+            Ok(())
+        })?;
+        step(
+            "each node requires TLS, and only then the root gets the key",
+            || {
+                for server in SERVERS {
+                    ensure!(servers.ask("cluster authority")?["replicated"] == false);
+                    servers.follow("Require TLS", server)?;
+                    servers.wait_until_whole()?;
+                }
+                all_require_tls(&servers.ask("status")?)?;
+                wait_for_key(servers)
+            },
+        )?;
+        step("a node that lost its certificate gets another", || {
+            recovery(servers)
+        })?;
+        step("the disk reads back", || {
+            qemu::io(&url, &["read -P 7 0 1M"])
+        })
+    })
+}
+
+fn all_require_tls(status: &Value) -> anyhow::Result<()> {
+    let mut nodes = status["nodes"].as_array().into_iter().flatten();
+    ensure!(nodes.all(|node| node["tls"] == "required"), "{status}");
+    Ok(())
+}
+
+fn wait_for_key(servers: &Servers) -> anyhow::Result<()> {
+    let is_stored = |authority: &Value| (authority["replicated"] == true).then_some(());
+    wait_until(LIMIT, || servers.ask("cluster authority"), is_stored)
+}
+
+/// Writes to the manual's disk, and returns its URL.
+fn write_disk(servers: &Servers) -> anyhow::Result<String> {
+    let url = wait_until(
+        LIMIT,
+        || servers.ask("disk list"),
+        |list| url_of(list, "db"),
+    )?;
+    qemu::io(&url, &["write -P 7 0 1M", "read -P 7 0 1M"])?;
+    Ok(url)
+}
+
+fn refusals(servers: &Servers) -> anyhow::Result<()> {
+    let status = "hedgerow status --connect 10.0.0.1:7100";
+    servers.refused(2, status, "TLS")?;
+    let other = "--listen 10.0.0.4 --name other --pool p:2GiB --data-directory other";
+    let init = format!("hedgerow cluster init {other} --config foreign/node.toml");
+    servers.run(2, &init)?;
+    servers.refused(2, &init, "is not overwritten")?;
+    servers.refused(
+        2,
+        &format!("{status} --credential foreign/credential.pem"),
+        "authority",
+    )?;
+    servers.run(2, "rm -r other/tls")?;
+    let join = format!(
+        "hedgerow cluster join {} {other} --config other.toml",
+        servers.token()
+    );
+    servers.refused(2, &join, "was used already, by \"node-3\"")
+}
+
+fn credentials(servers: &Servers) -> anyhow::Result<()> {
+    servers.ask("cluster credential create ann --role viewer")?;
+    servers.ask("disk list --credential ann.pem")?;
+    servers.refused(
+        1,
+        "hedgerow disk delete db --json --credential ann.pem",
+        "forbidden",
+    )?;
+    let revoked = servers.ask("cluster credential revoke ann")?;
+    ensure!(revoked["credentials"][0]["state"] == "revoked", "{revoked}");
+    servers.refused(1, "hedgerow disk list --credential ann.pem", "revoked")?;
+    let elsewhere = "hedgerow disk list --credential ann.pem --connect 10.0.0.3:7100";
+    wait_until(
+        LIMIT,
+        || {
+            servers
+                .refused(1, elsewhere, "revoked")
+                .map(|()| Value::Null)
+        },
+        |_| Some(()),
+    )
+}
+
+fn renewal(servers: &mut Servers) -> anyhow::Result<()> {
+    wait_for_key(servers)?;
+    servers.run(2, "echo 'lifetime = \"30s\"' >> /etc/hedgerow/node.toml")?;
+    servers.restart(2)?;
+    servers.wait_until_whole()?;
+    servers.stop(1)?;
+    servers.run(1, "export HEDGEROW_CONNECT=10.0.0.2:7100")?;
+    let expiry = |status: &Value| {
+        let node = status["nodes"]
+            .as_array()?
+            .iter()
+            .find(|node| node["name"] == "node-2")?;
+        Some(node["certificate_expires"].as_str()?.to_owned())
+    };
+    let before = wait_until(LIMIT, || servers.ask("status"), expiry)?;
+    wait_until(
+        LIMIT,
+        || servers.ask("status"),
+        |status| expiry(status).filter(|now| *now != before),
+    )?;
+    // The API serves the new certificate too: it ends within a minute, and is trusted.
+    let served = "openssl s_client -connect 10.0.0.2:7480 -CAfile /etc/hedgerow/ca.pem \
+        -verify_return_error </dev/null | openssl x509 -checkend 60";
+    wait_until(
+        LIMIT,
+        || {
+            servers
+                .refused(1, served, "will expire")
+                .map(|()| Value::Null)
+        },
+        |_| Some(()),
+    )
+}
+
+fn removal(servers: &Servers) -> anyhow::Result<()> {
+    let as_node = format!("hedgerow disk list --credential {NODE_CREDENTIAL}");
+    servers.run(1, &as_node)?;
+    wait_until(LIMIT, || servers.ask("cluster remove node-1"), |_| Some(()))?;
+    wait_until(
+        LIMIT,
+        || {
+            servers
+                .refused(1, &as_node, "removed")
+                .map(|()| Value::Null)
+        },
+        |_| Some(()),
+    )?;
+    servers.refused(
+        1,
+        &format!("hedgerow cluster join-token | {JOIN} -"),
+        "was removed",
+    )?;
+    let ended = servers
+        .spawn(1)?
+        .finish(LIMIT)
+        .err()
+        .context("it ended with success")?;
+    ensure!(ended.to_string().contains("exit status: 78"), "{ended}");
+    Ok(())
+}
+
+fn start_plaintext(servers: &mut Servers) -> anyhow::Result<()> {
+    for server in SERVERS {
+        let text = format!(
+            "name = 'node-{server}'\n\
+             data_directory = '/var/lib/hedgerow'\n\
+             listen = '10.0.0.{server}:7100'\n\
+             seeds = ['10.0.0.1:7100', '10.0.0.2:7100', '10.0.0.3:7100']\n\
+             pool = [{{ directory = 'pool-0', capacity = '100GiB' }}]\n\
+             iscsi.listen = '10.0.0.{server}:3260'\n"
+        );
+        std::fs::write(
+            servers.local(server, "/etc/hedgerow/node.toml"),
+            servers.local(server, &text),
+        )?;
+    }
+    servers.start_all(&SERVERS)?;
+    servers.run(1, "export HEDGEROW_CONNECT=10.0.0.1:7100")?;
+    servers.wait_until_whole().map(drop)
+}
+
+/// With a join token, and with the authority's key file; and the guard against a step back.
+fn recovery(servers: &mut Servers) -> anyhow::Result<()> {
+    let has_marker = || {
+        servers
+            .run(3, "test -f /var/lib/hedgerow/tls/required")
+            .map(|_| Value::Null)
+    };
+    wait_until(LIMIT, has_marker, |_| Some(()))?;
+    servers.stop(3)?;
+    let back = "sed s/required/permissive/ /etc/hedgerow/node.toml > back.toml
+        hedgerow node --config back.toml";
+    servers.refused(3, back, "must be \"required\"")?;
+    let key = servers.local(1, "/var/lib/hedgerow/tls/authority.pem");
+    let reissue =
+        format!("hedgerow cluster reissue --config /etc/hedgerow/node.toml --authority '{key}'");
+    let token = servers.ask("cluster join-token --connect 10.0.0.2:7100")?["token"].to_string();
+    for command in [reissue, format!("{JOIN} {token}")] {
+        servers.run(3, &format!("rm {NODE_CREDENTIAL}; {command}"))?;
+        servers.run(
+            3,
+            &format!("hedgerow disk list --connect 10.0.0.1:7100 --credential {NODE_CREDENTIAL}"),
+        )?;
+    }
+    servers.restart(3)
+}
