@@ -7,6 +7,7 @@
 
 mod alert;
 mod api;
+mod audit;
 mod bench_proxy;
 mod class;
 mod client;
@@ -36,10 +37,12 @@ mod settings;
 mod shard;
 mod snitch;
 mod status;
+mod task;
 mod tenant;
 #[cfg(feature = "testing")]
 mod testing;
 mod tls;
+mod token;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -158,6 +161,27 @@ enum Command {
         #[command(flatten)]
         scrub: scrub::ScrubOptions,
     },
+    /// Follow long work: drains, scrubs, splits, shrinks and policy changes
+    Task {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: task::TaskCommand,
+    },
+    /// Create, list and revoke tokens for the REST API and the web UI
+    Token {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: token::TokenCommand,
+    },
+    /// Show who changed what, newest first
+    Audit {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(flatten)]
+        audit: audit::AuditOptions,
+    },
     /// List or split metadata shards
     Shard {
         #[command(flatten)]
@@ -191,6 +215,9 @@ impl Command {
             | Self::Drain { options, .. }
             | Self::Cluster { options, .. }
             | Self::Scrub { options, .. }
+            | Self::Task { options, .. }
+            | Self::Token { options, .. }
+            | Self::Audit { options, .. }
             | Self::Shard { options, .. } => options.json,
             Self::Completions { .. } | Self::Jepsen { .. } => false,
         }
@@ -293,6 +320,9 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         },
         Command::Cluster { options, command } => cluster::run(command, options, logging).await,
         Command::Scrub { options, scrub } => scrub::run(&open(options)?, scrub).await,
+        Command::Task { options, command } => task::run(&open(options)?, command).await,
+        Command::Token { options, command } => token::run(&open(options)?, command).await,
+        Command::Audit { options, audit } => audit::run(&open(options)?, audit).await,
         Command::Shard { options, command } => shard::run(&open(options)?, command).await,
         Command::Jepsen { .. } => unreachable!("answered before the runtime was built"),
     }

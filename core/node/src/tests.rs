@@ -1,14 +1,18 @@
 //! Several parts of a node together, in virtual time; and what the tests of single parts share.
 
+mod access;
 mod access_rules;
 mod admissions;
 mod attachments;
+mod cluster;
 mod lifecycle;
 mod logins;
+mod records;
 mod refusals;
 mod replicas;
 mod resizes;
 mod stage;
+mod tasks;
 mod watching;
 
 use hedgerow_env::{

@@ -23,6 +23,7 @@ mod scrub;
 mod settings;
 pub(crate) mod split;
 pub(crate) mod status;
+mod tasks;
 mod tenancy;
 mod upgrade;
 

@@ -46,6 +46,18 @@ impl AdminService {
         }
     }
 
+    /// Up to `limit` records whose keys are `from` or later, by key.
+    pub(crate) async fn records_from<T: Envelope>(
+        &self,
+        table: RecordTable,
+        from: &[u8],
+        limit: u32,
+    ) -> Result<Vec<(Vec<u8>, T)>, AdminError> {
+        let rows = self.record_page(table, from, limit).await?.rows.into_iter();
+        rows.map(|(key, row)| Ok((key, value(&row.value)?)))
+            .collect()
+    }
+
     /// The records whose keys start with `prefix`, by key.
     pub(crate) async fn records<T: Envelope>(
         &self,

@@ -191,7 +191,10 @@ impl AdminService {
             end_bytes: end,
         };
         match self.command(done).await? {
-            RootOutcome::Disk(record) => Ok(AdminReply::Disk(view(record, &self.exports().await))),
+            RootOutcome::Disk(record) => {
+                self.note_cleared(record.disk, record.size_bytes).await;
+                Ok(AdminReply::Disk(view(record, &self.exports().await)))
+            }
             // The disk has its new size all the same.
             RootOutcome::Refused(refusal) => {
                 Err(AdminError::TryAgain(format!("{refusal}; repeat this")))

@@ -31,7 +31,7 @@ impl AdminService {
         Ok(split.as_ref().map(view))
     }
 
-    async fn newest_table(&self) -> Result<ShardTable, AdminError> {
+    pub(super) async fn newest_table(&self) -> Result<ShardTable, AdminError> {
         let answer = self
             .groups
             .root_query(RootQuery::Table, GROUP_TIMEOUT)

@@ -1,81 +1,12 @@
 //! Whole nodes in one process: replacement, maintenance and removal as an operator asks for them.
 
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
-
 use futures_util::future::join;
-use hedgerow_disk::testing::FaultDisk;
-use hedgerow_env::{AbortOnDrop, BoxFuture, Env, EnvParts, HaltReason, Seeds, TaskHandle, Tasks};
-use hedgerow_net::testing::{MemoryNetwork, TestParts};
+use hedgerow_env::HaltReason;
 use hedgerow_protocol::{AdminReply, AdminRequest, NodeReport};
 
-use super::config;
-use crate::Node;
-use crate::config::NodeConfig;
-
-/// In virtual time: enough to form a cluster, or to move every replica of a node.
-const A_WHILE: Duration = Duration::from_secs(30);
-
-/// Tasks that all end when the node halts or is killed.
-struct Process {
-    tasks: Arc<dyn Tasks>,
-    /// `None` once it has stopped.
-    running: Mutex<Option<Vec<AbortOnDrop>>>,
-    halted: Mutex<Option<HaltReason>>,
-}
-
-impl Process {
-    fn kill(&self) {
-        let tasks = self.running.lock().unwrap().take();
-        drop(tasks);
-    }
-}
-
-/// Lets the caller and the process both abort a task.
-struct Shared(Arc<TaskHandle>);
-
-impl hedgerow_env::AbortHandle for Shared {
-    fn abort(&self) {
-        self.0.abort();
-    }
-}
-
-impl Tasks for Process {
-    fn spawn(&self, name: &'static str, future: BoxFuture<'static, ()>) -> TaskHandle {
-        let task = Arc::new(self.tasks.spawn(name, future));
-        let handle = || TaskHandle::new(Arc::new(Shared(Arc::clone(&task))));
-        match &mut *self.running.lock().unwrap() {
-            Some(running) => running.push(handle().abort_on_drop()),
-            None => task.abort(),
-        }
-        handle()
-    }
-
-    fn blocking(
-        &self,
-        name: &'static str,
-        job: Box<dyn FnOnce() + Send>,
-    ) -> BoxFuture<'static, ()> {
-        self.tasks.blocking(name, job)
-    }
-
-    fn halt(&self, reason: HaltReason) {
-        *self.halted.lock().unwrap() = Some(reason);
-        self.kill();
-    }
-}
-
-struct Machine {
-    node: Node,
-    process: Arc<Process>,
-    disk: Arc<FaultDisk>,
-}
+use super::cluster::{A_WHILE, Cluster, Machine};
 
 impl Machine {
-    fn id(&self) -> String {
-        format!("{:016x}", self.node.id().0)
-    }
-
     fn was_removed(&self) -> bool {
         let halted = self.process.halted.lock().unwrap();
         matches!(&*halted, Some(HaltReason::Removed(text)) if text.contains("empty its pools"))
@@ -102,65 +33,6 @@ impl Machine {
             force,
         };
         self.ask(request).await
-    }
-}
-
-struct Cluster {
-    network: MemoryNetwork,
-    env: Env,
-    /// Shared, so that no two nodes draw the same id.
-    seeds: Arc<dyn Seeds>,
-}
-
-impl Cluster {
-    /// Nodes `n1` to `n3`, which are the seeds.
-    async fn of_three() -> (Self, [Machine; 3]) {
-        let network = MemoryNetwork::new(1);
-        let cluster = Self {
-            env: network.env(),
-            seeds: TestParts::with_network(Arc::new(network.clone())).seeds,
-            network,
-        };
-        let machines = [
-            cluster.add(1).await,
-            cluster.add(2).await,
-            cluster.add(3).await,
-        ];
-        (cluster, machines)
-    }
-
-    async fn add(&self, number: u64) -> Machine {
-        self.start(number, Arc::new(FaultDisk::new(number))).await
-    }
-
-    async fn start(&self, number: u64, disk: Arc<FaultDisk>) -> Machine {
-        let parts = TestParts::with_network(Arc::new(self.network.clone()));
-        let process = Arc::new(Process {
-            tasks: Arc::clone(&parts.tasks),
-            running: Mutex::new(Some(Vec::new())),
-            halted: Mutex::default(),
-        });
-        let env = Env::new(EnvParts {
-            disk: disk.clone(),
-            tasks: process.clone(),
-            seeds: Arc::clone(&self.seeds),
-            ..parts
-        });
-        let address = |number| format!("n{number}:1");
-        let config = NodeConfig {
-            name: format!("n{number}"),
-            listen: address(number),
-            advertise: address(number),
-            seeds: (1..=3).map(address).collect(),
-            ..config()
-        };
-        let node = Node::start(env, config).await.unwrap();
-        self.env.sleep(A_WHILE).await;
-        Machine {
-            node,
-            process,
-            disk,
-        }
     }
 }
 

@@ -35,6 +35,9 @@
 //! | 33 newest report | node | start count, sequence number of its report on its stores |
 //! | 40 record | table, key | record row |
 //! | 41 record table | table | newest revision, revision of the newest deletion, number of rows |
+//! | 42 audit entry | inverted sequence number | audit record |
+//! | 43 audit nonce | nonce | sequence number |
+//! | 44 audit retention | nothing; group; group, sequence number | newest sequence number; number of entries; nonce |
 //! | 45 tenant | tenant | tenant record |
 //! | 46 tenant name | name | tenant |
 //! | 47 tenant usage | tenant | number of disks, their bytes |

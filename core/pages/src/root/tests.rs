@@ -15,11 +15,13 @@ mod splits;
 use super::{RootMachine, keys, query};
 use crate::{Machine, MemoryState, StateError};
 
+mod audit;
 mod draining;
 mod leases;
 mod lifecycle;
 mod options;
 mod policy;
+mod records;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 

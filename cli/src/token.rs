@@ -1,0 +1,167 @@
+//! The command `hedgerow token`.
+//!
+//! Invariant: without `--json`, `create` prints only the secret on standard output, so that a
+//! script can capture it.
+
+use clap::{Subcommand, ValueEnum};
+use hedgerow_admin::{NewToken, RoleName, Token};
+use serde_json::json;
+
+use crate::client::Session;
+use crate::duration;
+use crate::out::say;
+use crate::render::Column::Left;
+use crate::render::{self, printable};
+
+/// `hedgerow token`
+#[derive(Subcommand, Debug)]
+pub(crate) enum TokenCommand {
+    /// Create a token, and print its secret once
+    Create {
+        /// The token's name, which the audit log shows
+        name: String,
+        /// What the token may do
+        #[arg(long, value_enum, required_unless_present = "tenant")]
+        role: Option<Role>,
+        /// Confine the token to this tenant's disks; implies `--role tenant`
+        #[arg(long, value_name = "NAME", required_if_eq("role", "tenant"))]
+        tenant: Option<String>,
+        /// Its lifetime, such as 12h or 30d, or `never`
+        #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = lifetime)]
+        expires: Lifetime,
+    },
+    /// List the tokens, without their secrets
+    List,
+    /// Revoke a token, at once and on every node
+    Revoke {
+        /// The token's name
+        name: String,
+    },
+}
+
+/// The value of `--role`.
+#[derive(ValueEnum, Debug, Clone, Copy)]
+pub(crate) enum Role {
+    /// Everything
+    Admin,
+    /// Disks, drains, maintenance, scrubs and splits
+    Operator,
+    /// Only reads
+    Viewer,
+    /// The disks of one tenant
+    Tenant,
+}
+
+/// The value of `--expires`, in seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Lifetime(Option<u64>);
+
+fn lifetime(text: &str) -> Result<Lifetime, String> {
+    if text == "never" {
+        return Ok(Lifetime(None));
+    }
+    let parsed = duration::parse(text).map_err(|error| format!("{error}, or `never`"))?;
+    Ok(Lifetime(Some(parsed.as_secs())))
+}
+
+/// Runs `hedgerow token`.
+pub(crate) async fn run(session: &Session, command: TokenCommand) -> anyhow::Result<()> {
+    let (client, in_json) = (&session.client, session.options.json);
+    match command {
+        TokenCommand::Create {
+            name,
+            role,
+            tenant,
+            expires,
+        } => {
+            let role = match role {
+                Some(Role::Admin) => RoleName::Admin,
+                Some(Role::Operator) => RoleName::Operator,
+                Some(Role::Viewer) => RoleName::Viewer,
+                Some(Role::Tenant) | None => RoleName::Tenant,
+            };
+            let new = NewToken {
+                name,
+                role,
+                tenant,
+                expires_in_seconds: expires.0,
+            };
+            let creating = client.create_token(&new);
+            let created = session.wait("creating the token", creating).await?;
+            if in_json {
+                say!("{}", render::json(&created));
+            } else {
+                eprintln!("{}", printable(&announcement(&created.token)));
+                say!("{}", created.secret.unwrap_or_default());
+            }
+        }
+        TokenCommand::List => {
+            let tokens = session.wait("listing tokens", client.tokens()).await?;
+            if in_json {
+                say!("{}", render::json(&json!({ "tokens": tokens })));
+            } else if tokens.is_empty() {
+                let create = (session.options).command_line("token create NAME --role viewer");
+                say!("there are no tokens; to create one, run `{create}`");
+            } else {
+                say!("{}", table(&tokens));
+            }
+        }
+        TokenCommand::Revoke { name } => {
+            let revoking = client.revoke_token(&name);
+            let token = session.wait("revoking the token", revoking).await?;
+            if in_json {
+                say!("{}", render::json(&token));
+            } else {
+                say!("revoked the token {}", printable(&token.name));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn announcement(token: &Token) -> String {
+    let holder = match &token.tenant {
+        Some(tenant) => format!("for the tenant {tenant}"),
+        None => format!("with the role {}", token.role),
+    };
+    let expiry = match &token.expires_at {
+        Some(time) => format!("expires at {time}"),
+        None => "never expires".to_owned(),
+    };
+    let name = &token.name;
+    format!("created the token {name} {holder}; it {expiry}. Its secret is shown only this once:")
+}
+
+fn table(tokens: &[Token]) -> String {
+    let columns = [
+        Left("NAME", 12),
+        Left("ROLE", 9),
+        Left("TENANT", 9),
+        Left("EXPIRES", 25),
+        Left("CREATED BY", 10),
+    ];
+    let row = |token: &Token| {
+        let expires = token.expires_at.as_deref().unwrap_or("never");
+        [
+            token.name.clone(),
+            token.role.to_string(),
+            token.tenant.as_deref().unwrap_or("-").to_owned(),
+            format!("{expires}{}", if token.expired { " (expired)" } else { "" }),
+            token.created_by.clone(),
+        ]
+    };
+    render::table(columns, tokens.iter().map(row))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_lifetime_is_that_of_the_api() {
+        let default = Some(hedgerow_admin::TOKEN_LIFETIME_SECONDS_DEFAULT);
+        assert_eq!(lifetime("90d"), Ok(Lifetime(default)));
+        assert_eq!(lifetime("never"), Ok(Lifetime(None)));
+        assert!(lifetime("90").unwrap_err().contains("`never`"));
+    }
+}

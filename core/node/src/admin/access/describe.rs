@@ -1,0 +1,249 @@
+//! Describes a change for the audit log. Pure.
+//!
+//! Invariants: a description holds no secret; every request has an arm, so a new one does not
+//! compile until it is described or declared a read.
+
+use hedgerow_env::VirtualDiskId;
+use hedgerow_protocol::{
+    AccessRequest, AdminRequest, PkiRequest, PlacementRule, Policy, PolicyChange, Residence,
+    ScrubAction, Settings, TenancyRequest, TokenGrant,
+};
+
+use super::roles;
+
+/// The object of a change, as the request names it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Target {
+    /// A name that needs no look-up; empty for the cluster as a whole.
+    Named(String),
+    /// A node's name or id.
+    Node(String),
+    DiskNamed(String),
+    Disk(VirtualDiskId),
+}
+
+/// What a request asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Description {
+    pub(super) action: &'static str,
+    pub(super) target: Target,
+    /// `key=value` pairs, separated by spaces.
+    pub(super) parameters: String,
+}
+
+impl Description {
+    fn new(action: &'static str, target: Target) -> Self {
+        Self {
+            action,
+            target,
+            parameters: String::new(),
+        }
+    }
+
+    fn named(action: &'static str, name: impl Into<String>) -> Self {
+        Self::new(action, Target::Named(name.into()))
+    }
+
+    /// Quotes a value that could be mistaken for further parameters.
+    fn with(mut self, key: &str, value: impl ToString) -> Self {
+        let value = value.to_string();
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/@".contains(c);
+        let space = if self.parameters.is_empty() { "" } else { " " };
+        self.parameters += &match !value.is_empty() && value.chars().all(is_plain) {
+            true => format!("{space}{key}={value}"),
+            false => format!("{space}{key}={value:?}"),
+        };
+        self
+    }
+
+    fn given(self, key: &str, value: Option<impl ToString>) -> Self {
+        match value {
+            Some(value) => self.with(key, value),
+            None => self,
+        }
+    }
+
+    fn limit(self, key: &str, value: Option<u64>) -> Self {
+        self.with(key, value.map_or("none".into(), |value| value.to_string()))
+    }
+
+    fn flag(self, key: &str, is_set: bool) -> Self {
+        self.given(key, is_set.then_some(true))
+    }
+
+    fn policy_change(self, change: &PolicyChange) -> Self {
+        let data_centres = change.data_centres.as_ref();
+        self.given("replication_factor", change.replication_factor)
+            .given("placement", change.placement.map(placement))
+            .given("residence", change.residence.map(residence))
+            .given("compression", change.compression)
+            .given("protected", change.protected)
+            .given("data_centres", data_centres.map(|names| names.join(",")))
+            .given("description", change.description.as_ref())
+    }
+
+    fn settings(self, settings: &Settings) -> Self {
+        let rate = settings.background_bytes_per_second;
+        self.with("rebuild_after_ms", settings.rebuild_after_ms)
+            .limit("background_bytes_per_second", rate)
+            .with("rebalance", settings.rebalance)
+            .limit("split_after_blobs", settings.split_after_blobs)
+    }
+}
+
+fn placement(rule: PlacementRule) -> &'static str {
+    match rule {
+        PlacementRule::Agnostic => "agnostic",
+        PlacementRule::RackAware => "rack-aware",
+        PlacementRule::DataCentreAware => "data-centre-aware",
+    }
+}
+
+fn residence(residence: Residence) -> &'static str {
+    match residence {
+        Residence::Hdd => "hdd",
+        Residence::Flash => "flash",
+    }
+}
+
+fn creation(name: &str, size_bytes: u64, policy: &Policy) -> Description {
+    Description::named("disk.create", name)
+        .with("size_bytes", size_bytes)
+        .with("replication_factor", policy.replication_factor)
+        .with("placement", placement(policy.placement))
+        .with("residence", residence(policy.residence))
+        .with("block_size", policy.block_size)
+        .flag("compression", policy.compression)
+}
+
+/// `None` for a read, and for the bookkeeping of idempotency keys and webhook deliveries.
+#[rustfmt::skip] // One arm a line or two reads as a table.
+pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
+    use AdminRequest as R;
+    let on_disk = |action, disk: &VirtualDiskId| Description::new(action, Target::Disk(*disk));
+    let on_name = |action, name: &str| Description::new(action, Target::DiskNamed(name.into()));
+    let on_node = |action, node: &str| Description::new(action, Target::Node(node.into()));
+    Some(match request {
+        R::CreateDisk { name, size_bytes, policy, .. } => creation(name, *size_bytes, policy),
+        R::CreateDiskWithOptions { name, size_bytes, policy, protected, .. } =>
+            creation(name, *size_bytes, policy).flag("protected", *protected),
+        R::CreateDiskInDataCentres { name, size_bytes, policy, protected, data_centres, .. } =>
+            creation(name, *size_bytes, policy)
+                .flag("protected", *protected)
+                .with("data_centres", data_centres.join(",")),
+        R::ResizeDisk { name, size_bytes } =>
+            on_name("disk.resize", name).with("size_bytes", size_bytes),
+        R::ResizeSeenDisk { disk, from_bytes, size_bytes, .. } => on_disk("disk.resize", disk)
+            .with("size_bytes", size_bytes)
+            .with("from_bytes", from_bytes),
+        R::DeleteDisk { name } => Description::named("disk.delete", name),
+        R::DeleteDiskById { disk } => on_disk("disk.delete", disk),
+        R::SetDiskOptions { disk, protected, .. } =>
+            on_disk("disk.set", disk).given("protected", *protected),
+        R::SetPolicy(request) => on_disk("disk.set", &request.disk).policy_change(&request.change),
+        R::AdmitClients { disk, clients } => on_disk("disk.admit", disk)
+            .given("clients", clients.as_ref().map(|names| names.join(",")))
+            .flag("all", clients.is_none()),
+        R::SetDraining { node, draining: true } => on_node("node.drain", node),
+        R::SetDraining { node, draining: false } => on_node("node.undrain", node),
+        R::SetMaintenance { node, duration_ms: None, .. } => on_node("node.end-maintenance", node),
+        R::SetMaintenance { node, duration_ms, force } => on_node("node.maintenance", node)
+            .given("duration_ms", *duration_ms)
+            .flag("force", *force),
+        R::RemoveNode { node, check_only: false } => on_node("node.remove", node),
+        R::Scrub { action: ScrubAction::Start { .. }, node } =>
+            on_node("scrub.start", node.as_deref().unwrap_or_default()),
+        R::SplitShard { group, .. } => Description::named("shard.split", group.0.to_string()),
+        R::Finalise { level, ignore_down } => Description::named("cluster.upgrade", "")
+            .with("level", level)
+            .flag("ignore_down", *ignore_down),
+        R::SetSettings { settings, .. } => Description::named("cluster.set", "").settings(settings),
+        R::Access(request) => return describe_access(request),
+        R::Tenancy(request) => return describe_tenancy(request),
+        R::Pki(request) => return describe_pki(request),
+        R::Alerts(request) =>
+            return request.describe().map(|(action, url)| Description::named(action, url)),
+        R::ListDisks | R::ShowDisk { .. } | R::ReportDisk { .. } | R::ReportDisks
+        | R::Status | R::StatusInFull | R::ReportCluster | R::ReportHealth | R::ReportLevels
+        | R::ReportSettings | R::ReportNode { .. } | R::RemoveNode { check_only: true, .. }
+        | R::Scrub { action: ScrubAction::Follow { .. } | ScrubAction::Latest, .. }
+        | R::ListShards | R::ShowSplit | R::Metrics(_) | R::WithErrorCodes { .. } => return None,
+    })
+}
+
+fn describe_access(request: &AccessRequest) -> Option<Description> {
+    match request {
+        AccessRequest::CreateToken(token) => {
+            let (role, tenant) = match &token.grant {
+                TokenGrant::Admin => ("admin", None),
+                TokenGrant::Operator => ("operator", None),
+                TokenGrant::Viewer => ("viewer", None),
+                TokenGrant::Tenant(name) => ("tenant", Some(name)),
+            };
+            let description = Description::named("token.create", &token.name)
+                .with("role", role)
+                .given("tenant", tenant)
+                .limit("lifetime_seconds", token.lifetime_seconds);
+            Some(description.flag("replace", token.replace))
+        }
+        AccessRequest::RevokeToken { name, .. } => Some(Description::named("token.revoke", name)),
+        AccessRequest::Authenticate(_)
+        | AccessRequest::ListTokens
+        | AccessRequest::Audit(_)
+        | AccessRequest::Tasks(_)
+        | AccessRequest::Idempotency(_) => None,
+    }
+}
+
+fn describe_tenancy(request: &TenancyRequest) -> Option<Description> {
+    if request.is_read_only() {
+        return None;
+    }
+    let (action, name, parameters) = request.describe();
+    let target = match request {
+        // The id decides which disk is changed, whatever name comes with it.
+        TenancyRequest::ChangeDisk { disk, .. }
+        | TenancyRequest::DeleteUnattachedDisk { disk, .. } => Target::Disk(*disk),
+        _ => Target::Named(name),
+    };
+    let add = |description: Description, (key, value): (String, _)| description.with(&key, value);
+    Some((parameters.into_iter()).fold(Description::new(action, target), add))
+}
+
+fn describe_pki(request: &PkiRequest) -> Option<Description> {
+    if request.is_read_only() {
+        return None;
+    }
+    let (action, name) = request.describe();
+    let description = Description::named(action, name);
+    Some(match request {
+        PkiRequest::CreateCredential {
+            role,
+            lifetime_seconds,
+            ..
+        } => (description.with("role", roles::name_of(*role)))
+            .with("lifetime_seconds", lifetime_seconds),
+        PkiRequest::CreateJoinToken {
+            lifetime_seconds, ..
+        } => description.with("lifetime_seconds", lifetime_seconds),
+        PkiRequest::Join { id, .. } => description.with("join_token", format!("{id:016x}")),
+        _ => description,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_description_cannot_pass_for_other_parameters() {
+        let change = PolicyChange {
+            replication_factor: Some(2),
+            description: Some("x protected=true\n".into()),
+            ..PolicyChange::default()
+        };
+        let described = Description::named("disk.set", "a").policy_change(&change);
+        let expected = r#"replication_factor=2 description="x protected=true\n""#;
+        assert_eq!(described.parameters, expected);
+    }
+}

@@ -1,0 +1,223 @@
+//! Which role may make which request. Pure.
+//!
+//! Invariant: no match here has a wildcard, so a new request does not compile until it has a rule.
+//! Does not: look at the target. A tenant that passes here is still confined to what it owns.
+
+use hedgerow_protocol::{
+    AccessRequest, AdminRequest, AlertsRequest, MetricsRequest, PkiRequest, Principal, RefusalKind,
+    Role, ScrubAction, TenancyRequest,
+};
+
+use crate::admin::AdminError;
+
+/// The roles that may make a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Allowed {
+    Admins,
+    Operators,
+    OperatorsAndTenants,
+    Viewers,
+    Everyone,
+}
+
+impl Allowed {
+    fn includes(self, role: Role) -> bool {
+        match role {
+            Role::Admin => true,
+            Role::Operator => self != Self::Admins,
+            Role::Viewer => matches!(self, Self::Viewers | Self::Everyone),
+            Role::Tenant(_) => matches!(self, Self::OperatorsAndTenants | Self::Everyone),
+        }
+    }
+}
+
+/// Refuses a request that the principal's role does not allow.
+pub(super) fn check(principal: &Principal, request: &AdminRequest) -> Result<(), AdminError> {
+    let allowed = allowed(request);
+    if allowed.includes(principal.role) {
+        return Ok(());
+    }
+    let needed = match allowed {
+        Allowed::Admins => "admin",
+        Allowed::Operators | Allowed::OperatorsAndTenants => "operator or admin",
+        Allowed::Viewers | Allowed::Everyone => "viewer, operator or admin",
+    };
+    let (name, role) = (&principal.name, name_of(principal.role));
+    let text = format!("this needs the role {needed}, and {name} has the role {role}");
+    Err(AdminError::Refused(RefusalKind::FORBIDDEN, text))
+}
+
+pub(super) fn name_of(role: Role) -> &'static str {
+    match role {
+        Role::Admin => "admin",
+        Role::Operator => "operator",
+        Role::Viewer => "viewer",
+        Role::Tenant(_) => "tenant",
+    }
+}
+
+fn allowed(request: &AdminRequest) -> Allowed {
+    use AdminRequest as R;
+    match request {
+        R::ListDisks | R::ShowDisk { .. } | R::ReportDisk { .. } | R::ReportDisks => {
+            Allowed::Everyone
+        }
+        R::CreateDisk { .. }
+        | R::CreateDiskWithOptions { .. }
+        | R::CreateDiskInDataCentres { .. }
+        | R::ResizeDisk { .. }
+        | R::ResizeSeenDisk { .. }
+        | R::DeleteDisk { .. }
+        | R::DeleteDiskById { .. }
+        | R::SetDiskOptions { .. }
+        | R::SetPolicy(_) => Allowed::OperatorsAndTenants,
+        // The hosts of a deleted disk may be another tenant's.
+        R::AdmitClients { .. } => Allowed::Operators,
+        R::Status
+        | R::StatusInFull
+        | R::ReportCluster
+        | R::ReportHealth
+        | R::ReportLevels
+        | R::ReportSettings
+        | R::ReportNode { .. }
+        | R::ListShards
+        | R::ShowSplit => Allowed::Viewers,
+        R::Scrub { action, .. } => match action {
+            ScrubAction::Start { .. } => Allowed::Operators,
+            ScrubAction::Follow { .. } | ScrubAction::Latest => Allowed::Viewers,
+        },
+        R::SetDraining { .. } | R::SetMaintenance { .. } | R::SplitShard { .. } => {
+            Allowed::Operators
+        }
+        R::RemoveNode { check_only, .. } => match check_only {
+            true => Allowed::Viewers,
+            false => Allowed::Admins,
+        },
+        // A wrapper is removed before the check, so this one is nested.
+        R::Finalise { .. } | R::SetSettings { .. } | R::WithErrorCodes { .. } => Allowed::Admins,
+        R::Access(request) => allowed_access(request),
+        R::Tenancy(request) => allowed_tenancy(request),
+        R::Pki(request) => allowed_pki(request),
+        R::Metrics(MetricsRequest::Rates { .. } | MetricsRequest::SlowRequests { .. }) => {
+            Allowed::Everyone
+        }
+        R::Alerts(AlertsRequest::ShowWebhook) => Allowed::Viewers,
+        R::Alerts(AlertsRequest::SetWebhook(_) | AlertsRequest::NoteDelivery { .. }) => {
+            Allowed::Admins
+        }
+    }
+}
+
+fn allowed_access(request: &AccessRequest) -> Allowed {
+    use AccessRequest as R;
+    match request {
+        R::Authenticate(_) | R::CreateToken(_) | R::ListTokens | R::RevokeToken { .. } => {
+            Allowed::Admins
+        }
+        // A viewer's creation claims its key too, and is then refused and audited as itself.
+        R::Audit(_) | R::Tasks(_) | R::Idempotency(_) => Allowed::Everyone,
+    }
+}
+
+fn allowed_tenancy(request: &TenancyRequest) -> Allowed {
+    use TenancyRequest as R;
+    match request {
+        R::ListTenants
+        | R::ShowTenant { .. }
+        | R::ListClasses
+        | R::PageDisks { .. }
+        | R::LocateDisk { .. } => Allowed::Everyone,
+        R::CreateDisk { .. } | R::ChangeDisk { .. } | R::DeleteUnattachedDisk { .. } => {
+            Allowed::OperatorsAndTenants
+        }
+        R::CreateTenant { .. }
+        | R::SetTenant { .. }
+        | R::DeleteTenant { .. }
+        | R::CreateClass { .. }
+        | R::SetClass { .. }
+        | R::DeleteClass { .. } => Allowed::Admins,
+    }
+}
+
+fn allowed_pki(request: &PkiRequest) -> Allowed {
+    use PkiRequest as R;
+    match request {
+        // The join token in the request authenticates it.
+        R::Join { .. } | R::ShowAuthority => Allowed::Everyone,
+        R::CreateJoinToken { .. }
+        | R::ListJoinTokens
+        | R::RevokeJoinToken { .. }
+        | R::Renew(_)
+        | R::CreateCredential { .. }
+        | R::ListCredentials
+        | R::RevokeCredential { .. } => Allowed::Admins,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::{TenantId, VirtualDiskId};
+    use hedgerow_protocol::{AuditQuery, Settings, Sha256Hash, TaskQuery};
+
+    use super::AdminRequest as R;
+    use super::*;
+    use crate::admin::access::describe::describe;
+
+    /// Requests, with the initials of the roles that may make each.
+    #[rustfmt::skip]
+    fn table() -> Vec<(&'static str, AdminRequest)> {
+        let (name, disk) = (|| "a".to_owned(), VirtualDiskId(1));
+        vec![
+            ("aovt", R::ReportDisks),
+            ("aovt", R::Tenancy(TenancyRequest::ListClasses)),
+            ("aovt", R::Access(AccessRequest::Audit(AuditQuery::default()))),
+            ("aovt", R::Access(AccessRequest::Tasks(TaskQuery::default()))),
+            ("ao t", R::DeleteDiskById { disk }),
+            ("ao t", R::ResizeDisk { name: name(), size_bytes: 1 }),
+            ("ao  ", R::AdmitClients { disk, clients: None }),
+            ("ao t", R::Tenancy(TenancyRequest::DeleteUnattachedDisk { name: name(), disk })),
+            ("aov ", R::ReportHealth),
+            ("aov ", R::ListShards),
+            ("aov ", R::Scrub { action: ScrubAction::Latest, node: None }),
+            ("aov ", R::RemoveNode { node: name(), check_only: true }),
+            ("aov ", R::Alerts(AlertsRequest::ShowWebhook)),
+            ("ao  ", R::Scrub { action: ScrubAction::Start { nonce: 1 }, node: None }),
+            ("ao  ", R::SetDraining { node: name(), draining: true }),
+            ("ao  ", R::SetMaintenance { node: name(), duration_ms: None, force: false }),
+            ("a   ", R::RemoveNode { node: name(), check_only: false }),
+            ("a   ", R::Finalise { level: 4, ignore_down: false }),
+            ("a   ", R::SetSettings { revision: 0, settings: Settings::default() }),
+            ("a   ", R::Access(AccessRequest::ListTokens)),
+            ("a   ", R::Access(AccessRequest::Authenticate(Sha256Hash::of(b"")))),
+            ("a   ", R::Access(AccessRequest::RevokeToken { name: name(), id: 1 })),
+            ("a   ", R::Tenancy(TenancyRequest::DeleteClass { name: name(), nonce: 1 })),
+            ("a   ", R::Pki(PkiRequest::ListJoinTokens)),
+            ("a   ", R::Pki(PkiRequest::RevokeCredential { credential: name() })),
+            ("a   ", R::Alerts(AlertsRequest::SetWebhook(None))),
+        ]
+    }
+
+    #[test]
+    fn each_role_may_make_the_requests_of_its_column() {
+        let tenant = Role::Tenant(TenantId(1));
+        for (initials, request) in table() {
+            for role in [Role::Admin, Role::Operator, Role::Viewer, tenant] {
+                let principal = Principal {
+                    role,
+                    ..Principal::local()
+                };
+                let expected = initials.contains(&name_of(role)[..1]);
+                let found = check(&principal, &request);
+                assert_eq!(found.is_ok(), expected, "{role:?}: {request:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn changes_are_audited_and_reads_are_not() {
+        for (_, request) in table() {
+            let is_audited = describe(&request).is_some();
+            assert_eq!(is_audited, !request.is_read_only(), "{request:?}");
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Tasks: a record for each piece of long work, brought up to date when it is read.
+//!
+//! Invariants: a task that has ended never changes, and its end is reported only once it is stored;
+//! a failure to record a task never fails the request that began the work.
+//! Does not: poll. While nobody asks, tasks cost nothing.
+
+mod progress;
+mod tracking;
+
+use futures_util::future::join_all;
+use hedgerow_env::VirtualDiskId;
+use hedgerow_protocol::{
+    AdminReply, ClusterView, DiskRecord, ENDED_TASKS_MAX, Extensions, Principal, RecordTable,
+    ReplicationReport, ScrubAction, TaskPhase, TaskQuery, TaskRecord, TaskWork,
+};
+use tokio::sync::OnceCell;
+
+use self::progress::Observed;
+use super::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions, naming, unexpected_answer};
+
+const TABLE: RecordTable = RecordTable::TASKS;
+/// A task stays running until it is read, so those on disks need a limit of their own.
+const RUNNING_DISK_TASKS_MAX: usize = 200;
+/// An id is the time in milliseconds and this many random bits, which separate concurrent starts.
+const ID_RANDOM_BITS: u32 = 20;
+
+/// The view and the sum of the shards' reports, if all reported. Read once for all tasks.
+type Survey = OnceCell<(ClusterView, Option<ReplicationReport>)>;
+
+fn is_running(task: &TaskRecord) -> bool {
+    task.phase == TaskPhase::Running
+}
+
+fn disk_of(work: TaskWork) -> Option<VirtualDiskId> {
+    match work {
+        TaskWork::Shrink { disk, .. } | TaskWork::PolicyChange { disk } => Some(disk),
+        TaskWork::Drain { .. } | TaskWork::Scrub { .. } | TaskWork::Split { .. } => None,
+    }
+}
+
+/// The ids of the tasks beyond the limits. `tasks` is newest first.
+fn prunable(tasks: &[TaskRecord]) -> Vec<u64> {
+    let ended = tasks.iter().filter(|task| !is_running(task));
+    let on_disks = (tasks.iter()).filter(|task| is_running(task) && disk_of(task.work).is_some());
+    let surplus = (ended.skip(ENDED_TASKS_MAX)).chain(on_disks.skip(RUNNING_DISK_TASKS_MAX));
+    surplus.map(|task| task.id).collect()
+}
+
+impl AdminService {
+    /// All tasks as they are stored, newest first.
+    async fn stored_tasks(&self) -> Result<Vec<TaskRecord>, AdminError> {
+        let records = self.records::<TaskRecord>(TABLE, &[]).await?;
+        Ok(records.into_iter().rev().map(|(_, task)| task).collect())
+    }
+
+    async fn running_tasks(
+        &self,
+        is_wanted: impl Fn(TaskWork) -> bool,
+    ) -> Result<Vec<TaskRecord>, AdminError> {
+        let mut tasks = self.stored_tasks().await?;
+        tasks.retain(|task| is_running(task) && is_wanted(task.work));
+        Ok(tasks)
+    }
+
+    /// Answers `Tasks`. A tenant gets only those that it began.
+    pub(super) async fn read_tasks(
+        &self,
+        principal: &Principal,
+        query: &TaskQuery,
+    ) -> Result<Vec<TaskRecord>, AdminError> {
+        check_extensions(&query.extensions)?;
+        let mut tasks = match query.id {
+            Some(id) => Vec::from_iter(self.record(TABLE, &id.to_be_bytes()).await?.0),
+            None => self.stored_tasks().await?,
+        };
+        tasks.retain(|task| {
+            (principal.tenant()).is_none_or(|tenant| task.tenant == Some(tenant))
+                && (query.target.as_ref()).is_none_or(|target| *target == task.target)
+        });
+        Ok(self.refresh(tasks).await)
+    }
+
+    /// The tasks with their present progress. One whose progress is unknown stays as it was.
+    async fn refresh(&self, tasks: Vec<TaskRecord>) -> Vec<TaskRecord> {
+        let survey = &Survey::new();
+        let refreshed = tasks.into_iter().map(|task| async move {
+            if !is_running(&task) {
+                return task;
+            }
+            let observed = self.observe(&task, survey).await;
+            let updated = async { self.update_task(&task, &observed?).await }.await;
+            updated.unwrap_or_else(|_| TaskRecord {
+                message: "the progress is unknown: the cluster does not answer".into(),
+                ..task
+            })
+        });
+        join_all(refreshed).await
+    }
+
+    /// Writes only an end or a new total: a task that is watched must not fill the root's log.
+    async fn update_task(
+        &self,
+        stored: &TaskRecord,
+        observed: &Observed,
+    ) -> Result<TaskRecord, AdminError> {
+        let now = self.env.wall();
+        let applied = |mut task: TaskRecord| {
+            observed.apply(&mut task, now);
+            task
+        };
+        let task = applied(stored.clone());
+        if is_running(&task) && task.total <= stored.total {
+            return Ok(task);
+        }
+        let change = |present: Option<TaskRecord>| Ok(present.map(&applied));
+        let key = stored.id.to_be_bytes();
+        Ok(self
+            .update_record(TABLE, &key, change)
+            .await?
+            .unwrap_or(task))
+    }
+
+    async fn survey<'a>(
+        &self,
+        survey: &'a Survey,
+    ) -> Result<(&'a ClusterView, Option<&'a ReplicationReport>), AdminError> {
+        let read = || async {
+            let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+            let copies = self.copies(&view).await;
+            let complete = copies.unreported.is_empty().then_some(copies.sum);
+            Ok::<_, AdminError>((view, complete))
+        };
+        let (view, copies) = survey.get_or_try_init(read).await?;
+        Ok((view, copies.as_ref()))
+    }
+
+    async fn disk_if_any(&self, disk: VirtualDiskId) -> Result<Option<DiskRecord>, AdminError> {
+        match self.entry(disk).await {
+            Ok(entry) => Ok(Some(entry.record)),
+            Err(AdminError::Refused(..)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn observe(&self, task: &TaskRecord, survey: &Survey) -> Result<Observed, AdminError> {
+        Ok(match task.work {
+            TaskWork::Drain { node } => {
+                let (view, copies) = self.survey(survey).await?;
+                progress::drain(node, view, copies)
+            }
+            TaskWork::Scrub { nonce, node } => {
+                let (action, node) = (ScrubAction::Follow { nonce }, node.map(naming::id_of));
+                match self.scrub(action, node.as_deref()).await {
+                    Ok(AdminReply::Scrub(nodes)) => progress::scrub(&nodes),
+                    Ok(_) => return Err(unexpected_answer()),
+                    Err(AdminError::Refused(_, text)) => Observed::new(TaskPhase::Failed, text),
+                    Err(error) => return Err(error),
+                }
+            }
+            TaskWork::Split { to, .. } => {
+                let under_way = self.split_under_way().await?;
+                let is_in_table = self.newest_table().await?.range_of(to).is_some();
+                progress::split(to, under_way.as_ref(), is_in_table)
+            }
+            TaskWork::Shrink { disk, size_bytes } => {
+                let age_ms = self.env.wall().0.saturating_sub(task.started.0);
+                progress::shrink(size_bytes, self.disk_if_any(disk).await?.as_ref(), age_ms)
+            }
+            TaskWork::PolicyChange { disk } => match self.disk_if_any(disk).await? {
+                Some(_) => progress::policy_change(disk, self.survey(survey).await?.1),
+                None => Observed::new(TaskPhase::Cancelled, "the disk was deleted"),
+            },
+        })
+    }
+
+    /// Starts a task, unless one runs for the same work, and prunes old ones.
+    async fn start_task(
+        &self,
+        principal: &Principal,
+        work: TaskWork,
+        target: String,
+    ) -> Result<TaskRecord, AdminError> {
+        let mut tasks = self.stored_tasks().await?;
+        if let Some(task) = (tasks.iter()).find(|task| is_running(task) && task.work == work) {
+            return Ok(task.clone());
+        }
+        let started = self.env.wall();
+        let after_newest = (tasks.first()).map_or(0, |task| (task.id >> ID_RANDOM_BITS) + 1);
+        let random = self.env.random("task-id").bits() >> (u64::BITS - ID_RANDOM_BITS);
+        let task = TaskRecord {
+            id: started.0.max(after_newest) << ID_RANDOM_BITS | random,
+            work,
+            target,
+            actor: principal.name.clone(),
+            tenant: principal.tenant(),
+            started,
+            ended: None,
+            phase: TaskPhase::Running,
+            done: 0,
+            total: 0,
+            message: String::new(),
+            extensions: Extensions::default(),
+        };
+        let create = |present: Option<TaskRecord>| Ok(present.or_else(|| Some(task.clone())));
+        self.update_record(TABLE, &task.id.to_be_bytes(), create)
+            .await?;
+        tasks.insert(0, task.clone());
+        for id in prunable(&tasks) {
+            let delete = |_: Option<TaskRecord>| Ok(None);
+            self.update_record(TABLE, &id.to_be_bytes(), delete).await?;
+        }
+        Ok(task)
+    }
+
+    /// Ends the running tasks whose work is wanted.
+    async fn end_tasks(
+        &self,
+        is_wanted: impl Fn(TaskWork) -> bool,
+        observed: &Observed,
+    ) -> Result<(), AdminError> {
+        for task in self.running_tasks(is_wanted).await? {
+            self.update_task(&task, observed).await?;
+        }
+        Ok(())
+    }
+}

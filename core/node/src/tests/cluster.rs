@@ -1,0 +1,212 @@
+//! Whole nodes in one process, on a network and disks in memory.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hedgerow_admin::{AdminClient, LocalNode};
+use hedgerow_disk::testing::FaultDisk;
+use hedgerow_env::{
+    AbortOnDrop, BoxFuture, Clock, Env, EnvParts, HaltReason, Instant, Seeds, TaskHandle, Tasks,
+    WallTime,
+};
+use hedgerow_net::VersionRange;
+use hedgerow_net::testing::{MemoryNetwork, TestParts};
+use hedgerow_protocol::{AdminReply, AdminRequest, Principal};
+use tokio::sync::oneshot;
+
+use super::config;
+use crate::Node;
+use crate::admin::AdminService;
+use crate::config::NodeConfig;
+
+/// In virtual time: enough to form a cluster, or to move every replica of a node.
+pub(super) const A_WHILE: Duration = Duration::from_secs(30);
+
+/// Tasks that all end when the node halts or is killed.
+pub(super) struct Process {
+    tasks: Arc<dyn Tasks>,
+    /// `None` once it has stopped.
+    running: Mutex<Option<Vec<AbortOnDrop>>>,
+    pub(super) halted: Mutex<Option<HaltReason>>,
+}
+
+impl Process {
+    pub(super) fn kill(&self) {
+        let tasks = self.running.lock().unwrap().take();
+        drop(tasks);
+    }
+}
+
+/// Lets the caller and the process both abort a task.
+struct Shared(Arc<TaskHandle>);
+
+impl hedgerow_env::AbortHandle for Shared {
+    fn abort(&self) {
+        self.0.abort();
+    }
+}
+
+impl Tasks for Process {
+    fn spawn(&self, name: &'static str, future: BoxFuture<'static, ()>) -> TaskHandle {
+        let task = Arc::new(self.tasks.spawn(name, future));
+        let handle = || TaskHandle::new(Arc::new(Shared(Arc::clone(&task))));
+        match &mut *self.running.lock().unwrap() {
+            Some(running) => running.push(handle().abort_on_drop()),
+            None => task.abort(),
+        }
+        handle()
+    }
+
+    fn blocking(
+        &self,
+        name: &'static str,
+        job: Box<dyn FnOnce() + Send>,
+    ) -> BoxFuture<'static, ()> {
+        self.tasks.blocking(name, job)
+    }
+
+    fn halt(&self, reason: HaltReason) {
+        *self.halted.lock().unwrap() = Some(reason);
+        self.kill();
+    }
+}
+
+pub(super) struct Machine {
+    pub(super) node: Node,
+    pub(super) process: Arc<Process>,
+    pub(super) disk: Arc<FaultDisk>,
+}
+
+impl Machine {
+    pub(super) fn id(&self) -> String {
+        format!("{:016x}", self.node.id().0)
+    }
+
+    /// A client that acts as `principal` through this node.
+    pub(super) fn client(&self, principal: Principal) -> AdminClient {
+        let node = Arc::new(InProcess(self.node.clone()));
+        AdminClient::local(self.node.env().clone(), node, principal)
+    }
+
+    pub(super) fn admin(&self) -> AdminClient {
+        self.client(Principal::local())
+    }
+
+    /// A service of its own on this node's groups.
+    pub(super) fn service(&self) -> AdminService {
+        AdminService {
+            env: self.node.env().clone(),
+            groups: self.node.groups().clone(),
+            proxy: None,
+            catalog: None,
+            clearing: Default::default(),
+            signer: Default::default(),
+        }
+    }
+}
+
+/// Answers in a task of the node, which ends when the node is killed.
+struct InProcess(Node);
+
+impl LocalNode for InProcess {
+    fn admin(&self, principal: Principal, request: AdminRequest) -> BoxFuture<'static, AdminReply> {
+        let (node, (answer, answered)) = (self.0.clone(), oneshot::channel());
+        self.0.env().spawn("admin-request", async move {
+            answer.send(node.admin_as(&principal, request).await).ok();
+        });
+        let died = |_| AdminReply::Unknown("the node has stopped".into());
+        Box::pin(async move { answered.await.unwrap_or_else(died) })
+    }
+}
+
+/// A clock whose wall time advances with virtual time, alike on every node.
+struct WithWallTime(Arc<dyn Clock>, Env);
+
+impl Clock for WithWallTime {
+    fn now(&self) -> Instant {
+        self.0.now()
+    }
+
+    fn wall(&self) -> WallTime {
+        WallTime(self.1.now().as_nanoseconds() / 1_000_000)
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> BoxFuture<'static, ()> {
+        self.0.sleep_until(deadline)
+    }
+}
+
+pub(super) struct Cluster {
+    pub(super) network: MemoryNetwork,
+    pub(super) env: Env,
+    /// Shared, so that no two nodes draw the same id.
+    seeds: Arc<dyn Seeds>,
+    /// What the nodes speak that are started from now on.
+    pub(super) versions: VersionRange,
+}
+
+impl Cluster {
+    pub(super) fn empty() -> Self {
+        let network = MemoryNetwork::new(1);
+        Self {
+            env: network.env(),
+            seeds: TestParts::with_network(Arc::new(network.clone())).seeds,
+            network,
+            versions: VersionRange::SPOKEN,
+        }
+    }
+
+    /// Nodes `n1` to `n3`, which are the seeds.
+    pub(super) async fn of_three() -> (Self, [Machine; 3]) {
+        let cluster = Self::empty();
+        let machines = [
+            cluster.add(1).await,
+            cluster.add(2).await,
+            cluster.add(3).await,
+        ];
+        (cluster, machines)
+    }
+
+    pub(super) async fn add(&self, number: u64) -> Machine {
+        self.start(number, Arc::new(FaultDisk::new(number))).await
+    }
+
+    pub(super) async fn restart(&self, number: u64, machine: Machine) -> Machine {
+        machine.node.shutdown().await;
+        machine.process.kill();
+        self.network.unlisten(&format!("n{number}:1"));
+        self.start(number, machine.disk).await
+    }
+
+    pub(super) async fn start(&self, number: u64, disk: Arc<FaultDisk>) -> Machine {
+        let parts = TestParts::with_network(Arc::new(self.network.clone()));
+        let process = Arc::new(Process {
+            tasks: Arc::clone(&parts.tasks),
+            running: Mutex::new(Some(Vec::new())),
+            halted: Mutex::default(),
+        });
+        let env = Env::new(EnvParts {
+            clock: Arc::new(WithWallTime(Arc::clone(&parts.clock), self.env.clone())),
+            disk: disk.clone(),
+            tasks: process.clone(),
+            seeds: Arc::clone(&self.seeds),
+            ..parts
+        });
+        let address = |number| format!("n{number}:1");
+        let config = NodeConfig {
+            name: format!("n{number}"),
+            listen: address(number),
+            advertise: address(number),
+            seeds: (1..=3).map(address).collect(),
+            versions: self.versions,
+            ..config()
+        };
+        let node = Node::start(env, config).await.unwrap();
+        self.env.sleep(A_WHILE).await;
+        Machine {
+            node,
+            process,
+            disk,
+        }
+    }
+}
