@@ -1,0 +1,109 @@
+// Modal dialogs. The browser's <dialog> traps the focus, closes on Escape and returns the focus.
+
+import { useId, useLayoutEffect, useRef, useState } from "../vendor/preact-hooks.js";
+import { html } from "../lib/html.js";
+import { reloadAll } from "../lib/resource.js";
+import { route } from "../lib/router.js";
+import { Store, useStore } from "../lib/store.js";
+import { Button, Notice } from "./layout.js";
+import { toast } from "./toasts.js";
+
+/** @import { View } from "../lib/html.js" */
+
+const current = new Store(/** @type {View} */ (null));
+route.subscribe(closeDialog);
+
+/**
+ * Shows a dialog in place of the open one.
+ * @template P
+ * @param {(props: P) => View} component renders a `Dialog` or a `FormDialog`
+ * @param {P} props
+ */
+export function openDialog(component, props) {
+  current.set(html`<${component} key=${Symbol()} ...${props} />`);
+}
+
+export function closeDialog() {
+  current.set(null);
+}
+
+export function DialogHost() {
+  useLayoutEffect(() => closeDialog, []);
+  return useStore(current);
+}
+
+/** @param {{ title: string, wide?: boolean, children: View }} props */
+export function Dialog({ title, wide, children }) {
+  const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
+  const id = useId();
+  useLayoutEffect(() => {
+    const dialog = element.current;
+    dialog?.showModal();
+    // Without a field, Cancel gets the focus, so that Enter confirms nothing by accident.
+    const first = dialog?.querySelector(":is(input, select, textarea):enabled, footer button");
+    if (first instanceof HTMLElement) first.focus();
+    return () => dialog?.close();
+  }, []);
+  // A dialog that was replaced gets its close event when the next one is already open.
+  const onClose = () => element.current?.isConnected && closeDialog();
+  return html`<dialog ref=${element} class=${wide ? "wide" : ""} aria-labelledby=${id}
+    onClose=${onClose}>
+    <header>
+      <h2 id=${id}>${title}</h2>
+      <${Button} kind="quiet" icon="close" label="Close" onClick=${closeDialog} />
+    </header>
+    ${children}
+  </dialog>`;
+}
+
+/**
+ * A dialog that makes a change. It stays open with the error if `onSubmit` rejects. Otherwise it
+ * closes, unless `onSubmit` opened another, and shows the text that `onSubmit` resolves to.
+ * @param {{ title: string, action: string, danger?: boolean, wide?: boolean, note?: View,
+ *   disabled?: boolean, onSubmit: () => Promise<string | void>, children: View }} props
+ */
+export function FormDialog({ title, action, danger, wide, note, disabled, onSubmit, children }) {
+  const [busy, setBusy] = useState(false);
+  const [error, setError] = useState("");
+  const submit = async (/** @type {Event} */ event) => {
+    event.preventDefault();
+    if (busy || disabled) return;
+    const own = current.value;
+    setBusy(true);
+    setError("");
+    try {
+      const message = await onSubmit();
+      if (message) toast(message);
+      if (current.value === own) closeDialog();
+    } catch (cause) {
+      const { message } = /** @type {Error} */ (cause);
+      if (current.value === own) setError(message);
+      else toast(message, "bad");
+    }
+    setBusy(false);
+    reloadAll();
+  };
+  // A field in a closed <details> cannot show why it is invalid.
+  const reveal = (/** @type {Event} */ event) =>
+    /** @type {Element} */ (event.target).closest("details")?.setAttribute("open", "");
+  return html`<${Dialog} title=${title} wide=${wide}>
+    <form onSubmit=${submit} onInvalidCapture=${reveal} autocomplete="off">
+      <div class="dialog-body">${children}</div>
+      ${error && html`<${Notice} tone="bad">${error}<//>`}
+      <footer>
+        ${note && html`<p class="muted small grow">${note}</p>`}
+        <${Button} onClick=${closeDialog}>Cancel<//>
+        <${Button} type="submit" kind=${danger ? "primary danger" : "primary"}
+          disabled=${disabled} aria-busy=${busy}>${action}<//>
+      </footer>
+    </form>
+  <//>`;
+}
+
+/**
+ * Asks before a destructive action.
+ * @param {{ title: string, action: string, text: View, onSubmit: () => Promise<string> }} question
+ */
+export function confirmAction({ text, ...rest }) {
+  openDialog(FormDialog, { ...rest, danger: true, children: html`<p>${text}</p>` });
+}

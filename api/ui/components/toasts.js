@@ -1,0 +1,59 @@
+// Short messages that confirm an action or report its failure.
+
+import { html } from "../lib/html.js";
+import { reloadAll } from "../lib/resource.js";
+import { Store, useStore } from "../lib/store.js";
+import { Icon } from "./icon.js";
+import { Button } from "./layout.js";
+
+/** @typedef {{ id: number, tone: "ok" | "bad", text: string }} Toast */
+
+/** Long enough to read a sentence. An error stays until it is dismissed. */
+const SHOWN_MS = 5000;
+/** More would cover a phone's screen. */
+const TOASTS_MAX = 3;
+
+const toasts = new Store(/** @type {Toast[]} */ ([]));
+let lastId = 0;
+
+/** @param {number} id */
+function dismiss(id) {
+  toasts.set(toasts.value.filter((one) => one.id !== id));
+}
+
+/**
+ * @param {string} text
+ * @param {Toast["tone"]} [tone]
+ */
+export function toast(text, tone = "ok") {
+  const id = ++lastId;
+  toasts.set([...toasts.value, { id, tone, text }].slice(-TOASTS_MAX));
+  if (tone === "ok") setTimeout(() => dismiss(id), SHOWN_MS);
+}
+
+/**
+ * Reports the outcome of a change that needs no dialog.
+ * @param {Promise<unknown>} change
+ * @param {string} success
+ */
+export async function report(change, success) {
+  try {
+    await change;
+    toast(success);
+  } catch (error) {
+    toast(/** @type {Error} */ (error).message, "bad");
+  }
+  reloadAll();
+}
+
+export function Toasts() {
+  return html`<div class="toasts" role="status">
+    ${useStore(toasts).map(
+      ({ id, tone, text }) => html`<div key=${id} class="toast ${tone}">
+        <${Icon} name=${tone} />
+        <span class="grow">${text}</span>
+        <${Button} kind="quiet small" icon="close" label="Dismiss" onClick=${() => dismiss(id)} />
+      </div>`,
+    )}
+  </div>`;
+}

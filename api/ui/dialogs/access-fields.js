@@ -1,0 +1,92 @@
+// The fields of a disk's access rules: LUN masking and CHAP.
+
+import { Segments, TextField } from "../components/fields.js";
+import { changes } from "../lib/changes.js";
+import { plural } from "../lib/format.js";
+import { html } from "../lib/html.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { Form } from "../components/fields.js" */
+/** @typedef {ReturnType<typeof accessValues>} AccessValues */
+
+const MODES = { off: "Off", "one-way": "One-way", mutual: "Mutual" };
+
+/** @param {Api.DiskAccess} [access] */
+export function accessValues(access) {
+  return {
+    initiators: access?.initiators.join("\n") ?? "",
+    ranges: access?.ip_ranges.join("\n") ?? "",
+    chap: access?.mutual_chap_user ? "mutual" : access?.chap_user ? "one-way" : "off",
+    user: access?.chap_user ?? "",
+    secret: "",
+    targetUser: access?.mutual_chap_user ?? "",
+    targetSecret: "",
+  };
+}
+
+/** @param {string} text */
+function listOf(text) {
+  return text.split(/[\s,]+/).filter(Boolean);
+}
+
+/** @param {AccessValues} values */
+function rulesOf({ initiators, ranges, chap, user, secret, targetUser, targetSecret }) {
+  return {
+    initiators: listOf(initiators),
+    ip_ranges: listOf(ranges),
+    chap: chap === "off" ? null : { user, secret },
+    mutual_chap: chap === "mutual" ? { user: targetUser, secret: targetSecret } : null,
+  };
+}
+
+/**
+ * A login whose user is unchanged and whose secret is left empty is kept.
+ * @param {AccessValues} before
+ * @param {AccessValues} after
+ * @returns {Api.DiskAccessChange}
+ */
+export function accessChange(before, after) {
+  return changes(rulesOf(before), rulesOf(after));
+}
+
+/** @param {AccessValues} values */
+export function accessSummary({ initiators, ranges, chap }) {
+  const [names, addresses] = [listOf(initiators).length, listOf(ranges).length];
+  const rules = [
+    names > 0 && plural(names, "initiator"),
+    addresses > 0 && plural(addresses, "IP range"),
+    chap !== "off" && `${chap} CHAP`,
+  ];
+  return rules.filter(Boolean).join(" · ") || "Any host";
+}
+
+/** @param {{ form: Form<AccessValues>, stored?: Api.DiskAccess }} props */
+export function AccessFields({ form: { values, bind }, stored }) {
+  /**
+   * @param {string} side
+   * @param {"user" | "targetUser"} user
+   * @param {"secret" | "targetSecret"} secret
+   * @param {string | null} [storedUser]
+   */
+  const login = (side, user, secret, storedUser) => html`<div class="columns fields">
+    <${TextField} label="${side} user" required maxlength="223" ...${bind(user)} />
+    <${TextField} label="${side} secret" type="password" autocomplete="new-password" minlength="12"
+      maxlength="255" required=${storedUser !== values[user]} ...${bind(secret)}
+      placeholder=${storedUser === values[user] ? "Unchanged" : "12 characters or more"} />
+  </div>`;
+  return html`
+    <div class="columns fields">
+      <${TextField} label="Allowed initiators" rows="2" placeholder="iqn.2026-01.org.example:vm1"
+        hint="One a line; empty for any." ...${bind("initiators")} />
+      <${TextField} label="Allowed IP ranges" rows="2" placeholder="10.0.0.0/24"
+        hint="One a line; empty for any." ...${bind("ranges")} />
+    </div>
+    <${Segments} label="CHAP" options=${Object.entries(MODES)} ...${bind("chap")}
+      hint="A disk with CHAP or a list of initiators is not served over NBD." />
+    ${values.chap !== "off" && login("Initiator", "user", "secret", stored?.chap_user)}
+    ${
+      values.chap === "mutual" &&
+      login("Target", "targetUser", "targetSecret", stored?.mutual_chap_user)
+    }
+  `;
+}

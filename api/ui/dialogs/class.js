@@ -1,0 +1,45 @@
+// The dialog that creates or edits a class of service.
+
+import { FormDialog } from "../components/dialog.js";
+import { NameField, TextField, useForm } from "../components/fields.js";
+import { path, send } from "../lib/api.js";
+import { changes } from "../lib/changes.js";
+import { html } from "../lib/html.js";
+import { PolicyFields, QosFields, policyOf, policyValues, qosOf } from "./policy-fields.js";
+
+/** @import * as Api from "hedgerow-api" */
+
+/** @param {{ stored?: Api.Class }} props */
+export function EditClass({ stored }) {
+  const before = {
+    name: stored?.name ?? "",
+    description: stored?.description ?? "",
+    ...policyValues(stored),
+  };
+  const form = useForm(before);
+  const { values, bind } = form;
+  /** @type {(values: typeof before) => Api.NewClass} */
+  const body = (one) => ({
+    name: one.name,
+    description: one.description,
+    ...policyOf(one),
+    qos: qosOf(one),
+  });
+  const save = async () => {
+    if (stored)
+      await send("PATCH", path`/classes/${stored.name}`, changes(body(before), body(values)));
+    else await send("POST", "/classes", body(values));
+    return `Saved ${values.name}.`;
+  };
+  return html`<${FormDialog} title=${stored ? `Edit ${stored.name}` : "Add a class of service"} wide
+    action=${stored ? "Save" : "Create class"} onSubmit=${save}
+    note=${stored && "Existing disks keep their settings."}>
+    <div class="columns fields">
+      ${!stored && html`<${NameField} maxlength="63" ...${bind("name")} />`}
+      <${TextField} label="Description" maxlength="1024" placeholder="Optional"
+        ...${bind("description")} />
+    </div>
+    <${PolicyFields} form=${form} />
+    <${QosFields} form=${form} />
+  <//>`;
+}

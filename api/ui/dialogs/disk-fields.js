@@ -1,0 +1,143 @@
+// The settings that the dialogs for a new and for an existing disk share.
+
+import { useId } from "../vendor/preact-hooks.js";
+import { Checkbox, Checkboxes, Disclosure, SelectField, TextField } from "../components/fields.js";
+import { useList } from "../components/pager.js";
+import { html } from "../lib/html.js";
+import { policySummary, qosSummary } from "../lib/labels.js";
+import { may } from "../lib/session.js";
+import { AccessFields, accessSummary, accessValues } from "./access-fields.js";
+import { PolicyFields, QosFields, policyOf, policyValues, qosOf } from "./policy-fields.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { Form } from "../components/fields.js" */
+/** @typedef {ReturnType<typeof diskValues>} DiskValues */
+
+/** With more classes than this, a list takes the place of the cards. */
+const CLASS_CARDS_MAX = 7;
+/** A disk in which one of these is changed no longer has its class's policy. */
+const SET_BY_CLASS = ["copies", "placement", "residence", "compression"];
+
+/** @param {Api.DiskDetails} [disk] */
+export function diskValues(disk) {
+  return {
+    description: disk?.description ?? "",
+    tenant: disk?.tenant ?? "",
+    className: disk?.class ?? "",
+    sites: disk?.data_centres ?? [],
+    isProtected: disk?.protected ?? false,
+    ...policyValues(disk),
+    ...accessValues(disk?.access),
+  };
+}
+
+/**
+ * The settings as the API names them, without access rules and QoS limits.
+ * @param {DiskValues} values
+ */
+export function settingsOf(values) {
+  return {
+    description: values.description,
+    tenant: values.tenant || null,
+    class: values.className || null,
+    data_centres: values.sites,
+    protected: values.isProtected,
+    ...policyOf(values),
+  };
+}
+
+/** @param {{ classes: Api.Class[], value: string, onValue: (name: string) => void }} props */
+function ClassChoice({ classes, value, onValue }) {
+  const group = useId();
+  const choices = classes.map(({ name, policy }) => [name, name, policySummary(policy)]);
+  choices.push(["", "Custom", "The settings below"]);
+  if (classes.length > CLASS_CARDS_MAX) {
+    return html`<${SelectField} label="Class of service" options=${choices} value=${value}
+      onValue=${onValue} />`;
+  }
+  return html`<fieldset class="field">
+    <legend>Class of service</legend>
+    <div class="columns choices">
+      ${choices.map(
+        ([name, label, summary]) => html`<label key=${name}>
+          <input type="radio" name=${group} checked=${name === value}
+            onChange=${() => onValue(name)} />
+          <strong>${label}</strong> <span class="hint">${summary}</span>
+        </label>`,
+      )}
+    </div>
+  </fieldset>`;
+}
+
+/**
+ * The form for the policy's fields: changing one gives up the class or the data centres.
+ * @param {Form<DiskValues>} form
+ * @returns {Form<DiskValues>}
+ */
+function policyForm(form) {
+  return {
+    ...form,
+    bind: (key) => ({
+      value: form.values[key],
+      onValue: (value) => {
+        form.set({ [key]: value });
+        if (SET_BY_CLASS.includes(key)) form.set({ className: "" });
+        if (key === "placement") form.set({ sites: [] });
+      },
+    }),
+  };
+}
+
+/** @param {{ form: Form<DiskValues> }} props */
+function Sites({ form: { values, bind } }) {
+  /** @type {Api.Node[]} */
+  const nodes = useList(may("view") && "/nodes").data?.items ?? [];
+  const sites = [...new Set(nodes.map((node) => node.data_centre))];
+  const hint =
+    values.placement === "rack-aware"
+      ? "Choose one, or none to let the cluster choose."
+      : "Choose none to allow all.";
+  return (
+    (sites.length > 1 || values.sites.length > 0) &&
+    html`<${Checkboxes} label="Keep copies in" options=${sites} hint=${hint} ...${bind("sites")} />`
+  );
+}
+
+/** @param {{ form: Form<DiskValues>, disk?: Api.DiskDetails }} props */
+export function DiskFields({ form, disk }) {
+  const { values, bind, set } = form;
+  /** @type {Api.Class[]} */
+  const classes = useList("/classes").data?.items ?? [];
+  /** @type {Api.Tenant[]} */
+  const tenants = useList(may("operate") && "/tenants").data?.items ?? [];
+  const chooseClass = (/** @type {string} */ className) => {
+    const chosen = classes.find(({ name }) => name === className);
+    set({ className });
+    if (chosen) set({ ...policyValues(chosen), ...(disk && { blockSize: values.blockSize }) });
+    if (chosen && chosen.policy.placement !== values.placement) set({ sites: [] });
+  };
+  return html`
+    <div class="columns fields">
+      <${TextField} label="Description" maxlength="1024" placeholder="Optional"
+        ...${bind("description")} />
+      ${
+        tenants.length > 0 &&
+        html`<${SelectField} label="Tenant" ...${bind("tenant")}
+        options=${[["", "None"], ...tenants.map(({ name }) => [name, name])]} />`
+      }
+    </div>
+    <${ClassChoice} classes=${classes} value=${values.className} onValue=${chooseClass} />
+    <${PolicyFields} form=${policyForm(form)} fixedBlockSize=${disk !== undefined}>
+      <${Checkbox} label="Protect against deleting and shrinking" ...${bind("isProtected")} />
+    <//>
+    ${values.placement !== "agnostic" && html`<${Sites} form=${form} />`}
+    <div class="stack tight">
+      <${Disclosure} title="Access" summary=${accessSummary(values)}>
+        <${AccessFields} form=${form} stored=${disk?.access} />
+      <//>
+      <${Disclosure} title="QoS limits" summary=${qosSummary(qosOf(values))}>
+        <${QosFields} form=${form} />
+      <//>
+    </div>
+  `;
+}

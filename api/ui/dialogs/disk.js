@@ -1,0 +1,133 @@
+// The dialogs that create, edit, resize and delete a disk.
+
+import { useState } from "../vendor/preact-hooks.js";
+import { FormDialog } from "../components/dialog.js";
+import { Checkbox, NameField, TextField, useForm } from "../components/fields.js";
+import { Notice } from "../components/layout.js";
+import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
+import { hasCode, path, send, withQuery } from "../lib/api.js";
+import { changes } from "../lib/changes.js";
+import { bytes } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { link, navigate } from "../lib/router.js";
+import { accessChange } from "./access-fields.js";
+import { DiskFields, diskValues, settingsOf } from "./disk-fields.js";
+import { qosOf } from "./policy-fields.js";
+
+/** @import * as Api from "hedgerow-api" */
+
+const DEFAULT_SIZE_BYTES = 10 * 2 ** 30;
+
+export function CreateDisk() {
+  const form = useForm({
+    name: "",
+    size: quantity(DEFAULT_SIZE_BYTES, SIZE_UNITS),
+    ...diskValues(),
+  });
+  const { values, bind } = form;
+  const size = valueOf(values.size, Number(values.blockSize)) ?? 0;
+  const create = async () => {
+    /** @type {Api.DiskSpec} */
+    const spec = {
+      name: values.name,
+      size_bytes: size,
+      ...settingsOf(values),
+      access: accessChange(diskValues(), values),
+      qos: qosOf(values),
+    };
+    await send("POST", "/disks", spec);
+    navigate(link("disks", values.name));
+    return `Created ${values.name}.`;
+  };
+  const raw = size * Number(values.copies);
+  const note = raw > 0 && `Takes up to ${bytes(raw)} of raw space, as it is written.`;
+  return html`<${FormDialog} title="Add New Virtual Disk" action="Create disk" wide note=${note}
+    onSubmit=${create}>
+    <div class="columns fields">
+      <${NameField} maxlength="128" ...${bind("name")} />
+      <${QuantityField} label="Size" required ...${bind("size")} />
+    </div>
+    <${DiskFields} form=${form} />
+  <//>`;
+}
+
+/** @param {{ disk: Api.DiskDetails }} props */
+export function EditDisk({ disk }) {
+  const before = diskValues(disk);
+  const form = useForm(before);
+  const { values } = form;
+  const save = async () => {
+    /** @type {Api.DiskChange} */
+    const change = {
+      ...changes(settingsOf(before), settingsOf(values)),
+      access: accessChange(before, values),
+      qos: changes(qosOf(before), qosOf(values)),
+    };
+    // Another placement would discard the data centres, and a class would replace the limits.
+    if (change.placement) change.data_centres = values.sites;
+    if (change.class) change.qos = qosOf(values);
+    const answer = await send("PATCH", path`/disks/${disk.name}`, change);
+    return `Saved ${disk.name}.${"progress" in answer ? " Its data moves in the background." : ""}`;
+  };
+  return html`<${FormDialog} title="Edit ${disk.name}" action="Save" wide onSubmit=${save}>
+    <${DiskFields} form=${form} disk=${disk} />
+  <//>`;
+}
+
+/** @param {{ disk: Api.DiskDetails }} props */
+export function ResizeDisk({ disk }) {
+  const { values, bind } = useForm({ size: quantity(disk.size_bytes, SIZE_UNITS), sure: false });
+  const size = valueOf(values.size, disk.block_size) || disk.size_bytes;
+  const shrinks = size < disk.size_bytes;
+  const resize = async () => {
+    await send("POST", path`/disks/${disk.name}/resize`, { size_bytes: size, force: shrinks });
+    return `Resized ${disk.name} to ${bytes(size)}.`;
+  };
+  return html`<${FormDialog} title="Resize ${disk.name}" action=${shrinks ? "Shrink" : "Resize"}
+    danger=${shrinks} disabled=${size === disk.size_bytes || (shrinks && !values.sure)}
+    onSubmit=${resize}>
+    <${QuantityField} label="New size" required ...${bind("size")}
+      hint="It is ${bytes(disk.size_bytes)} now. Connected hosts must rescan it to see it grow." />
+    ${
+      shrinks &&
+      html`<${Notice} tone="warn">
+        Shrinking destroys the last ${bytes(disk.size_bytes - size)} of the disk. Shrink its file
+        system first, and disconnect all hosts.
+      <//>
+      <${Checkbox} label="Destroy the data beyond the new size" ...${bind("sure")} />`
+    }
+  <//>`;
+}
+
+/** @param {{ disk: Api.DiskDetails }} props */
+export function DeleteDisk({ disk }) {
+  const { values, bind } = useForm({ name: "", force: false });
+  const [isAttached, setAttached] = useState(disk.attached_to.length > 0);
+  const remove = async () => {
+    try {
+      await send("DELETE", withQuery(path`/disks/${disk.name}`, { force: values.force }));
+    } catch (error) {
+      if (!hasCode(error, "force_required")) throw error;
+      setAttached(true);
+      throw new Error("A host has connected to the disk meanwhile.", { cause: error });
+    }
+    navigate(link("disks"));
+    return `Deleted ${disk.name}.`;
+  };
+  if (disk.protected) {
+    return html`<${FormDialog} title="Delete ${disk.name}?" action="Delete disk" danger disabled>
+      <${Notice} tone="info">This disk is protected. Edit it and turn the protection off first.<//>
+    <//>`;
+  }
+  const clients = (disk.clients ?? []).map(({ name }) => name).join(", ");
+  return html`<${FormDialog} title="Delete ${disk.name}?" action="Delete disk" danger
+    disabled=${values.name !== disk.name || (isAttached && !values.force)} onSubmit=${remove}>
+    <p>This destroys the disk and all data on it. It cannot be undone.</p>
+    <${TextField} label="Type the disk's name to confirm" ...${bind("name")} />
+    ${
+      isAttached &&
+      html`<${Notice} tone="warn">The disk is in use${clients && ` by ${clients}`}.<//>
+      <${Checkbox} label="Disconnect its hosts and delete it" ...${bind("force")} />`
+    }
+  <//>`;
+}

@@ -1,0 +1,94 @@
+// The fields of a storage policy and of QoS limits, which disks and classes share.
+
+import { Checkbox, Segments, TextField } from "../components/fields.js";
+import { QuantityField, RATE_UNITS, quantity, valueOf } from "../components/quantity.js";
+import { html } from "../lib/html.js";
+import { RESIDENCES } from "../lib/labels.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { Form } from "../components/fields.js" */
+/** @import { View } from "../lib/html.js" */
+/** @typedef {ReturnType<typeof policyValues>} PolicyValues */
+
+const COPIES = ["1", "2", "3", "4", "5", "6"].map((copies) => [copies, copies]);
+const BLOCK_SIZES = [
+  ["512", "512 B"],
+  ["4096", "4 KiB"],
+  ["65536", "64 KiB"],
+];
+const PLACEMENTS = [
+  ["agnostic", "Agnostic"],
+  ["rack-aware", "Rack"],
+  ["data-centre-aware", "Data centre"],
+];
+
+/** @type {Record<string, string>} */
+const COPIES_HINTS = {
+  1: "One failed node loses the data.",
+  2: "Writes need both copies, or a spare node.",
+};
+
+/** @type {Record<Api.PlacementRule, string>} */
+const PLACEMENT_HINTS = {
+  agnostic: "Copies go to any nodes.",
+  "rack-aware": "Copies are spread over racks.",
+  "data-centre-aware": "Copies are spread over data centres.",
+};
+
+/** @param {{ policy: Api.Policy, qos: Api.Qos }} [source] a disk or a class; else the defaults */
+export function policyValues(source) {
+  const { policy, qos } = source ?? {};
+  return {
+    copies: String(policy?.replication_factor ?? 3),
+    placement: policy?.placement ?? "agnostic",
+    residence: policy?.residence ?? "hdd",
+    compression: policy?.compression ?? false,
+    blockSize: String(policy?.block_size ?? 512),
+    iops: String(qos?.max_iops ?? ""),
+    bandwidth: quantity(qos?.max_bytes_per_second, RATE_UNITS),
+  };
+}
+
+/** @param {PolicyValues} values */
+export function policyOf({ copies, placement, residence, compression, blockSize }) {
+  const numbers = { replication_factor: Number(copies), block_size: Number(blockSize) };
+  return { ...numbers, placement, residence, compression };
+}
+
+/** @param {PolicyValues} values */
+export function qosOf({ iops, bandwidth }) {
+  return { max_iops: iops === "" ? null : Number(iops), max_bytes_per_second: valueOf(bandwidth) };
+}
+
+/** @param {{ form: Form<PolicyValues>, fixedBlockSize?: boolean, children?: View }} props */
+export function PolicyFields({ form: { values, bind }, fixedBlockSize, children }) {
+  const blockHint = values.blockSize !== "512" && "Not every initiator supports this size.";
+  return html`
+    <div class="columns fields">
+      <${Segments} label="Replication factor" options=${COPIES} ...${bind("copies")}
+        hint=${COPIES_HINTS[values.copies] ?? "Each copy is on a different node."} />
+      <${Segments} label="Replication policy" options=${PLACEMENTS} ...${bind("placement")}
+        hint=${PLACEMENT_HINTS[values.placement]} />
+      <${Segments} label="Residence" options=${Object.entries(RESIDENCES)}
+        ...${bind("residence")} />
+      ${
+        !fixedBlockSize &&
+        html`<${Segments} label="Block size" options=${BLOCK_SIZES} hint=${blockHint}
+        ...${bind("blockSize")} />`
+      }
+    </div>
+    <div class="columns fields">
+      <${Checkbox} label="Compress new writes" ...${bind("compression")} />
+      ${children}
+    </div>
+  `;
+}
+
+/** @param {{ form: Form<PolicyValues> }} props */
+export function QosFields({ form: { bind } }) {
+  return html`<div class="columns fields">
+    <${TextField} label="Maximum IOPS" inputmode="numeric" pattern="[0-9]{2,12}"
+      title="A whole number, 10 or more" placeholder="Unlimited" ...${bind("iops")} />
+    <${QuantityField} label="Maximum bandwidth" placeholder="Unlimited" ...${bind("bandwidth")} />
+  </div>`;
+}

@@ -1,0 +1,99 @@
+// The dialogs that change the cluster's settings, start a scrub, and upgrade the feature level.
+
+import { FormDialog } from "../components/dialog.js";
+import { Checkbox, SelectField, TextField, useForm } from "../components/fields.js";
+import { useList } from "../components/pager.js";
+import {
+  QuantityField,
+  RATE_UNITS,
+  TIME_UNITS,
+  quantity,
+  valueOf,
+} from "../components/quantity.js";
+import { send } from "../lib/api.js";
+import { changes } from "../lib/changes.js";
+import { count, duration, throughput } from "../lib/format.js";
+import { html } from "../lib/html.js";
+
+/** @import * as Api from "hedgerow-api" */
+
+/**
+ * Each setting as text.
+ * @param {Api.SettingValues} values
+ */
+export function settingTexts({
+  background_bytes_per_second: rate,
+  split_after_blobs: blobs,
+  ...rest
+}) {
+  return {
+    rebuild: duration(rest.rebuild_after_ms / 1000),
+    rate: rate == null ? "Unlimited" : throughput(rate),
+    rebalance: rest.rebalance ? "On" : "Off",
+    split: blobs == null ? "Never" : `${count(blobs)} blobs`,
+  };
+}
+
+/** @param {Api.ClusterSettings} props */
+export function EditSettings({ settings, defaults }) {
+  const before = {
+    rebuild: quantity(settings.rebuild_after_ms / 1000, TIME_UNITS),
+    rate: quantity(settings.background_bytes_per_second, RATE_UNITS),
+    rebalance: settings.rebalance,
+    split: String(settings.split_after_blobs ?? ""),
+  };
+  const { values, bind } = useForm(before);
+  /** @type {(values: typeof before) => Api.SettingValues} */
+  const body = ({ rebuild, rate, rebalance, split }) => ({
+    rebuild_after_ms: (valueOf(rebuild) ?? 0) * 1000,
+    background_bytes_per_second: valueOf(rate),
+    rebalance,
+    split_after_blobs: split === "" ? null : Number(split),
+  });
+  const save = () =>
+    send("PATCH", "/settings", changes(body(before), body(values))).then(
+      () => "Saved the settings.",
+    );
+  const usual = settingTexts(defaults);
+  return html`<${FormDialog} title="Edit the settings" action="Save" onSubmit=${save}>
+    <${QuantityField} label="Rebuild a node that is down after" required ...${bind("rebuild")}
+      hint="Default: ${usual.rebuild}." />
+    <${QuantityField} label="Background work on each node" placeholder="Unlimited"
+      ...${bind("rate")}
+      hint="Default: ${usual.rate}." />
+    <${TextField} label="Split a shard after this many blobs" inputmode="numeric"
+      pattern="[0-9]{1,15}"
+      placeholder="Never" hint="Default: ${usual.split}." ...${bind("split")} />
+    <${Checkbox} label="Rebalance" hint="Moves data to even out the pools."
+      ...${bind("rebalance")} />
+  <//>`;
+}
+
+export function StartScrub() {
+  const { values, bind } = useForm({ node: "" });
+  /** @type {Api.Node[]} */
+  const nodes = useList("/nodes").data?.items ?? [];
+  const start = () =>
+    send("POST", "/scrub", values.node ? values : {}).then(() => "Started a scrub.");
+  return html`<${FormDialog} title="Start a scrub" action="Start scrub" onSubmit=${start}>
+    <p>A scrub reads every stored copy and repairs damaged ones. A running scrub starts over.</p>
+    <${SelectField} label="Nodes" ...${bind("node")}
+      options=${[["", "All nodes"], ...nodes.map(({ id, name }) => [id, name])]} />
+  <//>`;
+}
+
+/** @param {Api.FeatureLevels} levels */
+export function Upgrade({ newest_level: level, nodes }) {
+  const { values, bind } = useForm({ ignore_down: false });
+  const upgrade = () =>
+    send("POST", "/upgrade", values).then(() => `The cluster is at feature level ${level}.`);
+  return html`<${FormDialog} title="Upgrade to feature level ${level}?" action="Upgrade" danger
+    onSubmit=${upgrade}>
+    <p>Afterwards, no node can go back to an older version. This cannot be undone.</p>
+    ${
+      nodes.some(({ state }) => state === "down") &&
+      html`<${Checkbox} label="Do not wait for nodes that are down" ...${bind("ignore_down")}
+      hint="Upgrade them before they start again." />`
+    }
+  <//>`;
+}

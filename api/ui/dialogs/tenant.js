@@ -1,0 +1,43 @@
+// The dialog that creates or edits a tenant.
+
+import { FormDialog } from "../components/dialog.js";
+import { Checkboxes, NameField, TextField, useForm } from "../components/fields.js";
+import { useList } from "../components/pager.js";
+import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
+import { path, send } from "../lib/api.js";
+import { changes } from "../lib/changes.js";
+import { html } from "../lib/html.js";
+
+/** @import * as Api from "hedgerow-api" */
+
+/** @param {{ tenant?: Api.Tenant }} props */
+export function EditTenant({ tenant }) {
+  const before = {
+    name: tenant?.name ?? "",
+    description: tenant?.description ?? "",
+    quota: quantity(tenant?.quota_bytes, SIZE_UNITS),
+    proxies: tenant?.proxies ?? [],
+  };
+  const { values, bind } = useForm(before);
+  /** @type {Api.Proxy[]} */
+  const proxies = useList("/proxies").data?.items ?? [];
+  /** @type {(values: typeof before) => Api.NewTenant} */
+  const body = ({ quota, ...rest }) => ({ ...rest, quota_bytes: valueOf(quota) });
+  const save = async () => {
+    if (tenant)
+      await send("PATCH", path`/tenants/${tenant.name}`, changes(body(before), body(values)));
+    else await send("POST", "/tenants", body(values));
+    return `Saved ${values.name}.`;
+  };
+  return html`<${FormDialog} title=${tenant ? `Edit ${tenant.name}` : "Add a tenant"}
+    action=${tenant ? "Save" : "Create tenant"} onSubmit=${save}>
+    ${!tenant && html`<${NameField} maxlength="63" ...${bind("name")} />`}
+    <${TextField} label="Description" maxlength="1024" placeholder="Optional"
+      ...${bind("description")} />
+    <${QuantityField} label="Quota" placeholder="Unlimited" ...${bind("quota")}
+      hint="The sizes of its disks together, whatever is written to them." />
+    <${Checkboxes} label="Dedicated proxies" options=${proxies.map(({ name }) => name)}
+      hint="These alone export its disks, and no others. Choose none for the shared proxies."
+      ...${bind("proxies")} />
+  <//>`;
+}

@@ -1,0 +1,96 @@
+// Requests to the REST API, with the session's bearer token.
+
+import { capitalise } from "./format.js";
+import { Store } from "./store.js";
+
+/** Longer than the server works on a request; without it a dead connection would stop polling. */
+const TIMEOUT_MS = 90_000;
+
+/** The bearer token; null when nobody is signed in. */
+export const token = new Store(/** @type {string | null} */ (null));
+
+/** Set each time the server refuses the token. */
+export const rejection = new Store(/** @type {ApiError | null} */ (null));
+
+/** A problem that the API reported, or with status 0 the lack of an answer. */
+export class ApiError extends Error {
+  /**
+   * @param {number} status
+   * @param {string} code
+   * @param {string} message
+   */
+  constructor(status, code, message) {
+    super(message);
+    this.status = status;
+    this.code = code;
+  }
+}
+
+/**
+ * @param {unknown} error
+ * @param {string} code
+ */
+export function hasCode(error, code) {
+  return error instanceof ApiError && error.code === code;
+}
+
+/**
+ * A template tag that percent-encodes the values in a path.
+ * @param {TemplateStringsArray} parts
+ * @param {(string | number)[]} values
+ */
+export function path(parts, ...values) {
+  return String.raw(parts, ...values.map(encodeURIComponent));
+}
+
+/**
+ * A path with the parameters that have a value.
+ * @param {string} base
+ * @param {Record<string, string | number | boolean | null | undefined>} parameters
+ */
+export function withQuery(base, parameters) {
+  const query = new URLSearchParams();
+  for (const [key, value] of Object.entries(parameters)) if (value) query.set(key, String(value));
+  return query.size > 0 ? `${base}?${query}` : base;
+}
+
+/** @param {Response} response */
+async function problemOf(response) {
+  const problem = await response.json().catch(() => null);
+  const detail = problem?.detail ?? `The server answered with status ${response.status}.`;
+  return new ApiError(response.status, problem?.code ?? "", capitalise(detail));
+}
+
+/**
+ * @param {"GET" | "POST" | "PUT" | "PATCH" | "DELETE"} method
+ * @param {string} target below /api/v1
+ * @param {object} [body]
+ * @param {AbortSignal} [cancel]
+ * @returns {Promise<any>} the JSON of the response; null if it has none
+ */
+export async function send(method, target, body, cancel) {
+  const used = token.value;
+  const headers = new Headers({ Authorization: `Bearer ${used}` });
+  if (body) headers.set("Content-Type", "application/json");
+  const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...(cancel ? [cancel] : [])]);
+  const options = { method, headers, signal, body: body && JSON.stringify(body) };
+  let response;
+  try {
+    response = await fetch(`/api/v1${target}`, options);
+    if (response.ok) return JSON.parse((await response.text()) || "null");
+  } catch {
+    const outcome = method === "GET" ? "" : " The change may or may not have been made.";
+    throw new ApiError(0, "unreachable", `The server does not answer.${outcome}`);
+  }
+  const error = await problemOf(response);
+  if (response.status === 401 && used === token.value) rejection.set(error);
+  throw error;
+}
+
+/**
+ * @param {string} target
+ * @param {AbortSignal} [cancel]
+ */
+export function get(target, cancel) {
+  return send("GET", target, undefined, cancel);
+}

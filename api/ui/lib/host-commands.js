@@ -1,0 +1,75 @@
+// The shell commands that connect a host to a disk (docs/operations/connecting.md).
+//
+// Invariant: every value from the cluster is quoted for the shell. Secrets are never known here:
+// the commands take them from variables.
+
+import { shellQuote as quote } from "./format.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @typedef {Record<"scheme" | "portal" | "host" | "port" | "name", string>} Endpoint */
+
+/**
+ * @param {string} url `iscsi://HOST:PORT/TARGET/0` or `nbd://HOST:PORT/NAME`
+ * @returns {Endpoint}
+ */
+export function endpointOf(url) {
+  const [, scheme = "", portal = "", name = ""] = /^(\w+):\/\/([^/]*)\/([^/]*)/.exec(url) ?? [];
+  const [, host = portal, port = ""] = /^\[?(.*?)\]?:(\d+)$/.exec(portal) ?? [];
+  return { scheme, portal, host, port, name };
+}
+
+/**
+ * @param {Endpoint} endpoint
+ * @param {Api.DiskAccess} access
+ */
+function openIscsi({ portal, name }, { chap_user: user, mutual_chap_user: target }) {
+  const node = 'iscsiadm -m node -T "$T" -p "$P"';
+  const set = (/** @type {string} */ key, /** @type {string} */ value) =>
+    `${node} -o update -n node.session.auth.${key} -v ${value}`;
+  return [
+    `P=${quote(portal)}`,
+    `T=${quote(name)}`,
+    'iscsiadm -m discovery -t sendtargets -p "$P"',
+    user && [set("authmethod", "CHAP"), set("username", quote(user)), set("password", '"$SECRET"')],
+    target && [set("username_in", quote(target)), set("password_in", '"$TARGET_SECRET"')],
+    `${node} --login`,
+  ];
+}
+
+/**
+ * @param {string} url
+ * @param {Api.DiskAccess} access
+ */
+function qemu(url, { initiators, chap_user: user, mutual_chap_user: target }) {
+  const login = (
+    /** @type {string} */ kind,
+    /** @type {string} */ name,
+    /** @type {string} */ secret,
+  ) => `export LIBISCSI_${kind}_USERNAME=${quote(name)} LIBISCSI_${kind}_PASSWORD="$${secret}"`;
+  // A comma in the value of an option of qemu is written twice.
+  const value = (/** @type {string} */ text) => text.replaceAll(",", ",,");
+  return [
+    user && login("CHAP", user, "SECRET"),
+    target && login("CHAP_TARGET", target, "TARGET_SECRET"),
+    "qemu-system-x86_64 \\",
+    initiators[0] && `  -iscsi ${quote(`initiator-name=${value(initiators[0])}`)} \\`,
+    `  -drive ${quote(`if=virtio,format=raw,cache=none,discard=unmap,file=${value(url)}`)}`,
+  ];
+}
+
+/**
+ * The commands for each client that can use `url`, by the client's name.
+ * @param {string} url
+ * @param {Api.DiskAccess} access
+ * @returns {[client: string, commands: string][]}
+ */
+export function hostCommands(url, access) {
+  const endpoint = endpointOf(url);
+  const { scheme, host, port, name } = endpoint;
+  const script = (/** @type {unknown[]} */ lines) => lines.flat().filter(Boolean).join("\n");
+  const nbd = ["modprobe nbd", `nbd-client ${quote(host)} ${port} /dev/nbd0 -name ${quote(name)}`];
+  return [
+    scheme === "nbd" ? ["Linux", script(nbd)] : ["Linux", script(openIscsi(endpoint, access))],
+    ["QEMU", script(qemu(url, access))],
+  ];
+}

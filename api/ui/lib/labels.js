@@ -1,0 +1,73 @@
+// The words and tones in which the API's states and policies are shown.
+
+import { count, plural, throughput } from "./format.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { Tone } from "../components/layout.js" */
+/** @typedef {{ tone: Tone, label: string }} Status */
+
+/** @type {Record<Api.Health, Status>} */
+export const HEALTH = {
+  ok: { tone: "ok", label: "Healthy" },
+  degraded: { tone: "warn", label: "Degraded" },
+  critical: { tone: "bad", label: "Critical" },
+};
+
+/** @type {Record<Api.NodeState, Status>} */
+export const NODE_STATES = {
+  up: { tone: "ok", label: "Up" },
+  down: { tone: "bad", label: "Down" },
+  draining: { tone: "info", label: "Draining" },
+};
+
+/** @type {Record<Api.PlacementRule, string>} */
+export const PLACEMENTS = {
+  agnostic: "Agnostic",
+  "rack-aware": "Rack aware",
+  "data-centre-aware": "Data centre aware",
+};
+
+/** @type {Record<Api.Residence, string>} */
+export const RESIDENCES = { hdd: "HDD", flash: "Flash" };
+
+/**
+ * @param {Api.DiskDetails} disk
+ * @returns {Status}
+ */
+export function diskStatus({ state, health }) {
+  if (state === "deleting") return { tone: "neutral", label: "Deleting" };
+  return health ? HEALTH[health] : { tone: "neutral", label: "Unknown" };
+}
+
+/**
+ * @param {Api.Node} node
+ * @returns {Status}
+ */
+export function nodeStatus(node) {
+  if (node.replaced_by) return { tone: "neutral", label: "Replaced" };
+  if (node.drained) return { tone: "neutral", label: "Drained" };
+  if (node.maintenance) {
+    return { tone: "warn", label: node.state === "down" ? "Down, maintenance" : "Maintenance" };
+  }
+  if (node.failed) return { tone: "bad", label: "Failed" };
+  if (node.suspect && node.state === "up") return { tone: "warn", label: "Suspect" };
+  return NODE_STATES[node.state];
+}
+
+/** @param {Api.Policy} policy */
+export function copiesSummary({ replication_factor: copies, residence }) {
+  return `${plural(copies, "copy", "copies")} · ${RESIDENCES[residence]}`;
+}
+
+/** @param {Api.Policy} policy */
+export function policySummary(policy) {
+  const spread = policy.placement !== "agnostic" && PLACEMENTS[policy.placement].toLowerCase();
+  const parts = [copiesSummary(policy), spread, policy.compression && "compressed"];
+  return parts.filter(Boolean).join(" · ");
+}
+
+/** @param {Api.Qos} qos */
+export function qosSummary({ max_iops: iops, max_bytes_per_second: bytes }) {
+  const limits = [iops && `${count(iops)} IOPS`, bytes && throughput(bytes)];
+  return limits.filter(Boolean).join(" · ") || "Unlimited";
+}

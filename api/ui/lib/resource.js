@@ -1,0 +1,79 @@
+// Loads data from the API and keeps it fresh.
+//
+// Invariants: a hidden tab sends no requests; a resource has one request in flight at most; after
+// an error the last data stays available.
+
+import { useEffect, useState } from "../vendor/preact-hooks.js";
+import { get } from "./api.js";
+import { Store } from "./store.js";
+
+/** The interval for state that an operator watches change. */
+export const POLL_MS = 5000;
+/** The interval for state that only other operators change. */
+export const SLOW_POLL_MS = 30_000;
+
+/**
+ * @template T
+ * @typedef {{ data?: T, error?: Error }} Resource Neither is set during the first load.
+ */
+
+const reloads = new Store(0);
+
+/** Loads every resource on the page again, now. */
+export function reloadAll() {
+  reloads.set(reloads.value + 1);
+}
+
+/**
+ * Calls `load` now, and again `intervalMs` after each call ends, while the tab is visible.
+ * @param {(signal: AbortSignal) => Promise<void>} load must not reject
+ * @param {number} intervalMs
+ * @returns {() => void} stops polling
+ */
+export function poll(load, intervalMs) {
+  let round = new AbortController();
+  let timer = 0;
+  const cancel = () => {
+    round.abort();
+    clearTimeout(timer);
+  };
+  const run = async () => {
+    cancel();
+    if (document.hidden) return;
+    const { signal } = (round = new AbortController());
+    await load(signal);
+    if (!signal.aborted) timer = window.setTimeout(run, intervalMs);
+  };
+  const unsubscribe = reloads.subscribe(run);
+  document.addEventListener("visibilitychange", run);
+  void run();
+  return () => {
+    cancel();
+    unsubscribe();
+    document.removeEventListener("visibilitychange", run);
+  };
+}
+
+/**
+ * Polls a path of the API. When only the query changes, the old data is shown until the new
+ * arrives, so that a list does not flash while its filter is typed.
+ * @param {string | null} path null loads nothing
+ * @param {number} [intervalMs]
+ * @returns {Resource<any> & { path?: string }} `path` is the one that `data` came from
+ */
+export function useResource(path, intervalMs = POLL_MS) {
+  const [state, setState] = useState(/** @type {Resource<any> & { path?: string }} */ ({}));
+  useEffect(() => {
+    if (path === null) return undefined;
+    return poll(async (signal) => {
+      try {
+        const data = await get(path, signal);
+        if (!signal.aborted) setState({ path, data });
+      } catch (cause) {
+        const error = /** @type {Error} */ (cause);
+        if (!signal.aborted) setState((old) => ({ ...(old.path === path && old), path, error }));
+      }
+    }, intervalMs);
+  }, [path, intervalMs]);
+  return path !== null && state.path?.split("?")[0] === path.split("?")[0] ? state : {};
+}

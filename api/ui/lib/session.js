@@ -1,0 +1,76 @@
+// Who is signed in, and which controls their role gets. The server checks every request itself.
+//
+// Invariant: a token from a login link leaves the address and the history before any request.
+
+import { get, rejection, token } from "./api.js";
+import { load, save } from "./storage.js";
+import { Store } from "./store.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @typedef {{ identity?: Api.Identity, checking?: boolean, error?: string }} Session */
+
+export const session = new Store(/** @type {Session} */ ({}));
+
+const ROLES = {
+  /** See the cluster beyond one tenant's disks. */
+  view: ["admin", "operator", "viewer"],
+  /** Create, change and delete disks. */
+  provision: ["admin", "operator", "tenant"],
+  /** Run nodes and scrubs, admit hosts, and give a disk to a tenant. */
+  operate: ["admin", "operator"],
+  /** Manage tokens, tenants, classes and settings. */
+  administer: ["admin"],
+};
+
+/** @typedef {keyof typeof ROLES} Right */
+
+/** @param {Right} right */
+export function may(right) {
+  return ROLES[right].includes(session.value.identity?.role ?? "");
+}
+
+/** @param {string} [error] shown on the login page */
+export function signOut(error) {
+  save("sessionStorage", "token", null);
+  if (load("localStorage", "token") === token.value) save("localStorage", "token", null);
+  token.set(null);
+  session.set({ error });
+}
+
+/**
+ * @param {string} secret
+ * @param {boolean} [remember] keeps the token after the tab is closed
+ */
+export async function signIn(secret, remember = false) {
+  // Anything else cannot be sent in a header.
+  if (!/^[!-~]+$/.test(secret)) return signOut("That is not a token.");
+  token.set(secret);
+  session.set({ checking: true });
+  try {
+    const identity = await get("/whoami");
+    if (token.value !== secret) return;
+    save(remember ? "localStorage" : "sessionStorage", "token", secret);
+    session.set({ identity });
+  } catch (error) {
+    // The server is away or busy. A stored token is kept, so that a reload tries it again.
+    if (token.value === secret) session.set({ error: /** @type {Error} */ (error).message });
+  }
+}
+
+/** Signs in with the token of a `#token=SECRET` link; returns whether there was one. */
+function followLoginLink() {
+  const secret = /^#token=(.*)$/.exec(location.hash)?.[1];
+  if (secret === undefined) return false;
+  history.replaceState(null, "", `${location.pathname}#/`);
+  void signIn(secret);
+  return true;
+}
+
+export function startSession() {
+  rejection.subscribe((error) => {
+    signOut(`${session.value.identity ? "You were signed out. " : ""}${error?.message}`);
+  });
+  addEventListener("hashchange", followLoginLink);
+  const stored = load("sessionStorage", "token") ?? load("localStorage", "token");
+  if (!followLoginLink() && stored) void signIn(stored);
+}

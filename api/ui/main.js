@@ -1,0 +1,17 @@
+// Starts the UI: the login page, or the console once a token is accepted.
+
+import { render } from "./vendor/preact.js";
+import { Shell } from "./components/shell.js";
+import { html } from "./lib/html.js";
+import { session, startSession } from "./lib/session.js";
+import { useStore } from "./lib/store.js";
+import { Login } from "./pages/login.js";
+
+function App() {
+  const { identity, checking, error } = useStore(session);
+  if (identity) return html`<${Shell} key=${identity.name} identity=${identity} />`;
+  return html`<${Login} checking=${checking} error=${error} />`;
+}
+
+startSession();
+render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById("app")));

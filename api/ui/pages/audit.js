@@ -1,0 +1,62 @@
+// The audit log: who changed what, when, and how it ended.
+
+import { SearchBox } from "../components/fields.js";
+import { Card, Page, statusBadge } from "../components/layout.js";
+import { usePages } from "../components/pager.js";
+import { Empty, Loaded } from "../components/states.js";
+import { table, twoLines } from "../components/table.js";
+import { useFilter } from "../lib/filter.js";
+import { absoluteTime, capitalise } from "../lib/format.js";
+import { html } from "../lib/html.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { List } from "../components/pager.js" */
+/** @import { Status } from "../lib/labels.js" */
+
+/** @type {Record<Api.AuditOutcome, Status>} */
+const OUTCOMES = {
+  done: { tone: "ok", label: "Done" },
+  refused: { tone: "warn", label: "Refused" },
+  forbidden: { tone: "bad", label: "Forbidden" },
+  unknown: { tone: "neutral", label: "Unknown" },
+};
+
+/** @param {Api.AuditEntry} entry */
+function change({ action, target, parameters, reason }) {
+  return html`<div><code>${action}</code> ${target}</div>
+    <div class="muted small user-text">${parameters}</div>
+    ${reason && html`<div class="muted small">${capitalise(reason)}</div>`}`;
+}
+
+export function Audit() {
+  const [actor, target] = [useFilter("actor"), useFilter("target")];
+  const entries = usePages("/audit", { actor: actor.applied, target: target.applied });
+  const empty =
+    actor.applied || target.applied
+      ? html`<${Empty} icon="search" title="No entry matches">Names must match in full.<//>`
+      : html`<${Empty} icon="audit" title="No changes yet" />`;
+  const list = (/** @type {List<Api.AuditEntry>} */ { items }) =>
+    items.length === 0
+      ? empty
+      : table("Audit log", items, ({ id }) => id, [
+          { title: "Change", cell: change },
+          { title: "Outcome", cell: ({ outcome }) => statusBadge(OUTCOMES[outcome]) },
+          { title: "Who", kind: "double", cell: (entry) => twoLines(entry.actor, entry.source) },
+          {
+            title: "When",
+            kind: "wide",
+            cell: ({ time }) => html`<time datetime=${time}>${absoluteTime(time)}</time>`,
+          },
+        ]);
+  return html`<${Page} title="Audit log"
+    summary="Every change, from the CLI, the API and this console.">
+    <${Card}>
+      <div class="toolbar">
+        <${SearchBox} label="Token or credential" ...${actor.field} />
+        <${SearchBox} label="Disk, node or other target" ...${target.field} />
+      </div>
+      <${Loaded} resource=${entries}>${list}<//>
+      ${entries.pager}
+    <//>
+  <//>`;
+}

@@ -1,0 +1,198 @@
+// The dashboard: health, capacity, live charts, alerts and activity. A tenant sees its own share.
+
+import { activity } from "../components/activities.js";
+import { Icon } from "../components/icon.js";
+import { Ago, Card, Meter, Page, Stat } from "../components/layout.js";
+import { inline } from "../components/prose.js";
+import { RateCharts, useRates } from "../components/rates.js";
+import { Empty, Loaded } from "../components/states.js";
+import { path } from "../lib/api.js";
+import { bytes, capitalise, count, plural, rate, throughput } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { HEALTH, nodeStatus } from "../lib/labels.js";
+import { useResource } from "../lib/resource.js";
+import { link } from "../lib/router.js";
+import { session } from "../lib/session.js";
+import { alertList } from "./alerts.js";
+import { addDiskButton } from "./disks.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { List } from "../components/pager.js" */
+
+/** The lines of a list that fit a card; the list's own page has the rest. */
+const LINES = 4;
+
+const VERDICTS = {
+  ok: "Every node answers, and all data has all of its copies.",
+  degraded: "Hosts are served, but with less redundancy or little room.",
+  critical: "Some reads or writes may fail or stall.",
+};
+
+/**
+ * @param {string} section
+ * @param {string} label
+ */
+function more(section, label) {
+  return html`<a class="small" href=${link(section)}>${label}</a>`;
+}
+
+/** @param {Api.ClusterStatus} status */
+function health({ health: verdict, warnings }) {
+  const { tone, label } = HEALTH[verdict];
+  const lines = (/** @type {string[]} */ list) =>
+    html`<ul class="findings small">
+      ${list.map((text) => html`<li>${inline(capitalise(text))}</li>`)}
+    </ul>`;
+  return html`<section class="card health ${tone}" aria-label="Health">
+    <span class="emblem"><${Icon} name=${tone} /></span>
+    <div class="grow stack tight">
+      <div><h2>${label}</h2><p class="muted">${VERDICTS[verdict]}</p></div>
+      ${warnings.length > 0 && lines(warnings.slice(0, LINES))}
+      ${
+        warnings.length > LINES &&
+        html`<details>
+        <summary class="small">${warnings.length - LINES} more</summary>
+        ${lines(warnings.slice(LINES))}
+      </details>`
+      }
+    </div>
+  </section>`;
+}
+
+/** @param {Api.ClusterStatus} status */
+function diskHealth({ disk_health: disks }) {
+  if (!disks) return "Health unknown";
+  const ailing = disks.filter((disk) => disk.health !== "ok");
+  if (ailing.length === 0) return disks.length > 0 && "All healthy";
+  const { name } = ailing[0];
+  return html`<span class="clamp">
+    ${count(ailing.length)} not healthy: <a href=${link("disks", name)}>${name}</a>
+    ${ailing.length > 1 && ", …"}
+  </span>`;
+}
+
+/** @param {Api.ClusterStatus} status */
+function figures(status) {
+  const nodes = status.nodes.filter((node) => !node.replaced_by);
+  const up = nodes.filter((node) => node.state !== "down").length;
+  // The last copies of recent writes are on their way, and no fault.
+  const inFlight = status.disk_health?.reduce((sum, disk) => sum + disk.in_flight_bytes, 0) ?? 0;
+  const missing = Math.max(0, status.under_replicated_bytes - inFlight);
+  const { used_bytes: used, available_bytes: available } = status;
+  const of = (/** @type {string} */ part, /** @type {string} */ rest) =>
+    html`${part} <span class="muted nowrap">${rest}</span>`;
+  const mark = (/** @type {Api.Node} */ node) => {
+    const { tone, label } = nodeStatus(node);
+    return html`<i key=${node.id} class=${tone} title="${node.name}: ${label}" />`;
+  };
+  return html`<div class="columns stats">
+    <${Stat} label="Raw capacity" value=${of(bytes(used), "used")}
+      detail="${bytes(available)} free">
+      <${Meter} label="Raw capacity used" percent=${status.used_percent ?? 0} />
+    <//>
+    <${Stat} label="Nodes" value=${of(count(up), `of ${count(nodes.length)} up`)}
+      detail=${plural(new Set(nodes.map((node) => node.data_centre)).size, "data centre")}>
+      <div class="marks">${nodes.map(mark)}</div>
+    <//>
+    <${Stat} label="Disks" value=${count(status.disks)} detail=${diskHealth(status)} />
+    <${Stat} label="Under-replicated" value=${bytes(missing)}
+      detail=${plural(status.damaged, "damaged copy", "damaged copies")} />
+  </div>`;
+}
+
+/** @param {Api.Rates} rates */
+function busiestDisks({ disks }) {
+  if (disks.length === 0) {
+    return html`<${Empty} icon="pulse" title="All quiet">No host is reading or writing.<//>`;
+  }
+  const line = (/** @type {Api.DiskRates} */ { id, name, rates: { all } }) => html`<li key=${id}>
+    <div class="grow stack tight">
+      <div class="spread">
+        <a class="ellipsis" href=${link("disks", name)}>${name}</a>
+        <span class="muted small nowrap">
+          ${rate(all.iops)} IOPS · ${throughput(all.bytes_per_second)}
+        </span>
+      </div>
+      <${Meter} label="Load of ${name}" tone="series-1"
+        percent=${(all.iops / disks[0].rates.all.iops) * 100} />
+    </div>
+  </li>`;
+  return html`<ul class="list">${disks.map(line)}</ul>`;
+}
+
+/** @param {{ running: Api.Progress[] }} props */
+function Activity({ running }) {
+  /** @type {List<Api.AuditEntry> | undefined} */
+  const audit = useResource(`/audit?limit=${LINES}`).data;
+  const entries = audit?.items.slice(0, Math.max(0, LINES - 2 * running.length)) ?? [];
+  const line = (/** @type {Api.AuditEntry} */ entry) => html`<li key=${entry.id}>
+    <div class="grow">
+      <code>${entry.action}</code> ${entry.target}
+      <div class="muted small">
+        <${Ago} time=${entry.time} /> · ${entry.actor}
+        ${entry.outcome !== "done" && ` · ${entry.outcome}`}
+      </div>
+    </div>
+  </li>`;
+  return html`<${Card} title="Activity" actions=${more("tasks", "Tasks")}>
+    ${running.map(activity)}
+    ${entries.length > 0 && html`<ul class="list">${entries.map(line)}</ul>`}
+    ${
+      running.length + entries.length === 0 &&
+      html`<${Empty} icon="task" title="No background work">No data needs to move.<//>`
+    }
+  <//>`;
+}
+
+function ClusterDashboard() {
+  const [status, alerts, rates] = [
+    useResource("/status"),
+    useResource(`/alerts?limit=${LINES}`),
+    useRates(),
+  ];
+  const overview = (/** @type {Api.ClusterStatus} */ data) => [health(data), figures(data)];
+  if (!status.data) {
+    return html`<${Page} title="Dashboard" actions=${addDiskButton()}>
+      <${Card}><${Loaded} resource=${status} /><//>
+      ${rates.data && status.error && html`<${RateCharts} rates=${rates} />`}
+    <//>`;
+  }
+  const all = more("alerts", "All alerts");
+  return html`<${Page} title="Dashboard" actions=${addDiskButton()}>
+    <${Loaded} resource=${status}>${overview}<//>
+    <${RateCharts} rates=${rates} />
+    <div class="columns charts">
+      <${Card} title="Busiest disks" actions=${more("disks", "All disks")}>
+        <${Loaded} resource=${rates}>${busiestDisks}<//>
+      <//>
+      <${Card} title="Alerts" actions=${all}><${Loaded} resource=${alerts}>${alertList}<//><//>
+      <${Activity} running=${status.data.activities} />
+    </div>
+  <//>`;
+}
+
+/** @param {Api.Tenant} tenant */
+function tenantFigures({ disks, provisioned_bytes: used, quota_bytes: quota }) {
+  return html`<div class="columns stats">
+    <${Stat} label="Disks" value=${count(disks)} />
+    <${Stat} label="Provisioned" value=${bytes(used)}
+      detail=${quota == null ? "No quota" : `Of a quota of ${bytes(quota)}`}>
+      ${quota != null && html`<${Meter} label="Quota used" percent=${(used / quota) * 100} />`}
+    <//>
+  </div>`;
+}
+
+/** @param {{ name: string }} props */
+function TenantDashboard({ name }) {
+  const rates = useRates();
+  return html`<${Page} title="Dashboard" summary="Tenant ${name}" actions=${addDiskButton()}>
+    <${Loaded} resource=${useResource(path`/tenants/${name}`)}>${tenantFigures}<//>
+    <${RateCharts} rates=${rates} />
+    <${Card} title="Busiest disks"><${Loaded} resource=${rates}>${busiestDisks}<//><//>
+  <//>`;
+}
+
+export function Dashboard() {
+  const tenant = session.value.identity?.tenant;
+  return tenant ? html`<${TenantDashboard} name=${tenant} />` : html`<${ClusterDashboard} />`;
+}

@@ -1,0 +1,51 @@
+// The card with a disk's URLs and the commands that connect a host to it.
+
+import { Copyable } from "../components/copy.js";
+import { Segments, SelectField, useForm } from "../components/fields.js";
+import { Card } from "../components/layout.js";
+import { Empty } from "../components/states.js";
+import { endpointOf, hostCommands } from "../lib/host-commands.js";
+import { html } from "../lib/html.js";
+
+/** @import * as Api from "hedgerow-api" */
+
+const PROTOCOLS = [
+  ["iscsi", "iSCSI"],
+  ["nbd", "NBD"],
+];
+
+/** @param {{ disk: Api.DiskDetails }} props */
+export function Connect({ disk: { urls, access } }) {
+  const { values, bind } = useForm({ scheme: "iscsi", url: "", client: "Linux" });
+  const urlsOf = (/** @type {string} */ scheme) =>
+    urls.filter((url) => url.startsWith(`${scheme}:`));
+  const protocols = PROTOCOLS.filter(([scheme]) => urlsOf(scheme).length > 0);
+  if (protocols.length === 0) {
+    return html`<${Card} title="Connect a host">
+      <${Empty} icon="proxy" tone="warn" title="No proxy exports this disk">
+        Check that a proxy with an iSCSI or NBD listener is up, and may serve the disk's tenant.
+      <//>
+    <//>`;
+  }
+  const [scheme] = protocols.find(([id]) => id === values.scheme) ?? protocols[0];
+  const choices = urlsOf(scheme);
+  const url = choices.includes(values.url) ? values.url : choices[0];
+  const commands = new Map(hostCommands(url, access));
+  const secrets = access.mutual_chap_user ? "SECRET and TARGET_SECRET" : "SECRET";
+  return html`<${Card} title="Connect a host">
+    <div class="columns stats">
+      <${Segments} label="Protocol" options=${protocols} ...${bind("scheme")} value=${scheme} />
+      <${Segments} label="Client" options=${[...commands.keys()].map((name) => [name, name])}
+        ...${bind("client")} />
+    </div>
+    ${
+      choices.length > 1 &&
+      html`<${SelectField} label="Proxy" ...${bind("url")} value=${url}
+      options=${choices.map((one) => [one, endpointOf(one).portal])}
+      hint="Connect all hosts of a disk to the same proxy." />`
+    }
+    <${Copyable} label="the URL" text=${url} />
+    <${Copyable} label="the commands" text=${commands.get(values.client)} />
+    ${access.chap_user && html`<p class="muted small">Set ${secrets} in the shell first.</p>`}
+  <//>`;
+}

@@ -1,0 +1,163 @@
+// The page of one disk: its figures, charts and settings, and the actions on it.
+
+import { confirmAction, openDialog } from "../components/dialog.js";
+import {
+  Badge,
+  Button,
+  Card,
+  Facts,
+  Meter,
+  Notice,
+  Page,
+  Stat,
+  statusBadge,
+} from "../components/layout.js";
+import { RateCharts, useRates } from "../components/rates.js";
+import { Empty, Loaded } from "../components/states.js";
+import { DeleteDisk, EditDisk, ResizeDisk } from "../dialogs/disk.js";
+import { hasCode, path, send } from "../lib/api.js";
+import { bytes, capitalise, count, plural } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { PLACEMENTS, RESIDENCES, diskStatus, qosSummary } from "../lib/labels.js";
+import { useResource } from "../lib/resource.js";
+import { link } from "../lib/router.js";
+import { may } from "../lib/session.js";
+import { Connect } from "./disk-connect.js";
+import { Copies } from "./disk-copies.js";
+import { Why } from "./disk-why.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { Resource } from "../lib/resource.js" */
+
+const PARENT = { href: link("disks"), label: "Disks" };
+
+/** @param {{ item: string }} props */
+export function Disk({ item: name }) {
+  /** @type {Resource<Api.DiskDetails>} */
+  const resource = useResource(path`/disks/${name}`);
+  const isGone = hasCode(resource.error, "not_found");
+  const disk = resource.data;
+  if (isGone || !disk) {
+    return html`<${Page} title=${name} parent=${PARENT}>
+      <${Card}>
+        ${
+          isGone
+            ? html`<${Empty} icon="disk" title="No such disk">It may have been deleted.<//>`
+            : html`<${Loaded} resource=${resource} />`
+        }
+      <//>
+    <//>`;
+  }
+  const badges = [
+    statusBadge(diskStatus(disk)),
+    disk.protected && html`<${Badge} icon="lock">Protected<//>`,
+  ];
+  const actions = html`
+    <${Button} icon="edit" onClick=${() => openDialog(EditDisk, { disk })}>Edit<//>
+    <${Button} icon="resize" onClick=${() => openDialog(ResizeDisk, { disk })}>Resize<//>
+    <${Button} icon="trash" kind="danger" onClick=${() => openDialog(DeleteDisk, { disk })}>
+      Delete
+    <//>
+  `;
+  return html`<${Page} title=${name} parent=${PARENT} summary=${disk.description} badges=${badges}
+    actions=${may("provision") && actions}>
+    <${Loaded} resource=${resource}>${() => html`<${Overview} disk=${disk} />`}<//>
+  <//>`;
+}
+
+/** @param {{ disk: Api.DiskDetails }} props */
+function Overview({ disk }) {
+  const rates = useRates(disk.name);
+  return html`
+    ${problemsOf(disk).map(([tone, text]) => html`<${Notice} tone=${tone}>${capitalise(text)}<//>`)}
+    ${disk.refused_clients.map((client) => refusedClient(disk, client))}
+    ${figures(disk)}
+    <${RateCharts} rates=${rates} />
+    <div class="columns">
+      <div class="stack">
+        <${Connect} disk=${disk} />
+        <${Why} disk=${disk} />
+      </div>
+      <div class="stack">
+        <${Copies} disk=${disk} />
+        ${settings(disk)}
+      </div>
+    </div>
+  `;
+}
+
+/** @param {Api.DiskDetails} disk */
+function problemsOf({ replication: copies, warnings }) {
+  const problems = warnings.map((text) => ["info", text]);
+  if (!copies) return problems;
+  const missing = copies.under_replicated_bytes - copies.in_flight_bytes;
+  const stalled = plural(copies.stalled_containers, "container");
+  const found = [
+    copies.unavailable_bytes > 0 && ["bad", `${bytes(copies.unavailable_bytes)} has no live copy.`],
+    copies.stalled_containers > 0 && ["bad", `Writes wait for a quorum in ${stalled}.`],
+    missing > 0 && ["warn", `${bytes(missing)} of copies are missing or on a node that is down.`],
+    !!copies.blocked_reason && ["warn", `The policy cannot be met: ${copies.blocked_reason}`],
+    copies.misplaced_bytes > 0 && ["info", `${bytes(copies.misplaced_bytes)} is still to move.`],
+  ];
+  return [...found.filter((problem) => problem !== false), ...problems];
+}
+
+/**
+ * @param {Api.DiskDetails} disk
+ * @param {string} client
+ */
+function refusedClient({ name }, client) {
+  const ask = () =>
+    confirmAction({
+      title: `Admit ${client}?`,
+      action: "Admit",
+      text: "If it still has the deleted disk mounted, its cached writes will damage this one.",
+      onSubmit: async () => {
+        await send("POST", path`/disks/${name}/admit`, { clients: [client] });
+        return `Admitted ${client}.`;
+      },
+    });
+  const action = may("operate") && html`<${Button} kind="small" onClick=${ask}>Admit<//>`;
+  return html`<${Notice} key=${client} tone="warn" action=${action}>
+    <code>${client}</code> is refused, because it used a deleted disk of this name.
+  <//>`;
+}
+
+/** @param {Api.DiskDetails} disk */
+function figures({ size_bytes: size, used_bytes: used, policy, ...disk }) {
+  const copies = policy.replication_factor;
+  const [proxy] = disk.attached_to;
+  const percent = ((used ?? 0) / size) * 100;
+  return html`<div class="columns stats">
+    <${Stat} label="Size" value=${bytes(size)} detail="Blocks of ${bytes(policy.block_size)}" />
+    <${Stat} label="Used" value=${bytes(used)}>
+      <${Meter} label="Used" tone="accent" percent=${percent} />
+    <//>
+    <${Stat} label="Stored" value=${bytes(disk.stored_bytes)}
+      detail=${copies > 1 ? `In each of ${copies} copies` : "In one copy"} />
+    <${Stat} label="Connected hosts" value=${count(disk.clients?.length)}
+      detail=${proxy ? `Attached to ${proxy}` : "Not attached"} />
+  </div>`;
+}
+
+/** @param {Api.DiskDetails} disk */
+function settings({ policy, access, qos, clients, ...disk }) {
+  const lines = (/** @type {string[]} */ list) => list.map((line) => html`<div>${line}</div>`);
+  const chap = access.mutual_chap_user ? "Mutual" : "One-way";
+  return html`<${Card} title="Settings">
+    <${Facts} rows=${[
+      ["Class of service", disk.class ?? "Custom"],
+      !!disk.tenant && ["Tenant", disk.tenant],
+      ["Replication factor", policy.replication_factor],
+      ["Replication policy", PLACEMENTS[policy.placement]],
+      disk.data_centres.length > 0 && ["Data centres", disk.data_centres.join(", ")],
+      ["Residence", RESIDENCES[policy.residence]],
+      ["Compression", policy.compression ? "On" : "Off"],
+      ["QoS limits", qosSummary(qos)],
+      ["Allowed initiators", access.initiators.length > 0 ? lines(access.initiators) : "Any"],
+      ["Allowed IP ranges", access.ip_ranges.length > 0 ? lines(access.ip_ranges) : "Any"],
+      ["CHAP", access.chap_user ? `${chap}, as ${access.chap_user}` : "Off"],
+      !!clients?.length && ["Connected hosts", lines(clients.map(({ name }) => name))],
+    ]} />
+  <//>`;
+}

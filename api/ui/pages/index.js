@@ -1,0 +1,48 @@
+// The sections of the console: their routes, their place in the navigation, and who sees them.
+
+import { Alerts } from "./alerts.js";
+import { Audit } from "./audit.js";
+import { Classes } from "./classes.js";
+import { Dashboard } from "./dashboard.js";
+import { Disk } from "./disk.js";
+import { Disks } from "./disks.js";
+import { Node } from "./node.js";
+import { Nodes } from "./nodes.js";
+import { Proxies } from "./proxies.js";
+import { Settings } from "./settings.js";
+import { Tasks } from "./tasks.js";
+import { Tenants } from "./tenants.js";
+import { Tokens } from "./tokens.js";
+
+/** @import { View } from "../lib/html.js" */
+
+/**
+ * @typedef {object} Section
+ * @property {string} id the first part of its routes
+ * @property {string} label
+ * @property {string} icon
+ * @property {() => View} page
+ * @property {(props: { item: string }) => View} [detail] the page of one item
+ * @property {import("../lib/session.js").Right} [needs]
+ */
+
+/** @type {Record<string, Section[]>} The sections of each group. */
+export const NAVIGATION = {
+  "": [{ id: "", label: "Dashboard", icon: "dashboard", page: Dashboard }],
+  Storage: [
+    { id: "disks", label: "Disks", icon: "disk", page: Disks, detail: Disk },
+    { id: "classes", label: "Classes", icon: "layers", page: Classes },
+  ],
+  Cluster: [
+    { id: "nodes", label: "Nodes", icon: "node", page: Nodes, detail: Node, needs: "view" },
+    { id: "proxies", label: "Proxies", icon: "proxy", page: Proxies, needs: "view" },
+    { id: "tasks", label: "Tasks", icon: "task", page: Tasks },
+    { id: "alerts", label: "Alerts", icon: "bell", page: Alerts, needs: "view" },
+  ],
+  Administration: [
+    { id: "tenants", label: "Tenants", icon: "tenant", page: Tenants, needs: "view" },
+    { id: "tokens", label: "Tokens", icon: "key", page: Tokens, needs: "administer" },
+    { id: "audit", label: "Audit log", icon: "audit", page: Audit },
+    { id: "settings", label: "Settings", icon: "settings", page: Settings, needs: "view" },
+  ],
+};

@@ -1,0 +1,40 @@
+// The login page.
+
+import { useEffect } from "../vendor/preact-hooks.js";
+import { Copyable } from "../components/copy.js";
+import { Checkbox, TextField, useForm } from "../components/fields.js";
+import { Button, Notice } from "../components/layout.js";
+import { html } from "../lib/html.js";
+import { signIn } from "../lib/session.js";
+
+/** @param {{ checking?: boolean, error?: string }} props */
+export function Login({ checking, error }) {
+  const { values, bind } = useForm({ secret: "", remember: false });
+  useEffect(() => {
+    document.title = "Sign in · Hedgerow";
+    document.querySelector("input")?.focus();
+  }, [checking]);
+  const onSubmit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    void signIn(values.secret.trim(), values.remember);
+  };
+  const brand = html`<div class="brand">Hedgerow</div>`;
+  if (checking && values.secret === "") {
+    return html`<main class="login" aria-busy="true">${brand}</main>`;
+  }
+  return html`<main class="login">
+    ${brand}
+    <form class="card" onSubmit=${onSubmit}>
+      <h1>Sign in</h1>
+      ${error && html`<${Notice} tone="bad">${error}<//>`}
+      <${TextField} label="Access token" type="password" required maxlength="512"
+        autocomplete="current-password" ...${bind("secret")} />
+      <${Checkbox} label="Stay signed in on this browser" ...${bind("remember")} />
+      <${Button} type="submit" kind="primary" aria-busy=${checking}>Sign in<//>
+    </form>
+    <div class="stack tight">
+      <p class="muted small">No token yet? An administrator can create one:</p>
+      <${Copyable} label="the command" text="hedgerow token create me --role admin" />
+    </div>
+  </main>`;
+}

@@ -1,0 +1,127 @@
+// The page of one node: its pools and details, and the actions on it.
+
+import { openDialog } from "../components/dialog.js";
+import {
+  Ago,
+  Button,
+  Card,
+  Facts,
+  Meter,
+  Notice,
+  Page,
+  statusBadge,
+} from "../components/layout.js";
+import { Empty, Loaded } from "../components/states.js";
+import { table, twoLines } from "../components/table.js";
+import { report } from "../components/toasts.js";
+import { DrainNode, RemoveNode, StartMaintenance } from "../dialogs/node.js";
+import { hasCode, path, send } from "../lib/api.js";
+import { UNKNOWN, bytes, capitalise, count, words } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { RESIDENCES, nodeStatus } from "../lib/labels.js";
+import { useResource } from "../lib/resource.js";
+import { link } from "../lib/router.js";
+import { may } from "../lib/session.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { Status } from "../lib/labels.js" */
+/** @import { Resource } from "../lib/resource.js" */
+
+/** @type {Record<Api.PoolState, Status>} */
+const POOL_STATES = {
+  ok: { tone: "ok", label: "OK" },
+  full: { tone: "warn", label: "Full" },
+  failed: { tone: "bad", label: "Failed" },
+  unknown: { tone: "neutral", label: "Unknown" },
+};
+
+/**
+ * The buttons that apply to a node in its state.
+ * @param {Api.Node} node
+ */
+export function nodeActions(node) {
+  /** @type {(icon: string, text: string, onClick: () => void, kind?: string) => unknown} */
+  const button = (icon, text, onClick, kind) =>
+    html`<${Button} key=${text} kind=${kind} icon=${icon} onClick=${onClick}>${text}<//>`;
+  const end = (/** @type {string} */ what) => () =>
+    report(send("DELETE", path`/nodes/${node.id}/${what}`), `Ended the ${what} of ${node.name}.`);
+  return [
+    node.maintenance
+      ? button("check", "End maintenance", end("maintenance"))
+      : button("pause", "Maintenance", () => openDialog(StartMaintenance, { node })),
+    node.state === "draining" && button("undo", "Stop draining", end("drain")),
+    node.state === "up" && button("drain", "Drain", () => openDialog(DrainNode, { node })),
+    may("administer") &&
+      button("trash", "Remove", () => openDialog(RemoveNode, { node }), "danger"),
+  ];
+}
+
+/** @param {Api.Pool} pool */
+function usage({ used_bytes: used, available_bytes: available, used_percent: percent }) {
+  if (percent == null) return UNKNOWN;
+  return html`${bytes(used)} <span class="muted">used, ${bytes(available)} free</span>
+    <${Meter} label="Space used" percent=${percent} />`;
+}
+
+/** @param {Api.NodeDetails} node */
+function details(node) {
+  const label = (/** @type {Api.Pool} */ pool) => pool.directory ?? pool.id ?? "";
+  const note = (/** @type {Api.Pool} */ pool) =>
+    pool.reason ?? pool.suspect ?? (!pool.holds_data && "Metadata only");
+  const tone = node.state === "draining" ? "info" : "warn";
+  const reason = node.suspect ?? (node.state !== "up" && node.reason);
+  return html`
+    ${reason && html`<${Notice} tone=${tone}>${capitalise(reason)}<//>`}
+    <${Card} title="Storage pools">
+      ${
+        node.pools.length === 0
+          ? html`<${Empty} icon="disk" title="This node has no pools" />`
+          : table("Storage pools", node.pools, label, [
+              { title: "Directory", cell: (pool) => twoLines(label(pool), note(pool)) },
+              { title: "State", cell: (pool) => statusBadge(POOL_STATES[pool.state]) },
+              { title: "Device", cell: (pool) => RESIDENCES[pool.residence] },
+              { title: "Capacity", cell: (pool) => bytes(pool.capacity_bytes) },
+              { title: "Space", kind: "wide", cell: usage },
+            ])
+      }
+    <//>
+    <div class="columns">
+      <${Card} title="Identity">
+        <${Facts} rows=${[
+          ["Address", node.address],
+          ["Id", html`<code>${node.id}</code>`],
+          ["TLS", node.tls && words(node.tls)],
+          ["Certificate expires", html`<${Ago} time=${node.certificate_expires} />`],
+        ]} />
+      <//>
+      <${Card} title="Work">
+        <${Facts} rows=${[
+          ["Roles", node.roles.join(", ")],
+          ["Containers", count(node.containers)],
+          ["Metadata replicas", count(node.metadata_replicas)],
+        ]} />
+      <//>
+    </div>
+  `;
+}
+
+/** @param {{ item: string }} props the node's name or id */
+export function Node({ item }) {
+  /** @type {Resource<Api.NodeDetails>} */
+  const resource = useResource(path`/nodes/${item}`);
+  const isGone = hasCode(resource.error, "not_found");
+  const node = isGone ? undefined : resource.data;
+  return html`<${Page} title=${node?.name ?? "Node"}
+    parent=${{ href: link("nodes"), label: "Nodes" }}
+    summary=${node && `Data centre ${node.data_centre}, rack ${node.rack}`}
+    badges=${node && statusBadge(nodeStatus(node))}
+    actions=${node && may("operate") && nodeActions(node)}>
+    ${
+      isGone
+        ? html`<${Card}>
+            <${Empty} icon="node" title="No such node">It may have been removed.<//>
+          <//>`
+        : html`<${Loaded} resource=${resource}>${details}<//>`
+    }
+  <//>`;
+}

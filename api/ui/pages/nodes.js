@@ -1,0 +1,68 @@
+// The nodes, drawn by data centre and rack.
+
+import { openDialog } from "../components/dialog.js";
+import { Button, Meter, Page, statusBadge } from "../components/layout.js";
+import { Menu } from "../components/menu.js";
+import { Loaded } from "../components/states.js";
+import { Topology } from "../components/topology.js";
+import { AddServer } from "../dialogs/join.js";
+import { bytes, plural } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { nodeStatus } from "../lib/labels.js";
+import { useResource } from "../lib/resource.js";
+import { link } from "../lib/router.js";
+import { may } from "../lib/session.js";
+import { nodeActions } from "./node.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { Resource } from "../lib/resource.js" */
+
+/**
+ * @param {Api.Node} node
+ * @param {Api.Pool[]} pools those of the node
+ */
+function server(node, pools) {
+  const status = nodeStatus(node);
+  const known = pools.filter((pool) => pool.holds_data && pool.used_bytes != null);
+  const used = known.reduce((sum, pool) => sum + (pool.used_bytes ?? 0), 0);
+  const total = known.reduce((sum, pool) => sum + (pool.available_bytes ?? 0), used);
+  const failed = pools.filter(({ state }) => state === "failed").length;
+  const noFigures = node.roles.includes("hblock") ? "Use unknown" : "Stores no data";
+  return html`<div key=${node.id} class="server ${status.tone}">
+    <div class="spread">
+      <a href=${link("nodes", node.id)}>${node.name}</a>${statusBadge(status)}
+    </div>
+    <span class="muted small">${node.address}</span>
+    ${failed > 0 && html`<span class="toned bad small">${plural(failed, "failed pool")}</span>`}
+    <${Meter} label="Space used on ${node.name}" percent=${(used / total) * 100} />
+    <div class="server-footer">
+      <span class="muted small grow">
+        ${known.length > 0 ? `${bytes(used)} of ${bytes(total)}` : noFigures}
+      </span>
+      ${may("operate") && html`<${Menu} label="Actions on ${node.name}">${nodeActions(node)}<//>`}
+    </div>
+  </div>`;
+}
+
+/** @param {Api.ClusterStatus} status */
+function drawing({ nodes, pools }) {
+  // Pools name their node, and a replaced node shares its name with its successor.
+  const poolsOf = Map.groupBy(pools, (pool) => pool.node);
+  const tile = (/** @type {Api.Node} */ node) =>
+    server(node, (!node.replaced_by && poolsOf.get(node.name)) || []);
+  return html`<${Topology} nodes=${nodes} tile=${tile} />`;
+}
+
+export function Nodes() {
+  /** @type {Resource<Api.ClusterStatus>} */
+  const status = useResource("/status");
+  const nodes = status.data?.nodes.filter((node) => !node.replaced_by) ?? [];
+  const sites = new Set(nodes.map((node) => node.data_centre)).size;
+  const add = html`<${Button} kind="primary" icon="plus" onClick=${() => openDialog(AddServer, {})}>
+    Add server
+  <//>`;
+  return html`<${Page} title="Nodes" actions=${may("administer") && add}
+    summary=${sites > 0 && `${plural(nodes.length, "node")} in ${plural(sites, "data centre")}.`}>
+    <${Loaded} resource=${status}>${drawing}<//>
+  <//>`;
+}

@@ -1,0 +1,75 @@
+// The tenants, with their quotas and proxies.
+
+import { confirmAction, openDialog } from "../components/dialog.js";
+import { Button, Card, Meter, Page } from "../components/layout.js";
+import { usePages } from "../components/pager.js";
+import { Empty, Loaded } from "../components/states.js";
+import { table, twoLines } from "../components/table.js";
+import { EditTenant } from "../dialogs/tenant.js";
+import { path, send } from "../lib/api.js";
+import { bytes, plural } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { link } from "../lib/router.js";
+import { may } from "../lib/session.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { List } from "../components/pager.js" */
+
+/** @param {Api.Tenant} tenant */
+function quota({ name, provisioned_bytes: used, quota_bytes: limit }) {
+  if (limit == null) return html`${bytes(used)} <span class="muted">(no quota)</span>`;
+  return html`${bytes(used)} <span class="muted">of ${bytes(limit)}</span>
+    <${Meter} label="Quota of ${name}" percent=${(used / limit) * 100} />`;
+}
+
+/** @param {Api.Tenant} tenant */
+function actions(tenant) {
+  const { name } = tenant;
+  const remove = () =>
+    confirmAction({
+      title: `Delete ${name}?`,
+      action: "Delete tenant",
+      text: "Its tokens stop working. A tenant that owns disks cannot be deleted.",
+      onSubmit: () => send("DELETE", path`/tenants/${name}`).then(() => `Deleted ${name}.`),
+    });
+  return html`
+    <${Button} kind="small" label="Edit ${name}"
+      onClick=${() => openDialog(EditTenant, { tenant })}>
+      Edit
+    <//>
+    <${Button} kind="small danger" label="Delete ${name}" onClick=${remove}>Delete<//>
+  `;
+}
+
+export function Tenants() {
+  const tenants = usePages("/tenants");
+  const add =
+    may("administer") &&
+    html`<${Button} kind="primary" icon="plus" onClick=${() => openDialog(EditTenant, {})}>
+      Add tenant
+    <//>`;
+  const disks = (/** @type {Api.Tenant} */ tenant) =>
+    html`<a class="nowrap" href=${link("disks") + path`?tenant=${tenant.name}`}>
+      ${plural(tenant.disks, "disk")}
+    </a>`;
+  const list = (/** @type {List<Api.Tenant>} */ { items }) =>
+    items.length === 0
+      ? html`<${Empty} icon="tenant" title="No tenants yet" action=${add}>
+          Give a team or a customer its own disks, quota and tokens.
+        <//>`
+      : table("Tenants", items, ({ id }) => id, [
+          { title: "Name", cell: ({ name, description }) => twoLines(name, description) },
+          { title: "Disks", cell: disks },
+          {
+            title: "Proxies",
+            kind: "double",
+            cell: ({ proxies }) => proxies.join(", ") || "Shared",
+          },
+          { title: "Provisioned", kind: "wide", cell: quota },
+          may("administer") && { title: "Actions", kind: "actions", cell: actions },
+        ]);
+  return html`<${Page} title="Tenants" summary="A tenant owns disks, and sees only its own."
+    actions=${add}>
+    <${Card}><${Loaded} resource=${tenants}>${list}<//>${tenants.pager}<//>
+  <//>`;
+}

@@ -1,0 +1,113 @@
+// What gives access to the cluster: access tokens, the CLI's credentials, and join tokens.
+
+import { confirmAction, openDialog } from "../components/dialog.js";
+import { Ago, Badge, Button, Card, Page, statusBadge } from "../components/layout.js";
+import { usePages } from "../components/pager.js";
+import { Empty, Loaded } from "../components/states.js";
+import { table, twoLines } from "../components/table.js";
+import { CreateToken } from "../dialogs/token.js";
+import { path, send } from "../lib/api.js";
+import { capitalise } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { SLOW_POLL_MS } from "../lib/resource.js";
+import { session } from "../lib/session.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { List, Pages } from "../components/pager.js" */
+
+/**
+ * @param {string} name
+ * @param {string} target the path to delete
+ * @param {string} text the consequence
+ */
+function revokeButton(name, target, text) {
+  const onSubmit = () => send("DELETE", target).then(() => `Revoked ${name}.`);
+  const ask = () => confirmAction({ title: `Revoke ${name}?`, action: "Revoke", text, onSubmit });
+  return html`<${Button} kind="small danger" label="Revoke ${name}" onClick=${ask}>Revoke<//>`;
+}
+
+/** @param {{ state: Api.Validity }} item */
+function validity({ state }) {
+  return statusBadge({ tone: state === "valid" ? "ok" : "neutral", label: capitalise(state) });
+}
+
+/** @param {List<Api.Token>} tokens */
+function tokenTable({ items }) {
+  if (items.length === 0) return html`<${Empty} icon="key" title="No tokens yet" />`;
+  const isOwn = (/** @type {Api.Token} */ { name }) => name === session.value.identity?.name;
+  const expiry = (/** @type {Api.Token} */ { expired, expires_at: time }) => {
+    if (expired) return html`<${Badge} tone="warn">Expired<//>`;
+    return time ? html`<${Ago} time=${time} />` : "Never";
+  };
+  const revoke = (/** @type {Api.Token} */ token) => {
+    const text = isOwn(token)
+      ? "You are signed in with this token, and will be signed out."
+      : "Whoever uses it loses access. This cannot be undone.";
+    return revokeButton(token.name, path`/tokens/${token.name}`, text);
+  };
+  return table("Access tokens", items, ({ name }) => name, [
+    { title: "Name", cell: (one) => html`${one.name} ${isOwn(one) && html`<${Badge}>You<//>`}` },
+    { title: "Role", cell: ({ role, tenant }) => twoLines(capitalise(role), tenant) },
+    { title: "Expires", cell: expiry },
+    {
+      title: "Created",
+      kind: "minor",
+      cell: (token) => twoLines(html`<${Ago} time=${token.created_at} />`, token.created_by),
+    },
+    { title: "Actions", kind: "actions", cell: revoke },
+  ]);
+}
+
+/** @param {Api.Credential[]} credentials */
+function credentialTable(credentials) {
+  const revoke = (/** @type {Api.Credential} */ { name, serial, state }) =>
+    state === "valid" &&
+    revokeButton(name, path`/credentials/${serial}`, "A CLI that uses it loses access.");
+  return table("CLI credentials", credentials, ({ serial }) => serial, [
+    { title: "Name", cell: ({ name, serial }) => twoLines(name, serial) },
+    { title: "Role", cell: ({ role }) => capitalise(role) },
+    { title: "State", cell: validity },
+    { title: "Expires", cell: ({ expires }) => html`<${Ago} time=${expires} />` },
+    { title: "Actions", kind: "actions", cell: revoke },
+  ]);
+}
+
+/** @param {Api.JoinToken[]} tokens */
+function joinTable(tokens) {
+  const revoke = (/** @type {Api.JoinToken} */ { id, state }) =>
+    state === "valid" && revokeButton(id, path`/join-tokens/${id}`, "No server can join with it.");
+  return table("Join tokens", tokens, ({ id }) => id, [
+    { title: "Id", cell: (token) => twoLines(html`<code>${token.id}</code>`, token.created_by) },
+    { title: "State", cell: (token) => twoLines(validity(token), token.used_by) },
+    { title: "Expires", cell: ({ expires }) => html`<${Ago} time=${expires} />` },
+    { title: "Actions", kind: "actions", cell: revoke },
+  ]);
+}
+
+export function Tokens() {
+  const tokens = usePages("/tokens", {}, SLOW_POLL_MS);
+  /** @type {Pages<Api.Credential>} */
+  const credentials = usePages("/credentials", {}, SLOW_POLL_MS);
+  /** @type {Pages<Api.JoinToken>} */
+  const joins = usePages("/join-tokens", {}, SLOW_POLL_MS);
+  const add = html`<${Button} kind="primary" icon="plus"
+    onClick=${() => openDialog(CreateToken, {})}>
+    Create token
+  <//>`;
+  return html`<${Page} title="Tokens" summary="Access to this console and to the REST API."
+    actions=${add}>
+    <${Card}><${Loaded} resource=${tokens}>${tokenTable}<//>${tokens.pager}<//>
+    ${
+      !!credentials.data?.items.length &&
+      html`<${Card} title="CLI credentials" summary="The client certificates of the command line.">
+      ${credentialTable(credentials.data.items)}${credentials.pager}
+    <//>`
+    }
+    ${
+      !!joins.data?.items.length &&
+      html`<${Card} title="Join tokens" summary="Each lets one server join the cluster.">
+      ${joinTable(joins.data.items)}${joins.pager}
+    <//>`
+    }
+  <//>`;
+}
