@@ -1,0 +1,209 @@
+// Drives the web UI in Chromium against a running `hedgerow dev`; `cargo xtask e2e ui` starts both.
+// The steps build on each other. HEDGEROW_API is its URL, and HEDGEROW_TOKEN an admin's token.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { after, test } from "node:test";
+import { loaded, openBrowser, overflow, tabTo } from "./browser.js";
+
+const { origin } = new URL(process.env.HEDGEROW_API ?? "");
+const token = process.env.HEDGEROW_TOKEN ?? "";
+
+const DISK = "made-in-the-browser";
+const DESCRIPTION = `<img src="/nowhere"><b>bold</b> &amp; ${"long".repeat(30)}`;
+
+/** The route and the heading of every page. */
+const PAGES = [
+  ["", "Dashboard"],
+  ["disks", "Disks"],
+  [`disks/${DISK}`, DISK],
+  ["classes", "Classes of service"],
+  ["nodes", "Nodes"],
+  ["proxies", "Proxies"],
+  ["tasks", "Tasks"],
+  ["alerts", "Alerts"],
+  ["tenants", "Tenants"],
+  ["tokens", "Tokens"],
+  ["audit", "Audit log"],
+  ["settings", "Settings"],
+];
+
+const { browser, page, problems } = await openBrowser(origin);
+const { keyboard } = page;
+const dialog = page.getByRole("dialog");
+const button = (/** @type {string} */ name) => page.getByRole("button", { name, exact: true });
+after(() => browser.close());
+
+let hasFailed = false;
+
+/**
+ * A test that is skipped after a failure, and fails if the page has had a problem.
+ * @param {string} name
+ * @param {() => Promise<void>} run
+ */
+function step(name, run) {
+  test(name, async (context) => {
+    if (hasFailed) return context.skip("an earlier step failed");
+    try {
+      await run();
+      assert.deepEqual(problems, []);
+    } catch (error) {
+      hasFailed = true;
+      context.diagnostic([...problems, await page.locator("body").innerText()].join("\n"));
+      throw error;
+    }
+  });
+}
+
+/**
+ * @param {string} method
+ * @param {string} path
+ * @param {object} [body]
+ */
+function api(method, path, body) {
+  const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
+  return fetch(`${origin}/api/v1${path}`, { method, headers, body: JSON.stringify(body) });
+}
+
+/**
+ * @param {string} route
+ * @param {string} heading
+ */
+async function visit(route, heading) {
+  await page.goto(`${origin}/#/${route}`);
+  await loaded(page, heading);
+}
+
+step("the login link signs in, and its token leaves the address and the history", async () => {
+  await page.goto(`${origin}/#token=${token}`);
+  await loaded(page, "Dashboard");
+  const devtools = await page.context().newCDPSession(page);
+  const { entries } = await devtools.send("Page.getNavigationHistory");
+  assert.deepEqual(entries.map(({ url }) => url).slice(1), [`${origin}/#/`]);
+});
+
+step("Escape closes a dialog and returns the focus", async () => {
+  await tabTo(button("Add disk"));
+  await keyboard.press("Enter");
+  await dialog.getByRole("heading", { name: "Add New Virtual Disk" }).waitFor();
+  await keyboard.press("Escape");
+  await dialog.waitFor({ state: "detached" });
+  assert.equal(await page.locator(":focus").innerText(), "Add disk");
+});
+
+step("a disk is created with the keyboard alone", async () => {
+  await keyboard.press("Enter");
+  await dialog.waitFor();
+  await keyboard.type(DISK);
+  await tabTo(dialog.getByLabel("Size", { exact: true }));
+  await keyboard.type("2");
+  await tabTo(dialog.getByLabel("Description"));
+  await keyboard.insertText(DESCRIPTION);
+  await tabTo(dialog.getByLabel("Compress new writes"));
+  await keyboard.press("Space");
+  await tabTo(button("Create disk"));
+  await keyboard.press("Enter");
+  await loaded(page, DISK);
+  const disk = await (await api("GET", `/disks/${DISK}`)).json();
+  const made = [disk.size_bytes, disk.description, disk.policy.compression];
+  assert.deepEqual(made, [2 * 2 ** 30, DESCRIPTION, true]);
+});
+
+step("markup in a description stays text", async () => {
+  for (const [route, heading] of PAGES.slice(1, 3)) {
+    await visit(route, heading);
+    await page.getByText(DESCRIPTION, { exact: true }).waitFor();
+    assert.equal(await page.locator("main img, main b").count(), 0);
+  }
+});
+
+/**
+ * Whether the line of writes is drawn in the upper half of the IOPS chart. Runs in the browser.
+ * @param {Element} chart
+ */
+function showsWrites(chart) {
+  const canvas = /** @type {HTMLCanvasElement} */ (chart.querySelector("canvas"));
+  const { data } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height / 2);
+  const isOrange = (/** @type {number} */ at) => data[at] > data[at + 2] + 100;
+  return data.some((_, at) => at % 4 === 0 && isOrange(at));
+}
+
+step("writes to the URL on the disk's page show in its chart", async () => {
+  const chart = page.getByRole("region", { name: "IOPS" });
+  const writes = chart.getByRole("definition").last();
+  await writes.getByText("0", { exact: true }).waitFor();
+  assert.equal(await chart.evaluate(showsWrites), false);
+  await page.getByRole("radio", { name: "NBD" }).check();
+  const url = await page.getByText(/^nbd:\/\//).innerText();
+  const options = ["-w", "-f", "raw", "-s", "4k", "-d", "8", "-c", "100000000"];
+  const load = spawn("qemu-img", ["bench", ...options, url], { stdio: "inherit" });
+  const ended = once(load, "exit");
+  try {
+    await writes.getByText(/^[1-9]/).waitFor();
+    await page.waitForFunction(showsWrites, await chart.elementHandle(), { polling: 250 });
+    await page.locator(".site .server").nth(2).waitFor();
+  } finally {
+    load.kill();
+    await ended;
+  }
+});
+
+step("no page or dialog is wider than a phone", async () => {
+  await page.setViewportSize({ width: 360, height: 740 });
+  for (const [route, heading] of PAGES) {
+    await visit(route, heading);
+    assert.equal(await overflow(page), 0, heading);
+  }
+  await button("Menu").click();
+  await page.getByRole("link", { name: "Nodes" }).click();
+  await page.locator(".server a").first().click();
+  await page.getByRole("table", { name: "Storage pools" }).waitFor();
+  assert.equal(await overflow(page), 0, "a node");
+  await page.goto(`${origin}/api/docs`);
+  await page.getByRole("searchbox").fill("resize");
+  await page.getByText("/disks/{name}/resize", { exact: true }).click();
+  await page.getByRole("heading", { name: "Request body" }).waitFor();
+  assert.equal(await overflow(page), 0, "the API reference");
+  await visit("disks", "Disks");
+  await button("Add disk").click();
+  await dialog.getByText("Access", { exact: true }).click();
+  assert.equal(await overflow(page), 0, "the dialog");
+  await button("Cancel").click();
+  await page.setViewportSize({ width: 1280, height: 800 });
+});
+
+step("deleting a disk needs its name", async () => {
+  await visit(`disks/${DISK}`, DISK);
+  await page.getByText("Not attached").waitFor();
+  await button("Delete").click();
+  assert.ok(await button("Delete disk").isDisabled());
+  await keyboard.type(DISK);
+  await button("Delete disk").click();
+  await loaded(page, "Disks");
+  assert.equal(await page.getByRole("link", { name: DISK }).count(), 0);
+  assert.equal((await api("GET", `/disks/${DISK}`)).status, 404);
+});
+
+step("a tenant sees only its own disks, and is signed out once its token is revoked", async () => {
+  await api("POST", "/tenants", { name: "acme" });
+  await api("POST", "/disks", { name: "acme-1", size_bytes: 2 ** 20, tenant: "acme" });
+  const created = await api("POST", "/tokens", { name: "acme", role: "tenant", tenant: "acme" });
+  await button("Sign out").click();
+  await page.getByLabel("Access token").fill((await created.json()).secret);
+  await keyboard.press("Enter");
+  await loaded(page, "Disks");
+  assert.deepEqual(await page.getByRole("table").getByRole("link").allInnerTexts(), ["acme-1"]);
+  assert.equal(await page.getByRole("link", { name: "Nodes" }).count(), 0);
+  await visit("", "Dashboard");
+  await visit("disks/acme-1", "acme-1");
+  assert.deepEqual(problems, []);
+  await api("DELETE", "/tokens/acme");
+  await page.getByRole("alert").getByText("You were signed out").waitFor();
+  // The browser logs each 401.
+  const logged = problems.splice(0);
+  assert.deepEqual(
+    logged.filter((problem) => !problem.includes("status of 401")),
+    [],
+  );
+});

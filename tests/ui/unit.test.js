@@ -1,0 +1,49 @@
+// Tests of the UI's functions that need no browser.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { test } from "node:test";
+import { SIZE_UNITS, quantity, valueOf } from "../../api/ui/components/quantity.js";
+import { accessChange, accessValues } from "../../api/ui/dialogs/access-fields.js";
+import { path } from "../../api/ui/lib/api.js";
+import { bytes, latency } from "../../api/ui/lib/format.js";
+import { hostCommands } from "../../api/ui/lib/host-commands.js";
+
+const OPEN = { initiators: [], ip_ranges: [], chap_user: null, mutual_chap_user: null };
+
+test("a shell passes a CHAP user to iscsiadm unchanged, whatever its characters", () => {
+  const user = "o'brien;$(echo)`echo`\"*\\";
+  const [[, script]] = hostCommands("iscsi://[::1]:3260/iqn.x:db/0", { ...OPEN, chap_user: user });
+  const printArguments = `iscsiadm() { printf '%s\\n' "$@"; }\n`;
+  const words = execFileSync("sh", ["-c", printArguments + script], { encoding: "utf8" });
+  for (const word of [user, "[::1]:3260", "iqn.x:db"]) assert.ok(words.split("\n").includes(word));
+});
+
+test("nbd-client gets an IPv6 address without brackets", () => {
+  const [[, script]] = hostCommands("nbd://[fd00::1]:10809/db", OPEN);
+  assert.match(script, /^nbd-client fd00::1 10809 \/dev\/nbd0 -name db$/m);
+});
+
+test("editing other access rules keeps the stored CHAP secrets", () => {
+  const before = accessValues({ ...OPEN, chap_user: "host", mutual_chap_user: "target" });
+  const change = (/** @type {object} */ edit) => accessChange(before, { ...before, ...edit });
+  assert.deepEqual(change({ ranges: "10.0.0.0/8, ::1\n" }), { ip_ranges: ["10.0.0.0/8", "::1"] });
+  assert.deepEqual(change({ secret: "new" }), { chap: { user: "host", secret: "new" } });
+  assert.deepEqual(change({ chap: "one-way" }), { mutual_chap: null });
+});
+
+test("a size survives its field, and a fraction is rounded up to a block", () => {
+  for (const size of [512, 2 ** 30 + 512, 3 * 2 ** 40, 2 ** 60]) {
+    assert.equal(valueOf(quantity(size, SIZE_UNITS), 512), size);
+  }
+  assert.equal(valueOf({ amount: "1.1", unit: "MiB", units: SIZE_UNITS }, 4096), 282 * 4096);
+});
+
+test("a name cannot add to a path", () => {
+  assert.equal(path`/disks/${"a/b?force=true"}/why`, "/disks/a%2Fb%3Fforce%3Dtrue/why");
+});
+
+test("figures have three digits and a unit", () => {
+  assert.deepEqual([0, 1023, 1536, null].map(bytes), ["0 B", "1,023 B", "1.5 KiB", "–"]);
+  assert.deepEqual([0.00025, 0.01234, 2].map(latency), ["250 µs", "12.3 ms", "2 s"]);
+});
