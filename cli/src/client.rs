@@ -38,7 +38,7 @@ fn node_address(text: &str) -> Result<String, String> {
 
 /// One command's connection to a cluster.
 pub(crate) struct Session {
-    env: Env,
+    pub(crate) env: Env,
     pub(crate) client: AdminClient,
     pub(crate) options: ClientOptions,
 }

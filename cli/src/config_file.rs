@@ -37,6 +37,7 @@ pub(crate) struct NodeFile {
     pub(crate) node: NodeConfig,
     pub(crate) tls: Option<TlsConfig>,
     pub(crate) api: Option<crate::api::ApiOptions>,
+    pub(crate) disk_metrics: bool,
     #[cfg(feature = "testing")]
     pub(crate) test: Option<TestSection>,
 }
@@ -60,6 +61,7 @@ struct File {
     shards: Option<Spanned<u32>>,
     timing: Option<Timing>,
     tls: Option<TlsTable>,
+    disk_metrics: Option<bool>,
     #[cfg(feature = "testing")]
     test: Option<TestSection>,
 }
@@ -226,13 +228,7 @@ pub(crate) fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile>
         shards: file
             .shards
             .map_or(SHARDS, |shards| places.take("shards", 0, shards)),
-        timing: file.timing.map_or_else(GroupTiming::default, |timing| {
-            let mut period = |key, value| Duration::from_millis(places.take(key, 0, value));
-            GroupTiming {
-                heartbeat: period("timing.heartbeat_ms", timing.heartbeat_ms),
-                election: period("timing.election_ms", timing.election_ms),
-            }
-        }),
+        timing: timing(&mut places, file.timing),
         #[cfg(not(feature = "testing"))]
         scale: StoreScale::Server,
         #[cfg(feature = "testing")]
@@ -251,9 +247,20 @@ pub(crate) fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile>
             .map(|table| api::resolve(&mut places, table, directory))
             .transpose()?,
         data_directory: data_directory.into(),
+        disk_metrics: file.disk_metrics.unwrap_or(true),
         node,
         #[cfg(feature = "testing")]
         test: file.test,
+    })
+}
+
+fn timing(places: &mut Places<'_>, table: Option<Timing>) -> GroupTiming {
+    table.map_or_else(GroupTiming::default, |timing| {
+        let mut period = |key, value| Duration::from_millis(places.take(key, 0, value));
+        GroupTiming {
+            heartbeat: period("timing.heartbeat_ms", timing.heartbeat_ms),
+            election: period("timing.election_ms", timing.election_ms),
+        }
     })
 }
 

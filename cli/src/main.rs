@@ -26,6 +26,7 @@ mod node_command;
 mod out;
 mod pki;
 mod process;
+mod process_metrics;
 mod production;
 mod progress;
 #[cfg(test)]
@@ -43,6 +44,8 @@ mod tenant;
 mod testing;
 mod tls;
 mod token;
+mod top;
+mod why;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -134,6 +137,20 @@ enum Command {
         #[command(subcommand)]
         command: alert::AlertCommand,
     },
+    /// Show live IOPS, throughput and latency of the cluster, its proxies and its busiest disks
+    Top {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(flatten)]
+        top: top::TopOptions,
+    },
+    /// Name the stage and the node behind a disk's slowest recent requests
+    Why {
+        #[command(flatten)]
+        options: ClientOptions,
+        /// The disk's name
+        disk: String,
+    },
     /// Move all data and metadata off a node
     Drain {
         #[command(flatten)]
@@ -212,6 +229,8 @@ impl Command {
             | Self::Class { options, .. }
             | Self::Status { options }
             | Self::Alert { options, .. }
+            | Self::Top { options, .. }
+            | Self::Why { options, .. }
             | Self::Drain { options, .. }
             | Self::Cluster { options, .. }
             | Self::Scrub { options, .. }
@@ -309,6 +328,8 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
             out::write_bytes(&script);
             Ok(())
         }
+        Command::Top { options, top } => top::run(&open(options)?, top).await,
+        Command::Why { options, disk } => why::run(&open(options)?, &disk).await,
         Command::Drain {
             options,
             node,

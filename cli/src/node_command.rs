@@ -54,6 +54,7 @@ pub(crate) async fn run(
         }
     };
     tls::report(&node, tls.as_ref());
+    node.set_disk_metrics(file.disk_metrics);
     if let Some(tls) = &tls {
         pki::start(&node, site, tls)?;
     }

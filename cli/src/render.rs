@@ -56,6 +56,18 @@ pub(crate) fn size(bytes: Option<u64>) -> String {
     bytes.map_or_else(|| "unknown".into(), |bytes| ByteCount(bytes).to_string())
 }
 
+/// A latency in three digits and a unit, or `-`.
+pub(crate) fn latency(seconds: Option<f64>) -> String {
+    match seconds {
+        None => "-".into(),
+        Some(seconds) if seconds < 0.009_995 => format!("{:.2} ms", seconds * 1e3),
+        Some(seconds) if seconds < 0.099_95 => format!("{:.1} ms", seconds * 1e3),
+        Some(seconds) if seconds < 0.999_5 => format!("{:.0} ms", seconds * 1e3),
+        Some(seconds) if seconds < 9.995 => format!("{seconds:.2} s"),
+        Some(seconds) => format!("{seconds:.1} s"),
+    }
+}
+
 /// A table column: its heading and its least width.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Column {

@@ -56,7 +56,7 @@ impl LocalNode for NodeHost {
 impl Host for NodeHost {
     fn metrics(&self) -> BoxFuture<'static, String> {
         let node = self.0.clone();
-        Box::pin(async move { node.metrics_text().await })
+        Box::pin(async move { node.metrics_text().await + &crate::process_metrics::text() })
     }
 
     fn is_ready(&self) -> BoxFuture<'static, bool> {

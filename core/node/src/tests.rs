@@ -7,6 +7,7 @@ mod attachments;
 mod cluster;
 mod lifecycle;
 mod logins;
+mod metrics;
 mod records;
 mod refusals;
 mod replicas;

@@ -12,6 +12,7 @@ pub(crate) mod image;
 mod lifecycle;
 pub(crate) mod load;
 mod loop_disk;
+mod metrics;
 mod nbd;
 mod nodes;
 mod old_store;
@@ -86,6 +87,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "scrub",
         claim: "a scrub finds and repairs a flipped byte, and names a node that it could not check",
         tell: scrub::tell,
+    },
+    Scenario {
+        name: "metrics",
+        claim: "/metrics, top and why agree with a known load, and promtool accepts the page",
+        tell: metrics::tell,
     },
     Scenario {
         name: "space",

@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ use super::{AdminError, AdminService};
 /// A proxy answers from memory. These figures matter most when it is overloaded, so it gets longer
 /// than `status` gives it.
 const PROXY_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long the root gets to resolve a disk's name before this node's own list does.
+const ROOT_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl AdminService {
     pub(super) async fn answer_metrics(
@@ -61,12 +64,18 @@ impl AdminService {
         name: &str,
         tenant: Option<TenantId>,
     ) -> Result<VirtualDiskId, AdminError> {
-        let record = match (self.find(name).await, &self.catalog) {
-            (Err(error @ AdminError::TryAgain(_)), Some(volumes)) if tenant.is_none() => {
-                let mut listed = volumes.catalog(|_| true).records().into_iter();
-                listed.find(|record| record.name == name).ok_or(error)?
-            }
-            (found, _) => found?,
+        let listed = || {
+            let volumes = self.catalog.as_ref().filter(|_| tenant.is_none())?;
+            Some(volumes.catalog(|_| true).find(name)?.record)
+        };
+        let mut finding = pin!(self.find(name));
+        let record = match self.env.timeout(ROOT_TIMEOUT, finding.as_mut()).await {
+            Ok(Err(error @ AdminError::TryAgain(_))) => listed().ok_or(error)?,
+            Ok(found) => found?,
+            Err(_) => match listed() {
+                Some(record) => record,
+                None => finding.await?,
+            },
         };
         if tenant.is_some_and(|tenant| tenant != record.tenant) {
             return Err(no_such_disk(name));
@@ -75,11 +84,8 @@ impl AdminService {
     }
 
     async fn disk_ids_of(&self, tenant: TenantId) -> Result<Vec<VirtualDiskId>, AdminError> {
-        let disks = self.disks().await?.into_iter();
-        Ok(disks
-            .filter(|disk| disk.tenant == tenant)
-            .map(|disk| disk.disk)
-            .collect())
+        let disks = self.tenant_disks(tenant).await?;
+        Ok(disks.iter().map(|record| record.disk).collect())
     }
 
     async fn gather(&self, query: MetricsQuery, tenant: Option<TenantId>) -> MetricsReport {

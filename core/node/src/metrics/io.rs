@@ -5,7 +5,7 @@ use hedgerow_env::metrics::{Distribution, Unit};
 use hedgerow_protocol::{IoKind, OperationCounts, latency_bound_us};
 use hedgerow_proxy::Proxy;
 
-/// Disks with series of their own on one page. Each has up to 73, or about 7 KiB of text.
+/// Disks with series of their own on one page. Each has up to 79, or about 7 KiB of text.
 const DISKS_MAX: usize = 2000;
 /// The bounds of latency buckets are these powers of two of a microsecond: 64 µs to 33.6 s.
 const BOUND_EXPONENTS: std::ops::RangeInclusive<u32> = 6..=25;
