@@ -29,8 +29,8 @@ fn remedy(code: ErrorCode) -> Option<&'static str> {
             Some("is the cluster running? Name one of its nodes with --connect HOST:PORT")
         }
         ErrorCode::Unauthenticated => Some(
-            "a cluster with TLS needs a valid credential of its own authority, in --credential \
-             FILE or HEDGEROW_CREDENTIAL; one without TLS needs neither to be set",
+            "check --credential FILE or HEDGEROW_CREDENTIAL (for `cluster join`, the token): a \
+             cluster with TLS accepts only those that it issued",
         ),
         ErrorCode::Unavailable => Some("repeat the command in a while"),
         ErrorCode::UnknownOutcome => Some(

@@ -18,6 +18,7 @@ use crate::link::Link;
 use crate::node::Inner;
 use crate::outbound::Outbound;
 use crate::pool::Entry;
+use crate::tls::HANDSHAKE_RECORD;
 use crate::trust::{self, Trust};
 use crate::wire::WireError;
 use crate::{CallError, Identity, Message, Peer, Refusal, RefusalCode, RoleSet};
@@ -53,7 +54,12 @@ impl From<NetworkError> for Failure {
 
 impl From<FrameError> for Failure {
     fn from(error: FrameError) -> Self {
-        Self::Lost(error.to_string())
+        Self::Lost(match error {
+            FrameError::BadMagic {
+                found: [HANDSHAKE_RECORD, 3, ..],
+            } => "the peer tried TLS, which is off here".to_owned(),
+            error => error.to_string(),
+        })
     }
 }
 

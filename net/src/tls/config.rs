@@ -84,11 +84,16 @@ impl Configs {
 fn provider() -> Arc<CryptoProvider> {
     use ring::cipher_suite as suite;
     Arc::new(CryptoProvider {
-        // The fastest first.
+        // In both lists the fastest comes first.
         cipher_suites: vec![
             suite::TLS13_AES_128_GCM_SHA256,
             suite::TLS13_AES_256_GCM_SHA384,
             suite::TLS13_CHACHA20_POLY1305_SHA256,
+        ],
+        kx_groups: vec![
+            ring::kx_group::X25519,
+            ring::kx_group::SECP256R1,
+            ring::kx_group::SECP384R1,
         ],
         ..ring::default_provider()
     })

@@ -11,11 +11,9 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, ServerConnection};
 
 use super::stream::{self, broken, take_records};
-use super::{Plaintext, Tls};
+use super::{HANDSHAKE_RECORD, Plaintext, Tls};
 use crate::frame::MAGIC;
 
-/// The content type of a handshake record (RFC 8446 5.1).
-const HANDSHAKE_RECORD: u8 = 22;
 /// One read during a handshake; a flight with two certificates is about 2 KiB.
 const READ_BYTES: usize = 8 << 10;
 /// The most that is read from a peer before it is authenticated or refused.
@@ -37,7 +35,7 @@ impl From<NetworkError> for Failure {
 impl From<Failure> for NetworkError {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::NoTls => untrusted("the node does not use TLS"),
+            Failure::NoTls => untrusted("the node does not use TLS, so it takes no credential"),
             Failure::Network(error) => error,
         }
     }

@@ -25,6 +25,9 @@ pub use self::credential::{Credential, CredentialError};
 use self::handshake::Failure;
 use self::listener::TlsListener;
 
+/// The first byte that a TLS client sends (RFC 8446 5.1).
+pub(crate) const HANDSHAKE_RECORD: u8 = 22;
+
 /// Reads the identity in a certificate (DER), or says why it has none.
 pub type Identify = fn(&[u8]) -> Result<CertificateInfo, String>;
 

@@ -1,9 +1,9 @@
 //! The verdict, the warnings and the totals of a three-node cluster in various states.
 
-use hedgerow_env::{GroupId, NodeId, StoreId};
+use hedgerow_env::{GroupId, NodeId, StoreId, WallTime};
 use hedgerow_protocol::{
     ClusterReport, Extensions, FullStatus, Location, NodeRecord, NodeState, PoolReport, Residence,
-    Roles, ShardView, StatusView, StoreRecord,
+    Roles, SecurityReport, ShardView, StatusView, StoreRecord, TlsMode,
 };
 use serde_json::{json, to_value};
 
@@ -103,6 +103,8 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "roles": ["pages", "hblock", "proxy"], "address": "n1:7100", "data_centre": "", "rack": "",
         "failed": false, "replaced_by": null, "maintenance": false, "suspect": null,
         "drained": false, "containers": null, "metadata_replicas": null,
+        "tls": null, "exposed": null, "certificate_expires": null, "authority_expires": null,
+        "api_certificate_expires": null,
     });
     assert_eq!(status["nodes"].take()[0], node);
     let pool = json!({
@@ -119,7 +121,7 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "shards": [{"shard": 3, "leader": "n2", "members": members, "containers": 4}],
         "health": "ok", "warnings": [], "capacity_bytes": 3000, "used_bytes": 300,
         "available_bytes": 2100, "used_percent": 12,
-        "misplaced_bytes": null, "disk_health": null, "activities": [],
+        "misplaced_bytes": null, "disk_health": null, "activities": [], "alerts": [],
     });
     assert_eq!(status, rest);
 }
@@ -205,4 +207,32 @@ fn an_upgrade_that_is_not_finalised_gets_advice() {
         Health::Ok,
         "`hedgerow cluster upgrade`",
     );
+}
+
+#[test]
+fn only_plaintext_beyond_loopback_gets_a_warning() {
+    let secured = |nodes: [(TlsMode, bool); 3]| {
+        move |report: &mut ClusterReport| {
+            for ((mode, exposed), (_, pools)) in nodes.into_iter().zip(&mut report.pools) {
+                let security = SecurityReport {
+                    mode,
+                    exposed,
+                    certificate_expires: (mode != TlsMode::Off).then_some(WallTime(0)),
+                    ..SecurityReport::default()
+                };
+                security.attach_to(pools);
+            }
+        }
+    };
+    assert!(
+        status(secured([(TlsMode::Off, false); 3]))
+            .warnings
+            .is_empty()
+    );
+    let modes = [TlsMode::Off, TlsMode::Permissive, TlsMode::Required];
+    let exposed = secured(modes.map(|mode| (mode, true)));
+    let status = to_value(check(exposed, Health::Ok, "without TLS on n1, n2, so")).unwrap();
+    let last = &status["nodes"][2];
+    assert_eq!(last["tls"], "required");
+    assert_eq!(last["certificate_expires"], "1970-01-01T00:00:00.000Z");
 }
