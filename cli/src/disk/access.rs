@@ -4,7 +4,6 @@
 //! arguments, and shells keep them.
 
 use std::io::{BufRead, BufReader, IsTerminal as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -12,7 +11,7 @@ use clap::Args;
 use hedgerow_admin::{AdminError, ChapLogin, DiskAccessChange, ErrorCode};
 
 use super::trimmed;
-use crate::render;
+use crate::{render, secret_file};
 
 /// Well above the longest secret, so that the cluster refuses one that was cut off here.
 const SECRET_LINE_BYTES_MAX: u64 = 1024;
@@ -103,10 +102,8 @@ fn read_secret(user: &str, path: &Path) -> std::io::Result<String> {
         return first_line(std::io::stdin().lock());
     }
     let file = std::fs::File::open(path)?;
-    let metadata = file.metadata()?;
-    if metadata.is_file() && metadata.permissions().mode() & 0o044 != 0 {
-        let path = path.display();
-        let warning = format!("other users can read the secret in {path}: run `chmod 600 {path}`");
+    // A pipe's permissions say nothing of who can read it.
+    if let Some(warning) = secret_file::warning(path).filter(|_| path.is_file()) {
         eprintln!("{}", render::warnings(&[warning]).trim_start());
     }
     first_line(BufReader::new(file))

@@ -392,10 +392,10 @@ impl Running {
         self.with(|parts| parts.volumes.clone())
     }
 
-    /// The disks that this node exports, with one URL for each gateway.
-    pub(crate) fn exports(&self) -> Vec<Export> {
+    /// The disks that this node exports, with one URL for each gateway; only those of `names`.
+    pub(crate) fn exports(&self, names: Option<&[String]>) -> Vec<Export> {
         let gateways = self.gateways();
-        gateways.iter().flat_map(|one| one.exports()).collect()
+        gateways.iter().flat_map(|one| one.exports(names)).collect()
     }
 
     /// Waits briefly until [`Running::exports`] has every disk that exists now.

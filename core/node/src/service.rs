@@ -130,11 +130,8 @@ impl NodeService {
                 damaged: self.running.damaged(),
             },
             NodeRequest::FeatureLevel => NodeReply::FeatureLevel(hedgerow_protocol::FEATURE_LEVEL),
-            NodeRequest::Exports => {
-                self.running.refresh_exports().await;
-                NodeReply::Exports(self.running.exports())
-            }
-            NodeRequest::ExportsOf(_) => NodeReply::Exports(self.running.exports()),
+            NodeRequest::Exports => self.exports(None).await,
+            NodeRequest::ExportsOf(names) => self.exports(Some(&names)).await,
             NodeRequest::Pools => {
                 let mut pools = pools::report(&self.env, &self.pools, &self.stores.all).await;
                 if let Some(security) = &*self.security.lock().expect("no panic under this lock") {
@@ -146,6 +143,11 @@ impl NodeService {
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
         }
+    }
+
+    async fn exports(&self, names: Option<&[String]>) -> NodeReply {
+        self.running.refresh_exports().await;
+        NodeReply::Exports(self.running.exports(names))
     }
 
     async fn scrub(&self, action: ScrubAction) -> NodeReply {

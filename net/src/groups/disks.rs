@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 use hedgerow_env::{GroupId, Instant};
 use hedgerow_protocol::{
     DiskEntries, DiskEntry, DiskRecord, DiskUsage, Extensions, ROOT_GROUP, RootAnswer, RootQuery,
-    ShardReply, ShardRequest,
+    ShardReply, ShardRequest, TenancyAnswer, TenancyQuery,
 };
 
 use super::{GroupClient, GroupError};
@@ -36,6 +36,24 @@ impl GroupClient {
             entries: records.into_iter().map(DiskEntry::from).collect(),
             extensions: Extensions::default(),
         })
+    }
+
+    /// Every disk, or `None` if the list is still of this [revision](DiskEntries::revision).
+    /// Linearizable.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub async fn disk_entries_unless(
+        &self,
+        revision: u64,
+        timeout: Duration,
+    ) -> Result<Option<DiskEntries>, GroupError> {
+        let query = RootQuery::Tenancy(TenancyQuery::EntriesUnless(revision));
+        match self.root_query(query, timeout).await? {
+            RootAnswer::Tenancy(TenancyAnswer::Unchanged) => Ok(None),
+            RootAnswer::Tenancy(TenancyAnswer::Page { entries, .. }) => Ok(Some(entries)),
+            _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
+        }
     }
 
     /// The space that a disk takes, summed over all shards; not a snapshot while it is written.

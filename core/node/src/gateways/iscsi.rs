@@ -75,8 +75,8 @@ impl Gateway for Portal {
         &self.address
     }
 
-    fn exports(&self) -> Vec<Export> {
-        let records = self.catalog.records().into_iter();
+    fn exports(&self, names: Option<&[String]>) -> Vec<Export> {
+        let records = self.catalog.narrowed(names).records().into_iter();
         let exports = records.filter_map(|record| {
             let target = target_name(&record.name).ok()?;
             Some(Export {

@@ -24,8 +24,8 @@ pub(crate) trait Gateway: Send + Sync {
     /// Where clients reach it: `host:port`.
     fn address(&self) -> &str;
 
-    /// The disks that it exports now, each with its URL.
-    fn exports(&self) -> Vec<Export>;
+    /// The disks that it exports now, each with its URL; with `names`, only those.
+    fn exports(&self, names: Option<&[String]>) -> Vec<Export>;
 
     /// Stops accepting clients and ends their sessions.
     fn stop(&self) -> BoxFuture<'_, ()>;

@@ -51,12 +51,13 @@ impl Gateway for NbdGateway {
         &self.address
     }
 
-    fn exports(&self) -> Vec<Export> {
+    fn exports(&self, names: Option<&[String]>) -> Vec<Export> {
         let export = |record: DiskRecord| Export {
             disk: record.disk,
             url: format!("{SERVICE}://{}/{}", self.address, record.name),
         };
         self.catalog
+            .narrowed(names)
             .records_without_login()
             .into_iter()
             .map(export)

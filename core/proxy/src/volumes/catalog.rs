@@ -31,6 +31,8 @@ type Filter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 pub struct VolumeCatalog {
     volumes: Volumes,
     is_exported: Filter,
+    /// See [`VolumeCatalog::narrowed`].
+    only: Option<Arc<[String]>>,
     /// The namespace of operation tags for [`Listed::device`].
     scope: u64,
 }
@@ -52,6 +54,7 @@ impl VolumeCatalog {
             scope: volumes.new_scope(),
             volumes,
             is_exported,
+            only: None,
         }
     }
 
@@ -59,6 +62,16 @@ impl VolumeCatalog {
     #[must_use]
     pub fn records(&self) -> Vec<DiskRecord> {
         self.exported().map(|volume| volume.record()).collect()
+    }
+
+    /// This view, listing only the disks of these `names` if there are any. Its lists cost nothing
+    /// for the other disks.
+    #[must_use]
+    pub fn narrowed(&self, names: Option<&[String]>) -> Self {
+        Self {
+            only: names.map(Arc::from),
+            ..self.clone()
+        }
     }
 
     /// Those of [`VolumeCatalog::records`] that demand neither an initiator name nor CHAP.
@@ -193,8 +206,14 @@ impl VolumeCatalog {
     }
 
     fn exported(&self) -> impl Iterator<Item = Arc<Volume>> {
-        let volumes = self.volumes.volumes().into_iter();
-        volumes.filter(|volume| self.is_served(volume))
+        let volumes = match &self.only {
+            Some(names) => names
+                .iter()
+                .filter_map(|name| self.volumes.find(name))
+                .collect(),
+            None => self.volumes.volumes(),
+        };
+        volumes.into_iter().filter(|volume| self.is_served(volume))
     }
 }
 

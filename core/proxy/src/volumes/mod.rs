@@ -69,6 +69,8 @@ struct State {
     begun: u64,
     ended: u64,
     answered: u64,
+    /// The revision of the last list. Only a long one has it, and is sent again only if it changes.
+    revision: Option<u64>,
     /// The cluster's feature level allows client reports. Without them nobody is barred.
     tracks_clients: bool,
     last_reports: BTreeMap<VirtualDiskId, LastReport>,
@@ -237,14 +239,31 @@ impl Volumes {
     }
 
     async fn request_list(&self) -> bool {
-        let listed = self.0.proxy.groups().disk_entries(None, LIST_TIMEOUT).await;
-        listed.map(|listed| self.apply(listed)).is_ok()
+        let (groups, revision) = (self.0.proxy.groups(), self.state().revision);
+        let listed = match revision {
+            Some(revision) => groups.disk_entries_unless(revision, LIST_TIMEOUT).await,
+            None => groups.disk_entries(None, LIST_TIMEOUT).await.map(Some),
+        };
+        match listed {
+            Ok(Some(listed)) => self.apply(listed),
+            Ok(None) => self.confirm(),
+            Err(_) => return false,
+        }
+        true
+    }
+
+    /// Takes in the answer that the list has not changed.
+    fn confirm(&self) {
+        let mut state = self.state();
+        state.last_reports.retain(|_, last| !last.is_confirmed);
+        state.volumes.values().for_each(|volume| volume.listed());
     }
 
     /// Takes in a list. A disk that is gone, or whose name another disk has taken, is withdrawn.
     fn apply(&self, listed: DiskEntries) {
         let mut state = self.state();
         state.tracks_clients = listed.feature_level >= LEVEL_DISK_OPTIONS;
+        state.revision = listed.revision();
         let mut former = std::mem::take(&mut state.volumes);
         let (proxies, node) = (
             listed.dedicated_proxies().ok(),

@@ -222,6 +222,12 @@ impl Volume {
         });
     }
 
+    /// The list still has the entry that [`Volume::update`] took in last.
+    pub(super) fn listed(&self) {
+        let now = self.env().now();
+        self.with(|state| state.clients.listed(now));
+    }
+
     /// The disk was deleted: ends its attachment and tells its sessions. Returns its last report.
     pub(super) fn withdraw(&self) -> Option<ClientReport> {
         let (attached, report) = self.with(|state| {
