@@ -66,7 +66,12 @@ impl AdminService {
         if is_plain {
             self.wait_for_old_portals().await;
         }
-        Ok(self.report_of_changed(record, protected).await)
+        let mut report = self.report_of_changed(record, protected).await;
+        if let Some(class) = class {
+            let (policy, topology) = (&report.view.record.policy, self.known_topology().await);
+            (report.warnings).extend(settings::residence_warning(class, policy, &topology));
+        }
+        Ok(report)
     }
 
     pub(super) async fn change_disk(

@@ -3,7 +3,8 @@
 //! Invariants: what a request gives overrides the class; a tenant never raises a QoS limit.
 
 use hedgerow_protocol::{
-    AccessRules, ClassRecord, DiskEdit, Extensions, Policy, PolicyChange, QosLimits, RefusalKind,
+    AccessRules, ClassRecord, DiskEdit, Extensions, NodeRecord, Policy, PolicyChange, QosLimits,
+    RefusalKind, Residence, Topology,
 };
 
 use crate::admin::AdminError;
@@ -12,6 +13,29 @@ use crate::admin::AdminError;
 pub(super) fn new_policy(edit: &DiskEdit, class: Option<&ClassRecord>) -> Policy {
     let base = class.map_or_else(Policy::of_new_disk, |class| class.policy.clone());
     edit.policy.applied_to(base)
+}
+
+/// A residence is only a preference, so a new disk may not get what its class promises.
+pub(super) fn residence_warning(
+    class: &ClassRecord,
+    policy: &Policy,
+    topology: &Topology,
+) -> Option<String> {
+    let keepers = topology.nodes.iter().filter(|node| node.keeps_data());
+    let has_pool =
+        |node: &&NodeRecord| (node.stores.iter()).any(|one| one.residence == policy.residence);
+    let (nodes, copies) = (keepers.filter(has_pool).count(), policy.replication_factor);
+    let residence = match policy.residence {
+        Residence::Hdd => "hdd",
+        Residence::Flash => "flash",
+    };
+    (nodes < usize::from(copies)).then(|| {
+        format!(
+            "this disk of class {} prefers {residence} pools, but {nodes} nodes have one for its \
+             {copies} copies: the others go to the other kind of pool",
+            class.name
+        )
+    })
 }
 
 /// What changes of the policy of an existing disk. A class does not change its block size.
