@@ -14,6 +14,7 @@ mod replicas;
 mod resizes;
 mod stage;
 mod tasks;
+mod tenants;
 mod watching;
 
 use hedgerow_env::{
