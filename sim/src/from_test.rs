@@ -50,6 +50,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     plan.operators = Vec::new();
     plan.additions = Vec::new();
     plan.losses = Vec::new();
+    plan.management = false;
     plan.release = Release::default();
     plan.tunables = None;
     plan.abandonment.take_if(|one| one.node.0 >= test.nodes);

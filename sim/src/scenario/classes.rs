@@ -108,6 +108,8 @@ classes! {
     PolicyChanges = "policy-changes",
     /// A node is rebooted under maintenance.
     Maintenance = "maintenance",
+    /// Tenants use their quotas, tokens are revoked, and the disk gets masks and QoS limits.
+    Management = "management",
 }
 
 impl Class {
@@ -150,6 +152,7 @@ impl Class {
                 | Self::Settings
                 | Self::PolicyChanges
                 | Self::Maintenance
+                | Self::Management
         )
     }
 }

@@ -315,6 +315,7 @@ impl Draw<'_> {
             | Class::Settings
             | Class::PolicyChanges
             | Class::Maintenance
+            | Class::Management
             | Class::RollingUpgrade => {
                 assert!(!class.is_damage(), "only damage is drawn here");
             }

@@ -113,6 +113,10 @@ fn solicited(agents: &Agents, number: u32) -> Option<Solicited> {
     })
 }
 
+pub(super) fn initiator_name(number: u32) -> String {
+    format!("iqn.2026-11.io.hedgerow.sim:initiator-{number}")
+}
+
 async fn log_in(
     agents: &Agents,
     env: &Env,
@@ -120,7 +124,7 @@ async fn log_in(
     number: u32,
 ) -> Option<InitiatorSession> {
     let target = target_name(DISK).expect("a plain name");
-    let name = format!("iqn.2026-11.io.hedgerow.sim:initiator-{number}");
+    let name = initiator_name(number);
     let config = InitiatorConfig {
         digests: number % 2 == 1,
         solicited: solicited(agents, number),

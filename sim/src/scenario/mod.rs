@@ -39,6 +39,7 @@ mod late_scenarios;
 mod lease_scenarios;
 mod losses;
 mod lulls;
+mod management;
 mod mix_up;
 mod nbd_clients;
 mod nemesis;

@@ -16,6 +16,7 @@ use super::classes::Class;
 use super::large_io;
 use super::last_disk::{self, LastDisk};
 use super::losses::{self, Loss};
+use super::management;
 use super::mix_up::MixUp;
 use super::nbd_clients;
 use super::operators::{self, OperatorAction};
@@ -200,6 +201,9 @@ pub struct Plan {
     /// What is lost for good, each once the cluster has healed from the one before.
     #[serde(default)]
     pub losses: Vec<Loss>,
+    /// Whether tenants and an administrator work beside the clients.
+    #[serde(default)]
+    pub management: bool,
 }
 
 fn one() -> u16 {
@@ -254,6 +258,7 @@ impl Plan {
             large_io: false,
             nbd: false,
             losses: Vec::new(),
+            management: false,
         }
     }
 
@@ -444,6 +449,7 @@ impl Plan {
             changes::draw_settings(&mut stream(seed, 162), self, wanted);
             changes::draw_policies(&mut stream(seed, 163), self, wanted);
             changes::draw_maintenance(&mut stream(seed, 164), self, wanted);
+            management::draw(&mut stream(seed, 171), self, wanted);
         }
     }
 

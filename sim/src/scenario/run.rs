@@ -28,6 +28,7 @@ use super::failure::{Failure, FailureKind};
 use super::healing;
 use super::images::{Image, Images};
 use super::last_reads::{final_reads, read_what_is_left};
+use super::management::Management;
 use super::mix_up;
 use super::operating::{self, Operators};
 use super::operations::{ClientOperation, Operations};
@@ -321,6 +322,7 @@ async fn phases(
     agents.begin_safety();
     let operators = Operators::start(world, plan, cluster, agents);
     let repairs = Repairs::start(cluster, agents);
+    let management = Management::start(cluster);
     healing::watch(cluster);
     journal.begins(world, FAULTS);
     let rarely = plan
@@ -339,6 +341,7 @@ async fn phases(
     journal.begins(world, "healed");
     serve(world, cluster, agents, journal, service, None).await?;
     operators.finish().await?;
+    management.finish().await?;
     come_to_rest(world, cluster, agents, &repairs).await?;
     while let Some(loss) = repairs.next() {
         journal.begins(world, "permanent loss");

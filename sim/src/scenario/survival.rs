@@ -248,7 +248,8 @@ impl Survival {
     pub fn excuses(&self, failure: &Failure) -> bool {
         let stops = failure.kind == FailureKind::Liveness || failure.oracle == "copies";
         // A root whose members forgot what they acknowledged may give away what it gave before.
-        let forgets = !self.spares_groups() && ["leases", "operators"].contains(&failure.oracle);
+        let of_root = ["leases", "operators", "quota", "tokens", "audit"];
+        let forgets = !self.spares_groups() && of_root.contains(&failure.oracle);
         !self.is_survivable() && (stops || forgets)
     }
 

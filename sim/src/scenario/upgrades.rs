@@ -61,7 +61,12 @@ impl Release {
 
 /// Has the nodes of a plan begin as the earlier release, and upgraded one after the other.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    let needs_newest = [Class::Settings, Class::PolicyChanges, Class::Maintenance];
+    let needs_newest = [
+        Class::Settings,
+        Class::PolicyChanges,
+        Class::Maintenance,
+        Class::Management,
+    ];
     let is_unwanted = needs_newest.iter().any(|class| wanted.contains(class));
     if !Class::RollingUpgrade.is_due(random, ONE_UPGRADES_OF, wanted) || is_unwanted {
         return;

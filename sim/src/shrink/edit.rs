@@ -180,6 +180,8 @@ pub enum Feature {
     LargeIo,
     /// Every initiator speaks iSCSI.
     Nbd,
+    /// No tenants, tokens or access rules.
+    Management,
     /// So many permanent losses at most.
     Losses(usize),
 }
@@ -287,6 +289,7 @@ impl Feature {
             Self::MixUp => plan.mix_up = None,
             Self::LargeIo => plan.large_io = false,
             Self::Nbd => plan.nbd = false,
+            Self::Management => plan.management = false,
             Self::Flash => {
                 plan.flash = Flash::Nowhere;
                 for policy in plan.policies_mut() {

@@ -381,6 +381,7 @@ fn features(script: &Script) -> Vec<Edit> {
         Feature::Numbers,
         Feature::LargeIo,
         Feature::Nbd,
+        Feature::Management,
         Feature::Containers(1),
         Feature::Containers(2),
         Feature::Drift,

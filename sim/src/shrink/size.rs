@@ -40,6 +40,7 @@ impl Size {
             plan.abandonment.is_some(),
             plan.restoration.is_some(),
             plan.last_disk.is_some(),
+            plan.management,
         ];
         let operators = plan.operators.len() + plan.splits.len() + plan.additions.len();
         let service = usize::try_from(script.service).unwrap_or(usize::MAX);

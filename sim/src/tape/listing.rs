@@ -183,6 +183,11 @@ fn shape(plan: &Plan) -> String {
         } else {
             ""
         }
+        + if plan.management {
+            "tenants and an administrator work beside the clients\n"
+        } else {
+            ""
+        }
         + plan.flash.text()
         + &plan
             .specialists

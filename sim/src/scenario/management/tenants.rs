@@ -1,0 +1,293 @@
+//! Tenants create, resize and delete disks at the edge of their quotas, several requests at once,
+//! and try the same on each other's disks.
+//!
+//! Oracle `quota`: a tenant's disks never add up to more than its quota, and at rest its usage is
+//! their sum. Oracle `tenants`: a tenant sees and changes no disk but its own.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures_util::future::join_all;
+use hedgerow_env::{Random, TenantId};
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, DiskEdit, DiskRange, DiskRecord, Edit, Role, TenancyReply,
+    TenancyRequest, TenantEdit, TenantReport,
+};
+
+use super::caller::{Answer, Caller};
+use crate::scenario::clients::DISK;
+
+const MIB: u64 = 1 << 20;
+/// Less than the disks below add up to on average, so that many requests are refused.
+const QUOTA_BYTES: u64 = 12 * MIB;
+const DISK_NAMES: u64 = 4;
+const DISK_MIB_MAX: u64 = 8;
+/// Concurrent actors of a tenant.
+const ACTORS: u64 = 2;
+
+/// A tenant of the run.
+pub(super) struct Tenant {
+    name: String,
+    id: TenantId,
+    /// The highest quota that was ever asked for; it only rises.
+    quota_bytes: AtomicU64,
+    /// The disk that its owner never changes, and the other tenant tries to.
+    pub(super) kept: DiskRecord,
+}
+
+/// The only initiator that a tenant's disks allow.
+pub(super) fn host_of(tenant: &str) -> String {
+    format!("iqn.2026-11.io.hedgerow.sim:{tenant}")
+}
+
+pub(super) async fn work(caller: &Caller, tenants: &[Tenant]) {
+    let actor = async |number: u64| {
+        let own = usize::from(number >= ACTORS);
+        let (tenant, other) = (&tenants[own], &tenants[1 - own]);
+        let mut random = caller.random("tenant", number);
+        while caller.next_step(&mut random).await {
+            match random.below(16) {
+                0 => tenant.raise_quota(caller).await,
+                1..4 => tenant.trespass(caller, &other.kept, &mut random).await,
+                _ => tenant.use_quota(caller, &mut random).await,
+            }
+        }
+    };
+    join_all((0..2 * ACTORS).map(actor)).await;
+}
+
+/// One copy, which every cluster can place; the disk is never written.
+fn creation(caller: &Caller, tenant: &str, suffix: &str, size_bytes: u64) -> TenancyRequest {
+    let mut edit = Box::<DiskEdit>::default();
+    edit.policy.replication_factor = Some(1);
+    edit.initiators = Some(vec![host_of(tenant)]);
+    TenancyRequest::CreateDisk {
+        nonce: caller.nonce(),
+        name: format!("{tenant}-{suffix}"),
+        size_bytes,
+        edit,
+    }
+}
+
+fn resize(disk: &DiskRecord, size_bytes: u64) -> AdminRequest {
+    AdminRequest::ResizeSeenDisk {
+        disk: disk.disk,
+        from_bytes: disk.size_bytes,
+        generation: disk.generation,
+        size_bytes,
+    }
+}
+
+fn quota(bytes: u64) -> TenantEdit {
+    TenantEdit {
+        quota_bytes: Edit::Set(bytes),
+        ..TenantEdit::default()
+    }
+}
+
+/// The disks that an answer shows.
+fn shown(answer: Answer) -> Vec<DiskRecord> {
+    let reports = match answer {
+        Ok(AdminReply::Disk(view)) => return vec![view.record],
+        Ok(AdminReply::Disks(views)) => return views.into_iter().map(|view| view.record).collect(),
+        Ok(AdminReply::DiskReport(report)) => vec![*report],
+        Ok(AdminReply::DiskReports(reports)) => reports,
+        Ok(AdminReply::Tenancy(reply)) => match *reply {
+            TenancyReply::Disk(report) => vec![*report],
+            TenancyReply::Page { disks, .. } => disks,
+            _ => Vec::new(),
+        },
+        _ => Vec::new(),
+    };
+    reports.into_iter().map(|one| one.view.record).collect()
+}
+
+impl Tenant {
+    /// Creates the tenant and its kept disk. A refusal is retried, and so ends as a liveness failure.
+    pub(super) async fn create(caller: &Caller, number: u32) -> Self {
+        let name = format!("tenant{number}");
+        let request = TenancyRequest::CreateTenant {
+            nonce: caller.nonce(),
+            name: name.clone(),
+            edit: quota(QUOTA_BYTES),
+        };
+        let id = loop {
+            match caller.tenancy(Role::Admin, request.clone()).await {
+                Ok(TenancyReply::Tenant(report)) => break report.record.tenant,
+                _ => caller.pause().await,
+            }
+        };
+        let request = creation(caller, &name, "kept", MIB);
+        let kept = loop {
+            match caller.tenancy(Role::Tenant(id), request.clone()).await {
+                Ok(TenancyReply::Disk(report)) => break report.view.record,
+                _ => caller.pause().await,
+            }
+        };
+        let quota_bytes = AtomicU64::new(QUOTA_BYTES);
+        Self {
+            name,
+            id,
+            quota_bytes,
+            kept,
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Checks the disks in an answer to this tenant, and returns them.
+    fn judge(&self, caller: &Caller, answer: Answer) -> Vec<DiskRecord> {
+        let (name, disks) = (&self.name, shown(answer));
+        if let Some(disk) = disks.iter().find(|disk| !disk.name.starts_with(name)) {
+            caller.fail("tenants", format!("{name} sees the disk {}", disk.name));
+        }
+        let sum: u64 = disks.iter().map(|disk| disk.size_bytes).sum();
+        let quota = self.quota_bytes.load(Ordering::Relaxed);
+        if sum > quota {
+            caller.fail(
+                "quota",
+                format!("{name} has {sum} bytes of disks, and a quota of {quota}"),
+            );
+        }
+        disks
+    }
+
+    async fn attempt(&self, caller: &Caller, request: AdminRequest) {
+        if let Some(answer) = caller.call(Role::Tenant(self.id), request).await {
+            self.judge(caller, answer);
+        }
+    }
+
+    async fn disks(&self, caller: &Caller) -> Vec<DiskRecord> {
+        let answer = caller.insist(Role::Tenant(self.id), AdminRequest::ListDisks);
+        self.judge(caller, answer.await)
+    }
+
+    async fn report(&self, caller: &Caller) -> Option<TenantReport> {
+        let name = self.name.clone();
+        match caller
+            .tenancy(Role::Admin, TenancyRequest::ShowTenant { name })
+            .await
+        {
+            Ok(TenancyReply::Tenant(report)) => Some(*report),
+            other => {
+                caller.fail("quota", format!("{} is gone: {other:?}", self.name));
+                None
+            }
+        }
+    }
+
+    async fn use_quota(&self, caller: &Caller, random: &mut Random) {
+        let suffix = random.below(DISK_NAMES).to_string();
+        let size_bytes = (1 + random.below(DISK_MIB_MAX)) * MIB;
+        let (name, disks) = (format!("{}-{suffix}", self.name), self.disks(caller).await);
+        let request = match (disks.iter().find(|disk| disk.name == name), random.below(3)) {
+            (None, _) => AdminRequest::Tenancy(creation(caller, &self.name, &suffix, size_bytes)),
+            (Some(disk), 0) => AdminRequest::DeleteDiskById { disk: disk.disk },
+            (Some(disk), _) => resize(disk, size_bytes),
+        };
+        self.attempt(caller, request).await;
+    }
+
+    async fn raise_quota(&self, caller: &Caller) {
+        let Some(TenantReport { record, .. }) = self.report(caller).await else {
+            return;
+        };
+        let bytes = record.quota_bytes.unwrap_or_default() + MIB;
+        self.quota_bytes.fetch_max(bytes, Ordering::Relaxed);
+        let request = TenancyRequest::SetTenant {
+            name: record.name,
+            tenant: self.id,
+            revision: record.revision,
+            edit: quota(bytes),
+        };
+        caller
+            .call(Role::Admin, AdminRequest::Tenancy(request))
+            .await;
+    }
+
+    /// Asks for what is not the tenant's: by name, by id, in a list, or a quota of its own choice.
+    async fn trespass(&self, caller: &Caller, victim: &DiskRecord, random: &mut Random) {
+        let (name, disk) = (victim.name.clone(), victim.disk);
+        let range = DiskRange {
+            limit: 100,
+            ..DiskRange::default()
+        };
+        let tenancy = AdminRequest::Tenancy;
+        let request = match random.below(10) {
+            0 => AdminRequest::ShowDisk { name: DISK.into() },
+            1 => AdminRequest::ReportDisk { name },
+            2 => AdminRequest::ReportDisks,
+            3 => tenancy(TenancyRequest::PageDisks {
+                range,
+                tenant: None,
+            }),
+            4 => resize(victim, 2 * MIB),
+            5 => AdminRequest::DeleteDisk { name },
+            6 => AdminRequest::DeleteDiskById { disk },
+            7 => tenancy(TenancyRequest::DeleteUnattachedDisk { name, disk }),
+            8 => {
+                let description = Some("taken".into());
+                let edit = Box::new(DiskEdit {
+                    description,
+                    ..DiskEdit::default()
+                });
+                tenancy(TenancyRequest::ChangeDisk {
+                    name,
+                    disk,
+                    revision: 0,
+                    edit,
+                })
+            }
+            _ => tenancy(TenancyRequest::SetTenant {
+                name: self.name.clone(),
+                tenant: self.id,
+                revision: self
+                    .report(caller)
+                    .await
+                    .map_or(0, |one| one.record.revision),
+                edit: quota(100 * QUOTA_BYTES),
+            }),
+        };
+        self.attempt(caller, request).await;
+    }
+
+    /// Checks the kept disk and the usage, deletes all disks, and checks the usage again.
+    pub(super) async fn check_and_delete(&self, caller: &Caller) {
+        let mut disks = self.disks_with_usage_checked(caller).await;
+        if !disks.contains(&self.kept) {
+            let text = format!("{:?} was changed or deleted: {disks:?}", self.kept);
+            // Not `tenants`, which is never excused: a root that lost its majority may forget a disk.
+            caller.fail("operators", text);
+        }
+        while !disks.is_empty() {
+            for DiskRecord { disk, .. } in disks {
+                self.attempt(caller, AdminRequest::DeleteDiskById { disk })
+                    .await;
+            }
+            caller.pause().await;
+            disks = self.disks_with_usage_checked(caller).await;
+        }
+    }
+
+    /// A late request may still land between two reads, so a difference has to last.
+    async fn disks_with_usage_checked(&self, caller: &Caller) -> Vec<DiskRecord> {
+        let mut difference = String::new();
+        for _ in 0..5 {
+            let (disks, report) = (self.disks(caller).await, self.report(caller).await);
+            let sum: u64 = disks.iter().map(|disk| disk.size_bytes).sum();
+            let counted = (u64::try_from(disks.len()).expect("few disks"), sum);
+            if report
+                .as_ref()
+                .is_some_and(|one| (one.disks, one.provisioned_bytes) == counted)
+            {
+                return disks;
+            }
+            difference = format!("disks and bytes are {counted:?}, and the usage is {report:?}");
+            caller.pause().await;
+        }
+        caller.fail("quota", difference);
+        Vec::new()
+    }
+}
