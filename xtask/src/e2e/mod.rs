@@ -23,6 +23,7 @@ mod scrub;
 mod secure;
 mod space;
 mod suites;
+mod tenants;
 mod unsynced;
 
 use std::path::{Path, PathBuf};
@@ -117,6 +118,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "chap",
         claim: "an initiator gets in with the secret, and with nothing else",
         tell: chap::tell,
+    },
+    Scenario {
+        name: "tenants",
+        claim: "masking, dedicated proxies, CHAP for each disk and QoS limits hold for real clients",
+        tell: tenants::tell,
     },
     Scenario {
         name: "suites",
