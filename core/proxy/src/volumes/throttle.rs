@@ -5,7 +5,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
-use std::time::Duration;
 
 use hedgerow_env::{Env, Instant};
 use hedgerow_protocol::QosLimits;
@@ -64,18 +63,18 @@ impl Throttle {
         }
     }
 
-    /// Waits until a request that transfers `bytes` may start, and returns how long that took.
+    /// Waits until a request that transfers `bytes` may start.
     /// Dropping the future leaves the queue and charges nothing.
-    pub(super) async fn wait(&self, env: &Env, bytes: u64, queued: &Queued) -> Duration {
+    pub(super) async fn wait(&self, env: &Env, bytes: u64, queued: &Queued) {
         if !self.is_limited() {
-            return Duration::ZERO;
+            return;
         }
-        let (arrived, _counted) = (env.now(), queued.enter());
+        let _counted = queued.enter();
         let _head = self.head.lock().await;
         loop {
             let (changed, now) = (self.limits_changed.notified(), env.now());
             let Err(delay) = self.limiter().admit(bytes, now) else {
-                return now.since(arrived);
+                return;
             };
             let _changed_or_due = env.timeout(delay, changed).await;
         }
