@@ -1,6 +1,6 @@
 //! The management workload: tenants, tokens and access rules under the faults of a run.
 //!
-//! `tenants`, `tokens` and `rules` each have their actors and oracles. All make their requests
+//! `tenants`, `tokens`, `records` and `rules` each have their actors and oracles. All make their requests
 //! through `caller`, whose record of answers `audit` compares with the audit log.
 //!
 //! Invariants: what the actors do is a function of the seed, so a tape needs one flag for it; a
@@ -8,6 +8,7 @@
 
 mod audit;
 mod caller;
+mod records;
 mod rules;
 mod tenants;
 mod tokens;
@@ -15,7 +16,7 @@ mod tokens;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join_all, join4};
 use hedgerow_env::Random;
 
 use self::caller::Caller;
@@ -68,8 +69,9 @@ impl Management {
     async fn run(&self) {
         let caller = &self.caller;
         let tenants = join_all([0, 1].map(|number| Tenant::create(caller, number))).await;
-        let (revoked, (), ()) = join3(
+        let (revoked, (), (), ()) = join4(
             tokens::work(caller),
+            records::work(caller),
             tenants::work(caller, &tenants),
             rules::work(caller, &tenants),
         )
