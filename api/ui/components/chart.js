@@ -83,7 +83,7 @@ function optionsFor(element, { series, format, floor, binary }) {
   return {
     width: element.clientWidth,
     height: element.clientHeight,
-    padding: [8, 4, 0, 0],
+    padding: [8, 14, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false } },
     scales: { y: { range: (_, __, highest) => [0, Math.max((highest ?? 0) * 1.1, floor)] } },

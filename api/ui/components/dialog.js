@@ -2,10 +2,11 @@
 
 import { useId, useLayoutEffect, useRef, useState } from "../vendor/preact-hooks.js";
 import { html } from "../lib/html.js";
-import { reloadAll } from "../lib/resource.js";
+import { whileChanging } from "../lib/resource.js";
 import { route } from "../lib/router.js";
 import { Store, useStore } from "../lib/store.js";
 import { Button, Notice } from "./layout.js";
+import { withCommands } from "./prose.js";
 import { toast } from "./toasts.js";
 
 /** @import { View } from "../lib/html.js" */
@@ -72,7 +73,7 @@ export function FormDialog({ title, action, danger, wide, note, disabled, onSubm
     setBusy(true);
     setError("");
     try {
-      const message = await onSubmit();
+      const message = await whileChanging(onSubmit);
       if (message) toast(message);
       if (current.value === own) closeDialog();
     } catch (cause) {
@@ -81,7 +82,6 @@ export function FormDialog({ title, action, danger, wide, note, disabled, onSubm
       else toast(message, "bad");
     }
     setBusy(false);
-    reloadAll();
   };
   // A field in a closed <details> cannot show why it is invalid.
   const reveal = (/** @type {Event} */ event) =>
@@ -89,7 +89,7 @@ export function FormDialog({ title, action, danger, wide, note, disabled, onSubm
   return html`<${Dialog} title=${title} wide=${wide}>
     <form onSubmit=${submit} onInvalidCapture=${reveal} autocomplete="off">
       <div class="dialog-body">${children}</div>
-      ${error && html`<${Notice} tone="bad">${error}<//>`}
+      ${error && html`<${Notice} tone="bad">${withCommands(error)}<//>`}
       <footer>
         ${note && html`<p class="muted small grow">${note}</p>`}
         <${Button} onClick=${closeDialog}>Cancel<//>

@@ -59,7 +59,9 @@ export function TextField({ label, hint, value, onValue, ...rest }) {
 /** @param {Omit<FieldProps<string>, "label">} props the name of a disk, tenant or class */
 export function NameField(props) {
   const rule = "Lower-case letters, digits, hyphens and dots.";
-  return html`<${TextField} label="Name" required pattern="[a-z0-9.\\-]+" title=${rule} hint=${rule}
+  // Not "." or "..", which a browser removes from the path of a URL.
+  const pattern = String.raw`(?!\.\.?$)[a-z0-9.\-]+`;
+  return html`<${TextField} label="Name" required pattern=${pattern} title=${rule} hint=${rule}
     ...${props} />`;
 }
 

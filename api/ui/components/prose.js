@@ -1,6 +1,16 @@
-// The Markdown of the API's descriptions: paragraphs, bullet lists, `code` and **bold**.
+// The little Markdown that the API writes: commands in its messages, and in its reference
+// paragraphs, bullet lists, `code` and **bold**.
 
 import { html } from "../lib/html.js";
+
+/**
+ * Sets the commands in a message as code. The rest may quote users' text, and stays as it is.
+ * @param {string} text
+ */
+export function withCommands(text) {
+  const parts = text.split(/`(hedgerow [^`]+)`/);
+  return parts.map((part, index) => (index % 2 === 0 ? part : html`<code>${part}</code>`));
+}
 
 /** @param {string} [text] */
 export function inline(text = "") {

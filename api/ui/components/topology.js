@@ -28,7 +28,7 @@ export function Topology({ nodes, tile, compact }) {
   const heading = compact ? "h3" : "h2";
   const rack = (/** @type {[string, T[]]} */ [name, members]) =>
     html`<div key=${name} class="rack" role="group" aria-label="Rack ${name}">
-      <div class="rack-name">Rack <strong>${name}</strong></div>
+      <div class="rack-name">${!/^rack/i.test(name) && "Rack "}<strong>${name}</strong></div>
       ${members.map(tile)}
     </div>`;
   const site = (/** @type {[string, T[]]} */ [name, members]) => {

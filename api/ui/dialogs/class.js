@@ -3,7 +3,7 @@
 import { FormDialog } from "../components/dialog.js";
 import { NameField, TextField, useForm } from "../components/fields.js";
 import { path, send } from "../lib/api.js";
-import { changes } from "../lib/changes.js";
+import { changes, isUnchanged } from "../lib/changes.js";
 import { html } from "../lib/html.js";
 import { PolicyFields, QosFields, policyOf, policyValues, qosOf } from "./policy-fields.js";
 
@@ -33,6 +33,7 @@ export function EditClass({ stored }) {
   };
   return html`<${FormDialog} title=${stored ? `Edit ${stored.name}` : "Add a class of service"} wide
     action=${stored ? "Save" : "Create class"} onSubmit=${save}
+    disabled=${stored && isUnchanged(before, values)}
     note=${stored && "Existing disks keep their settings."}>
     <div class="columns fields">
       ${!stored && html`<${NameField} maxlength="63" ...${bind("name")} />`}

@@ -6,7 +6,7 @@ import { Checkbox, NameField, TextField, useForm } from "../components/fields.js
 import { Notice } from "../components/layout.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { hasCode, path, send, withQuery } from "../lib/api.js";
-import { changes } from "../lib/changes.js";
+import { changes, isUnchanged } from "../lib/changes.js";
 import { bytes } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link, navigate } from "../lib/router.js";
@@ -69,7 +69,8 @@ export function EditDisk({ disk }) {
     const answer = await send("PATCH", path`/disks/${disk.name}`, change);
     return `Saved ${disk.name}.${"progress" in answer ? " Its data moves in the background." : ""}`;
   };
-  return html`<${FormDialog} title="Edit ${disk.name}" action="Save" wide onSubmit=${save}>
+  return html`<${FormDialog} title="Edit ${disk.name}" action="Save" wide onSubmit=${save}
+    disabled=${isUnchanged(before, values)}>
     <${DiskFields} form=${form} disk=${disk} />
   <//>`;
 }

@@ -11,7 +11,7 @@ import {
   valueOf,
 } from "../components/quantity.js";
 import { send } from "../lib/api.js";
-import { changes } from "../lib/changes.js";
+import { changes, isUnchanged } from "../lib/changes.js";
 import { count, duration, throughput } from "../lib/format.js";
 import { html } from "../lib/html.js";
 
@@ -55,7 +55,8 @@ export function EditSettings({ settings, defaults }) {
       () => "Saved the settings.",
     );
   const usual = settingTexts(defaults);
-  return html`<${FormDialog} title="Edit the settings" action="Save" onSubmit=${save}>
+  return html`<${FormDialog} title="Edit the settings" action="Save" onSubmit=${save}
+    disabled=${isUnchanged(before, values)}>
     <${QuantityField} label="Rebuild a node that is down after" required ...${bind("rebuild")}
       hint="Default: ${usual.rebuild}." />
     <${QuantityField} label="Background work on each node" placeholder="Unlimited"

@@ -5,7 +5,7 @@ import { Checkboxes, NameField, TextField, useForm } from "../components/fields.
 import { useList } from "../components/pager.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { path, send } from "../lib/api.js";
-import { changes } from "../lib/changes.js";
+import { changes, isUnchanged } from "../lib/changes.js";
 import { html } from "../lib/html.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -30,7 +30,8 @@ export function EditTenant({ tenant }) {
     return `Saved ${values.name}.`;
   };
   return html`<${FormDialog} title=${tenant ? `Edit ${tenant.name}` : "Add a tenant"}
-    action=${tenant ? "Save" : "Create tenant"} onSubmit=${save}>
+    action=${tenant ? "Save" : "Create tenant"} onSubmit=${save}
+    disabled=${tenant && isUnchanged(before, values)}>
     ${!tenant && html`<${NameField} maxlength="63" ...${bind("name")} />`}
     <${TextField} label="Description" maxlength="1024" placeholder="Optional"
       ...${bind("description")} />

@@ -62,7 +62,7 @@ function Reference({ api }) {
       ${schemas.length > 0 && html`<a href="#schemas">Schemas</a>`}
     </nav>
     <main class="stack">
-      <h1>REST API <span class="muted small">${api.info.version}</span></h1>
+      <h1>REST API <span class="muted small">version ${api.info.version}</span></h1>
       ${search === "" && html`<${Card}><${Prose} text=${api.info.description} /><//>`}
       ${tags.map(
         ([tag, operations]) => html`<section key=${tag} id="tag-${tag}" class="stack tight">

@@ -19,9 +19,10 @@ const TONES = { GET: "info", POST: "ok", PUT: "warn", PATCH: "warn", DELETE: "ba
  */
 export function operationsOf(api) {
   return Object.entries(api.paths).flatMap(([path, methods]) =>
-    Object.entries(methods)
-      .map(([method, one]) => ({ ...one, id: one.operationId, method: method.toUpperCase(), path }))
-      .filter(({ method }) => method in TONES),
+    Object.keys(TONES).flatMap((method) => {
+      const one = methods[method.toLowerCase()];
+      return one ? { ...one, id: one.operationId, method, path } : [];
+    }),
   );
 }
 

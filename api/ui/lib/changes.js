@@ -12,3 +12,12 @@ export function changes(before, after) {
   const changed = keys.filter((key) => JSON.stringify(before[key]) !== JSON.stringify(after[key]));
   return /** @type {Partial<T>} */ (Object.fromEntries(changed.map((key) => [key, after[key]])));
 }
+
+/**
+ * @template {object} T
+ * @param {T} before
+ * @param {T} after
+ */
+export function isUnchanged(before, after) {
+  return Object.keys(changes(before, after)).length === 0;
+}

@@ -3,7 +3,7 @@
 // Invariants: a hidden tab sends no requests; a resource has one request in flight at most; after
 // an error the last data stays available.
 
-import { useEffect, useState } from "../vendor/preact-hooks.js";
+import { useLayoutEffect, useState } from "../vendor/preact-hooks.js";
 import { get } from "./api.js";
 import { Store } from "./store.js";
 
@@ -18,10 +18,30 @@ export const SLOW_POLL_MS = 30_000;
  */
 
 const reloads = new Store(0);
+let changesUnderWay = 0;
 
 /** Loads every resource on the page again, now. */
 export function reloadAll() {
   reloads.set(reloads.value + 1);
+}
+
+/**
+ * Stops polling during a change, so that a page does not show it half made, and reloads afterwards.
+ * @template T
+ * @param {() => Promise<T>} change
+ */
+export async function whileChanging(change) {
+  changesUnderWay += 1;
+  reloadAll();
+  try {
+    return await change();
+  } finally {
+    // After the next render: the change may have left the page of an object that it deleted.
+    setTimeout(() => {
+      changesUnderWay -= 1;
+      reloadAll();
+    });
+  }
 }
 
 /**
@@ -30,7 +50,7 @@ export function reloadAll() {
  * @param {number} intervalMs
  * @returns {() => void} stops polling
  */
-export function poll(load, intervalMs) {
+function poll(load, intervalMs) {
   let round = new AbortController();
   let timer = 0;
   const cancel = () => {
@@ -39,7 +59,7 @@ export function poll(load, intervalMs) {
   };
   const run = async () => {
     cancel();
-    if (document.hidden) return;
+    if (document.hidden || changesUnderWay > 0) return;
     const { signal } = (round = new AbortController());
     await load(signal);
     if (!signal.aborted) timer = window.setTimeout(run, intervalMs);
@@ -63,7 +83,8 @@ export function poll(load, intervalMs) {
  */
 export function useResource(path, intervalMs = POLL_MS) {
   const [state, setState] = useState(/** @type {Resource<any> & { path?: string }} */ ({}));
-  useEffect(() => {
+  // Not useEffect, whose clean-up would let a page that has gone poll until the next paint.
+  useLayoutEffect(() => {
     if (path === null) return undefined;
     return poll(async (signal) => {
       try {

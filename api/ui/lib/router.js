@@ -34,7 +34,8 @@ export function link(section, item) {
 
 /** @param {string} address as `link` returns it */
 export function navigate(address) {
-  location.hash = address;
+  history.pushState(null, "", address);
+  route.set(current());
 }
 
 /**

@@ -17,6 +17,11 @@ import { may } from "../lib/session.js";
 
 const WEBHOOK = "/alerts/webhook";
 
+/** @param {Api.AlertKind} kind */
+function titleOf(kind) {
+  return kind === "under_replicated" ? "Under-replicated" : words(kind);
+}
+
 /** @param {{ items: Api.Alert[] }} alerts */
 export function alertList({ items }) {
   if (items.length === 0) {
@@ -28,7 +33,7 @@ export function alertList({ items }) {
       <${Icon} name=${tone} />
       <div class="grow">
         <div class="spread">
-          <strong>${words(kind)}</strong><${Badge} tone=${tone}>${words(severity)}<//>
+          <strong>${titleOf(kind)}</strong><${Badge} tone=${tone}>${words(severity)}<//>
         </div>
         <div class="muted small">${capitalise(message)}</div>
       </div>
@@ -64,7 +69,7 @@ function webhookState({ url, delivered_at: delivered, error }) {
   return html`
     ${error && html`<${Notice} tone="warn">The last delivery failed: ${error}<//>`}
     <${Facts} rows=${[
-      ["Sends to", html`<code>${url}</code>`],
+      ["Sends to", url],
       ["Last delivered", delivered ? html`<${Ago} time=${delivered} />` : "Never"],
     ]} />
   `;

@@ -3,7 +3,7 @@
 import { activity } from "../components/activities.js";
 import { Icon } from "../components/icon.js";
 import { Ago, Card, Meter, Page, Stat } from "../components/layout.js";
-import { inline } from "../components/prose.js";
+import { withCommands } from "../components/prose.js";
 import { RateCharts, useRates } from "../components/rates.js";
 import { Empty, Loaded } from "../components/states.js";
 import { path } from "../lib/api.js";
@@ -41,7 +41,7 @@ function health({ health: verdict, warnings }) {
   const { tone, label } = HEALTH[verdict];
   const lines = (/** @type {string[]} */ list) =>
     html`<ul class="findings small">
-      ${list.map((text) => html`<li>${inline(capitalise(text))}</li>`)}
+      ${list.map((text) => html`<li>${withCommands(capitalise(text))}</li>`)}
     </ul>`;
   return html`<section class="card health ${tone}" aria-label="Health">
     <span class="emblem"><${Icon} name=${tone} /></span>

@@ -4,7 +4,7 @@ import { Card, Meter, Notice } from "../components/layout.js";
 import { Empty, Loaded } from "../components/states.js";
 import { Topology } from "../components/topology.js";
 import { path } from "../lib/api.js";
-import { bytes, capitalise, plural } from "../lib/format.js";
+import { bytes, capitalise } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { NODE_STATES } from "../lib/labels.js";
 import { useResource } from "../lib/resource.js";
@@ -35,9 +35,7 @@ function placement({ containers, nodes, warnings }) {
     ${
       nodes.length > 0
         ? html`<${Topology} nodes=${nodes} tile=${tile} compact />
-          <p class="hint">
-            A bar is the share of the disk's ${plural(containers, "container")} that a node has.
-          </p>`
+          <p class="hint">A bar shows how much of the disk a node has a copy of.</p>`
         : html`<${Empty} icon="node" title="No copies yet">They are placed at the first write.<//>`
     }
   `;

@@ -36,13 +36,16 @@ export function Disk({ item: name }) {
   /** @type {Resource<Api.DiskDetails>} */
   const resource = useResource(path`/disks/${name}`);
   const isGone = hasCode(resource.error, "not_found");
+  const hint = [".", ".."].includes(name)
+    ? "A browser cannot put this name in a URL. Manage the disk with the CLI."
+    : "It may have been deleted.";
   const disk = resource.data;
   if (isGone || !disk) {
     return html`<${Page} title=${name} parent=${PARENT}>
       <${Card}>
         ${
           isGone
-            ? html`<${Empty} icon="disk" title="No such disk">It may have been deleted.<//>`
+            ? html`<${Empty} icon="disk" title="No such disk">${hint}<//>`
             : html`<${Loaded} resource=${resource} />`
         }
       <//>

@@ -68,6 +68,7 @@ function details(node) {
   const label = (/** @type {Api.Pool} */ pool) => pool.directory ?? pool.id ?? "";
   const note = (/** @type {Api.Pool} */ pool) =>
     pool.reason ?? pool.suspect ?? (!pool.holds_data && "Metadata only");
+  const expires = node.certificate_expires;
   const tone = node.state === "draining" ? "info" : "warn";
   const reason = node.suspect ?? (node.state !== "up" && node.reason);
   return html`
@@ -91,7 +92,7 @@ function details(node) {
           ["Address", node.address],
           ["Id", html`<code>${node.id}</code>`],
           ["TLS", node.tls && words(node.tls)],
-          ["Certificate expires", html`<${Ago} time=${node.certificate_expires} />`],
+          !!expires && ["Certificate expires", html`<${Ago} time=${expires} />`],
         ]} />
       <//>
       <${Card} title="Work">

@@ -5,7 +5,7 @@ import { Ago, Card, Meter, Page, statusBadge } from "../components/layout.js";
 import { usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
-import { capitalise, duration, words } from "../lib/format.js";
+import { capitalise, words } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
 import { may } from "../lib/session.js";
@@ -40,13 +40,6 @@ function progress(task) {
     }`;
 }
 
-/** @param {Api.Task} task */
-function elapsed({ started_at: started, ended_at: ended }) {
-  return duration(
-    Math.max(0, (ended ? Date.parse(ended) : Date.now()) - Date.parse(started)) / 1000,
-  );
-}
-
 /** @param {List<Api.Task>} tasks */
 function list({ items }) {
   if (items.length === 0) {
@@ -58,7 +51,6 @@ function list({ items }) {
     { title: "Task", cell: (task) => twoLines(title(task), task.actor) },
     { title: "State", cell: ({ state }) => statusBadge(STATES[state]) },
     { title: "Started", cell: (task) => html`<${Ago} time=${task.started_at} />` },
-    { title: "Duration", cell: elapsed },
     { title: "Progress", kind: "wide", cell: progress },
   ]);
 }
