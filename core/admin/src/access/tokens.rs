@@ -298,6 +298,13 @@ impl AdminClient {
     /// # Errors
     /// [`ErrorCode::NotFound`], [`ErrorCode::Forbidden`] without the admin role, or no answer.
     pub async fn revoke_token(&self, name: &str) -> Result<Token, AdminError> {
+        // A secret given by mistake is too long for a name, and must reach no error or audit entry.
+        check_token_name(name).map_err(|text| {
+            AdminError::new(
+                ErrorCode::NotFound,
+                format!("there is no such token: {text}"),
+            )
+        })?;
         let revoke = |id| {
             let name = name.to_owned();
             self.call_access(AccessRequest::RevokeToken { name, id })

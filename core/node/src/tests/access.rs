@@ -95,6 +95,8 @@ async fn a_token_works_on_every_node_until_it_is_revoked_or_expires() {
         );
     }
 
+    let mistake = here.revoke_token(&first).await.unwrap_err();
+    assert!(!mistake.message.contains(&first));
     here.revoke_token("ci").await.unwrap();
     assert_eq!(
         code(there.authenticate(&first).await),

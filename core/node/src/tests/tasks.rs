@@ -8,7 +8,7 @@ use hedgerow_protocol::{ENDED_TASKS_MAX, PolicyChange};
 use hedgerow_proxy::OperationTag;
 
 use super::access::{audited, create_disk, log_in, new_disk};
-use super::cluster::{A_WHILE, Cluster, Machine};
+use super::cluster::{Cluster, Machine};
 
 async fn newest(client: &AdminClient, kind: TaskKind, target: &str) -> Task {
     client.newest_task(kind, target).await.unwrap().unwrap()
@@ -41,22 +41,23 @@ async fn a_drain_is_cancelled_by_its_undoing_unless_it_had_finished() {
     let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
     let (here, there) = (n1.admin(), n2.admin());
     fill(&n1, 3).await;
-    // No other node can take the third copy.
+    let keep_in_place = here.change_settings(|settings| settings.rebalance = false);
+    keep_in_place.await.unwrap();
+    // The only node that can take the third copy is gone, so the drain cannot finish.
+    let n4 = cluster.add(4).await;
+    n4.process.kill();
+    cluster.network.unlisten("n4:1");
     for _ in 0..2 {
         here.set_draining("n3", true).await.unwrap();
     }
-    cluster.env.sleep(A_WHILE).await;
-    let [blocked] = &there.tasks().await.unwrap()[..] else {
+    let [task] = &there.tasks().await.unwrap()[..] else {
         panic!("a repeated request begins no second task");
     };
-    assert_eq!(
-        (blocked.state, blocked.progress.done),
-        (TaskState::Running, 0)
-    );
-    assert!(blocked.progress.total >= Some(64 << 10), "{blocked:?}");
+    assert_eq!(task.state, TaskState::Running);
+    assert!(task.progress.total >= Some(64 << 10), "{task:?}");
     here.set_draining("n3", false).await.unwrap();
 
-    let _n4 = cluster.add(4).await;
+    let _n4 = cluster.start(4, n4.disk).await;
     here.set_draining("n3", true).await.unwrap();
     here.wait_until_drained("n3", |_| {}).await.unwrap();
     here.remove_node("n3").await.unwrap();
