@@ -5,6 +5,7 @@
 
 mod admin;
 mod alerts;
+pub(crate) mod api;
 mod chap;
 pub(crate) mod cluster;
 mod dev;
@@ -63,6 +64,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "alerts",
         claim: "a dead node and an expiring certificate reach status, the API and a webhook",
         tell: alerts::tell,
+    },
+    Scenario {
+        name: "api",
+        claim: "the REST API does what the manual says, and keeps to its OpenAPI document",
+        tell: api::tell,
     },
     Scenario {
         name: "nodes",

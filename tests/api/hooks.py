@@ -1,0 +1,13 @@
+"""Keeps a schemathesis run from locking itself out, and from setting the webhook."""
+
+import schemathesis
+
+
+@schemathesis.hook
+def before_call(context, case, kwargs):
+    """Runs before each request, in every phase."""
+    if case.path.endswith("/webhook"):
+        raise RuntimeError("the webhook must be disabled in schemathesis.toml")
+    # The run's own token is listed by GET /tokens, so the run would try to revoke it.
+    if case.path == "/api/v1/tokens/{name}" and (case.path_parameters or {}).get("name") == "dev":
+        case.path_parameters["name"] = "not-dev"

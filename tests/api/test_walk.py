@@ -1,0 +1,288 @@
+"""A walk through the REST API of a fresh `hedgerow dev`, as its users would take it."""
+
+import http.server
+import json
+import os
+import queue
+import re
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+from client import TIMEOUT_SECONDS, Client, wait_for
+
+GIB = 1 << 30
+admin = Client(os.environ["HEDGEROW_TOKEN"])
+
+
+def bearer(name, role, **more):
+    return Client(admin.create("/tokens", name=name, role=role, **more)["secret"])
+
+
+def audit(client, query):
+    """Actor, action and outcome of the matching entries, oldest first."""
+    entries = reversed(client.get(f"/audit?{query}")["items"])
+    return [(entry["actor"], entry["action"], entry["outcome"]) for entry in entries]
+
+
+@contextmanager
+def host(name):
+    """A host that has written to the disk and stays connected."""
+    url = next(url for url in admin.get(f"/disks/{name}")["urls"] if url.startswith("nbd:"))
+    command = ["qemu-io", "-f", "raw", url]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as qemu:
+        qemu.stdin.write(b"write -P 7 0 1M\n")
+        qemu.stdin.flush()
+        wait_for(lambda: admin.get(f"/disks/{name}"), lambda disk: disk["used_bytes"])
+        yield
+
+
+def test_the_cluster_can_be_read():
+    assert admin.get("/whoami")["role"] == "admin"
+    wait_for(lambda: admin.get("/status"), lambda status: status["health"] == "ok")
+    nodes = admin.names("/nodes")
+    assert len(nodes) == 3 and set(admin.names("/proxies")) <= set(nodes)
+    assert admin.get(f"/nodes/{nodes[0]}")["pools"][0]["node"] == nodes[0]
+    assert admin.get("/alerts") == {"items": [], "next_cursor": None, "total": 0}
+    assert admin.names("/classes") == ["gold", "silver", "bronze"]
+    assert admin.expect(200, "POST", "/upgrade").body["waiting_for"] == []
+
+
+def test_every_operation_needs_a_token():
+    nobody = Client(None)
+    paths = nobody.get("/openapi.json")["paths"]
+    assert "/api/v1/disks" in paths
+    for path, methods in paths.items():
+        for method in methods:
+            nobody.refused(401, "unauthenticated", method.upper(), re.sub("{.*}", "0", path))
+
+
+def test_a_disk_keeps_its_text_and_hides_its_secret():
+    text = '<b>"ü"</b>\r\nX-Injected: 1'
+    chap = {"user": "host", "secret": "a-secret-of-the-test"}
+    disk = admin.create("/disks", name="life", size_bytes=GIB, description=text)
+    assert (disk["description"], disk["block_size"], disk["replication_factor"]) == (text, 512, 3)
+    admin.refused(409, "exists", "POST", "/disks", {"name": "life", "size_bytes": GIB})
+
+    change = {"access": {"chap": chap}, "qos": {"max_iops": 500}, "protected": True}
+    disk = admin.expect(200, "PATCH", "/disks/life", change).body
+    assert (disk["access"]["chap_user"], disk["qos"]["max_iops"]) == ("host", 500)
+    assert chap["secret"] not in json.dumps([disk, admin.get("/audit")])
+    admin.refused(409, "protected", "DELETE", "/disks/life?force=true")
+
+    change = {"qos": {"max_iops": None}, "protected": False}
+    disk = admin.expect(200, "PATCH", "/disks/life", change).body
+    assert (disk["access"]["chap_user"], disk["qos"]["max_iops"]) == ("host", None)
+    admin.expect(204, "DELETE", "/disks/life")
+    admin.refused(404, "not_found", "GET", "/disks/life")
+
+
+def test_concurrent_changes_of_one_disk_all_apply():
+    admin.create("/disks", name="shared", size_bytes=GIB)
+    changes = [{"description": "ours"}, {"compression": True}, {"qos": {"max_iops": 99}}]
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda change: admin.expect(200, "PATCH", "/disks/shared", change), changes))
+    disk = admin.get("/disks/shared")
+    assert disk["description"] == "ours" and disk["policy"]["compression"]
+    assert disk["qos"]["max_iops"] == 99
+
+
+def test_losing_data_needs_force():
+    admin.create("/disks", name="cut", size_bytes=GIB)
+    resize = "/disks/cut/resize"
+    assert admin.expect(200, "POST", resize, {"size_bytes": 2 * GIB}).body["size_bytes"] == 2 * GIB
+    admin.refused(409, "force_required", "POST", resize, {"size_bytes": GIB})
+    assert admin.get("/disks/cut")["size_bytes"] == 2 * GIB
+    shrunk = admin.send("POST", resize, {"size_bytes": GIB, "force": True})
+    assert shrunk.status == 200 or admin.finish(shrunk)["state"] == "succeeded"
+    assert admin.get("/disks/cut")["size_bytes"] == GIB
+
+    with host("cut"):
+        assert admin.get("/disks/cut/copies")["containers"] == 1
+        wait_for(lambda: admin.get("/disks/cut/why"), lambda why: why["requests"])
+        history = admin.get("/disks/cut/rates?history_seconds=30")["history"]
+        assert len(history["write"]["iops"]) == 30
+        admin.refused(409, "force_required", "DELETE", "/disks/cut")
+        admin.expect(204, "DELETE", "/disks/cut?force=true")
+
+
+def test_roles_limit_changes_and_the_audit_log_has_each_attempt():
+    viewer, operator = bearer("eyes", "viewer"), bearer("hands", "operator")
+    disk = {"name": "audited", "size_bytes": GIB}
+    viewer.refused(403, "forbidden", "POST", "/disks", disk)
+    operator.create("/disks", **disk)
+    operator.refused(409, "exists", "POST", "/disks", disk)
+    assert "audited" in viewer.names("/disks")
+    viewer.refused(403, "forbidden", "POST", "/upgrade")
+    operator.refused(403, "forbidden", "POST", "/tokens", {"name": "more", "role": "admin"})
+    operator.refused(403, "forbidden", "PATCH", "/settings", {"rebalance": False})
+    assert audit(admin, "target=audited") == [
+        ("token:eyes", "disk.create", "forbidden"),
+        ("token:hands", "disk.create", "done"),
+        ("token:hands", "disk.create", "refused"),
+    ]
+    assert operator.token not in json.dumps([admin.get("/tokens"), admin.get("/audit")])
+    admin.expect(204, "DELETE", "/tokens/hands")
+    operator.refused(401, "unauthenticated", "GET", "/disks")
+
+
+def test_a_tenant_sees_its_own_disks_and_stays_within_its_quota():
+    admin.create("/tenants", name="acme", quota_bytes=2 * GIB)
+    admin.create("/tenants", name="rival")
+    admin.create("/classes", name="small", replication_factor=2, qos={"max_iops": 100})
+    acme = bearer("acme", "tenant", tenant="acme")
+    disk = acme.create("/disks", name="acme-1", size_bytes=GIB, **{"class": "small"})
+    assert (disk["tenant"], disk["replication_factor"], disk["qos"]["max_iops"]) == ("acme", 2, 100)
+
+    assert acme.names("/disks") == admin.names("/disks?tenant=acme") == ["acme-1"]
+    assert acme.names("/tenants") == ["acme"]
+    for path in ["", "/copies", "/rates", "/why"]:
+        acme.refused(404, "not_found", "GET", f"/disks/demo{path}")
+    acme.refused(404, "not_found", "DELETE", "/disks/demo?force=true")
+    for path in ["/status", "/nodes", "/proxies", "/tokens"]:
+        acme.refused(403, "forbidden", "GET", path)
+    assert {actor for actor, _, _ in audit(acme, "")} == {"token:acme"}
+
+    acme.refused(409, "quota_exceeded", "POST", "/disks", {"name": "big", "size_bytes": 2 * GIB})
+    grow = ("POST", "/disks/acme-1/resize", {"size_bytes": 3 * GIB})
+    acme.refused(409, "quota_exceeded", *grow)
+    acme.refused(403, "forbidden", "PATCH", "/tenants/acme", {"quota_bytes": None})
+    admin.expect(200, "PATCH", "/tenants/acme", {"quota_bytes": None})
+    acme.expect(200, *grow)
+    assert acme.get("/tenants/acme")["provisioned_bytes"] == 3 * GIB
+
+    admin.refused(409, "in_use", "DELETE", "/tenants/acme")
+    acme.expect(204, "DELETE", "/disks/acme-1")
+    admin.expect(204, "DELETE", "/tenants/acme")
+    acme.refused(401, "unauthenticated", "GET", "/disks")
+
+
+def test_pages_miss_nothing_while_disks_are_deleted():
+    names = [f"page-{number}" for number in range(5)]
+    for name in names:
+        admin.create("/disks", name=name, size_bytes=GIB)
+    seen, cursor = [], ""
+    while cursor is not None:
+        page = admin.get(f"/disks?search=page-&limit=2&cursor={cursor}")
+        assert page["total"] == len(names) - len(seen)
+        for disk in page["items"]:
+            seen.append(disk["name"])
+            admin.expect(204, "DELETE", f"/disks/{disk['name']}")
+        cursor = page["next_cursor"]
+    assert seen == names
+
+    first = admin.get("/audit?limit=2")
+    second = admin.get(f"/audit?limit=2&cursor={first['next_cursor']}")
+    assert first["items"] + second["items"] == admin.get("/audit?limit=4")["items"]
+
+
+def test_a_repeat_with_an_idempotency_key_gets_the_first_answer():
+    key, disk = {"Idempotency-Key": "k-1"}, {"name": "once", "size_bytes": GIB}
+    first = admin.expect(201, "POST", "/disks", disk, key)
+    again = admin.expect(201, "POST", "/disks", dict(reversed(disk.items())), key)
+    assert (again.body, again.headers["Location"]) == (first.body, first.headers["Location"])
+    assert again.headers["Idempotency-Replayed"] and not first.headers["Idempotency-Replayed"]
+    admin.refused(422, "key_reused", "POST", "/disks", disk | {"name": "twice"}, key)
+    bearer("other", "operator").refused(409, "exists", "POST", "/disks", disk, key)
+
+    key, token = {"Idempotency-Key": "k-2"}, {"name": "once", "role": "viewer"}
+    first = admin.expect(201, "POST", "/tokens", token, key).body
+    assert admin.expect(201, "POST", "/tokens", token, key).body == first | {"secret": None}
+    assert Client(first["secret"]).get("/whoami")["name"] == "once"
+
+
+def test_long_work_is_a_task():
+    scrub = admin.finish(admin.expect(202, "POST", "/scrub"))
+    assert (scrub["kind"], scrub["state"]) == ("scrub", "succeeded")
+
+    shards = admin.get("/shards")["shards"]
+    split = ("POST", f"/shards/{shards[0]['shard']}/split", None, {"Idempotency-Key": "k-3"})
+    task = admin.finish(admin.expect(202, *split))
+    assert task["state"] == "succeeded" and admin.expect(202, *split).body["id"] == task["id"]
+    assert len(admin.get("/shards")["shards"]) == len(shards) + 1
+
+    # With three nodes, the copies have nowhere to go.
+    drain = admin.expect(202, "POST", "/nodes/node-3/drain")
+    assert [task["id"] for task in admin.get("/tasks?state=running")["items"]] == [drain.body["id"]]
+    admin.refused(422, "invalid", "DELETE", "/nodes/node-3?dry_run=true")
+    admin.expect(204, "DELETE", "/nodes/node-3/drain")
+    assert admin.finish(drain)["state"] == "cancelled"
+
+
+def test_settings_and_maintenance():
+    change = {"rebuild_after_ms": 60_000, "split_after_blobs": None}
+    before = admin.get("/settings")["settings"]
+    assert admin.expect(200, "PATCH", "/settings", change).body["settings"] == before | change
+    admin.refused(422, "invalid", "PATCH", "/settings", {"rebuild_after_ms": 1})
+
+    maintenance = "/nodes/node-2/maintenance"
+    admin.expect(200, "PUT", maintenance, {"duration_seconds": 90, "force": True})
+    assert admin.get("/nodes/node-2")["maintenance_ms"] == 90_000
+    admin.expect(204, "DELETE", maintenance)
+    assert not admin.get("/nodes/node-2")["maintenance"]
+
+
+def test_the_webhook_is_called_and_its_key_stays_hidden():
+    paths = queue.Queue()
+
+    class Receiver(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.send_response(204)
+            self.end_headers()
+            paths.put(self.path)
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Receiver) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}/hook-key"
+        try:
+            webhook = admin.expect(200, "PUT", "/alerts/webhook", {"url": url}).body
+            assert paths.get(timeout=TIMEOUT_SECONDS) == "/hook-key"
+            assert "hook-key" not in json.dumps([webhook, admin.get("/audit")])
+        finally:
+            admin.expect(204, "DELETE", "/alerts/webhook")
+            server.shutdown()
+    assert admin.get("/alerts/webhook")["url"] is None
+
+
+def test_a_mistake_is_a_problem_that_names_its_cause():
+    disk = {"name": "wrong", "size_bytes": GIB}
+    for status, code, body, cause in [
+        (400, "malformed", b'{"name": ', "not JSON"),
+        (400, "malformed", disk | {"size": 1}, "unknown field `size`"),
+        (400, "malformed", disk | {"size_bytes": "1GiB"}, "size_bytes: expected an integer"),
+        (422, "invalid", disk | {"name": "Wrong"}, "lower-case"),
+        (422, "invalid", disk | {"size_bytes": GIB + 1}, "block size"),
+        (422, "invalid", disk | {"replication_factor": 6}, "6 nodes"),
+        (422, "invalid", disk | {"class": "platinum"}, "platinum"),
+    ]:
+        assert cause in admin.refused(status, code, "POST", "/disks", body)
+    form = {"Content-Type": "application/x-www-form-urlencoded"}
+    admin.refused(415, "unsupported_media_type", "POST", "/disks", disk, form)
+    admin.refused(400, "malformed", "POST", "/disks?dry_run=true", disk)
+    admin.refused(400, "malformed", "DELETE", "/disks/demo?forse=true")
+    admin.refused(400, "malformed", "GET", "/disks/%ff")
+    admin.refused(422, "invalid", "GET", "/disks?limit=0")
+    admin.refused(404, "not_found", "GET", "/volumes")
+    admin.refused(405, "method_not_allowed", "PUT", "/disks", disk)
+    assert admin.names("/disks?search=wrong") == []
+
+
+def test_another_origin_and_oversized_requests_change_nothing():
+    disk = {"name": "foreign", "size_bytes": GIB}
+    admin.refused(403, "cross_origin", "POST", "/disks", disk, {"Origin": "https://other.invalid"})
+    # The length alone is enough: the answer must not wait for a body that is never sent.
+    admin.refused(413, "body_too_large", "POST", "/disks", b"", {"Content-Length": str(GIB)})
+    admin.expect(431, "POST", "/disks", disk, {"X-Padding": "x" * 17_000})
+    assert admin.names("/disks?search=foreign") == []
+    admin.expect(201, "POST", "/disks", disk, {"Origin": os.environ["HEDGEROW_API"]})
+
+
+def test_failed_logins_are_limited():
+    """Comes last: for a minute, this address can use only tokens that have worked before."""
+    stranger = Client("hrt_" + "0" * 64)
+    answers = [stranger.send("GET", "/disks") for _ in range(11)]
+    assert answers[0].status == 401 and answers[0].headers["WWW-Authenticate"].startswith("Bearer")
+    assert answers[-1].status == 429 and int(answers[-1].headers["Retry-After"]) > 0
+    admin.get("/whoami")

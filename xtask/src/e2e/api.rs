@@ -1,0 +1,129 @@
+//! The REST API of `hedgerow dev`: a walk through it as a user, then schemathesis against its
+//! OpenAPI document. The tests are in `tests/api`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+
+use super::cluster::{READY_TIMEOUT, free_ports, program};
+use super::step;
+use crate::repository;
+use crate::run::{Background, expected};
+
+/// Random cases for each operation. The manual gives the command for a thorough run.
+const EXAMPLES: &str = "5";
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
+    let python = step("install schemathesis", python)?;
+    let (mut dev, url, token) = step("start hedgerow dev", || start(folder))?;
+    let run = |arguments: &[&str]| {
+        let mut command = Command::new(&python);
+        // Both tools leave caches in the working directory.
+        command.current_dir(folder).env("PYTHONPATH", tests());
+        command
+            .env("PYTHONDONTWRITEBYTECODE", "1")
+            .env("NO_PROXY", "127.0.0.1");
+        command
+            .env("HEDGEROW_API", &url)
+            .env("HEDGEROW_TOKEN", &token);
+        expected(command.args(arguments))
+    };
+    let file = |name| tests().join(name).display().to_string();
+    let walked = step("walk through the API", || {
+        run(&[
+            "-m",
+            "pytest",
+            "-q",
+            "-p",
+            "no:cacheprovider",
+            &file("test_walk.py"),
+        ])
+    })?;
+    let generated = step("run schemathesis", || {
+        let (config, document) = (
+            file("schemathesis.toml"),
+            format!("{url}/api/v1/openapi.json"),
+        );
+        let tool = [
+            "-m",
+            "schemathesis.cli",
+            "--config-file",
+            &config,
+            "run",
+            &document,
+        ];
+        let short = [
+            "--phases",
+            "examples,fuzzing",
+            "--generation-deterministic",
+            "-n",
+            EXAMPLES,
+        ];
+        run(&[&tool[..], &short].concat())
+    })?;
+    let status = dev.stop("INT", STOP_TIMEOUT)?;
+    ensure!(status.success(), "after Ctrl-C: {status}{}", dev.tail());
+    let line = |text: &str, mark| {
+        let found = text.lines().rfind(|line| line.contains(mark));
+        found
+            .map(|line| line.trim().to_owned())
+            .with_context(|| text.to_owned())
+    };
+    Ok(format!(
+        "walk: {}; schemathesis: {}",
+        line(&walked, " passed")?,
+        line(&generated, " generated")?
+    ))
+}
+
+fn tests() -> PathBuf {
+    repository::root().join("tests/api")
+}
+
+/// The interpreter of a virtual environment with the pinned packages, installed when they change.
+pub(crate) fn python() -> anyhow::Result<PathBuf> {
+    let venv = repository::target().join("venv-api");
+    let (python, installed) = (venv.join("bin/python"), venv.join("requirements.txt"));
+    let wanted = tests().join("requirements.txt");
+    if !python.exists() || std::fs::read(&installed).ok() != Some(std::fs::read(&wanted)?) {
+        expected(
+            Command::new("python3")
+                .args(["-m", "venv", "--clear"])
+                .arg(&venv),
+        )?;
+        expected(
+            Command::new(&python)
+                .args(["-m", "pip", "install", "--quiet", "-r"])
+                .arg(&wanted),
+        )?;
+        std::fs::copy(&wanted, &installed)?;
+    }
+    Ok(python)
+}
+
+/// The process, the URL of its API, and its token.
+fn start(folder: &Path) -> anyhow::Result<(Background, String, String)> {
+    let mut command = Command::new(program());
+    command
+        .args(["dev", "--json", "--dir"])
+        .arg(folder.join("data"));
+    for (flag, port) in ["--iscsi", "--nbd", "--api"]
+        .into_iter()
+        .zip(free_ports(3)?)
+    {
+        command.args([flag, &format!("127.0.0.1:{port}")]);
+    }
+    let mut dev = Background::start("hedgerow dev", &mut command)?;
+    let line = format!("{{{}", dev.wait_line("{", READY_TIMEOUT)?);
+    let ready: Value = serde_json::from_str(&line)?;
+    let text = |pointer| {
+        let text = ready.pointer(pointer).and_then(Value::as_str);
+        text.map(str::to_owned)
+            .with_context(|| format!("`dev --json` lacks {pointer}"))
+    };
+    Ok((dev, text("/endpoints/api")?, text("/token")?))
+}
