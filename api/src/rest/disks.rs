@@ -28,8 +28,6 @@ use super::{may_retry, tasks};
 use crate::Caller;
 use crate::problem::Problem;
 
-/// As on the command line: every initiator supports it.
-const BLOCK_SIZE_DEFAULT: u32 = 512;
 /// A shrink that takes longer than this is answered with its task.
 const SHRINK_WAIT: Duration = Duration::from_secs(2);
 
@@ -117,13 +115,9 @@ async fn list_disks(
 )]
 async fn create_disk(caller: Caller, request: Keyed<DiskSpec>) -> Result<Response, Problem> {
     let creating = request.once(caller, |attempt| async move {
-        let mut spec = attempt.body;
-        if spec.class.is_none() {
-            spec.block_size.get_or_insert(BLOCK_SIZE_DEFAULT);
-        }
         let created = attempt
             .client
-            .provision_disk(spec, Some(attempt.nonce))
+            .provision_disk(attempt.body, Some(attempt.nonce))
             .await?;
         Ok(Located::created("disks", &created.disk.name, &created))
     });
@@ -228,7 +222,12 @@ async fn delete_disk(
 #[serde(deny_unknown_fields)]
 struct Resize {
     /// A multiple of the disk's block size, at most 1 EiB.
-    #[schema(minimum = 512, multiple_of = 512, example = 2_147_483_648_u64)]
+    #[schema(
+        minimum = 512,
+        maximum = 1_152_921_504_606_846_976_u64,
+        multiple_of = 512,
+        example = 2_147_483_648_u64
+    )]
     size_bytes: u64,
     /// Allow shrinking, which discards the data beyond the new size.
     #[serde(default)]

@@ -6,6 +6,7 @@
 use hedgerow_protocol as protocol;
 use serde::Serialize;
 use utoipa::ToSchema;
+use utoipa::openapi::schema::{Object, ObjectBuilder, SchemaType, Type};
 
 macro_rules! mirror_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident,)+ }) => {
@@ -143,4 +144,15 @@ impl From<protocol::Policy> for Policy {
             clustered,
         }
     }
+}
+
+/// The schema of an optional block size in a request.
+pub(crate) fn block_size() -> Object {
+    ObjectBuilder::new()
+        .description(Some(
+            "The logical block size in bytes. A new disk or class has 512 by default.",
+        ))
+        .schema_type(SchemaType::from_iter([Type::Integer, Type::Null]))
+        .enum_values(Some([Some(512), Some(4096), Some(65536), None]))
+        .build()
 }

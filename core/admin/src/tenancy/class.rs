@@ -68,7 +68,7 @@ pub struct NewClass {
     /// Whether writes are compressed.
     pub compression: Option<bool>,
     /// The logical block size in bytes: 512 (the default), 4096 or 65536.
-    #[schema(minimum = 512, maximum = 65536, example = 4096)]
+    #[schema(schema_with = crate::schema::block_size)]
     pub block_size: Option<u32>,
     /// The limits of each of its disks.
     #[serde(default)]
@@ -94,7 +94,7 @@ pub struct ClassChange {
     /// Whether writes are compressed.
     pub compression: Option<bool>,
     /// The logical block size in bytes: 512 (the default), 4096 or 65536.
-    #[schema(minimum = 512, maximum = 65536, example = 4096)]
+    #[schema(schema_with = crate::schema::block_size)]
     pub block_size: Option<u32>,
     /// The limits of each of its disks.
     #[serde(default)]

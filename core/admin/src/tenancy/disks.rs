@@ -25,7 +25,8 @@ pub struct DiskSpec {
     #[schema(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1")]
     pub name: String,
     /// Its size: a multiple of the block size, at most 1 EiB.
-    #[schema(minimum = 512, example = 1073741824)]
+    #[schema(minimum = 512, maximum = 1152921504606846976_u64)]
+    #[schema(multiple_of = 512, example = 1073741824)]
     pub size_bytes: u64,
     /// Free text for people, at most 1,024 bytes.
     #[serde(default)]
@@ -49,7 +50,7 @@ pub struct DiskSpec {
     /// Whether writes are compressed.
     pub compression: Option<bool>,
     /// The logical block size in bytes: 512 (the default), 4096 or 65536.
-    #[schema(minimum = 512, maximum = 65536, example = 4096)]
+    #[schema(schema_with = crate::schema::block_size)]
     pub block_size: Option<u32>,
     /// The data centres that its copies stay within; empty for any.
     #[serde(default)]

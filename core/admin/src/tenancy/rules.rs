@@ -117,11 +117,11 @@ impl From<QosLimits> for Qos {
 pub struct QosChange {
     /// Requests a second, 10 to 2^40.
     #[serde(default, deserialize_with = "nullable")]
-    #[schema(value_type = Option<u64>, minimum = 10)]
+    #[schema(value_type = Option<u64>, minimum = 10, maximum = 1099511627776_u64)]
     pub max_iops: Option<Option<u64>>,
     /// Bytes a second, 1 MiB to 1 TiB.
     #[serde(default, deserialize_with = "nullable")]
-    #[schema(value_type = Option<u64>, minimum = 1048576)]
+    #[schema(value_type = Option<u64>, minimum = 1048576, maximum = 1099511627776_u64)]
     pub max_bytes_per_second: Option<Option<u64>>,
 }
 
