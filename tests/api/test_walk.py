@@ -202,7 +202,18 @@ def test_long_work_is_a_task():
     assert task["state"] == "succeeded" and admin.expect(202, *split).body["id"] == task["id"]
     assert len(admin.get("/shards")["shards"]) == len(shards) + 1
 
-    # With three nodes, the copies have nowhere to go.
+    admin.create("/disks", name="moved", size_bytes=GIB, replication_factor=1)
+    with host("moved"):
+        changed = admin.send("PATCH", "/disks/moved", {"replication_factor": 2})
+        assert changed.status == 200 or admin.finish(changed)["state"] == "succeeded"
+    assert admin.get("/tasks?target=moved")["items"][0]["kind"] == "policy_change"
+
+
+def test_a_drain_can_be_cancelled():
+    assert "add a node" in admin.refused(422, "invalid", "POST", "/nodes/node-3/drain")
+    for name in admin.names("/disks"):
+        admin.expect(204, "DELETE", f"/disks/{name}?force=true")
+    # It cannot finish: with three nodes, the metadata replicas have nowhere to go.
     drain = admin.expect(202, "POST", "/nodes/node-3/drain")
     assert [task["id"] for task in admin.get("/tasks?state=running")["items"]] == [drain.body["id"]]
     admin.refused(422, "invalid", "DELETE", "/nodes/node-3?dry_run=true")
@@ -261,7 +272,7 @@ def test_a_mistake_is_a_problem_that_names_its_cause():
     form = {"Content-Type": "application/x-www-form-urlencoded"}
     admin.refused(415, "unsupported_media_type", "POST", "/disks", disk, form)
     admin.refused(400, "malformed", "POST", "/disks?dry_run=true", disk)
-    admin.refused(400, "malformed", "DELETE", "/disks/demo?forse=true")
+    admin.refused(400, "malformed", "DELETE", "/disks/wrong?forse=true")
     admin.refused(400, "malformed", "GET", "/disks/%ff")
     admin.refused(422, "invalid", "GET", "/disks?limit=0")
     admin.refused(404, "not_found", "GET", "/volumes")
