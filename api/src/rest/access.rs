@@ -72,7 +72,10 @@ async fn list_tokens(
 #[utoipa::path(
     post, path = "/tokens", tag = "access", params(IdempotencyKey),
     request_body(content = NewToken, example = json!({ "name": "backup", "role": "operator" })),
-    responses((status = 201, description = "The token. Only this answer has its secret.", body = CreatedToken))
+    responses(
+        (status = 201, description = "The token. Only this answer has its secret.",
+            body = CreatedToken),
+    )
 )]
 async fn create_token(caller: Caller, request: Keyed<NewToken>) -> Result<Response, Problem> {
     let creating = request.once(caller, |attempt| async move {

@@ -10,8 +10,8 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::extract::{Body, Empty, Path, Query};
-use super::idempotency::{IdempotencyKey, Keyed};
-use super::tasks;
+use super::idempotency::{Attempt, IdempotencyKey, Keyed};
+use super::{may_retry, tasks};
 use crate::Caller;
 use crate::problem::Problem;
 
@@ -165,7 +165,8 @@ async fn get_scrub(
 ///
 /// A scrub that is running starts over.
 #[utoipa::path(
-    post, path = "/scrub", tag = "cluster", params(IdempotencyKey), request_body = Option<ScrubScope>,
+    post, path = "/scrub", tag = "cluster", params(IdempotencyKey),
+    request_body = Option<ScrubScope>,
     responses((status = 202, description = "The scrub has begun.", body = Task))
 )]
 async fn start_scrub(
@@ -214,9 +215,15 @@ async fn split_shard(
     Path(shard): Path<u32>,
     request: Keyed<Option<Empty>>,
 ) -> Result<Response, Problem> {
-    let splitting = request.once(caller, move |attempt| async move {
-        attempt.client.start_split(shard).await?;
-        tasks::begun(&attempt.client, TaskKind::Split, &shard.to_string()).await
+    let splitting = request.once(caller, move |Attempt { client, .. }| async move {
+        for attempt in 1.. {
+            let result = client.start_split(shard).await;
+            if !may_retry(&result, attempt) {
+                result?;
+                break;
+            }
+        }
+        tasks::begun(&client, TaskKind::Split, &shard.to_string()).await
     });
     splitting.await
 }

@@ -107,7 +107,10 @@ async fn list_disks(
 /// 512 bytes.
 #[utoipa::path(
     post, path = "/disks", tag = "disks", params(IdempotencyKey),
-    request_body(content = DiskSpec, example = json!({ "name": "db-1", "size_bytes": 1_073_741_824 })),
+    request_body(
+        content = DiskSpec,
+        example = json!({ "name": "db-1", "size_bytes": 1_073_741_824 })
+    ),
     responses(
         (status = 201, description = "The disk.", body = DiskDetails),
         (status = 409, description = "The name is taken (`exists`), or `quota_exceeded`."),
@@ -257,8 +260,9 @@ impl Resize {
     post, path = "/disks/{name}/resize", tag = "disks", params(DiskPath), request_body = Resize,
     responses(
         (status = 200, description = "The disk, resized.", body = Disk),
-        (status = 202, description = "It has shrunk, and what was cut off is being cleared.", body = Task),
-        (status = 409, description = "`force_required`, `in_use`, `protected` or `quota_exceeded`."),
+        (status = 202, description = "It has shrunk, and what was cut off is being cleared.",
+            body = Task),
+        (status = 409, description = "`force_required`, `in_use`, `protected`, `quota_exceeded`."),
     )
 )]
 async fn resize_disk(

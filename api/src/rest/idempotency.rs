@@ -26,8 +26,9 @@ const KEY_BYTES_MAX: usize = 255;
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 pub(super) struct IdempotencyKey {
-    /// Makes a retry safe. For 24 hours, the same request with the same key and token gets the first
-    /// answer again, with the header `Idempotency-Replayed: true`. Use a new UUID for each operation.
+    /// Makes a retry safe. For 24 hours, the same request with the same key and token gets the
+    /// first answer again, with the header `Idempotency-Replayed: true`. Use a new UUID for each
+    /// operation.
     #[param(
         rename = "Idempotency-Key",
         pattern = "^[!-~]{1,255}$",
@@ -46,7 +47,7 @@ impl IdempotencyKey {
         let is_plain = key.bytes().all(|byte| byte.is_ascii_graphic());
         if !is_plain || !(1..=KEY_BYTES_MAX).contains(&key.len()) || values.next().is_some() {
             return Err(Problem::malformed(format!(
-                "Idempotency-Key: send one key of 1 to {KEY_BYTES_MAX} ASCII characters, without spaces"
+                "Idempotency-Key: send one, of 1 to {KEY_BYTES_MAX} ASCII characters without spaces"
             )));
         }
         Ok(Self {

@@ -35,7 +35,9 @@ list_of!(AlertList, Alert);
 /// List the alerts that are firing
 #[utoipa::path(
     get, path = "/alerts", tag = "monitoring", params(Paging),
-    responses((status = 200, description = "A page of alerts, critical ones first.", body = AlertList))
+    responses(
+        (status = 200, description = "A page of alerts, critical ones first.", body = AlertList),
+    )
 )]
 async fn list_alerts(
     caller: Caller,
@@ -55,7 +57,9 @@ async fn list_alerts(
 /// Show the webhook that receives alerts
 #[utoipa::path(
     get, path = "/alerts/webhook", tag = "monitoring",
-    responses((status = 200, description = "The webhook; `url` is null if none is set.", body = Webhook))
+    responses(
+        (status = 200, description = "The webhook; `url` is null if none is set.", body = Webhook),
+    )
 )]
 async fn get_webhook(caller: Caller) -> Result<Json<Webhook>, Problem> {
     Ok(Json(caller.client.webhook().await?))
@@ -114,7 +118,8 @@ pub(super) struct RateWindow {
     get, path = "/rates", tag = "monitoring",
     params(
         RateWindow,
-        ("limit" = Option<u16>, Query, maximum = 500, description = "List so many of the busiest disks; 50 by default."),
+        ("limit" = Option<u16>, Query, maximum = 500,
+            description = "List so many of the busiest disks; 50 by default."),
         ("disk" = Option<String>, Query, description = "Count only the disk of this name."),
     ),
     responses((status = 200, description = "The rates.", body = Rates))

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::http::StatusCode;
-use hedgerow_admin::{Node, NodeLifecycle, Pool, Task, TaskKind, schema};
+use hedgerow_admin::{
+    AdminClient, AdminError, ErrorCode, Node, NodeLifecycle, Pool, Task, TaskKind, schema,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -114,7 +116,7 @@ struct RemovalQuery {
     delete, path = "/nodes/{node}", tag = "nodes", params(NodePath, RemovalQuery),
     responses(
         (status = 204, description = "It is removed, or with `dry_run` it can be."),
-        (status = 422, description = "It is up and not drained, holds a last copy, or a quorum needs it."),
+        (status = 422, description = "It is not drained, or a last copy or quorum needs it."),
     )
 )]
 async fn remove_node(
@@ -122,17 +124,48 @@ async fn remove_node(
     Path(path): Path<NodePath>,
     Query(query): Query<RemovalQuery>,
 ) -> Result<StatusCode, Problem> {
+    let client = &caller.client;
+    let node = client.node(&path.node).await?;
     match query.dry_run {
-        true => caller.client.check_removal(&path.node).await?,
-        false => caller.client.remove_node(&path.node).await?,
+        true => checked_change(client, &node, || client.check_removal(&node.id)).await?,
+        false => checked_change(client, &node, || client.remove_node(&node.id)).await?,
     };
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Makes a change that needs a check of what depends on `node`. That cannot be checked during a
+/// split, which the client reports as unavailability although it is only a conflict.
+async fn checked_change<F>(
+    client: &AdminClient,
+    node: &NodeLifecycle,
+    change: impl Fn() -> F,
+) -> Result<NodeLifecycle, Problem>
+where
+    F: Future<Output = Result<NodeLifecycle, AdminError>>,
+{
+    let error = match change().await {
+        Err(error) if error.code == ErrorCode::Unavailable => error,
+        result => return Ok(result?),
+    };
+    let (Ok(shards), Ok(now)) = (client.list_shards().await, client.node(&node.id).await) else {
+        return Err(error.into());
+    };
+    let is_unchanged = (now.removed, now.maintenance_ms) == (node.removed, node.maintenance_ms);
+    if shards.split.is_some() && is_unchanged {
+        let detail = "a shard is being split, so what depends on the node cannot be checked; \
+                      repeat this when the split has ended";
+        return Err(AdminError::new(ErrorCode::InUse, detail).into());
+    }
+    // The split may have just ended.
+    Ok(change().await?)
 }
 
 /// Move all data and metadata off a node
 #[utoipa::path(
     post, path = "/nodes/{node}/drain", tag = "nodes", params(NodePath),
-    responses((status = 202, description = "The drain has begun, or was already running.", body = Task))
+    responses(
+        (status = 202, description = "The drain has begun, or was already running.", body = Task),
+    )
 )]
 async fn drain_node(
     caller: Caller,
@@ -172,7 +205,8 @@ struct Maintenance {
 
 /// Hold the rebuild of a node off, for a planned stop
 #[utoipa::path(
-    put, path = "/nodes/{node}/maintenance", tag = "nodes", params(NodePath), request_body = Option<Maintenance>,
+    put, path = "/nodes/{node}/maintenance", tag = "nodes", params(NodePath),
+    request_body = Option<Maintenance>,
     responses(
         (status = 200, description = "The node is in maintenance.", body = NodeLifecycle),
         (status = 422, description = "Stopping it now would lose a quorum or the last live copy."),
@@ -188,12 +222,10 @@ async fn begin_maintenance(
         force,
     } = body.unwrap_or_default();
     let duration = Duration::from_secs(duration_seconds.unwrap_or(MAINTENANCE_SECONDS_DEFAULT));
-    Ok(Json(
-        caller
-            .client
-            .set_maintenance(&path.node, Some(duration), force)
-            .await?,
-    ))
+    let client = &caller.client;
+    let node = client.node(&path.node).await?;
+    let change = || client.set_maintenance(&node.id, Some(duration), force);
+    Ok(Json(checked_change(client, &node, change).await?))
 }
 
 /// End a node's maintenance

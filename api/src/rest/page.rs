@@ -1,7 +1,7 @@
 //! Paging of lists.
 //!
-//! Invariant: a cursor holds the sort key of the last item of its page, not a position. An item that
-//! exists throughout a walk is therefore listed exactly once, whatever else is created or deleted.
+//! Invariant: a cursor holds the sort key of the last item of its page, not a position. So an item
+//! that exists throughout a walk is listed exactly once, whatever else is created or deleted.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

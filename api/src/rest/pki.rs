@@ -61,10 +61,11 @@ struct IssuedJoinToken {
 
 /// Create a token with which one server can join the cluster
 #[utoipa::path(
-    post, path = "/join-tokens", tag = "certificates", params(IdempotencyKey), request_body = Option<NewJoinToken>,
+    post, path = "/join-tokens", tag = "certificates", params(IdempotencyKey),
+    request_body = Option<NewJoinToken>,
     responses(
         (status = 201, description = "The token. It is shown only now.", body = IssuedJoinToken),
-        (status = 422, description = "The cluster does not use TLS, or the lifetime is not allowed."),
+        (status = 422, description = "The cluster does not use TLS, or a value is not allowed."),
     )
 )]
 async fn create_join_token(
@@ -124,7 +125,10 @@ list_of!(CredentialList, Credential);
 /// List the command line's credentials
 #[utoipa::path(
     get, path = "/credentials", tag = "certificates", params(Paging),
-    responses((status = 200, description = "A page of credentials, by serial number.", body = CredentialList))
+    responses(
+        (status = 200, description = "A page of credentials, by serial number.",
+            body = CredentialList),
+    )
 )]
 async fn list_credentials(
     caller: Caller,
@@ -138,7 +142,8 @@ async fn list_credentials(
 
 /// Issue a client certificate for the command line
 #[utoipa::path(
-    post, path = "/credentials", tag = "certificates", params(IdempotencyKey), request_body = NewCredential,
+    post, path = "/credentials", tag = "certificates", params(IdempotencyKey),
+    request_body = NewCredential,
     responses(
         (status = 201, description = "The certificate.", body = CreatedCredential),
         (status = 422, description = "The cluster does not use TLS, or a value is not allowed."),
@@ -177,7 +182,7 @@ async fn get_credential(
 /// Revoke a credential
 #[utoipa::path(
     delete, path = "/credentials/{serial}", tag = "certificates",
-    params(("serial" = String, Path, description = "Its serial number, or a name to revoke all that have it.")),
+    params(("serial" = String, Path, description = "Its serial number, or the name of several.")),
     responses((status = 204, description = "It no longer works, and is listed as revoked."))
 )]
 async fn revoke_credential(

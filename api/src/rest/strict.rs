@@ -34,9 +34,8 @@ impl de::Error for Mismatch {
         let expected = expected.to_string();
         let in_json = match expected.as_str() {
             "u8" => "an integer from 0 to 255",
-            "u16" => "an integer from 0 to 65535",
             "u32" => "an integer from 0 to 2^32 - 1",
-            "u64" => "an integer from 0 to 2^64 - 1",
+            "u64" => "an integer from 0 to 2^63 - 1",
             "a sequence" => "an array",
             other => other,
         };
@@ -76,10 +75,12 @@ impl Field<'_> {
     }
 }
 
+/// OpenAPI's `int64` is signed, and generated clients could not read a larger number back.
 #[expect(clippy::cast_possible_truncation, reason = "it is whole and in range")]
 fn unsigned(number: &Number) -> Option<u64> {
-    let is_whole = |float: &f64| float.fract() == 0.0 && (0.0..=EXACT_MAX).contains(float);
-    (number.as_u64()).or_else(|| number.as_f64().filter(is_whole).map(|float| float as u64))
+    let is_whole = |float: &f64| float.fract() == 0.0 && float.abs() <= EXACT_MAX;
+    let whole = || number.as_f64().filter(is_whole).map(|float| float as i64);
+    u64::try_from(number.as_i64().or_else(whole)?).ok()
 }
 
 impl<'de> de::Deserializer<'de> for Field<'de> {
@@ -175,7 +176,7 @@ mod tests {
             ),
             (
                 json!({ "qos": { "max_iops": -1 } }),
-                "qos.max_iops: expected an integer from 0 to 2^64 - 1",
+                "qos.max_iops: expected an integer from 0 to 2^63 - 1",
             ),
             (
                 json!({ "replication_factor": 256 }),
@@ -201,6 +202,8 @@ mod tests {
         let change: DiskChange = read(&body).unwrap();
         assert_eq!((change.tenant, change.class), (Some(None), None));
         assert_eq!(change.replication_factor, Some(2));
-        assert!(read::<DiskChange>(&json!({ "replication_factor": 2.5 })).is_err());
+        for number in [json!(2.5), json!(1_u64 << 63), json!(1e18)] {
+            assert!(read::<DiskChange>(&json!({ "qos": { "max_iops": number } })).is_err());
+        }
     }
 }

@@ -55,7 +55,10 @@ async fn list_tenants(
 /// Create a tenant
 #[utoipa::path(
     post, path = "/tenants", tag = "tenants", params(IdempotencyKey),
-    request_body(content = NewTenant, example = json!({ "name": "acme", "quota_bytes": 1_099_511_627_776_u64 })),
+    request_body(
+        content = NewTenant,
+        example = json!({ "name": "acme", "quota_bytes": 1_099_511_627_776_u64 })
+    ),
     responses((status = 201, description = "The tenant.", body = Tenant))
 )]
 async fn create_tenant(caller: Caller, request: Keyed<NewTenant>) -> Result<Response, Problem> {
