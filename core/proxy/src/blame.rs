@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use hedgerow_env::{NodeId, StoreId};
-use hedgerow_protocol::{HBlockRefusal, HBlockReply, IoStage, Placement};
+use hedgerow_protocol::{HBlockRefusal, HBlockReply, IoStage, Liveness, Placement};
 
 use crate::container::Container;
 use crate::disk::Attachment;
@@ -35,29 +35,64 @@ impl Attachment {
         placement: &Placement,
         reply: &HBlockReply,
     ) -> Option<NodeId> {
-        let is_far = self
-            .rpc
-            .latency(&coordinator)
-            .is_some_and(|round_trip| round_trip * 2 > waited);
-        match is_far {
-            true => Some(coordinator),
-            false => straggler(placement, reply),
+        let round_trip = self.rpc.latency(&coordinator);
+        if round_trip.is_some_and(|round_trip| round_trip * 2 > waited) {
+            return Some(coordinator);
         }
+        let is_up = |store| self.groups.directory().view().store_liveness(store) == Liveness::Up;
+        straggler(placement, reply, is_up)
     }
 }
 
 /// The member that a coordinator's `reply` waited for: the one that completed the quorum, or else
-/// the first that did not acknowledge. `None` if the reply does not say.
-fn straggler(placement: &Placement, reply: &HBlockReply) -> Option<NodeId> {
-    let find = |is_it: &dyn Fn(&StoreId) -> bool| {
-        let member = placement.writable().find(|member| is_it(&member.store));
-        member.map(|member| member.node)
-    };
-    match reply {
-        HBlockReply::Written { acknowledged } => find(&|store| acknowledged.last() == Some(store)),
+/// one that did not acknowledge. Of those, one that is up is preferred: it may be the only sign
+/// that it is slow. `None` if the reply does not say.
+fn straggler(
+    placement: &Placement,
+    reply: &HBlockReply,
+    is_up: impl Fn(StoreId) -> bool,
+) -> Option<NodeId> {
+    let mut members = placement.writable();
+    let member = match reply {
+        HBlockReply::Written { acknowledged } => {
+            members.find(|member| acknowledged.last() == Some(&member.store))
+        }
         HBlockReply::Refused(
             HBlockRefusal::TooFew { acknowledged } | HBlockRefusal::NoRoom { acknowledged },
-        ) => find(&|store| !acknowledged.contains(store)),
+        ) => members
+            .filter(|member| !acknowledged.contains(&member.store))
+            .min_by_key(|member| !is_up(member.store)),
         _ => None,
+    };
+    member.map(|member| member.node)
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::{Generation, PlacementEpoch};
+    use hedgerow_protocol::{Layout, MemberState, PlacementMember};
+
+    use super::*;
+
+    #[test]
+    fn without_a_quorum_the_silent_member_that_is_up_is_named() {
+        let member = |id| PlacementMember {
+            store: StoreId(id),
+            node: NodeId(id),
+            state: MemberState::Active,
+        };
+        let placement = Placement {
+            epoch: PlacementEpoch(1),
+            generation: Generation(1),
+            members: [1, 2, 3].map(member).into(),
+            layout: Layout::Replicated { copies: 3 },
+            write_quorum: 2,
+        };
+        let acknowledged = vec![StoreId(1)];
+        let reply = HBlockReply::Refused(HBlockRefusal::TooFew { acknowledged });
+        for (down, named) in [(2, 3), (3, 2)] {
+            let found = straggler(&placement, &reply, |store| store != StoreId(down));
+            assert_eq!(found, Some(NodeId(named)));
+        }
     }
 }

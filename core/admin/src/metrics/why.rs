@@ -176,10 +176,13 @@ fn verdict(disk: &str, report: &MetricsReport, cause: Option<&(IoStage, StageSha
         };
     };
     let (what, advice) = explain(*stage, share.node.as_deref());
-    let (percent, latency_ms) = (share.percent, slowest.latency_us.div_ceil(1000));
+    let (percent, latency_ms) = (
+        share.percent,
+        (slowest.latency_us.saturating_add(500) / 1000).max(1),
+    );
     if slowest.latency_us < SLOW_US {
         return format!(
-            "Nothing is slow: the slowest requests to {disk} took at most {latency_ms} ms, {percent}% of it {what}."
+            "Nothing is slow: the slowest requests to {disk} took up to {latency_ms} ms and spent {percent}% of their time {what}."
         );
     }
     format!(

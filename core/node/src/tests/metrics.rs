@@ -18,7 +18,10 @@ use hedgerow_proxy::Volumes;
 use super::config;
 use crate::{Node, NodeConfig};
 
-const STALL: Duration = Duration::from_millis(600);
+/// Within a coordinator's wait for the quorum.
+const SHORT_STALL: Duration = Duration::from_millis(250);
+/// Long enough to ask `why` meanwhile, and too short for an election.
+const LONG_STALL: Duration = Duration::from_millis(600);
 
 struct Local(Node);
 
@@ -98,8 +101,8 @@ impl Cluster {
         self.env.sleep(Duration::from_secs(seconds)).await;
     }
 
-    /// Runs `io` while no drive of `stalled` completes a sync for [`STALL`].
-    async fn stalled(&self, stalled: &[usize], io: impl Future<Output = ()>) {
+    /// Runs `io` while no drive of `stalled` completes a sync for `stall`.
+    async fn stalled(&self, stalled: &[usize], stall: Duration, io: impl Future<Output = ()>) {
         let hold = |part| {
             stalled
                 .iter()
@@ -107,7 +110,7 @@ impl Cluster {
         };
         hold(Some(""));
         let release = async {
-            self.env.sleep(STALL).await;
+            self.env.sleep(stall).await;
             hold(None);
         };
         join(io, release).await;
@@ -202,10 +205,17 @@ async fn why_names_the_member_that_completed_the_write_quorum() {
         // The quorum needs one of the two. The other one's drives come back a moment later.
         let later = async {
             cluster.drives[stuck].hold_syncs(Some(""));
-            cluster.env.sleep(STALL + Duration::from_millis(5)).await;
+            cluster
+                .env
+                .sleep(SHORT_STALL + Duration::from_millis(5))
+                .await;
             cluster.drives[stuck].hold_syncs(None);
         };
-        join(later, cluster.stalled(&[slow], write(&*disk.device, 1))).await;
+        join(
+            later,
+            cluster.stalled(&[slow], SHORT_STALL, write(&*disk.device, 1)),
+        )
+        .await;
         let diagnosis = cluster.client.why("db").await.unwrap();
         assert_eq!(cause(&diagnosis), ("replication", &*format!("node{slow}")));
         let advice = format!("check the drives, load and network of node{slow}.");
@@ -227,13 +237,15 @@ async fn why_names_the_leader_of_a_slow_commit_while_the_request_is_still_runnin
     // Zeroing stores no data, so only the commit waits for a sync.
     let zeroing = disk.device.write_zeroes(0, 4096, true, OperationTag(1));
     let asking = async {
-        cluster.env.sleep(STALL / 4).await;
+        cluster.env.sleep(LONG_STALL / 4).await;
         let diagnosis = cluster.client.why("db").await.unwrap();
         assert_eq!(cause(&diagnosis), ("commit", leader));
         assert_eq!(diagnosis.slowest[0].outcome, "running");
     };
     cluster
-        .stalled(&[0, 1, 2], async { join(zeroing, asking).await.0.unwrap() })
+        .stalled(&[0, 1, 2], LONG_STALL, async {
+            join(zeroing, asking).await.0.unwrap()
+        })
         .await;
 }
 
