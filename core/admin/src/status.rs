@@ -352,6 +352,12 @@ impl From<HealthReport> for ClusterStatus {
 }
 
 impl ClusterStatus {
+    /// The alerts that these figures raise at `now`.
+    #[must_use]
+    pub fn alerts_at(&self, now: WallTime) -> Vec<crate::Alert> {
+        crate::alerts::firing(self, now)
+    }
+
     /// The figures of `report`, without a verdict.
     fn unjudged(report: &ClusterReport, mut nodes: Vec<Node>) -> Self {
         for (record, node) in report.status.view.nodes.iter().zip(&mut nodes) {

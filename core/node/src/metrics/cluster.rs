@@ -2,7 +2,8 @@
 //!
 //! Invariant: a label with a fixed set of values has a sample for each, so that rules see zeros.
 
-use hedgerow_admin::{ClusterStatus, Exposition, Health};
+use hedgerow_admin::{ClusterStatus, Exposition, Health, Severity};
+use hedgerow_env::WallTime;
 use hedgerow_protocol::{ActivityKind, NodeState};
 
 const HEALTHS: [(Health, &str); 3] = [
@@ -22,7 +23,7 @@ const ACTIVITIES: [(ActivityKind, &str); 4] = [
     (ActivityKind::Rebalance, "rebalance"),
 ];
 
-pub(super) fn status(page: &mut Exposition, status: Option<&ClusterStatus>) {
+pub(super) fn status(page: &mut Exposition, status: Option<&ClusterStatus>, now: WallTime) {
     let help = "Whether this node could collect the cluster's status; if not, the other \
                 hedgerow_cluster series are missing.";
     page.gauge("hedgerow_cluster_up", help, &[], u8::from(status.is_some()));
@@ -30,6 +31,7 @@ pub(super) fn status(page: &mut Exposition, status: Option<&ClusterStatus>) {
         health(page, status);
         totals(page, status);
         activities(page, status);
+        alerts(page, status, now);
     }
 }
 
@@ -137,6 +139,26 @@ fn activities(page: &mut Exposition, status: &ClusterStatus) {
             "hedgerow_cluster_rebuild_backlog_containers",
             help,
             containers,
+        );
+    }
+}
+
+fn alerts(page: &mut Exposition, status: &ClusterStatus, now: WallTime) {
+    let alerts = status.alerts_at(now);
+    for (severity, name) in [
+        (Severity::Critical, "critical"),
+        (Severity::Warning, "warning"),
+    ] {
+        let firing = alerts
+            .iter()
+            .filter(|alert| alert.severity == severity)
+            .count();
+        let help = "Alerts that are firing.";
+        page.gauge(
+            "hedgerow_cluster_alerts",
+            help,
+            &[("severity", name)],
+            firing,
         );
     }
 }

@@ -59,6 +59,6 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
         io::proxy(&mut page, node, &proxy);
     }
     page.registry(&env.metrics().snapshot(), &[("node", node)]);
-    cluster::status(&mut page, status.as_deref());
+    cluster::status(&mut page, status.as_deref(), env.wall());
     page.to_string()
 }
