@@ -106,7 +106,7 @@ pub(crate) fn python() -> anyhow::Result<PathBuf> {
 }
 
 /// The process, the URL of its API, and its token.
-fn start(folder: &Path) -> anyhow::Result<(Background, String, String)> {
+pub(super) fn start(folder: &Path) -> anyhow::Result<(Background, String, String)> {
     let mut command = Command::new(program());
     command
         .args(["dev", "--json", "--dir"])

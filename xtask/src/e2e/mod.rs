@@ -25,6 +25,7 @@ mod secure;
 mod space;
 mod suites;
 mod tenants;
+pub(crate) mod ui;
 mod unsynced;
 
 use std::path::{Path, PathBuf};
@@ -129,6 +130,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "tenants",
         claim: "masking, dedicated proxies, CHAP for each disk and QoS limits hold for real clients",
         tell: tenants::tell,
+    },
+    Scenario {
+        name: "ui",
+        claim: "a disk is created, watched under load and deleted in the web UI",
+        tell: ui::tell,
     },
     Scenario {
         name: "suites",

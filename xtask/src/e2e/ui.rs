@@ -1,0 +1,44 @@
+//! The web UI of `hedgerow dev`, in Chromium. The test itself is `tests/ui/console.test.js`.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+
+use super::{api, step};
+use crate::repository;
+use crate::run::{expected, limited};
+
+/// Each wait of the test has a limit of its own; this one ends a browser that hangs.
+const TEST_TIMEOUT: Duration = Duration::from_secs(600);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
+    step("install playwright-core", install)?;
+    let (mut dev, url, token) = step("start hedgerow dev", || api::start(folder))?;
+    let report = step("create, load and delete a disk in Chromium", || {
+        let mut command = limited(TEST_TIMEOUT, "node");
+        command.current_dir(repository::root().join("tests/ui"));
+        command.args(["--test-reporter=tap", "console.test.js"]);
+        command.env("HEDGEROW_API", &url);
+        expected(command.env("HEDGEROW_TOKEN", &token))
+    })?;
+    let status = dev.stop("INT", STOP_TIMEOUT)?;
+    ensure!(status.success(), "after Ctrl-C: {status}{}", dev.tail());
+    let passed = report.lines().find_map(|line| line.strip_prefix("# pass "));
+    let passed = passed.with_context(|| format!("no summary in:\n{report}"))?;
+    Ok(format!("{passed} steps"))
+}
+
+/// Installs the npm packages of `tests/ui`, unless those of the present lock file are there.
+pub(crate) fn install() -> anyhow::Result<()> {
+    let tests = repository::root().join("tests/ui");
+    let wanted = std::fs::read(tests.join("package-lock.json"))?;
+    let installed = tests.join("node_modules/.installed-lock.json");
+    if std::fs::read(&installed).is_ok_and(|present| present == wanted) {
+        return Ok(());
+    }
+    expected(Command::new("npm").arg("ci").current_dir(&tests))?;
+    Ok(std::fs::write(installed, wanted)?)
+}
