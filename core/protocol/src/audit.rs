@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::codec::envelope;
 use crate::{Extensions, Role};
 
-/// Entries kept of administrators and operators, and as many again of viewers and tenants: the
-/// less privileged cannot push the others' entries out.
+/// Entries kept of each group: administrators with operators, viewers, anonymous callers, and each
+/// tenant. No group can push another's entries out.
 pub const AUDIT_ENTRIES_MAX: u64 = 10_000;
 /// Most entries of one page.
 pub const AUDIT_PAGE_MAX: u32 = 500;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{
-    Authentication, BoxFuture, CertificateSubject, ClientRole, Env, Instant, event,
+    Authentication, BoxFuture, CertificateSubject, ClientRole, Env, Instant, WallTime, event,
 };
 use hedgerow_net::{Caller, Message, Origin, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{AdminReply, AdminRequest, PkiRequest, Principal, Role, decode, encode};
@@ -22,6 +22,10 @@ use crate::admin::pki::SignerSlot;
 /// A start that takes longer than this is told in the log, and again when it waits for something
 /// else.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The largest request is a list of 1,024 initiator names. The limit keeps whatever is derived from
+/// a request, such as a command or a reply that quotes it, within the codec's.
+const REQUEST_BYTES_MAX: usize = 256 << 10;
 
 /// Where operators ask.
 pub(crate) struct AdminState {
@@ -152,6 +156,13 @@ impl AdminEndpoint {
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
         let admin_state = Arc::clone(&self.0);
         Box::pin(async move {
+            if request.head.len() > REQUEST_BYTES_MAX {
+                let text = format!("a request has at most {REQUEST_BYTES_MAX} bytes");
+                return Ok(Message::new(
+                    encode(&AdminReply::Refused(text)),
+                    Bytes::new(),
+                ));
+            }
             let request = decode::<AdminRequest>(&request.head)
                 .map_err(|error| Refusal::new(RefusalCode::Malformed, error.to_string()))?;
             if request.since_version() > caller.version {
@@ -160,7 +171,7 @@ impl AdminEndpoint {
                 return Err(Refusal::new(RefusalCode::Malformed, text));
             }
             let principal = match origin {
-                Some(origin) => principal(origin, &request)?,
+                Some(origin) => principal(origin, &request, admin_state.env.wall())?,
                 None => Principal::local(),
             };
             let (answer, answered) = oneshot::channel();
@@ -181,11 +192,16 @@ impl AdminEndpoint {
 }
 
 /// Who makes `request`, by how its connection was authenticated.
-fn principal(origin: Origin, request: &AdminRequest) -> Result<Principal, Refusal> {
+fn principal(origin: Origin, request: &AdminRequest, now: WallTime) -> Result<Principal, Refusal> {
     let (name, role) = match &origin.authentication {
         Authentication::Plaintext => return Ok(Principal::anonymous(origin.address)),
         Authentication::Certificate(certificate) => match &certificate.subject {
             CertificateSubject::Node(node) => (format!("node:{:016x}", node.0), Role::Admin),
+            // The handshake checks this too, but a connection may outlive the credential.
+            CertificateSubject::Client { .. } if certificate.expires <= now => {
+                let text = format!("the credential expired at {}", certificate.expires);
+                return Err(Refusal::new(RefusalCode::Unauthenticated, text));
+            }
             CertificateSubject::Client { name, role } => {
                 let role = match role {
                     ClientRole::Admin => Role::Admin,
@@ -218,7 +234,7 @@ fn is_join(request: &AdminRequest) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use hedgerow_env::{CertificateInfo, WallTime};
+    use hedgerow_env::CertificateInfo;
 
     use super::*;
 
@@ -230,6 +246,7 @@ mod tests {
                 address,
             },
             request,
+            WallTime(1000),
         )
         .ok()?;
         assert_eq!(principal.source, "10.0.0.9:4000");
@@ -237,18 +254,21 @@ mod tests {
     }
 
     #[test]
-    fn a_principal_has_the_name_and_role_of_its_certificate() {
-        let (name, role) = ("ana".into(), ClientRole::Viewer);
-        let certificate = Authentication::Certificate(Arc::new(CertificateInfo {
-            subject: CertificateSubject::Client { name, role },
-            serial: 1,
-            expires: WallTime(0),
-        }));
+    fn a_principal_has_the_name_and_role_of_its_certificate_until_that_expires() {
+        let certificate = |expires| {
+            let (name, role) = ("ana".into(), ClientRole::Viewer);
+            Authentication::Certificate(Arc::new(CertificateInfo {
+                subject: CertificateSubject::Client { name, role },
+                serial: 1,
+                expires: WallTime(expires),
+            }))
+        };
         let list = AdminRequest::ListDisks;
         assert_eq!(
-            check(certificate, &list),
+            check(certificate(1001), &list),
             Some(("credential:ana".into(), Role::Viewer))
         );
+        assert_eq!(check(certificate(1000), &list), None);
         assert_eq!(
             check(Authentication::Plaintext, &list),
             Some(("anonymous".into(), Role::Admin))

@@ -48,6 +48,9 @@ pub(crate) const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that does not report its counters or exports in time is left out, and is named.
 pub(crate) const HEALTH_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The text of an error, which must fit in a reply whatever it quotes.
+const ERROR_BYTES_MAX: usize = 4096;
+
 /// Serves [`AdminRequest`].
 pub(crate) struct AdminService {
     /// The node's surroundings.
@@ -79,6 +82,17 @@ impl AdminError {
     fn invalid(text: impl ToString) -> Self {
         Self::Refused(RefusalKind::INVALID, text.to_string())
     }
+}
+
+/// An error may quote a name of any length. Its middle is cut, so that both the cause and the
+/// advice after the name remain.
+fn shortened(mut text: String) -> String {
+    if text.len() > ERROR_BYTES_MAX {
+        let start = text.floor_char_boundary(ERROR_BYTES_MAX / 2);
+        let end = text.ceil_char_boundary(text.len() - ERROR_BYTES_MAX / 2);
+        text.replace_range(start..end, "...");
+    }
+    text
 }
 
 /// An outcome that does not fit the command.
@@ -131,12 +145,13 @@ impl AdminService {
         };
         match async { self.answer_authorized(principal, request?).await }.await {
             Ok(reply) => reply,
-            Err(AdminError::Refused(kind, message)) if with_codes => {
+            Err(AdminError::Refused(kind, text)) if with_codes => {
+                let message = shortened(text);
                 AdminReply::RefusedWithCode { kind, message }
             }
-            Err(AdminError::Refused(_, text)) => AdminReply::Refused(text),
-            Err(AdminError::TryAgain(text)) => AdminReply::TryAgain(text),
-            Err(AdminError::Unknown(text)) => AdminReply::Unknown(text),
+            Err(AdminError::Refused(_, text)) => AdminReply::Refused(shortened(text)),
+            Err(AdminError::TryAgain(text)) => AdminReply::TryAgain(shortened(text)),
+            Err(AdminError::Unknown(text)) => AdminReply::Unknown(shortened(text)),
         }
     }
 

@@ -330,3 +330,22 @@ async fn one_of_concurrent_claims_wins_and_its_response_is_replayed_to_its_princ
     }
     assert_eq!(audited(&clients[0]).await, [""; 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_name_of_any_length_gets_a_short_refusal() {
+    let (cluster, [first, ..]) = Cluster::of_three().await;
+    let address = vec![first.node.rpc_address()];
+    let remote = AdminClient::new(cluster.network.env(), address).unwrap();
+    // Quoted, each of these bytes takes five, which would overflow a reply.
+    let error = remote
+        .show_disk(&"\u{1}".repeat(4 << 20))
+        .await
+        .unwrap_err();
+    assert_eq!(error.message, "a request has at most 262144 bytes");
+    let error = remote
+        .show_disk(&"\u{1}".repeat(1 << 17))
+        .await
+        .unwrap_err();
+    assert_eq!(error.code, ErrorCode::NotFound);
+    assert!(error.message.len() < 5000);
+}

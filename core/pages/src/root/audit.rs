@@ -22,23 +22,33 @@ const EXAMINED_MAX: usize = 2048;
 /// Actors that share a limit on their entries.
 #[derive(Clone, Copy)]
 enum Group {
-    Privileged = 0,
-    Unprivileged = 1,
-    Anonymous = 2,
+    Privileged,
+    Viewers,
+    Anonymous,
+    Tenant(u32),
 }
 
 impl Group {
     fn of(record: &AuditRecord) -> Self {
         match record.role {
             _ if record.actor == "anonymous" => Self::Anonymous,
+            // Only a join that succeeds is recorded, and it took an admin's token.
+            _ if record.actor == "join" => Self::Privileged,
             Role::Admin | Role::Operator => Self::Privileged,
-            Role::Viewer | Role::Tenant(_) => Self::Unprivileged,
+            Role::Viewer => Self::Viewers,
+            Role::Tenant(tenant) => Self::Tenant(tenant.0),
         }
     }
 
     /// The key of its number of entries, and the prefix of its index.
     fn key(self) -> Put {
-        Put::new(RETENTION).u8(self as u8)
+        let key = Put::new(RETENTION);
+        match self {
+            Self::Privileged => key.u8(0),
+            Self::Viewers => key.u8(1),
+            Self::Anonymous => key.u8(2),
+            Self::Tenant(tenant) => key.u8(3).u32(tenant),
+        }
     }
 }
 
@@ -100,9 +110,10 @@ fn append(state: &mut dyn Update, record: &AuditRecord) -> Result<(), StateError
     if count < AUDIT_ENTRIES_MAX {
         return tables::write_number(state, &group.key().done(), count + 1);
     }
-    let (first, end) = (group.key().u64(0).done(), after_prefix(&group.key().done()));
+    let prefix = group.key().done();
+    let (first, end) = (group.key().u64(0).done(), after_prefix(&prefix));
     for (key, nonce) in state.scan(&first, &end, 1)? {
-        state.delete(&entry_key(tables::number(&key[2..])?))?;
+        state.delete(&entry_key(tables::number(&key[prefix.len()..])?))?;
         state.delete(&nonce_key(tables::number(&nonce)?))?;
         state.delete(&key)?;
     }

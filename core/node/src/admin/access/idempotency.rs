@@ -1,7 +1,7 @@
 //! Idempotency keys: their records, and what each step does to one.
 //!
 //! Invariants: at most one attempt holds a key; a stored response never changes; one principal's
-//! keys cannot fill the table.
+//! keys cannot fill the table, and a full table refuses no new key.
 //!
 //! A record's key is a hash of the principal, then a hash of the client's key. The first byte of the
 //! latter selects one of the principal's 256 buckets. A new key prunes its own bucket and the rows
@@ -11,7 +11,7 @@ use hedgerow_env::WallTime;
 use hedgerow_protocol::{
     Extensions, IDEMPOTENCY_BODY_BYTES_MAX, IDEMPOTENCY_KEPT_SECONDS, IDEMPOTENCY_KEY_BYTES_MAX,
     IDEMPOTENCY_LEASE_SECONDS, IdempotencyAnswer, IdempotencyRecord, IdempotencyRequest,
-    IdempotencyStep, Principal, RecordTable, Sha256Hash,
+    IdempotencyStep, Principal, RecordTable, RefusalKind, Sha256Hash,
 };
 
 use crate::admin::{AdminError, AdminService};
@@ -136,16 +136,38 @@ impl AdminService {
     ) -> Result<IdempotencyAnswer, AdminError> {
         check(request)?;
         let (key, now) = (record_key(principal, &request.key), self.env.wall());
-        if request.step == IdempotencyStep::Claim {
+        if request.step != IdempotencyStep::Release {
             self.prune_idempotency_keys(&key, now).await?;
         }
         let mut answer = IdempotencyAnswer::Released;
-        let change = |mut record| {
+        let mut change = |mut record| {
             answer = step(&mut record, request, now);
             Ok(record)
         };
-        self.update_record(TABLE, &key, change).await?;
+        match self.update_record(TABLE, &key, &mut change).await {
+            Err(AdminError::Refused(RefusalKind::QUOTA_EXCEEDED, _)) => {
+                self.evict_idempotency_key().await?;
+                self.update_record(TABLE, &key, &mut change).await?
+            }
+            result => result?,
+        };
         Ok(answer)
+    }
+
+    /// Makes room in a full table: drops the oldest of a few keys from a random place.
+    async fn evict_idempotency_key(&self) -> Result<(), AdminError> {
+        let mut random = self.env.random("idempotency-eviction");
+        let mut sample: Vec<Row> = Vec::new();
+        for from in [&random.bits().to_be_bytes()[..], &[]] {
+            if sample.is_empty() {
+                sample = self.records_from(TABLE, from, EXAMINED_ROWS).await?;
+            }
+        }
+        if let Some((key, seen)) = sample.into_iter().min_by_key(|(_, record)| record.created) {
+            let change = |row: Option<IdempotencyRecord>| Ok(row.filter(|row| *row != seen));
+            self.update_record(TABLE, &key, change).await?;
+        }
+        Ok(())
     }
 
     async fn prune_idempotency_keys(&self, key: &[u8], now: WallTime) -> Result<(), AdminError> {

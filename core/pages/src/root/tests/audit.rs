@@ -104,9 +104,14 @@ fn pages_are_newest_first_and_filtered() {
 
 #[test]
 fn a_flood_pushes_out_only_the_entries_of_its_own_group() {
-    for (actor, role) in [("token:acme", TENANT), ("anonymous", Role::Admin)] {
+    let other_tenant = Role::Tenant(TenantId(2));
+    for (actor, role, victim) in [
+        ("token:acme", TENANT, other_tenant),
+        ("token:watch", Role::Viewer, TENANT),
+        ("anonymous", Role::Admin, Role::Admin),
+    ] {
         let mut root = Root::ready();
-        root.audit(entry(0, "credential:ann", Role::Admin));
+        root.audit(entry(0, "credential:ann", victim));
         let mut rows = 0;
         for nonce in 1..=AUDIT_ENTRIES_MAX + 2 {
             root.audit(entry(nonce, actor, role));
