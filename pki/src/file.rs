@@ -68,7 +68,10 @@ fn write(
     let absolute = std::path::absolute(path)?;
     let directory = absolute.parent().unwrap_or(&absolute);
     let existing = directory.ancestors().position(Path::exists).unwrap_or(0);
-    std::fs::create_dir_all(directory)?;
+    std::fs::create_dir_all(directory).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => io::ErrorKind::NotADirectory.into(),
+        _ => error,
+    })?;
     let mut temporary = absolute.clone().into_os_string();
     temporary.push(format!(".{}.tmp", std::process::id()));
     let temporary = PathBuf::from(temporary);

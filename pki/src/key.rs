@@ -21,7 +21,9 @@ impl PrivateKey {
     /// # Errors
     /// The system gives no randomness.
     pub fn generate() -> Result<Self, PkiError> {
-        KeyPair::generate().map(Self).map_err(PkiError::invalid)
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map(Self)
+            .map_err(PkiError::invalid)
     }
 
     /// The first key in `text`.

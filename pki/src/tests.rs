@@ -95,6 +95,12 @@ fn a_credential_is_no_server_and_no_authority() {
 }
 
 #[test]
+fn a_new_key_is_on_the_curve_that_the_manual_names() {
+    let key = PrivateKey::generate().unwrap();
+    assert_eq!(key.0.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+}
+
+#[test]
 fn a_signing_request_must_be_signed_with_its_key() {
     let request = PrivateKey::generate().unwrap().signing_request().unwrap();
     let mut block = pem::blocks(request.as_bytes()).unwrap().remove(0);
