@@ -241,6 +241,7 @@ fn removal(servers: &Servers) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// With small journals, which each of the many restarts reads.
 fn start_plaintext(servers: &mut Servers) -> anyhow::Result<()> {
     for server in SERVERS {
         let text = format!(
@@ -249,7 +250,8 @@ fn start_plaintext(servers: &mut Servers) -> anyhow::Result<()> {
              listen = '10.0.0.{server}:7100'\n\
              seeds = ['10.0.0.1:7100', '10.0.0.2:7100', '10.0.0.3:7100']\n\
              pool = [{{ directory = 'pool-0', capacity = '100GiB' }}]\n\
-             iscsi.listen = '10.0.0.{server}:3260'\n"
+             iscsi.listen = '10.0.0.{server}:3260'\n\
+             test = {{ control = '/etc/hedgerow', small_stores = true }}\n"
         );
         std::fs::write(
             servers.local(server, "/etc/hedgerow/node.toml"),
