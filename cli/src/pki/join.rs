@@ -161,10 +161,13 @@ async fn obtain(
     let issued = progress::shown(&env, what, joining)
         .await
         .map_err(|mut error| {
-            // Unlike other requests, this one is always safe to repeat.
-            if error.code == ErrorCode::UnknownOutcome {
-                error.code = ErrorCode::Unavailable;
-            }
+            error.code = match error.code {
+                // Unlike other requests, this one is always safe to repeat.
+                ErrorCode::UnknownOutcome => ErrorCode::Unavailable,
+                // The advice for this code is about credentials, which a joining node does not use.
+                ErrorCode::Unauthenticated => ErrorCode::Forbidden,
+                code => code,
+            };
             error
         })?;
     let authority = Certificate::from_pem(&issued.authority)?;

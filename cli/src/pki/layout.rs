@@ -93,9 +93,11 @@ fn with_port(address: &str, port: u16) -> String {
     }
 }
 
-/// `text` as a TOML string. JSON's escapes are all valid there.
+/// `text` as a TOML string. JSON's escapes are all valid there, but JSON leaves DEL as it is.
 fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
+    serde_json::Value::from(text)
+        .to_string()
+        .replace('\u{7f}', "\\u007f")
 }
 
 fn host_name() -> anyhow::Result<String> {

@@ -90,7 +90,10 @@ impl Outcome {
 
     pub(super) fn then_start(self) -> Self {
         let command = format!("hedgerow node --config {}", shell_word(&self.config));
-        self.then("Start the node, by its service or with:", Some(command))
+        self.then(
+            "Start the node unless it runs, by its service or with:",
+            Some(command),
+        )
     }
 
     pub(super) fn then_restart(self) -> Self {

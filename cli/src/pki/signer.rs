@@ -112,6 +112,10 @@ impl Signer for NodeSigner {
         }
     }
 
+    fn trusts(&self, certificate: &str) -> bool {
+        Certificate::from_pem(certificate).is_ok_and(|one| one.is_signed_by(&self.trusted))
+    }
+
     fn local(&self) -> Option<&LocalAuthority> {
         self.local.as_ref()
     }

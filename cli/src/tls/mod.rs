@@ -10,7 +10,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use hedgerow_env::CertificateInfo;
+use hedgerow_env::{CertificateInfo, CertificateSubject};
 use hedgerow_net::tls::Credential;
 
 pub(crate) use self::client::{credential_env, pinned_env, session_env};
@@ -39,7 +39,12 @@ fn parse(pem: &[u8]) -> anyhow::Result<(Credential, CertificateInfo)> {
     let certificate = hedgerow_pki::identify(credential.certificate())
         .map_err(|problem| anyhow::anyhow!("its certificate: {problem}"))?;
     if certificate.expires < wall() {
-        bail!("its certificate expired at {}", certificate.expires);
+        let commands = match certificate.subject {
+            CertificateSubject::Node(_) => "`hedgerow cluster join` or `hedgerow cluster reissue`",
+            CertificateSubject::Client { .. } => "`hedgerow cluster credential create`",
+        };
+        let expires = certificate.expires;
+        bail!("its certificate expired at {expires}: get a new one with {commands}");
     }
     Ok((credential, certificate))
 }

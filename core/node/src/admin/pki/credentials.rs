@@ -142,7 +142,9 @@ impl AdminService {
         all.dedup_by(|left, right| left.serial == right.serial);
         let revoked = self.revocations().await?.certificates;
         for credential in &mut all {
-            credential.revoked = entry_of(credential).is_some_and(|entry| revoked.contains(&entry));
+            // Replacing the authority ends every credential of the old one.
+            credential.revoked = entry_of(credential).is_some_and(|entry| revoked.contains(&entry))
+                || !signer.trusts(&credential.certificate);
         }
         Ok(all)
     }

@@ -50,6 +50,9 @@ pub trait Signer: Send + Sync {
     /// The authority that this node trusts.
     fn trusted(&self) -> TrustedAuthority;
 
+    /// Whether that authority signed `certificate`, which is in PEM.
+    fn trusts(&self, certificate: &str) -> bool;
+
     /// The key of that authority, if it was made on this node.
     fn local(&self) -> Option<&LocalAuthority>;
 
