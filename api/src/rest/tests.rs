@@ -2,6 +2,8 @@
 //!
 //! The end-to-end scenario `api` (`tests/api`) tests the handlers on a real cluster.
 
+mod scripted;
+
 use std::collections::BTreeSet;
 
 use axum::body::Body;

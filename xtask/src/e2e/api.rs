@@ -25,7 +25,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         // Both tools leave caches in the working directory.
         command.current_dir(folder).env("PYTHONPATH", tests());
         command
-            .env("PYTHONDONTWRITEBYTECODE", "1")
+            .env("PYTHONPYCACHEPREFIX", repository::target().join("pycache"))
             .env("NO_PROXY", "127.0.0.1");
         command
             .env("HEDGEROW_API", &url)
@@ -97,7 +97,7 @@ pub(crate) fn python() -> anyhow::Result<PathBuf> {
         )?;
         expected(
             Command::new(&python)
-                .args(["-m", "pip", "install", "--quiet", "-r"])
+                .args(["-m", "pip", "install", "--quiet", "--no-compile", "-r"])
                 .arg(&wanted),
         )?;
         std::fs::copy(&wanted, &installed)?;

@@ -1,0 +1,177 @@
+//! Handlers against a scripted node, for states that a test cannot hold a real cluster in.
+
+use std::sync::{Arc, Mutex};
+
+use axum::body::Body;
+use axum::http::Request;
+use hedgerow_admin::{AdminClient, Identity, LocalNode};
+use hedgerow_env::{
+    BoxFuture, FamilyId, Generation, GroupId, MapEpoch, TenantId, VirtualDiskId, WallTime,
+};
+use hedgerow_net::testing::MemoryNetwork;
+use hedgerow_protocol::{
+    AccessReply, AdminReply, AdminRequest, DiskRecord, DiskState, DiskView, Extensions, NodeReport,
+    NodeStatus, Policy, Principal, Role, ShardList, SplitView, TaskPhase, TaskRecord, TaskWork,
+    TokenView,
+};
+use hyper::service::Service as _;
+use hyper_util::service::TowerToHyperService;
+use serde_json::{Value, json};
+
+use crate::Caller;
+use crate::rest::router;
+
+/// Gives these replies in turn; for `None` it never answers.
+struct Scripted(Mutex<Vec<Option<AdminReply>>>);
+
+impl LocalNode for Scripted {
+    fn admin(&self, _: Principal, _: AdminRequest) -> BoxFuture<'static, AdminReply> {
+        match self.0.lock().unwrap().remove(0) {
+            Some(reply) => Box::pin(async { reply }),
+            None => Box::pin(std::future::pending()),
+        }
+    }
+}
+
+/// The status and body of the answer to a request that must use up all `replies`.
+async fn check(line: &str, body: Value, replies: Vec<Option<AdminReply>>) -> (u16, Value) {
+    let (env, node) = (
+        MemoryNetwork::new(1).env(),
+        Arc::new(Scripted(Mutex::new(replies))),
+    );
+    let identity = Identity::from(TokenView {
+        name: "test".into(),
+        id: 1,
+        role: Role::Admin,
+        tenant: None,
+        created_by: "local".into(),
+        created: WallTime(0),
+        expires: None,
+        extensions: Extensions::default(),
+    });
+    let client = Arc::new(AdminClient::local(
+        env.clone(),
+        node.clone(),
+        Principal::local(),
+    ));
+    let (method, path) = line.split_once(' ').unwrap();
+    let request = (Request::builder()
+        .method(method)
+        .uri(format!("/api/v1{path}")))
+    .header("content-type", "application/json")
+    .extension(Caller {
+        client,
+        identity,
+        env,
+    })
+    .body(Body::from(body.to_string()));
+    let response = TowerToHyperService::new(router()).call(request.unwrap());
+    let (head, body) = response.await.unwrap().into_parts();
+    assert_eq!(*node.0.lock().unwrap(), []);
+    let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+    (head.status.as_u16(), serde_json::from_slice(&body).unwrap())
+}
+
+fn disk(size_bytes: u64) -> Option<AdminReply> {
+    let record = DiskRecord {
+        disk: VirtualDiskId(7),
+        family: FamilyId(7),
+        name: "db".into(),
+        size_bytes,
+        container_bytes: 1 << 30,
+        policy: Policy::default(),
+        layers: Vec::new(),
+        generation: Generation(1),
+        attachments: Vec::new(),
+        state: DiskState::Ready,
+        tenant: TenantId(0),
+        qos_class: 0,
+        description: String::new(),
+    };
+    Some(AdminReply::Disk(DiskView {
+        record,
+        urls: Vec::new(),
+    }))
+}
+
+fn try_again() -> Option<AdminReply> {
+    Some(AdminReply::TryAgain("not now".into()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_shrink_answers_with_its_task_once_the_size_is_in_force() {
+    let task = TaskRecord {
+        id: 9,
+        work: TaskWork::Shrink {
+            disk: VirtualDiskId(7),
+            size_bytes: 4096,
+        },
+        target: "db".into(),
+        actor: "token:test".into(),
+        tenant: None,
+        started: WallTime(0),
+        ended: None,
+        phase: TaskPhase::Running,
+        done: 1,
+        total: 2,
+        message: String::new(),
+        extensions: Extensions::default(),
+    };
+    let tasks = Some(AdminReply::Access(Box::new(AccessReply::Tasks(vec![task]))));
+    let replies = vec![disk(8192), None, disk(8192), disk(4096), tasks];
+    let body = json!({ "size_bytes": 4096, "force": true });
+    let (status, task) = check("POST /disks/db/resize", body, replies).await;
+    assert_eq!((status, &task["kind"]), (202, &json!("shrink")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retried_resize_never_cuts_off_what_another_request_added() {
+    let replies = vec![disk(4096), try_again(), disk(16384)];
+    let (status, problem) = check(
+        "POST /disks/db/resize",
+        json!({ "size_bytes": 8192 }),
+        replies,
+    )
+    .await;
+    assert_eq!((status, &problem["code"]), (409, &json!("force_required")));
+
+    let forced = json!({ "size_bytes": 8192, "force": true });
+    let (status, _) = check(
+        "POST /disks/db/resize",
+        forced,
+        vec![disk(4096), try_again()],
+    )
+    .await;
+    assert_eq!(status, 503);
+}
+
+#[tokio::test(start_paused = true)]
+async fn maintenance_during_a_split_is_a_conflict_and_during_an_outage_is_not() {
+    let node = Some(AdminReply::Node(Box::new(NodeReport {
+        name: "a".into(),
+        record: None,
+        status: NodeStatus::default(),
+        extensions: Extensions::default(),
+    })));
+    let split = Some(SplitView {
+        from: GroupId(1),
+        to: GroupId(2),
+        opened: false,
+    });
+    let shards = Some(AdminReply::Shards(ShardList {
+        epoch: MapEpoch(1),
+        shards: Vec::new(),
+        split,
+    }));
+    let replies = vec![node.clone(), try_again(), shards, node.clone()];
+    let (status, problem) = check("PUT /nodes/a/maintenance", json!({}), replies).await;
+    assert_eq!((status, &problem["code"]), (409, &json!("in_use")));
+
+    let replies = vec![node, try_again(), try_again(), try_again()];
+    assert_eq!(
+        check("PUT /nodes/a/maintenance", json!({}), replies)
+            .await
+            .0,
+        503
+    );
+}
