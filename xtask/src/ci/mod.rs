@@ -4,6 +4,7 @@
 //! whatever `--quick` or `--skip` left out, and every stale tape.
 
 mod packages;
+mod scripts;
 pub(crate) mod seeds;
 mod tapes;
 
@@ -60,6 +61,7 @@ const STEPS: &[Step] = &[
     Step::new("packages", packages::install, None),
     Step::always("format", format),
     Step::always("tidy", || tidy::check().map(Tally::passed)),
+    Step::new("scripts", scripts::check, None),
     Step::always("clippy", clippy),
     Step::always("ships", ships),
     Step::always("tests", tests),
@@ -328,7 +330,9 @@ mod tests {
         assert_eq!(skipped(&["--skip", "e2e"]).unwrap(), ["e2e"]);
         assert_eq!(
             skipped(&["--quick", "--skip", "tidy"]).unwrap(),
-            ["packages", "tidy", "repeat", "mutants", "e2e", "jepsen"]
+            [
+                "packages", "tidy", "scripts", "repeat", "mutants", "e2e", "jepsen"
+            ]
         );
         assert!(packages::check_user(false, &["e2e"]).is_ok());
         assert!(packages::check_user(true, &[]).is_ok());

@@ -39,6 +39,8 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("openssl", "openssl"),
     ("promtool", "prometheus"),
     ("chromium", "chromium"),
+    ("node", "nodejs"),
+    ("npm", "npm"),
     // The step `jepsen` tests it, as a known system beside ours.
     ("etcd", "etcd-server"),
     // Its partitions are cut between network namespaces.
@@ -90,6 +92,11 @@ fn missing() -> Vec<&'static str> {
         .collect();
     if !qemu_speaks_iscsi() {
         packages.push(QEMU_DRIVERS);
+    }
+    // Debian's `python3` can make no virtual environment without this package.
+    let venv = collected(Command::new("python3").args(["-c", "import ensurepip"]));
+    if !venv.is_ok_and(|finished| finished.status.success()) {
+        packages.push("python3-venv");
     }
     packages.sort_unstable();
     packages.dedup();
