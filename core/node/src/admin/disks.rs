@@ -10,9 +10,10 @@ use hedgerow_net::Peer;
 use hedgerow_pages::root::DESCRIPTION_BYTES_MAX;
 use hedgerow_protocol::{
     AdminReply, DEFAULT_CONTAINER_BYTES, DiskEntries, DiskEntry, DiskOptions, DiskRecord,
-    DiskTenancy, DiskView, ENCODED_BYTES_MAX, NewDisk, NodeRecord, NodeState, Policy, RefusalKind,
-    Roles, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, TenancyAnswer,
-    TenancyCommand, TenancyQuery, Topology, check_disk_name,
+    DiskReport, DiskTenancy, DiskView, NewDisk, NodeRecord, NodeState, Policy, RefusalKind, Roles,
+    RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, TAG_DATA_CENTRES,
+    TAG_DISK_REPLICATION, TAG_DISK_TENANCY, TenancyAnswer, TenancyCommand, TenancyQuery, Topology,
+    check_disk_name,
 };
 
 use crate::admin::{
@@ -21,6 +22,8 @@ use crate::admin::{
 
 /// Largest size of a disk: container indices have 32 bits; 1 EiB leaves room.
 const DISK_BYTES_MAX: u64 = 1 << 60;
+/// Limit on the estimated size of a reply that lists disks: three quarters of an RPC message.
+pub(super) const LIST_REPLY_BYTES_MAX: usize = 6 << 20;
 /// A node of feature level 1 refreshes its list of disks once a second.
 const OLD_PORTAL_DELAY: Duration = Duration::from_millis(1200);
 
@@ -75,14 +78,27 @@ fn check_copies(topology: &Topology, copies: u8) -> Result<(), String> {
 }
 
 /// An upper bound on the encoded size of a disk's view, or of the fixed part of its report.
-pub(super) fn view_bytes(view: &DiskView) -> usize {
+fn view_bytes(view: &DiskView) -> usize {
     let urls: usize = view.urls.iter().map(|url| url.len() + 8).sum();
     384 + view.record.name.len() + view.record.description.len() + urls
 }
 
+/// An upper bound on the encoded size of a disk's report.
+pub(super) fn report_bytes(report: &DiskReport) -> usize {
+    let clients = report.clients.iter().flat_map(|(node, name)| [node, name]);
+    let texts = clients
+        .chain(&report.warnings)
+        .chain(&report.refused_clients);
+    let fields = [TAG_DATA_CENTRES, TAG_DISK_REPLICATION, TAG_DISK_TENANCY];
+    let fields = fields.iter().filter_map(|tag| report.extensions.get(*tag));
+    view_bytes(&report.view)
+        + texts.map(|text| text.len() + 4).sum::<usize>()
+        + fields.map(<[u8]>::len).sum::<usize>()
+}
+
 /// Refuses a list of about this many bytes if it might not fit one reply.
 pub(super) fn check_fits(bytes: usize) -> Result<(), AdminError> {
-    if bytes > ENCODED_BYTES_MAX / 4 * 3 {
+    if bytes > LIST_REPLY_BYTES_MAX {
         let text = "the list of all disks is too long for one answer: ask for pages of it";
         return Err(AdminError::Refused(
             RefusalKind::QUOTA_EXCEEDED,
@@ -283,6 +299,13 @@ impl AdminService {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_is_refused_before_the_transport_would_refuse_it() {
+        let message_bytes = hedgerow_net::RpcConfig::default().maximum_message_bytes as usize;
+        assert!(check_fits(message_bytes / 2).is_ok());
+        assert!(check_fits(message_bytes / 8 * 7).is_err());
+    }
 
     #[test]
     fn only_a_disk_with_options_needs_the_upgrade() {

@@ -12,10 +12,10 @@ use hedgerow_net::GroupError;
 use hedgerow_protocol::{
     AdminReply, DISK_PAGE_MAX, DiskEntries, DiskEntry, DiskRecord, DiskReport, DiskUsage,
     Extensions, FEATURE_LEVEL, LEVEL_1_WARNING, LEVEL_DISK_OPTIONS, NodeReply, NodeRequest,
-    NodeState, Roles, TAG_ACCESS_RULES, Topology,
+    NodeState, Roles, Topology,
 };
 
-use crate::admin::disks::{check_fits, no_such_disk, view_bytes};
+use crate::admin::disks::{check_fits, no_such_disk, report_bytes};
 use crate::admin::scope::owns;
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, view};
 
@@ -44,14 +44,8 @@ impl AdminService {
     }
 
     pub(super) async fn report_all(&self, listed: DiskEntries) -> Result<AdminReply, AdminError> {
-        let rules = listed.entries.iter();
-        let rules = rules.filter_map(|entry| entry.extensions.get(TAG_ACCESS_RULES));
-        let rule_bytes: usize = rules.map(<[u8]>::len).sum();
         let reports = self.reports(listed).await;
-        let bytes = reports.iter().map(|report| {
-            view_bytes(&report.view) + report.warnings.iter().map(String::len).sum::<usize>()
-        });
-        check_fits(rule_bytes + bytes.sum::<usize>())?;
+        check_fits(reports.iter().map(report_bytes).sum())?;
         Ok(AdminReply::DiskReports(reports))
     }
 

@@ -40,7 +40,8 @@
 //! | 44 audit retention | nothing; group; group, sequence number | newest sequence number; number of entries; nonce |
 //! | 45 tenant | tenant | tenant record |
 //! | 46 tenant name | name | tenant |
-//! | 47 tenant usage | tenant | number of disks, their bytes |
+//! | 47 tenant usage | tenant | number of disks, their bytes, the bytes of their rows |
+//! | 47 tenant usage | tenant, disk | the bytes of that disk's rows, as counted |
 //! | 48 tenant's disk | tenant, name | disk |
 //! | 49 disk access | disk | class, a zero byte, access rules |
 //! | 50 dedicated | tenant | tenant, if it has dedicated proxies |
@@ -300,6 +301,10 @@ pub(super) fn tenant_name(name: &str) -> Vec<u8> {
 
 pub(super) fn tenant_usage(tenant: TenantId) -> Vec<u8> {
     Put::new(47).u32(tenant.0).done()
+}
+
+pub(super) fn tenant_rows(tenant: TenantId, disk: VirtualDiskId) -> Vec<u8> {
+    Put::new(47).u32(tenant.0).u64(disk.0).done()
 }
 
 pub(super) fn tenant_disk(tenant: TenantId, name: &str) -> Vec<u8> {

@@ -16,10 +16,11 @@ use crate::{Pair, StateError, Update, View};
 
 /// A shorter list is cheap to send, and its commands are spared the write of the summary.
 pub(super) const SUMMARY_FROM_DISKS: u64 = 64;
-/// Most disks of a cluster. With [`LIST_BYTES_MAX`], their list fits one message of 16 MiB.
+/// Most disks of a cluster. Their owners' names add at most 1.5 MiB to the list.
 pub const DISKS_MAX: u64 = 16_384;
-/// Disks are created, and their descriptions and rules grow, only while their rows take less.
-pub(super) const LIST_BYTES_MAX: u64 = 8 << 20;
+/// Disks are created, and their descriptions and rules grow, only while their rows take less. It is
+/// half of an RPC message: the rest is for owners' names, and for later attachments and clients.
+pub(super) const LIST_BYTES_MAX: u64 = 4 << 20;
 
 /// The tables whose values are sent with the list.
 const LISTED: [u8; 4] = [keys::DISK, keys::OPTIONS, keys::CLIENTS, keys::DISK_ACCESS];

@@ -12,6 +12,7 @@ use hedgerow_protocol::{
 
 use super::sites::{self, Sites};
 use super::tables::{self, Stop, invalid};
+use super::tenancy::quota;
 use super::{disks, keys, listing, options, query, status};
 use crate::{StateError, Update, View};
 
@@ -66,11 +67,15 @@ pub(super) fn change(
         return Err(RootRefusal::OptionsChanged { revision }.into());
     }
     record.policy.check().map_err(invalid)?;
-    if record.description.len() > before.description.len() {
-        listing::check_room(state, 0)?;
-    }
     let sites = read_sites(state)?;
     let data_centres = decide(&sites, (&before, &former), &record, change).map_err(invalid)?;
+    let bytes = |record: &DiskRecord, names: &[String]| {
+        record.description.len() + names.iter().map(String::len).sum::<usize>()
+    };
+    if bytes(&record, &data_centres) > bytes(&before, &former) {
+        listing::check_room(state, 0)?;
+        quota::check_share(state, record.tenant, 0)?;
+    }
 
     let mut options = DiskOptions {
         protected,
@@ -83,6 +88,7 @@ pub(super) fn change(
     let row = OptionsRow { revision, options };
     state.put(&keys::options(record.disk), &encode(&row))?;
     tables::write_disk(state, &record)?;
+    quota::count_rows(state, &record)?;
     if record.policy != before.policy || data_centres != former {
         status::touch_policies(state, index)?;
     }

@@ -102,8 +102,10 @@ fn create(
         return Ok(RootOutcome::Disk(made));
     }
     check(tenancy)?;
+    quota::check_share(state, tenancy.tenant, 1)?;
     let record = disks::create_for(state, index, new, tenancy.tenant)?;
     write_access(state, record.disk, tenancy)?;
+    quota::count_rows(state, &record)?;
     Ok(RootOutcome::Disk(record))
 }
 
@@ -128,10 +130,12 @@ fn change(
     check(wanted)?;
     if access_row(wanted).len() > access_row(&present).len() {
         listing::check_room(state, 0)?;
+        quota::check_share(state, wanted.tenant, 0)?;
     }
     let changes_owner = wanted.tenant != before.tenant;
     if changes_owner {
         quota::check(state, wanted.tenant, before.size_bytes)?;
+        quota::check_share(state, wanted.tenant, 1)?;
     }
     // The last step that can refuse, and the first that writes.
     let mut record = policy::change(state, index, request)?;
@@ -142,6 +146,7 @@ fn change(
         tables::write_disk(state, &record)?;
     }
     write_access(state, record.disk, wanted)?;
+    quota::count_rows(state, &record)?;
     Ok(RootOutcome::Disk(record))
 }
 

@@ -14,7 +14,7 @@ use hedgerow_protocol::{
 };
 
 use super::{changed_meanwhile, no_such_tenant, settings};
-use crate::admin::disks::{new_disk, no_such_disk};
+use crate::admin::disks::{LIST_REPLY_BYTES_MAX, new_disk, no_such_disk, report_bytes};
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions, scope, unexpected};
 
 /// A node releases a disk within three seconds of its last session.
@@ -202,10 +202,18 @@ impl AdminService {
             (Some(name), Some(_)) => return Err(no_such_tenant(name)),
         };
         let (entries, total, has_more) = self.entry_page(range, tenant).await?;
+        let mut disks = self.reports(entries).await;
+        // With many proxies, the URLs alone can outgrow a message: the page then ends early.
+        let (listed, mut bytes) = (disks.len(), 0);
+        disks.retain(|report| {
+            let fits = bytes < LIST_REPLY_BYTES_MAX;
+            bytes += report_bytes(report);
+            fits
+        });
         Ok(TenancyReply::Page {
-            disks: self.reports(entries).await,
+            has_more: has_more || disks.len() < listed,
+            disks,
             total,
-            has_more,
         })
     }
 

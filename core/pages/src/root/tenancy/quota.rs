@@ -10,16 +10,23 @@ use hedgerow_protocol::{DiskRecord, RefusalKind};
 use super::tenants;
 use crate::fields::{Put, Take};
 use crate::root::keys;
+use crate::root::listing::{DISKS_MAX, LIST_BYTES_MAX};
 use crate::root::tables::{self, Stop, refusal};
 use crate::{StateError, Update, View};
 
 const NO_TENANT: TenantId = TenantId(0);
+/// Most disks of one tenant, so that it cannot keep the others from creating any.
+const TENANT_DISKS_MAX: u64 = DISKS_MAX / 2;
+/// One tenant's share of the list of disks, for the same reason.
+pub(in crate::root) const TENANT_ROW_BYTES_MAX: u64 = LIST_BYTES_MAX / 4;
 
 /// What a tenant owns.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     pub(super) disks: u64,
     pub(super) bytes: u64,
+    /// What its disks take of the list of disks.
+    row_bytes: u64,
 }
 
 pub(super) fn usage(view: &dyn View, tenant: TenantId) -> Result<Usage, StateError> {
@@ -27,9 +34,13 @@ pub(super) fn usage(view: &dyn View, tenant: TenantId) -> Result<Usage, StateErr
         return Ok(Usage::default());
     };
     let mut take = Take::new(&row, "usage of a tenant");
-    let (disks, bytes) = (take.u64()?, take.u64()?);
+    let (disks, bytes, row_bytes) = (take.u64()?, take.u64()?, take.u64()?);
     take.end()?;
-    Ok(Usage { disks, bytes })
+    Ok(Usage {
+        disks,
+        bytes,
+        row_bytes,
+    })
 }
 
 fn update(
@@ -39,8 +50,11 @@ fn update(
 ) -> Result<(), StateError> {
     let mut usage = usage(state, tenant)?;
     change(&mut usage);
-    let row = Put::value().u64(usage.disks).u64(usage.bytes).done();
-    state.put(&keys::tenant_usage(tenant), &row)
+    let row = Put::value().u64(usage.disks).u64(usage.bytes);
+    state.put(
+        &keys::tenant_usage(tenant),
+        &row.u64(usage.row_bytes).done(),
+    )
 }
 
 /// Refuses unless `tenant` exists and has room for `more_bytes`.
@@ -70,6 +84,50 @@ pub(in crate::root) fn check(
     Err(refusal(RefusalKind::QUOTA_EXCEEDED, message))
 }
 
+/// Refuses to let a tenant's part of the list grow beyond its share, by `new_disks` disks or by
+/// longer rows.
+pub(in crate::root) fn check_share(
+    view: &dyn View,
+    tenant: TenantId,
+    new_disks: u64,
+) -> Result<(), Stop> {
+    let usage = usage(view, tenant)?;
+    let message = if usage.disks + new_disks > TENANT_DISKS_MAX {
+        format!("a tenant has at most {TENANT_DISKS_MAX} disks: delete some")
+    } else if usage.row_bytes >= TENANT_ROW_BYTES_MAX {
+        format!(
+            "the names, descriptions and access rules of the tenant's disks take {}, which is the \
+             limit: delete disks, or shorten those",
+            ByteCount(TENANT_ROW_BYTES_MAX)
+        )
+    } else {
+        return Ok(());
+    };
+    Err(refusal(RefusalKind::QUOTA_EXCEEDED, message))
+}
+
+/// Counts a disk's rows against its owner's share, after they were written.
+pub(in crate::root) fn count_rows(
+    state: &mut dyn Update,
+    record: &DiskRecord,
+) -> Result<(), StateError> {
+    if record.tenant == NO_TENANT {
+        return Ok(());
+    }
+    let mut now = 0;
+    for key in [keys::disk, keys::options, keys::disk_access] {
+        now += state
+            .get(&key(record.disk))?
+            .map_or(0, |row| row.len() as u64);
+    }
+    let key = keys::tenant_rows(record.tenant, record.disk);
+    let before = tables::read_number(state, &key)?.unwrap_or(0);
+    tables::write_number(state, &key, now)?;
+    update(state, record.tenant, |usage| {
+        usage.row_bytes = usage.row_bytes - before + now;
+    })
+}
+
 /// Counts a disk for its owner, after [`check`].
 pub(in crate::root) fn add_disk(
     state: &mut dyn Update,
@@ -95,8 +153,12 @@ pub(in crate::root) fn remove_disk(
         return Ok(());
     }
     state.delete(&keys::tenant_disk(record.tenant, &record.name))?;
+    let key = keys::tenant_rows(record.tenant, record.disk);
+    let row_bytes = tables::read_number(state, &key)?.unwrap_or(0);
+    state.delete(&key)?;
     update(state, record.tenant, |usage| {
         usage.disks -= 1;
+        usage.row_bytes -= row_bytes;
         if !active(Mutant::QuotaNotReleased) {
             usage.bytes -= record.size_bytes;
         }

@@ -1,13 +1,15 @@
 //! Tenants, quotas, access rules, pages of disks and the summary of their list.
 
 use hedgerow_env::TenantId;
+use hedgerow_net::RpcConfig;
 use hedgerow_protocol::{
-    DiskEntries, DiskOptions, DiskRange, DiskTenancy, GroupReply, NewDisk, RefusalKind, RootReply,
-    TenancyAnswer, TenancyCommand, TenancyQuery, TenantRecord,
+    DiskEntries, DiskOptions, DiskRange, DiskTenancy, GroupReply, NewDisk, PolicyChange,
+    RefusalKind, RootReply, SetPolicy, TenancyAnswer, TenancyCommand, TenancyQuery, TenantRecord,
 };
 
 use super::*;
 use crate::root::listing::{self, LIST_BYTES_MAX, SUMMARY_FROM_DISKS};
+use crate::root::tenancy::quota::TENANT_ROW_BYTES_MAX;
 
 const GIB: u64 = 1 << 30;
 const NOBODY: TenantId = TenantId(0);
@@ -358,22 +360,71 @@ fn the_revision_of_a_long_list_changes_exactly_when_the_list_may_have() {
     }
 }
 
+impl Root {
+    /// Creates disks with long rules for `tenant` until one is refused; returns the next number.
+    fn fill_list(&mut self, tenant: TenantId, mut number: u64) -> u64 {
+        let mut tenancy = owned_by(tenant);
+        tenancy.rules.initiators = (0..9).map(|host| format!("iqn.{host:0>219}")).collect();
+        while let RootOutcome::Disk(_) = self.run(new_disk(number, 1, tenancy.clone())) {
+            number += 1;
+        }
+        let refusal = self.refused_as(new_disk(number, 1, owned_by(tenant)));
+        assert_eq!(refusal, RefusalKind::QUOTA_EXCEEDED);
+        number
+    }
+}
+
+#[test]
+fn one_tenant_takes_only_its_share_of_the_list() {
+    let mut root = cluster();
+    let next = root.fill_list(OTHER, 0);
+    assert!(
+        (2000..2200).contains(&(TENANT_ROW_BYTES_MAX / next)),
+        "{next}"
+    );
+    let longer = RootCommand::SetPolicy(SetPolicy {
+        disk: root.named("d005").disk,
+        revision: 0,
+        change: PolicyChange {
+            description: Some("longer".into()),
+            ..PolicyChange::default()
+        },
+    });
+    assert_eq!(root.refused_as(longer.clone()), RefusalKind::QUOTA_EXCEEDED);
+    let theirs = root.disk(new_disk(next, 1, owned_by(ACME)));
+    let gift = change(&theirs, 0, owned_by(OTHER));
+    assert_eq!(root.refused_as(gift), RefusalKind::QUOTA_EXCEEDED);
+    // Deleting, shortening and giving away each make room for one more.
+    root.disk(delete_if(&root.named("d000"), None, false));
+    root.disk(change(&root.named("d001"), 0, owned_by(OTHER)));
+    root.disk(change(&root.named("d002"), 0, owned_by(NOBODY)));
+    root.disk(longer);
+    let made = root.fill_list(OTHER, next + 1) - (next + 1);
+    assert!((2..=3).contains(&made), "{made}");
+}
+
+#[test]
+fn a_tenant_has_room_for_5000_plain_disks() {
+    let mut root = cluster();
+    for number in 0..5000 {
+        root.disk(new_disk(number, 1, owned_by(OTHER)));
+    }
+}
+
 #[test]
 fn a_full_list_refuses_to_grow_and_still_fits_one_message() {
     let mut root = cluster();
-    let mut tenancy = owned_by(OTHER);
-    tenancy.rules.initiators = (0..9).map(|host| format!("iqn.{host:0>219}")).collect();
-    let mut disks = 0;
-    while let RootOutcome::Disk(_) = root.run(new_disk(disks, 1, tenancy.clone())) {
-        disks += 1;
-    }
-    assert!(disks * 2200 > LIST_BYTES_MAX, "{disks}");
+    assert!(root.fill_list(NOBODY, 0) * 2200 > LIST_BYTES_MAX);
     let refusal = root.refused_as(create(u64::MAX, "plain"));
     assert_eq!(refusal, RefusalKind::QUOTA_EXCEEDED);
     let reply = GroupReply::Root(RootReply::Answer(RootAnswer::Entries(root.whole_list())));
-    assert!(decode::<GroupReply>(&encode(&reply)).is_ok());
+    let bytes = encode(&reply);
+    assert!(decode::<GroupReply>(&bytes).is_ok());
+    // There is room for the most disks to have the longest name of an owner, and a client each.
+    let spare = listing::DISKS_MAX as usize * (96 + 128);
+    assert!(bytes.len() + spare < RpcConfig::default().maximum_message_bytes as usize);
     for name in ["d000", "d001"] {
-        root.disk(change(&root.named(name), 0, owned_by(OTHER)));
+        root.disk(change(&root.named(name), 0, owned_by(NOBODY)));
     }
     root.disk(create(u64::MAX, "plain"));
 }
