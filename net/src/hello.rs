@@ -27,9 +27,10 @@ impl VersionRange {
     /// - 4: it knows feature level 2, and answers questions on levels, options and usage;
     /// - 5: it knows feature level 3, and answers questions on the cluster's state and its copies;
     /// - 6: it knows feature level 4, and answers questions on its metrics and its certificate.
+    /// - 7: it knows feature level 5, and pauses a disk for a snapshot.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 6,
+        newest: 7,
     };
 }
 

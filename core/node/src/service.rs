@@ -73,7 +73,10 @@ impl Service for NodeEndpoint {
 fn is_for_blanks(request: &NodeRequest) -> bool {
     !matches!(
         request,
-        NodeRequest::StartReplica { .. } | NodeRequest::Relay { .. } | NodeRequest::Metrics(_)
+        NodeRequest::StartReplica { .. }
+            | NodeRequest::Relay { .. }
+            | NodeRequest::Metrics(_)
+            | NodeRequest::Holder(_)
     )
 }
 
@@ -122,6 +125,7 @@ impl NodeService {
                 Some(proxy) => NodeReply::Metrics(Box::new(proxy.metrics().answer(&query))),
                 None => NodeReply::Refused("the proxy is not running".into()),
             },
+            NodeRequest::Holder(_) => unimplemented!("STUB proxy"),
             NodeRequest::Heartbeat { .. } => NodeReply::Alive,
             NodeRequest::Vitals => {
                 NodeReply::Vitals(crate::watch::vitals(&self.stores, &self.directory))

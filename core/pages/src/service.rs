@@ -455,6 +455,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
             disk,
             after,
         } => crate::shard::copies::page(view, family, disk, after),
+        ShardRequest::History(_) => unimplemented!("STUB shard"),
         ShardRequest::Moving { to, from } => moving::page(view, to, &from),
         ShardRequest::Propose(_)
         | ShardRequest::EnsurePlaced { .. }

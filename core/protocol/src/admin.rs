@@ -211,6 +211,8 @@ pub enum AdminRequest {
     Metrics(crate::MetricsRequest),
     /// The webhook for alerts. Since protocol version 6.
     Alerts(crate::AlertsRequest),
+    /// Snapshots, clones and the contents of disks. Since protocol version 7.
+    Snapshots(crate::SnapshotRequest),
 }
 
 impl AdminRequest {
@@ -252,6 +254,7 @@ impl AdminRequest {
             | Self::Pki(_)
             | Self::Metrics(_)
             | Self::Alerts(_) => 6,
+            Self::Snapshots(_) => 7,
         }
     }
 
@@ -264,6 +267,7 @@ impl AdminRequest {
             Self::Pki(request) => return request.is_read_only(),
             Self::Metrics(request) => return request.is_read_only(),
             Self::Alerts(request) => return request.is_read_only(),
+            Self::Snapshots(request) => return request.is_read_only(),
             _ => {}
         }
         matches!(
@@ -449,6 +453,8 @@ pub enum AdminReply {
     Metrics(Box<crate::MetricsReply>),
     /// To `Alerts`.
     Alerts(Box<crate::AlertsReply>),
+    /// To `Snapshots`.
+    Snapshots(Box<crate::SnapshotReply>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

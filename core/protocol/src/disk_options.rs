@@ -34,7 +34,7 @@ impl DiskOptions {
     /// # Errors
     /// [`ExtensionError`].
     pub fn check(&self) -> Result<(), ExtensionError> {
-        self.extensions.check(&[])
+        self.extensions.check(&[crate::TAG_READ_ONLY])
     }
 
     /// The data centres that the disk's copies stay within; empty for any.

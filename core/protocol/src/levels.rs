@@ -14,6 +14,9 @@ pub const LEVEL_HEALING: u16 = 3;
 /// The feature level that brought tokens, the audit log, tenants, classes and access rules.
 pub const LEVEL_MANAGEMENT: u16 = 4;
 
+/// The feature level that brought snapshots, clones and schedules.
+pub const LEVEL_SNAPSHOTS: u16 = 5;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -26,7 +29,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         0 | 1 => 1,
         2 => 4,
         3 => 5,
-        4.. => 6,
+        4 => 6,
+        5.. => 7,
     }
 }
 
@@ -72,6 +76,7 @@ impl RootCommand {
             Self::Judge(_) | Self::ReportStores(_) => LEVEL_HEALING,
             Self::GrantCompactor { .. } => LEVEL_HEALING,
             Self::ChangeRecord(_) | Self::Audit(_) | Self::Tenancy(_) => LEVEL_MANAGEMENT,
+            Self::Snapshots(_) => LEVEL_SNAPSHOTS,
         }
     }
 }
@@ -100,6 +105,7 @@ impl ShardCommand {
             | Self::Clear { .. } => 1,
             Self::ForgetStore { .. } => LEVEL_HEALING,
             Self::FenceCompactor { .. } => LEVEL_HEALING,
+            Self::History(_) => LEVEL_SNAPSHOTS,
         }
     }
 }
@@ -163,6 +169,8 @@ impl GroupBody {
             Self::Root(RootRequest::Query(
                 RootQuery::Records(_) | RootQuery::Audit(_) | RootQuery::Tenancy(_),
             )) => 6,
+            Self::Root(RootRequest::Query(RootQuery::Snapshots(_)))
+            | Self::Shard(ShardRequest::History(_)) => 7,
         }
     }
 }

@@ -89,6 +89,8 @@ pub enum NodeRequest {
     Metrics(crate::MetricsQuery),
     /// As [`NodeRequest::Exports`], for the disks of these names. Since protocol version 6.
     ExportsOf(Vec<String>),
+    /// Pause or write a disk at its holder. Since protocol version 7.
+    Holder(crate::HolderRequest),
 }
 
 impl NodeRequest {
@@ -102,6 +104,7 @@ impl NodeRequest {
             Self::Updates { .. } | Self::Vitals | Self::Scrub(_) => 5,
             Self::Metrics(_) => 6,
             Self::ExportsOf(_) => 6,
+            Self::Holder(_) => 7,
             _ => 1,
         }
     }
@@ -191,6 +194,8 @@ pub enum NodeReply {
     Scrub(Vec<crate::PoolScrub>),
     /// To `Metrics`.
     Metrics(Box<crate::NodeMetrics>),
+    /// To `Holder`.
+    Holder(crate::HolderReply),
 }
 
 envelope! {

@@ -346,6 +346,8 @@ pub enum RootCommand {
     Audit(crate::AuditCommand),
     /// Changes a tenant, or a disk's owner, class or access rules.
     Tenancy(crate::TenancyCommand),
+    /// Changes a snapshot, a clone or a schedule.
+    Snapshots(crate::SnapshotCommand),
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -522,6 +524,8 @@ pub enum RootOutcome {
     },
     /// The split stands.
     Splitting(SplitRecord),
+    /// See [`crate::SnapshotOutcome`].
+    Snapshots(crate::SnapshotOutcome),
 }
 
 /// A linearizable question to the root.
@@ -560,6 +564,8 @@ pub enum RootQuery {
     Audit(crate::AuditQuery),
     /// Tenants, access rules, or a page of disks.
     Tenancy(crate::TenancyQuery),
+    /// Snapshots, clones, and the work that they leave.
+    Snapshots(crate::SnapshotQuery),
 }
 
 /// A floor or drop that some shards have not applied.
@@ -602,6 +608,8 @@ pub enum RootAnswer {
     Audit(crate::AuditAnswer),
     /// To [`RootQuery::Tenancy`].
     Tenancy(crate::TenancyAnswer),
+    /// To [`RootQuery::Snapshots`].
+    Snapshots(crate::SnapshotAnswer),
 }
 
 /// A request to the root's leader.

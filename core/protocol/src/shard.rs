@@ -292,6 +292,8 @@ pub enum ShardCommand {
         /// False releases it for good, so that its uncommitted blobs are collected.
         admitted: bool,
     },
+    /// Keeps, removes or restores what snapshots see.
+    History(crate::HistoryCommand),
 }
 
 /// How an attempt ended.
@@ -437,6 +439,8 @@ pub enum ShardOutcome {
         /// Nothing is left.
         finished: bool,
     },
+    /// To [`ShardCommand::History`].
+    History(crate::HistoryOutcome),
 }
 
 /// What a range of blocks of a disk refers to.
@@ -669,6 +673,8 @@ pub enum ShardRequest {
         /// Where the page before ended.
         after: Option<ContainerIndex>,
     },
+    /// What snapshots and clones see. Since protocol version 7.
+    History(crate::HistoryQuery),
 }
 
 /// Counters of a shard.
@@ -771,6 +777,8 @@ pub enum ShardReply {
         /// Where to go on; `None` after the last page.
         next: Option<ContainerIndex>,
     },
+    /// To `History`.
+    History(crate::HistoryAnswer),
 }
 
 /// A batch of shard commands: one log entry.

@@ -184,6 +184,7 @@ fn apply_one(
         RootCommand::ChangeRecord(change) => super::records::change(state, change),
         RootCommand::Audit(command) => super::audit::apply(state, index, command),
         RootCommand::Tenancy(command) => super::tenancy::apply(state, index, command),
+        RootCommand::Snapshots(_) => unimplemented!("STUB root"),
         RootCommand::CreateShards { shards } => cluster::create_shards(state, shards),
         RootCommand::SetGroupMembers(record) => cluster::set_group_members(state, record),
         RootCommand::NextReplica { group, store } => cluster::next_replica(state, *group, *store),

@@ -37,6 +37,7 @@ pub fn answer(view: &dyn View, query: &RootQuery) -> Result<RootAnswer, StateErr
         RootQuery::Records(query) => RootAnswer::Records(super::records::page(view, query)?),
         RootQuery::Audit(query) => RootAnswer::Audit(super::audit::answer(view, query)?),
         RootQuery::Tenancy(query) => RootAnswer::Tenancy(super::tenancy::answer(view, query)?),
+        RootQuery::Snapshots(_) => unimplemented!("STUB root"),
         RootQuery::ClusterState => {
             RootAnswer::ClusterState(topology(view)?, Box::new(cluster_state(view)?))
         }

@@ -114,6 +114,7 @@ fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutco
             family,
             layers,
         } => drop::drop_step(apply, *disk, *family, layers),
+        ShardCommand::History(_) => unimplemented!("STUB shard"),
         ShardCommand::Relocate(command) => relocate::relocate(apply, command),
         ShardCommand::Finalise { feature_level } => finalise(apply, *feature_level),
         ShardCommand::ForgetStore { store } => forget::forget_store(apply, *store),

@@ -122,6 +122,7 @@ pub fn refusal_of(
         | ShardRequest::Lookup { container, .. }
         | ShardRequest::Garbage { container, .. }
         | ShardRequest::Sparse { container, .. } => vec![*container],
+        ShardRequest::History(query) if let Some(container) = query.container() => vec![container],
         // Without names it asks for a sign of life alone.
         ShardRequest::Names { names, .. } => names.iter().map(|name| name.container).collect(),
         _ if matches!(row.stage, Stage::Receives { .. }) => {

@@ -140,6 +140,7 @@ fn container_of(command: &ShardCommand) -> Option<ContainerId> {
         | ShardCommand::Collect { container, .. }
         | ShardCommand::Retired { container, .. } => Some(*container),
         ShardCommand::Commit(commit) => Some(commit.container),
+        ShardCommand::History(command) => command.container(),
         ShardCommand::Relocate(relocate) => Some(relocate.container),
         ShardCommand::Floor { .. }
         | ShardCommand::Confirm { .. }

@@ -161,6 +161,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::Access(request) => return describe_access(request),
         R::Tenancy(request) => return describe_tenancy(request),
         R::Pki(request) => return describe_pki(request),
+        R::Snapshots(_) => unimplemented!("STUB admin"),
         R::Alerts(request) =>
             return request.describe().map(|(action, url)| Description::named(action, url)),
         R::ListDisks | R::ShowDisk { .. } | R::ReportDisk { .. } | R::ReportDisks

@@ -97,6 +97,7 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Finalise { .. } | R::SetSettings { .. } | R::WithErrorCodes { .. } => Allowed::Admins,
         R::Access(request) => allowed_access(request),
         R::Tenancy(request) => allowed_tenancy(request),
+        R::Snapshots(_) => unimplemented!("STUB admin"),
         R::Pki(request) => allowed_pki(request),
         R::Metrics(MetricsRequest::Rates { .. } | MetricsRequest::SlowRequests { .. }) => {
             Allowed::Everyone
