@@ -154,7 +154,23 @@ fn refusals(servers: &Servers) -> anyhow::Result<()> {
         "hedgerow cluster join {} {other} --config other.toml",
         servers.token()
     );
-    servers.refused(2, &join, "was used already, by \"node-3\"")
+    servers.refused(2, &join, "was used already, by \"node-3\"")?;
+    node_that_never_starts(servers)
+}
+
+fn node_that_never_starts(servers: &Servers) -> anyhow::Result<()> {
+    let created = servers.ask("cluster join-token")?;
+    let text = |key: &str| created[key].as_str().unwrap_or_default();
+    let site = "--listen 10.0.0.5 --name absent --pool q:2GiB --data-directory absent";
+    let join = format!(
+        "hedgerow cluster join {} {site} --config absent.toml",
+        text("token")
+    );
+    servers.run(1, &join)?;
+    let list = "hedgerow disk list --credential absent/tls/node.pem";
+    servers.run(1, list)?;
+    servers.ask(&format!("cluster join-token --revoke {}", text("id")))?;
+    servers.refused(1, list, "revoked")
 }
 
 fn credentials(servers: &Servers) -> anyhow::Result<()> {

@@ -164,10 +164,22 @@ impl AdminService {
             let text = "no credential has this name or serial number; `hedgerow cluster credential list` shows them";
             return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text.into()));
         }
+        let entries: Vec<_> = found.iter().filter_map(entry_of).collect();
+        self.revoke_certificates(signer, &entries).await?;
+        found.iter_mut().for_each(|one| one.revoked = true);
+        Ok(PkiReply::Credentials(found))
+    }
+
+    /// Adds serial numbers to the revocation list, each with the end of its validity.
+    pub(super) async fn revoke_certificates(
+        &self,
+        signer: &dyn Signer,
+        entries: &[(u128, WallTime)],
+    ) -> Result<(), AdminError> {
         let now = self.env.wall();
         let revoke = |present: Option<RevocationList>| {
             let mut list = present.unwrap_or_default();
-            list.certificates.extend(found.iter().filter_map(entry_of));
+            list.certificates.extend(entries);
             list.certificates
                 .retain(|(_, expires)| !rules::is_obsolete(*expires, now));
             list.certificates.sort_unstable();
@@ -176,7 +188,6 @@ impl AdminService {
         };
         let list = self.update_record(TABLE, REVOKED_KEY, revoke).await?;
         signer.refuse(&list.unwrap_or_default());
-        found.iter_mut().for_each(|one| one.revoked = true);
-        Ok(PkiReply::Credentials(found))
+        Ok(())
     }
 }

@@ -63,7 +63,7 @@ impl AdminService {
                     .await
             }
             PkiRequest::ListJoinTokens => self.list_join_tokens().await,
-            PkiRequest::RevokeJoinToken { id } => self.revoke_join_token(id).await,
+            PkiRequest::RevokeJoinToken { id } => self.revoke_join_token(signer, id).await,
             PkiRequest::Join {
                 id,
                 secret,

@@ -110,8 +110,13 @@ impl AdminService {
         ))
     }
 
-    /// Keeps the record, so that a delayed creation does not bring the token back.
-    pub(super) async fn revoke_join_token(&self, id: u64) -> Result<PkiReply, AdminError> {
+    /// Keeps the record, so that a delayed creation does not bring the token back. A certificate that
+    /// it has earned is revoked too, unless its node has become a member: that one can be removed.
+    pub(super) async fn revoke_join_token(
+        &self,
+        signer: &dyn Signer,
+        id: u64,
+    ) -> Result<PkiReply, AdminError> {
         let revoke = |present: Option<JoinTokenRecord>| {
             let not_found =
                 || AdminError::Refused(RefusalKind::NOT_FOUND, "no join token has this id".into());
@@ -122,6 +127,14 @@ impl AdminService {
         let revoked = self
             .update_record(TOKENS, &id.to_be_bytes(), revoke)
             .await?;
+        if let Some((node, digest)) = revoked.as_ref().and_then(|token| token.used_for)
+            && !rules::is_member(&self.topology().await?, node)
+        {
+            let lifetime_ms = signer.node_lifetime().as_secs().saturating_mul(1000);
+            let expires = WallTime(self.env.wall().0.saturating_add(lifetime_ms));
+            let certificate = (rules::serial(&digest), expires);
+            self.revoke_certificates(signer, &[certificate]).await?;
+        }
         Ok(PkiReply::JoinTokens(
             revoked.into_iter().map(|token| token.view).collect(),
         ))
@@ -140,10 +153,15 @@ impl AdminService {
             .map_err(AdminError::invalid)?;
         let (key, now) = (id.to_be_bytes(), self.env.wall());
         rules::authenticate(self.record(TOKENS, &key).await?.0, &hash, now)?;
-        let reply = self.certify_node(signer, &authority, request).await?;
+        rules::check_signing_request(&request.signing_request)?;
         let digest = signer
             .key_digest(&request.signing_request)
             .map_err(AdminError::invalid)?;
+        // From the key, so that the token's record is enough to revoke the certificate.
+        let serial = rules::serial(&digest);
+        let reply = self
+            .certify_node(signer, &authority, request, serial)
+            .await?;
         let redeem = |stored| {
             let token = rules::authenticate(stored, &hash, now)?;
             rules::redeem(token, &request.name, (request.node, digest)).map(Some)
@@ -163,8 +181,14 @@ impl AdminService {
                 "only a node itself can renew its certificate",
             ));
         }
+        if !rules::is_member(&self.topology().await?, request.node) {
+            return Err(rules::forbidden(
+                "only a member of the cluster can renew its certificate",
+            ));
+        }
         let authority = self.signing_authority(signer).await?;
-        self.certify_node(signer, &authority, request).await
+        let serial = rules::serial(&self.env.secret(16));
+        self.certify_node(signer, &authority, request, serial).await
     }
 
     async fn certify_node(
@@ -172,6 +196,7 @@ impl AdminService {
         signer: &dyn Signer,
         authority: &AuthorityRecord,
         request: &NodeSigningRequest,
+        serial: u128,
     ) -> Result<PkiReply, AdminError> {
         check_extensions(&request.extensions)?;
         let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
@@ -181,7 +206,7 @@ impl AdminService {
             name: &request.name,
             hosts: &request.hosts,
             signing_request: &request.signing_request,
-            serial: rules::serial(&self.env.secret(16)),
+            serial,
             now: self.env.wall(),
             lifetime: signer.node_lifetime(),
         };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use hedgerow_env::{ClientRole, NodeId, WallTime};
 use hedgerow_protocol::{
     CERTIFICATE_HOSTS_MAX, CREDENTIAL_NAME_BYTES_MAX, ClusterView, JoinTokenRecord,
-    NodeSigningRequest, RefusalKind, Role, SIGNING_REQUEST_BYTES_MAX,
+    NodeSigningRequest, RefusalKind, Role, SIGNING_REQUEST_BYTES_MAX, Topology,
 };
 
 use crate::admin::AdminError;
@@ -75,6 +75,10 @@ pub(super) fn client_role(name: &str, role: Role) -> Result<ClientRole, AdminErr
             "a tenant uses a token, not a credential",
         )),
     }
+}
+
+pub(super) fn is_member(topology: &Topology, node: NodeId) -> bool {
+    topology.nodes.iter().any(|member| member.node == node)
 }
 
 /// Checks what a node asks for, at a join or a renewal.
@@ -145,7 +149,7 @@ pub(super) fn redeem(
 mod tests {
     use std::sync::Arc;
 
-    use hedgerow_protocol::{ClusterState, Extensions, JoinTokenView, RemovedNode, Topology};
+    use hedgerow_protocol::{ClusterState, Extensions, JoinTokenView, RemovedNode};
 
     use super::*;
 
