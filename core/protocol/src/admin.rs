@@ -88,6 +88,7 @@ pub enum AdminRequest {
     /// [`AdminReply::Refused`]. This and all later requests need protocol version 4.
     WithErrorCodes {
         /// The request, encoded: a recursive type would let a peer overflow the decoder's stack.
+        #[serde(with = "crate::codec::byte_string")]
         request: Vec<u8>,
     },
     /// As [`AdminRequest::CreateDisk`], with options; answered [`AdminReply::DiskReport`].

@@ -116,6 +116,19 @@ pub fn decode<T: Envelope>(bytes: &[u8]) -> Result<T, CodecError> {
     }
 }
 
+/// Encodes a `Vec<u8>` as serde's default does, but in one copy instead of byte by byte.
+pub(crate) mod byte_string {
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_bytes(bytes)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+        bytes::Bytes::deserialize(from).map(Vec::from)
+    }
+}
+
 /// Gives types their envelope.
 macro_rules! envelope {
     ($($type:ty = $kind:literal v $version:literal),+ $(,)?) => {

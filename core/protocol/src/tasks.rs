@@ -46,6 +46,33 @@ pub enum TaskWork {
         /// The disk.
         disk: VirtualDiskId,
     },
+    /// A clone copies the data that it inherited. Feature level 5.
+    Flatten {
+        /// The clone.
+        disk: VirtualDiskId,
+    },
+    /// A disk is reverted to a snapshot. Feature level 5.
+    Revert {
+        /// The disk.
+        disk: VirtualDiskId,
+        /// That of [`crate::SnapshotRequest::Revert`].
+        nonce: u64,
+    },
+}
+
+impl TaskWork {
+    /// The protocol version that brought this work: older clients cannot decode its task.
+    #[must_use]
+    pub const fn since_version(self) -> u16 {
+        match self {
+            Self::Drain { .. }
+            | Self::Scrub { .. }
+            | Self::Split { .. }
+            | Self::Shrink { .. }
+            | Self::PolicyChange { .. } => 6,
+            _ => 7,
+        }
+    }
 }
 
 /// Where a task is in its life.

@@ -32,6 +32,10 @@ pub enum TaskKind {
     Shrink,
     /// A disk's copies are brought to its new policy. The target is the disk's name.
     PolicyChange,
+    /// A clone copies the data that it inherited. The target is the clone's name.
+    Flatten,
+    /// A disk is reverted to a snapshot. The target is the disk's name.
+    Revert,
 }
 
 impl fmt::Display for TaskKind {
@@ -42,6 +46,8 @@ impl fmt::Display for TaskKind {
             Self::Split => "split",
             Self::Shrink => "shrink",
             Self::PolicyChange => "policy change",
+            Self::Flatten => "flatten",
+            Self::Revert => "revert",
         })
     }
 }
@@ -115,6 +121,8 @@ impl From<TaskRecord> for Task {
             TaskWork::Split { .. } => (TaskKind::Split, "steps"),
             TaskWork::Shrink { .. } => (TaskKind::Shrink, "steps"),
             TaskWork::PolicyChange { .. } => (TaskKind::PolicyChange, "bytes"),
+            TaskWork::Flatten { .. } => (TaskKind::Flatten, "bytes"),
+            TaskWork::Revert { .. } => (TaskKind::Revert, "steps"),
         };
         Self {
             id: format!("{:016x}", record.id),

@@ -33,7 +33,10 @@ fn is_running(task: &TaskRecord) -> bool {
 
 fn disk_of(work: TaskWork) -> Option<VirtualDiskId> {
     match work {
-        TaskWork::Shrink { disk, .. } | TaskWork::PolicyChange { disk } => Some(disk),
+        TaskWork::Shrink { disk, .. }
+        | TaskWork::PolicyChange { disk }
+        | TaskWork::Flatten { disk }
+        | TaskWork::Revert { disk, .. } => Some(disk),
         TaskWork::Drain { .. } | TaskWork::Scrub { .. } | TaskWork::Split { .. } => None,
     }
 }
@@ -170,6 +173,7 @@ impl AdminService {
                 Some(_) => progress::policy_change(disk, self.survey(survey).await?.1),
                 None => Observed::new(TaskPhase::Cancelled, "the disk was deleted"),
             },
+            TaskWork::Flatten { .. } | TaskWork::Revert { .. } => unimplemented!("STUB admin"),
         })
     }
 
