@@ -214,6 +214,8 @@ pub enum AdminRequest {
     Alerts(crate::AlertsRequest),
     /// Snapshots, clones and the contents of disks. Since protocol version 7.
     Snapshots(crate::SnapshotRequest),
+    /// Backup targets and their tasks. Since protocol version 7.
+    Backup(crate::BackupRequest),
 }
 
 impl AdminRequest {
@@ -255,7 +257,7 @@ impl AdminRequest {
             | Self::Pki(_)
             | Self::Metrics(_)
             | Self::Alerts(_) => 6,
-            Self::Snapshots(_) => 7,
+            Self::Snapshots(_) | Self::Backup(_) => 7,
         }
     }
 
@@ -269,6 +271,7 @@ impl AdminRequest {
             Self::Metrics(request) => return request.is_read_only(),
             Self::Alerts(request) => return request.is_read_only(),
             Self::Snapshots(request) => return request.is_read_only(),
+            Self::Backup(request) => return request.is_read_only(),
             _ => {}
         }
         matches!(
@@ -456,6 +459,8 @@ pub enum AdminReply {
     Alerts(Box<crate::AlertsReply>),
     /// To `Snapshots`.
     Snapshots(Box<crate::SnapshotReply>),
+    /// To `Backup`.
+    Backup(Box<crate::BackupReply>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

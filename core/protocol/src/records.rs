@@ -36,6 +36,8 @@ impl RecordTable {
     pub const JOIN_TOKENS: Self = Self(6);
     /// The webhook for alerts.
     pub const ALERTS: Self = Self(7);
+    /// Named backup targets. Level 5.
+    pub const BACKUP_TARGETS: Self = Self(8);
 }
 
 /// Writes or deletes one record, if it is still as the requester saw it.

@@ -58,6 +58,13 @@ pub enum TaskWork {
         /// That of [`crate::SnapshotRequest::Revert`].
         nonce: u64,
     },
+    /// A job on a backup target, which reports its own progress. Feature level 5.
+    Backup {
+        /// That of [`crate::BackupRequest::Start`].
+        nonce: u64,
+        /// What it does.
+        action: crate::BackupAction,
+    },
 }
 
 impl TaskWork {
@@ -113,7 +120,7 @@ pub struct TaskRecord {
     pub total: u64,
     /// What it is doing, or why it ended.
     pub message: String,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_TASK_REPORTED`].
     pub extensions: Extensions,
 }
 

@@ -50,8 +50,17 @@ const EDGES: &[(&str, &[&str])] = &[
     ("hedgerow-node", &[CORES, "hedgerow-iscsi", "hedgerow-nbd"]),
     ("hedgerow-pki", &["hedgerow-env"]),
     (
-        "hedgerow-api",
+        "hedgerow-backup",
         &["hedgerow-env", "hedgerow-protocol", "hedgerow-admin"],
+    ),
+    (
+        "hedgerow-api",
+        &[
+            "hedgerow-env",
+            "hedgerow-protocol",
+            "hedgerow-admin",
+            "hedgerow-backup",
+        ],
     ),
     ("hedgerow-jepsen", &["hedgerow-env"]),
     (
@@ -100,6 +109,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-disk",
             "hedgerow-admin",
             "hedgerow-api",
+            "hedgerow-backup",
             "hedgerow-pki",
             "hedgerow-jepsen-harness",
             "hedgerow-node",
@@ -125,6 +135,7 @@ const EDGES: &[(&str, &[&str])] = &[
 const TEST_EDGES: &[(&str, &str)] = &[
     ("hedgerow-nbd", "hedgerow-net"),
     ("hedgerow-api", "hedgerow-net"),
+    ("hedgerow-backup", "hedgerow-net"),
 ];
 
 /// Stands in [`EDGES`] for everything that `hedgerow-node` wires together.

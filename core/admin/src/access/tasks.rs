@@ -5,7 +5,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use hedgerow_protocol::{AccessReply, AccessRequest, TaskPhase, TaskQuery, TaskRecord, TaskWork};
+use hedgerow_protocol::{
+    AccessReply, AccessRequest, BackupAction, TaskPhase, TaskQuery, TaskRecord, TaskWork,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -36,6 +38,16 @@ pub enum TaskKind {
     Flatten,
     /// A disk is reverted to a snapshot. The target is the disk's name.
     Revert,
+    /// A snapshot is copied to a backup target. The target is its name, as for the next four.
+    BackupCreate,
+    /// Backups are read and checked.
+    BackupVerify,
+    /// A backup is copied into a new disk.
+    BackupRestore,
+    /// A backup is deleted.
+    BackupDelete,
+    /// Old backups are deleted.
+    BackupExpire,
 }
 
 impl fmt::Display for TaskKind {
@@ -48,6 +60,11 @@ impl fmt::Display for TaskKind {
             Self::PolicyChange => "policy change",
             Self::Flatten => "flatten",
             Self::Revert => "revert",
+            Self::BackupCreate => "backup",
+            Self::BackupVerify => "backup verify",
+            Self::BackupRestore => "backup restore",
+            Self::BackupDelete => "backup delete",
+            Self::BackupExpire => "backup expire",
         })
     }
 }
@@ -118,6 +135,13 @@ impl From<TaskRecord> for Task {
         let (kind, unit) = match record.work {
             TaskWork::Drain { .. } => (TaskKind::Drain, "bytes"),
             TaskWork::Scrub { .. } => (TaskKind::Scrub, "blobs"),
+            TaskWork::Backup { action, .. } => match action {
+                BackupAction::Create => (TaskKind::BackupCreate, "bytes"),
+                BackupAction::Verify => (TaskKind::BackupVerify, "bytes"),
+                BackupAction::Restore => (TaskKind::BackupRestore, "bytes"),
+                BackupAction::Delete => (TaskKind::BackupDelete, "steps"),
+                BackupAction::Expire => (TaskKind::BackupExpire, "steps"),
+            },
             TaskWork::Split { .. } => (TaskKind::Split, "steps"),
             TaskWork::Shrink { .. } => (TaskKind::Shrink, "steps"),
             TaskWork::PolicyChange { .. } => (TaskKind::PolicyChange, "bytes"),

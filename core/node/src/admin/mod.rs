@@ -5,6 +5,7 @@
 
 mod access;
 mod alerts;
+mod backup;
 mod copies;
 mod disks;
 pub(crate) mod drain;
@@ -172,6 +173,10 @@ impl AdminService {
             }
             AdminRequest::Metrics(request) => {
                 AdminReply::Metrics(Box::new(self.answer_metrics(principal, request).await?))
+            }
+            AdminRequest::Backup(request) => {
+                let reply = Box::pin(self.answer_backup(principal, request)).await?;
+                AdminReply::Backup(Box::new(reply))
             }
             AdminRequest::Alerts(request) => {
                 AdminReply::Alerts(Box::new(self.answer_alerts(principal, request).await?))

@@ -5,8 +5,8 @@
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
-    AccessRequest, AdminRequest, PkiRequest, PlacementRule, Policy, PolicyChange, Residence,
-    ScrubAction, Settings, TenancyRequest, TokenGrant,
+    AccessRequest, AdminRequest, BackupAction, BackupRequest, PkiRequest, PlacementRule, Policy,
+    PolicyChange, Residence, ScrubAction, Settings, TenancyRequest, TokenGrant,
 };
 
 use super::roles;
@@ -162,6 +162,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::Tenancy(request) => return describe_tenancy(request),
         R::Pki(request) => return describe_pki(request),
         R::Snapshots(_) => unimplemented!("STUB admin"),
+        R::Backup(request) => return describe_backup(request),
         R::Alerts(request) =>
             return request.describe().map(|(action, url)| Description::named(action, url)),
         R::ListDisks | R::ShowDisk { .. } | R::ReportDisk { .. } | R::ReportDisks
@@ -209,6 +210,38 @@ fn describe_tenancy(request: &TenancyRequest) -> Option<Description> {
     };
     let add = |description: Description, (key, value): (String, _)| description.with(&key, value);
     Some((parameters.into_iter()).fold(Description::new(action, target), add))
+}
+
+fn describe_backup(request: &BackupRequest) -> Option<Description> {
+    use BackupRequest as R;
+    match request {
+        R::ListTargets | R::OpenTarget { .. } | R::Report { .. } => None,
+        R::AddTarget(target) => {
+            let endpoint = target.s3.as_ref().and_then(|s3| s3.endpoint.as_ref());
+            let description = Description::named("backup-target.add", &target.name);
+            Some((description.with("url", &target.url)).given("endpoint", endpoint))
+        }
+        R::RemoveTarget { name } => Some(Description::named("backup-target.remove", name)),
+        R::Start {
+            action,
+            target,
+            parameters,
+            ..
+        } => {
+            let action = match action {
+                BackupAction::Create => "backup.create",
+                BackupAction::Verify => "backup.verify",
+                BackupAction::Restore => "backup.restore",
+                BackupAction::Delete => "backup.delete",
+                BackupAction::Expire => "backup.expire",
+            };
+            let is_plain = |key: &str| key.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
+            let add = |description: Description, (key, value): &(String, String)| {
+                description.given(key, is_plain(key).then_some(value))
+            };
+            Some((parameters.iter()).fold(Description::named(action, target), add))
+        }
+    }
 }
 
 fn describe_pki(request: &PkiRequest) -> Option<Description> {

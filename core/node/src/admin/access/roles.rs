@@ -4,8 +4,8 @@
 //! Does not: look at the target. A tenant that passes here is still confined to what it owns.
 
 use hedgerow_protocol::{
-    AccessRequest, AdminRequest, AlertsRequest, MetricsRequest, PkiRequest, Principal, RefusalKind,
-    Role, ScrubAction, TenancyRequest,
+    AccessRequest, AdminRequest, AlertsRequest, BackupRequest, MetricsRequest, PkiRequest,
+    Principal, RefusalKind, Role, ScrubAction, TenancyRequest,
 };
 
 use crate::admin::AdminError;
@@ -102,6 +102,7 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Metrics(MetricsRequest::Rates { .. } | MetricsRequest::SlowRequests { .. }) => {
             Allowed::Everyone
         }
+        R::Backup(request) => allowed_backup(request),
         R::Alerts(AlertsRequest::ShowWebhook) => Allowed::Viewers,
         R::Alerts(AlertsRequest::SetWebhook(_) | AlertsRequest::NoteDelivery { .. }) => {
             Allowed::Admins
@@ -137,6 +138,18 @@ fn allowed_tenancy(request: &TenancyRequest) -> Allowed {
         | R::CreateClass { .. }
         | R::SetClass { .. }
         | R::DeleteClass { .. } => Allowed::Admins,
+    }
+}
+
+fn allowed_backup(request: &BackupRequest) -> Allowed {
+    use BackupRequest as R;
+    match request {
+        R::ListTargets => Allowed::Viewers,
+        R::Start { .. } => Allowed::Operators,
+        // A target is a path on the nodes, or an address that they contact.
+        R::AddTarget(_) | R::RemoveTarget { .. } | R::OpenTarget { .. } | R::Report { .. } => {
+            Allowed::Admins
+        }
     }
 }
 
@@ -195,6 +208,13 @@ mod tests {
             ("a   ", R::Pki(PkiRequest::ListJoinTokens)),
             ("a   ", R::Pki(PkiRequest::RevokeCredential { credential: name() })),
             ("a   ", R::Alerts(AlertsRequest::SetWebhook(None))),
+            ("aov ", R::Backup(BackupRequest::ListTargets)),
+            ("ao  ", R::Backup(BackupRequest::Start {
+                nonce: 1, action: hedgerow_protocol::BackupAction::Verify, target: name(),
+                parameters: Vec::new(),
+            })),
+            ("a   ", R::Backup(BackupRequest::RemoveTarget { name: name() })),
+            ("a   ", R::Backup(BackupRequest::OpenTarget { name: name() })),
         ]
     }
 

@@ -4,6 +4,7 @@
 //! a failure to record a task never fails the request that began the work.
 //! Does not: poll. While nobody asks, tasks cost nothing.
 
+mod jobs;
 mod progress;
 mod tracking;
 
@@ -38,6 +39,7 @@ fn disk_of(work: TaskWork) -> Option<VirtualDiskId> {
         | TaskWork::Flatten { disk }
         | TaskWork::Revert { disk, .. } => Some(disk),
         TaskWork::Drain { .. } | TaskWork::Scrub { .. } | TaskWork::Split { .. } => None,
+        TaskWork::Backup { .. } => None,
     }
 }
 
@@ -160,6 +162,7 @@ impl AdminService {
                     Err(error) => return Err(error),
                 }
             }
+            TaskWork::Backup { .. } => jobs::observe(task, self.env.wall()),
             TaskWork::Split { to, .. } => {
                 let under_way = self.split_under_way().await?;
                 let is_in_table = self.newest_table().await?.range_of(to).is_some();

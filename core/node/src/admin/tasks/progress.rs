@@ -43,6 +43,10 @@ impl Observed {
         Self { amount, ..self }
     }
 
+    pub(super) fn done_of(self, done: u64, total: u64) -> Self {
+        self.with(Amount::DoneOf(done, total))
+    }
+
     /// Brings a running task up to date. One that has ended stays as it is.
     pub(super) fn apply(&self, task: &mut TaskRecord, now: WallTime) {
         if task.phase != TaskPhase::Running {

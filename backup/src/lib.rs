@@ -1,0 +1,1 @@
+//! Backups of snapshots in a directory or an S3 bucket.

@@ -1,0 +1,123 @@
+//! Named backup targets.
+//!
+//! Invariant: secrets go only to the node's own process, where the REST API runs its jobs.
+//! Does not: contact a target, or parse its URL (`hedgerow-backup` does).
+
+use hedgerow_protocol::{
+    BACKUP_TARGETS_MAX, BackupReply, BackupRequest, BackupTargetRecord, LABEL_BYTES_MAX,
+    LEVEL_SNAPSHOTS, Principal, RECORD_VALUE_BYTES_MAX, RecordTable, RefusalKind, RootRefusal,
+    S3Secret, TaskWork, check_label, encode,
+};
+
+use super::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions};
+
+const TABLE: RecordTable = RecordTable::BACKUP_TARGETS;
+
+fn no_such_target(name: &str) -> AdminError {
+    let name: String = name.chars().take(LABEL_BYTES_MAX + 1).collect();
+    let text =
+        format!("no backup target is called {name:?}; `hedgerow backup target list` shows them");
+    AdminError::Refused(RefusalKind::NOT_FOUND, text)
+}
+
+fn without_secrets(mut target: BackupTargetRecord) -> BackupTargetRecord {
+    if let Some(access) = &mut target.s3 {
+        access.secret_access_key = S3Secret::default();
+        access.session_token = None;
+    }
+    target
+}
+
+impl AdminService {
+    pub(super) async fn answer_backup(
+        &self,
+        principal: &Principal,
+        request: BackupRequest,
+    ) -> Result<BackupReply, AdminError> {
+        let committed = self.groups.feature_level(GROUP_TIMEOUT).await?;
+        if committed < LEVEL_SNAPSHOTS {
+            let needed = LEVEL_SNAPSHOTS;
+            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
+        }
+        Ok(match request {
+            BackupRequest::OpenTarget { .. } | BackupRequest::Report { .. }
+                if *principal != Principal::local() =>
+            {
+                let text = "only a node runs the jobs of a named target".into();
+                return Err(AdminError::Refused(RefusalKind::FORBIDDEN, text));
+            }
+            BackupRequest::ListTargets => {
+                let targets = self.records(TABLE, &[]).await?.into_iter();
+                BackupReply::Targets(targets.map(|(_, one)| without_secrets(one)).collect())
+            }
+            BackupRequest::OpenTarget { name } => {
+                BackupReply::Targets(vec![self.backup_target(&name).await?])
+            }
+            BackupRequest::AddTarget(target) => {
+                let added = self.add_backup_target(*target).await?;
+                BackupReply::Targets(vec![without_secrets(added)])
+            }
+            BackupRequest::RemoveTarget { name } => {
+                self.backup_target(&name).await?;
+                let remove = |_: Option<BackupTargetRecord>| Ok(None);
+                self.update_record(TABLE, name.as_bytes(), remove).await?;
+                BackupReply::Done
+            }
+            BackupRequest::Start {
+                nonce,
+                action,
+                target,
+                ..
+            } => {
+                self.backup_target(&target).await?;
+                let work = TaskWork::Backup { nonce, action };
+                BackupReply::Task(Box::new(self.start_job(principal, work, target).await?))
+            }
+            BackupRequest::Report {
+                task,
+                phase,
+                done,
+                total,
+                message,
+            } => {
+                let reported = self.report_job(task, phase, (done, total), message);
+                BackupReply::Task(Box::new(reported.await?))
+            }
+        })
+    }
+
+    async fn backup_target(&self, name: &str) -> Result<BackupTargetRecord, AdminError> {
+        check_label("backup target", name, "").map_err(|_| no_such_target(name))?;
+        let (found, _) = self.record(TABLE, name.as_bytes()).await?;
+        found.ok_or_else(|| no_such_target(name))
+    }
+
+    async fn add_backup_target(
+        &self,
+        mut target: BackupTargetRecord,
+    ) -> Result<BackupTargetRecord, AdminError> {
+        check_extensions(&target.extensions)?;
+        check_label("backup target", &target.name, "").map_err(AdminError::invalid)?;
+        target.created = self.env.wall();
+        if encode(&target).len() > RECORD_VALUE_BYTES_MAX {
+            return Err(AdminError::invalid(format!(
+                "a backup target has at most {RECORD_VALUE_BYTES_MAX} bytes, with its keys and \
+                 its CA certificates"
+            )));
+        }
+        let count = self.records::<BackupTargetRecord>(TABLE, &[]).await?.len();
+        let add = |present: Option<BackupTargetRecord>| match present {
+            Some(present) if present.nonce == target.nonce => Ok(Some(present)),
+            Some(_) => {
+                let text = format!("a backup target called {:?} exists", target.name);
+                Err(AdminError::Refused(RefusalKind::EXISTS, text))
+            }
+            None if count >= BACKUP_TARGETS_MAX => Err(AdminError::invalid(format!(
+                "a cluster has at most {BACKUP_TARGETS_MAX} backup targets"
+            ))),
+            None => Ok(Some(target.clone())),
+        };
+        let added = self.update_record(TABLE, target.name.as_bytes(), add);
+        Ok(added.await?.unwrap_or(target))
+    }
+}
