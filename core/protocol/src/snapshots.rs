@@ -5,12 +5,14 @@
 //! below it wrote to its disk's layer, and through that layer's gaps the disk's parent.
 
 mod holder;
+mod moves;
 mod record;
 mod request;
 mod root;
 mod shard;
 
 pub use self::holder::*;
+pub use self::moves::*;
 pub use self::record::*;
 pub use self::request::*;
 pub use self::root::*;

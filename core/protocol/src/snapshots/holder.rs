@@ -41,6 +41,14 @@ pub enum HolderAction {
         /// At most [`crate::TRANSFER_BYTES_MAX`].
         data: Bytes,
     },
+    /// Take one step of flattening a container; answered [`HolderReply::Flattened`]. A disk is never
+    /// attached for this, and not kept attached by it.
+    Flatten {
+        /// The container.
+        index: hedgerow_env::ContainerIndex,
+        /// Where the step begins.
+        first_block: u32,
+    },
 }
 
 /// A holder's reply.
@@ -60,4 +68,6 @@ pub enum HolderReply {
     Refused(String),
     /// A write was begun, and its outcome is not known.
     Unknown(String),
+    /// A step of flattening was taken.
+    Flattened(crate::FlattenStep),
 }

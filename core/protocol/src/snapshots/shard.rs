@@ -42,6 +42,21 @@ pub enum HistoryCommand {
     Prune(Box<Prune>),
     /// One bounded step of making a layer read as a snapshot; answered [`HistoryOutcome::Step`].
     Revert(Box<Revert>),
+    /// As [`crate::ShardCommand::Relocate`], for history rows as well as map entries.
+    Relocate(Box<crate::RelocateRows>),
+    /// Admits a compactor as [`crate::ShardCommand::FenceCompactor`] does, but creates the container
+    /// if the disk has never used it.
+    FenceCompactor {
+        /// The container.
+        container: ContainerId,
+        /// The generation of the detached disk.
+        generation: Generation,
+        /// The compactor.
+        writer: WriterId,
+    },
+    /// Gives a clone its own copy of what it inherits: fills what is still a gap, and moves entries
+    /// that still refer to an ancestor's blob. Answered as a commit is.
+    Fill(Box<crate::Fill>),
 }
 
 impl HistoryCommand {
@@ -49,7 +64,11 @@ impl HistoryCommand {
     #[must_use]
     pub fn container(&self) -> Option<ContainerId> {
         match self {
-            Self::Fence { container, .. } => Some(*container),
+            Self::Fence { container, .. } | Self::FenceCompactor { container, .. } => {
+                Some(*container)
+            }
+            Self::Relocate(rows) => Some(rows.relocate.container),
+            Self::Fill(fill) => Some(fill.relocate.container),
             Self::Prune(_) | Self::Revert(_) => None,
         }
     }
@@ -151,6 +170,28 @@ pub enum HistoryQuery {
         /// Where the page begins.
         first_block: u32,
     },
+    /// As [`crate::ShardRequest::Sparse`], for history rows as well as map entries; answered
+    /// [`HistoryAnswer::Sparse`].
+    Sparse {
+        /// The container.
+        container: ContainerId,
+        /// Its disk's layer.
+        layer: LayerId,
+        /// Where the page begins.
+        from: crate::RowPosition,
+    },
+    /// One page of what a clone still takes from its ancestors; answered
+    /// [`HistoryAnswer::Inherited`].
+    Inherited {
+        /// The container, of the clone.
+        container: ContainerId,
+        /// The clone's views as it is now.
+        chain: Vec<LayerView>,
+        /// Where the page begins.
+        first_block: u32,
+        /// The end of the container.
+        end_block: u32,
+    },
 }
 
 impl HistoryQuery {
@@ -160,6 +201,8 @@ impl HistoryQuery {
         match self {
             Self::Lookup { container, .. }
             | Self::Diff { container, .. }
+            | Self::Sparse { container, .. }
+            | Self::Inherited { container, .. }
             | Self::Space { container, .. } => Some(*container),
             Self::Indices { .. } => None,
         }
@@ -220,6 +263,22 @@ pub enum HistoryAnswer {
         lifetimes: Vec<Lifetime>,
         /// Blocks that the disk now reads from its ancestors' blobs.
         inherited_blocks: u64,
+        /// Where to go on; `None` after the last page.
+        next: Option<u32>,
+    },
+    /// Rows that refer to mostly dead blobs: as many as one relocation can move.
+    Sparse {
+        /// One extent for each row, ascending by [`crate::RowPosition`]; they may overlap.
+        view: MapView,
+        /// For each extent, the overwriter of its history row; `None` for a map entry.
+        overwritten: Vec<Option<WriterId>>,
+        /// Where to go on; `None` after the last page.
+        next: Option<crate::RowPosition>,
+    },
+    /// Ancestors' data and holes that a clone sees: as much as one [`crate::Fill`] can copy.
+    Inherited {
+        /// Ascending extents, each with its version.
+        view: MapView,
         /// Where to go on; `None` after the last page.
         next: Option<u32>,
     },
