@@ -433,6 +433,10 @@ catalogue! {
     TenantNotConfined = "tenant-not-confined",
     /// A refused change leaves no entry in the audit log.
     RefusalNotAudited = "refusal-not-audited",
+    /// The root takes a snapshot although the disk was attached again after its holder paused.
+    SnapshotIgnoresGeneration = "snapshot-ignores-generation",
+    /// A deleted snapshot is pruned although it has clones.
+    ParentReleasedEarly = "parent-released-early",
 }
 
 #[cfg(feature = "mutants")]

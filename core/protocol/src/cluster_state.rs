@@ -132,7 +132,7 @@ pub struct ClusterState {
     pub stores: Vec<StoreStatus>,
     /// By node id.
     pub removed: Vec<RemovedNode>,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_HAS_RETAINED`].
     pub extensions: Extensions,
 }
 

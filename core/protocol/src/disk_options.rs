@@ -149,7 +149,7 @@ pub struct DiskEntries {
     pub feature_level: u16,
     /// The disks, by name.
     pub entries: Vec<DiskEntry>,
-    /// Later fields; none is defined.
+    /// Later fields, such as [`crate::TAG_HAS_RETAINED`].
     pub extensions: Extensions,
 }
 

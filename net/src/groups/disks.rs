@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 use hedgerow_env::{GroupId, Instant};
 use hedgerow_protocol::{
     DiskEntries, DiskEntry, DiskRecord, DiskUsage, Extensions, ROOT_GROUP, RootAnswer, RootQuery,
-    ShardReply, ShardRequest, TenancyAnswer, TenancyQuery,
+    ShardReply, ShardRequest, SnapshotAnswer, SnapshotQuery, TenancyAnswer, TenancyQuery,
 };
 
 use super::{GroupClient, GroupError};
@@ -52,6 +52,18 @@ impl GroupClient {
         match self.root_query(query, timeout).await? {
             RootAnswer::Tenancy(TenancyAnswer::Unchanged) => Ok(None),
             RootAnswer::Tenancy(TenancyAnswer::Page { entries, .. }) => Ok(Some(entries)),
+            _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
+        }
+    }
+
+    /// The deleted disks whose data clones still need. Linearizable; needs feature level 5.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub async fn retained_disks(&self, timeout: Duration) -> Result<Vec<DiskEntry>, GroupError> {
+        let query = RootQuery::Snapshots(SnapshotQuery::Retained);
+        match self.root_query(query, timeout).await? {
+            RootAnswer::Snapshots(SnapshotAnswer::Entries(listed)) => Ok(listed.entries),
             _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
         }
     }

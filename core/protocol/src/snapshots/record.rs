@@ -4,7 +4,10 @@ use hedgerow_env::{LayerId, VirtualDiskId, WallTime, WriterId};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
-use crate::{CRITICAL_TAG, DiskEntry, DiskOptions, DiskReport, Extensions, decode, encode};
+use crate::{
+    CRITICAL_TAG, ClusterState, DiskEntries, DiskEntry, DiskOptions, DiskRecord, DiskReport,
+    DiskState, Extensions, decode, encode,
+};
 
 /// Most layers that one read looks through: a disk's own and those of its ancestors.
 pub const CHAIN_LAYERS_MAX: usize = 32;
@@ -21,6 +24,12 @@ pub const SNAPSHOT_PAGE_MAX: u32 = 1000;
 pub const TAG_READ_ONLY: u16 = CRITICAL_TAG | 2;
 /// The field of a [`DiskEntry`] and of a [`DiskReport`] that holds the envelope [`DiskAncestry`].
 pub const TAG_DISK_ANCESTRY: u16 = 18;
+/// The field of [`DiskEntries`] and of the [`ClusterState`], without a value, that is present while
+/// some deleted disk is retained for its clones.
+pub const TAG_HAS_RETAINED: u16 = 3;
+
+/// Shortest interval of a schedule: each snapshot pauses the disk's writes for a moment.
+pub const SCHEDULE_EVERY_MS_MIN: u64 = 1000;
 
 /// Checks the name of a snapshot or a hold; `kind` says which.
 ///
@@ -119,6 +128,22 @@ pub struct Schedule {
     pub keep_ms: u64,
 }
 
+impl Schedule {
+    /// Checks that it can be followed.
+    ///
+    /// # Errors
+    /// A sentence that says what is allowed.
+    pub fn check(&self) -> Result<(), String> {
+        if self.every_ms < SCHEDULE_EVERY_MS_MIN {
+            return Err("the interval between scheduled snapshots must be at least 1 s".into());
+        }
+        if self.keep_ms < self.every_ms {
+            return Err("scheduled snapshots must be kept for at least one interval".into());
+        }
+        Ok(())
+    }
+}
+
 /// The snapshot that a disk was cloned from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParentLink {
@@ -192,6 +217,33 @@ impl DiskReport {
     #[must_use]
     pub fn ancestry(&self) -> DiskAncestry {
         DiskAncestry::of(&self.extensions)
+    }
+}
+
+impl DiskEntries {
+    /// Whether [`crate::SnapshotQuery::Retained`] had any disk to add when this list was read.
+    #[must_use]
+    pub fn has_retained(&self) -> bool {
+        self.extensions.get(TAG_HAS_RETAINED).is_some()
+    }
+}
+
+impl ClusterState {
+    /// Whether some deleted disk is retained for its clones.
+    #[must_use]
+    pub fn has_retained(&self) -> bool {
+        self.extensions.get(TAG_HAS_RETAINED).is_some()
+    }
+}
+
+impl DiskRecord {
+    /// How messages name a disk that may be retained: another disk may have taken its name.
+    #[must_use]
+    pub fn label(&self) -> String {
+        match self.state {
+            DiskState::Ready => self.name.clone(),
+            DiskState::Deleting => format!("{} (deleted, kept for its clones)", self.name),
+        }
     }
 }
 

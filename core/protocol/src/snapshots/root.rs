@@ -109,6 +109,8 @@ pub enum SnapshotCommand {
         /// The proposer's time.
         now: WallTime,
     },
+    /// Removes some of the snapshots that deleted disks have left; done if there are none.
+    Sweep,
 }
 
 /// What [`SnapshotCommand::Create`] asks for.
