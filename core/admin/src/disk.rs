@@ -12,7 +12,10 @@ use hedgerow_protocol::{
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{AdminClient, AdminError, DiskAccess, ErrorCode, Qos, node_id};
+use crate::{
+    AdminClient, AdminError, DiskAccess, DiskParent, ErrorCode, FlatteningState, Qos,
+    SnapshotSchedule, node_id,
+};
 
 /// A node before protocol version 4 exports a new disk at its next refresh, once a second.
 const OLD_NODE_EXPORT_DELAY: Duration = Duration::from_millis(1200);
@@ -55,9 +58,9 @@ pub struct Disk {
     pub urls: Vec<String>,
     /// Free text for people.
     pub description: String,
-    /// A resize is conditional on this.
+    /// A resize or a revert is conditional on this.
     #[serde(skip)]
-    generation: Generation,
+    pub(crate) generation: Generation,
 }
 
 impl From<DiskView> for Disk {
@@ -104,6 +107,18 @@ pub struct DiskDetails {
     pub access: DiskAccess,
     /// How fast it may be used.
     pub qos: Qos,
+    /// The number of its snapshots.
+    pub snapshots: u64,
+    /// When snapshots are taken and deleted.
+    pub schedule: Option<SnapshotSchedule>,
+    /// The snapshot that it was cloned from, while it or one of its snapshots needs that.
+    pub parent: Option<DiskParent>,
+    /// Whether it is being flattened.
+    pub flattening: FlatteningState,
+    /// Whether a revert is under way, during which it cannot be attached.
+    pub reverting: bool,
+    /// Whether it refuses writes.
+    pub read_only: bool,
     /// Bytes that are mapped: written, and not trimmed since.
     pub used_bytes: Option<u64>,
     /// Bytes that one copy takes, after compression.
@@ -129,7 +144,7 @@ impl From<DiskReport> for DiskDetails {
     fn from(report: DiskReport) -> Self {
         let data_centres = report.data_centres();
         let replication = report.replication().map(crate::DiskHealth::from);
-        let tenancy = report.tenancy();
+        let (tenancy, ancestry) = (report.tenancy(), report.ancestry());
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
         Self {
@@ -140,6 +155,12 @@ impl From<DiskReport> for DiskDetails {
             qos: tenancy.qos.into(),
             tenant: tenancy.labels.tenant,
             class: tenancy.labels.class,
+            snapshots: ancestry.snapshots,
+            schedule: ancestry.schedule.map(Into::into),
+            parent: ancestry.parent.map(Into::into),
+            flattening: ancestry.flattening.into(),
+            reverting: ancestry.is_reverting,
+            read_only: ancestry.is_read_only,
             used_bytes: report.used_bytes,
             stored_bytes: report.stored_bytes,
             health: replication.as_ref().map(|copies| copies.health),
@@ -168,6 +189,12 @@ impl DiskDetails {
             class: None,
             access: DiskAccess::default(),
             qos: Qos::default(),
+            snapshots: 0,
+            schedule: None,
+            parent: None,
+            flattening: FlatteningState::None,
+            reverting: false,
+            read_only: false,
             used_bytes: None,
             stored_bytes: None,
             health: None,

@@ -23,6 +23,7 @@ pub mod schema;
 mod scrub;
 mod settings;
 mod shard;
+mod snapshots;
 mod status;
 mod tenancy;
 #[cfg(test)]
@@ -42,6 +43,7 @@ pub use pki::*;
 pub use scrub::{Scrub, ScrubCounts, ScrubState, ScrubbedPool, StartedScrub};
 pub use settings::{ClusterSettings, SettingValues};
 pub use shard::{Shard, ShardSummary, Shards, Split, SplitStage};
+pub use snapshots::*;
 pub use status::{ClusterStatus, Node, Pool, PoolState};
 pub use tenancy::*;
 pub use upgrade::{FeatureLevels, NodeLevel};

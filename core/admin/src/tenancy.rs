@@ -18,7 +18,7 @@ pub use self::tenant::{NewTenant, Tenant, TenantChange};
 use crate::{AdminClient, AdminError, ErrorCode};
 
 /// Tells `null` (`Some(None)`) from an absent key, which `#[serde(default)]` makes `None`.
-fn nullable<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+pub(crate) fn nullable<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Option<T>>, D::Error> {
     Option::deserialize(deserializer).map(Some)
@@ -40,7 +40,7 @@ impl AdminClient {
         }
     }
 
-    fn nonce_or_drawn(&self, nonce: Option<u64>) -> u64 {
+    pub(crate) fn nonce_or_drawn(&self, nonce: Option<u64>) -> u64 {
         nonce.unwrap_or_else(|| self.env.random("disk-nonce").bits())
     }
 }

@@ -4,6 +4,7 @@ mod alerts;
 mod healing;
 mod health;
 mod lifecycle;
+mod snapshots;
 mod tenancy;
 
 use std::sync::{Arc, Mutex};
@@ -207,6 +208,8 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         "warnings": [], "data_centres": [], "health": null, "replication": null,
         "tenant": null, "class": null, "qos": {"max_iops": null, "max_bytes_per_second": null},
         "access": {"initiators": [], "ip_ranges": [], "chap_user": null, "mutual_chap_user": null},
+        "snapshots": 0, "schedule": null, "parent": null, "flattening": "none",
+        "reverting": false, "read_only": false,
     });
     let keys = expected.as_object_mut().unwrap();
     keys.extend(added.as_object().unwrap().clone());

@@ -56,7 +56,7 @@ pub struct DiskAccessChange {
 
 impl DiskAccessChange {
     /// An edit that sets these rules and nothing else.
-    pub(super) fn into_edit(self) -> Result<DiskEdit, AdminError> {
+    pub(crate) fn into_edit(self) -> Result<DiskEdit, AdminError> {
         let parse = |texts: Vec<String>| -> Result<Vec<IpRange>, String> {
             texts.iter().map(|text| text.parse()).collect()
         };

@@ -1,0 +1,75 @@
+//! A new disk that an import or a restore is filling.
+//!
+//! Invariant: until it is complete its description says that it is not, so that it cannot be taken
+//! for a good copy even after its writer was killed.
+
+use crate::{AdminClient, AdminError, Disk, DiskChange, DiskDetails, DiskSpec, ErrorCode};
+
+/// The start of the description of a disk that is still being filled, or whose writer was killed.
+pub const INCOMPLETE_PREFIX: &str = "INCOMPLETE";
+/// The cluster's limit on a description. It is checked first here, and not after hours of copying.
+const DESCRIPTION_BYTES_MAX: usize = 1024;
+
+/// A disk that must be given to [`AdminClient::complete_disk`] or [`AdminClient::abandon_disk`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IncompleteDisk {
+    /// The disk.
+    pub disk: Disk,
+    description: String,
+    protected: bool,
+}
+
+impl AdminClient {
+    /// Creates a disk that is marked as incomplete. `work` is a word such as `import`.
+    ///
+    /// # Errors
+    /// As [`AdminClient::provision_disk`]. Below feature level 5 nothing is created.
+    pub async fn create_incomplete_disk(
+        &self,
+        mut spec: DiskSpec,
+        work: &str,
+    ) -> Result<IncompleteDisk, AdminError> {
+        if spec.description.len() > DESCRIPTION_BYTES_MAX {
+            let message = format!("a description has at most {DESCRIPTION_BYTES_MAX} bytes");
+            return Err(AdminError::new(ErrorCode::Invalid, message));
+        }
+        self.check_snapshot_level().await?;
+        let mark = format!("{INCOMPLETE_PREFIX}: its {work} is running or was interrupted");
+        let description = std::mem::replace(&mut spec.description, mark);
+        let protected = std::mem::take(&mut spec.protected);
+        Ok(IncompleteDisk {
+            disk: self.provision_disk(spec, None).await?.disk,
+            description,
+            protected,
+        })
+    }
+
+    /// Gives the disk the description and the protection that were asked for.
+    ///
+    /// # Errors
+    /// `NotFound` if it was deleted, or no answer for a minute.
+    pub async fn complete_disk(&self, filled: &IncompleteDisk) -> Result<DiskDetails, AdminError> {
+        let attempt = || async {
+            let seen = self.show_disk(&filled.disk.name).await?;
+            if seen.disk.id != filled.disk.id {
+                let message = format!("{} was deleted meanwhile", filled.disk.name);
+                return Err(AdminError::new(ErrorCode::NotFound, message));
+            }
+            let change = DiskChange {
+                description: Some(filled.description.clone()),
+                protected: filled.protected.then_some(true),
+                ..DiskChange::default()
+            };
+            self.change_disk(&seen, change).await
+        };
+        self.with_retries(attempt).await
+    }
+
+    /// Deletes the disk. It asks each node once, since the cluster's failure may be the reason.
+    ///
+    /// # Errors
+    /// No answer. The disk then stays, marked as incomplete.
+    pub async fn abandon_disk(&self, unfinished: &IncompleteDisk) -> Result<(), AdminError> {
+        self.delete_disk(&unfinished.disk).await.map(drop)
+    }
+}
