@@ -302,7 +302,8 @@ mod tests {
 
     #[test]
     fn a_list_is_refused_before_the_transport_would_refuse_it() {
-        let message_bytes = hedgerow_net::RpcConfig::default().maximum_message_bytes as usize;
+        let message_bytes = hedgerow_net::RpcConfig::default().maximum_message_bytes;
+        let message_bytes = usize::try_from(message_bytes).unwrap();
         assert!(check_fits(message_bytes / 2).is_ok());
         assert!(check_fits(message_bytes / 8 * 7).is_err());
     }

@@ -421,8 +421,8 @@ fn a_full_list_refuses_to_grow_and_still_fits_one_message() {
     let bytes = encode(&reply);
     assert!(decode::<GroupReply>(&bytes).is_ok());
     // There is room for the most disks to have the longest name of an owner, and a client each.
-    let spare = listing::DISKS_MAX as usize * (96 + 128);
-    assert!(bytes.len() + spare < RpcConfig::default().maximum_message_bytes as usize);
+    let spare = listing::DISKS_MAX * (96 + 128);
+    assert!(bytes.len() as u64 + spare < RpcConfig::default().maximum_message_bytes);
     for name in ["d000", "d001"] {
         root.disk(change(&root.named(name), 0, owned_by(NOBODY)));
     }
