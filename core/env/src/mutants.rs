@@ -235,6 +235,8 @@ catalogue! {
     LostAttachmentReads = "lost-attachment-reads",
     /// A session whose lease was ended goes on with its attachments.
     EndedLeaseKeepsDisks = "ended-lease-keeps-disks",
+    /// A pause for a snapshot ends without a new attach, so later writes fall below the watermark.
+    ResumeKeepsWriter = "resume-keeps-writer",
     /// Of two overlapping commits the one answered last fills the metacache.
     CommitsFillInAnyOrder = "commits-fill-in-any-order",
     /// The metacache answers for a range whose commit is outstanding.

@@ -125,7 +125,10 @@ impl NodeService {
                 Some(proxy) => NodeReply::Metrics(Box::new(proxy.metrics().answer(&query))),
                 None => NodeReply::Refused("the proxy is not running".into()),
             },
-            NodeRequest::Holder(_) => unimplemented!("STUB proxy"),
+            NodeRequest::Holder(request) => match self.running.proxy() {
+                Some(proxy) => NodeReply::Holder(proxy.hold(request).await),
+                None => NodeReply::Refused("the proxy is not running".into()),
+            },
             NodeRequest::Heartbeat { .. } => NodeReply::Alive,
             NodeRequest::Vitals => {
                 NodeReply::Vitals(crate::watch::vitals(&self.stores, &self.directory))

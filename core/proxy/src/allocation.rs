@@ -95,7 +95,7 @@ impl Attachment {
             if self.is_lost() {
                 return Err(IoError::Fenced);
             }
-            self.ensure_fenced(container).await?;
+            self.ensure_readable(container).await?;
             let cached = container.with(|state| state.cache.look_up(&range));
             if let Some(extents) = cached.filter(|_| self.lease_holds()) {
                 return Ok(extents);

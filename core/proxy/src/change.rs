@@ -21,7 +21,7 @@ use crate::disk::{Attachment, BACKOFF_FIRST, IoError, VirtualDisk};
 use crate::inflight::{Operation, OperationTag};
 use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
-use crate::proxy::{AttachError, Proxy};
+use crate::proxy::{AttachError, Proxy, Use};
 use crate::range_locks::Sharing;
 use crate::write::NO_SPACE_TIMEOUT;
 
@@ -34,6 +34,7 @@ const SUCCESSOR_PAUSE: Duration = Duration::from_millis(250);
 /// The most by which the generation rises between two attachments of this proxy between which no
 /// other had the disk: the end of ours (one), the new one (one), and one attempt of it whose answer
 /// was lost, or a cut. Another holder in between makes four: our end, its attachment, its end, ours.
+/// So does a revert, which counts twice.
 const OWN_RISES: u64 = 3;
 
 /// What is to be done to a range of a disk.
@@ -287,7 +288,7 @@ impl Proxy {
         let mut pause = BACKOFF_FIRST;
         loop {
             let left = give_up.since(self.env().now());
-            let attach = self.attach_exactly(&lost.record().name, lost.id());
+            let attach = self.attach_exactly(&lost.record().name, lost.id(), Use::Borrowed);
             let next = self.env().timeout(left, attach).await;
             match next.map_err(|_| ChangeError::OutcomeUnknown)? {
                 Ok(next) if !next.follows(&lost) => return Err(ChangeError::OutcomeUnknown),
@@ -312,9 +313,14 @@ impl Proxy {
 
 impl VirtualDisk {
     /// Whether nobody else can have had the disk between `former` and this attachment, both of
-    /// the same proxy.
+    /// the same proxy. Snapshots during either do not count: the gap is from the last generation of
+    /// `former` to the first of this one.
     pub(crate) fn follows(&self, former: &Self) -> bool {
-        let rises = self.0.generation.0.checked_sub(former.0.generation.0);
+        let rises = self
+            .record()
+            .generation
+            .0
+            .checked_sub(former.generation().0);
         self.id() == former.id() && rises.is_some_and(|rises| rises <= OWN_RISES)
     }
 

@@ -3,7 +3,7 @@
 //!
 //! Invariants: one step at a time; the operator's limit holds unless writers wait; a writer waits only
 //! while steps succeed, and never longer than [`WRITE_DELAY_MAX`]; a move is withdrawn before it would
-//! keep a client from getting a sequence, and at a detach. It ends with the attachment.
+//! keep a client from getting a sequence, at a pause and at a detach. It ends with the attachment.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,6 +50,24 @@ struct State {
     open: Option<OpenMove>,
     step_began: Option<Instant>,
     stopped: bool,
+    /// The disk is paused for a snapshot: no move may open.
+    is_paused: bool,
+}
+
+impl State {
+    fn open_move(&mut self, container: &Container) -> Option<(Sequence, Arc<Operation>)> {
+        if self.stopped {
+            return None;
+        }
+        let sequence = container.with(|container| container.sequences.begin())?;
+        let operation = Arc::<Operation>::default();
+        self.open = Some(OpenMove {
+            index: container.id.index,
+            sequence,
+            operation: Arc::clone(&operation),
+        });
+        Some((sequence, operation))
+    }
 }
 
 /// What compaction and the clients of one attachment share.
@@ -91,21 +109,10 @@ impl Compaction {
         }
     }
 
-    /// Takes a sequence for a move, unless there is none or the disk is being detached.
-    pub(crate) fn open_move(&self, container: &Container) -> Option<(Sequence, Arc<Operation>)> {
-        self.with(|state| {
-            if state.stopped {
-                return None;
-            }
-            let sequence = container.with(|container| container.sequences.begin())?;
-            let operation = Arc::<Operation>::default();
-            state.open = Some(OpenMove {
-                index: container.id.index,
-                sequence,
-                operation: Arc::clone(&operation),
-            });
-            Some((sequence, operation))
-        })
+    /// Lets moves open again after [`Attachment::pause_moves`].
+    pub(crate) fn resume_moves(&self) {
+        self.with(|state| state.is_paused = false);
+        self.progress.notify_waiters();
     }
 
     pub(crate) fn close_move(&self) {
@@ -237,25 +244,55 @@ impl Attachment {
         let _over_or_overdue = self.env.timeout(WRITE_DELAY_MAX, over).await;
     }
 
+    /// Takes a sequence for a move, unless there is none or the disk is being detached. It waits for
+    /// a pause to end; the term then stays the same until [`Compaction::close_move`].
+    pub(crate) async fn open_move(
+        &self,
+        container: &Container,
+    ) -> Result<Option<(Sequence, Arc<Operation>)>, IoError> {
+        loop {
+            let resumed = self.compaction.progress.notified();
+            if self.compaction.with(|state| state.is_paused) {
+                resumed.await;
+                continue;
+            }
+            self.ensure_fenced(container).await?;
+            let opened = self.compaction.with(|state| {
+                let is_ready = !state.is_paused && self.is_fenced(container);
+                is_ready.then(|| state.open_move(container))
+            });
+            if let Some(opened) = opened {
+                return Ok(opened);
+            }
+        }
+    }
+
+    /// Voids the open move, and keeps others from opening until [`Compaction::resume_moves`]. Passes
+    /// and debt stay as they are.
+    pub(crate) async fn pause_moves(&self) {
+        self.compaction.with(|state| state.is_paused = true);
+        self.withdraw_move().await;
+    }
+
     /// Ends compaction before a detach. A move in progress is voided, so that the last low-water mark
     /// covers it; if the shard is silent, the next fence frees its blob.
     pub(crate) async fn stop_compaction(&self) {
-        let is_open = || {
-            self.compaction.with(|state| {
-                state.stopped = true;
+        self.compaction.with(|state| state.stopped = true);
+        let _closed_or_overdue = self.env.timeout(STOP_TIMEOUT, self.withdraw_move()).await;
+    }
+
+    /// Returns when no move is open, or the attachment is lost.
+    async fn withdraw_move(&self) {
+        loop {
+            let progress = self.compaction.progress.notified();
+            let is_open = self.compaction.with(|state| {
                 let open = state.open.as_ref();
-                open.inspect(|open| open.operation.cancel()).is_some() && !self.is_lost()
-            })
-        };
-        let closed = async {
-            loop {
-                let progress = self.compaction.progress.notified();
-                if !is_open() {
-                    return;
-                }
-                progress.await;
+                open.inspect(|open| open.operation.cancel()).is_some()
+            });
+            if !is_open || self.is_lost() {
+                return;
             }
-        };
-        let _closed_or_overdue = self.env.timeout(STOP_TIMEOUT, closed).await;
+            progress.await;
+        }
     }
 }

@@ -13,13 +13,16 @@ use std::time::Duration;
 use futures_util::future::join;
 use hedgerow_env::{ContainerId, Env, event};
 use hedgerow_net::{GroupClient, GroupError, Rpc};
-use hedgerow_protocol::{Grant, RootCommand, RootOutcome, RootRefusal, ShardCommand, ShardOutcome};
+use hedgerow_protocol::{
+    Grant, Lineage, RootCommand, RootOutcome, RootRefusal, ShardCommand, ShardOutcome,
+};
 
 use crate::budget::{Budget, SharedLimit};
 use crate::commit::Committers;
 use crate::disk::{Attachment, IoError, VirtualDisk};
 use crate::pacer::Outcome;
 use crate::relocate::count_garbage;
+use crate::term::grant_of;
 
 /// A command to the root or a shard; an election ends within it.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,7 +107,7 @@ impl Compactor {
         let disk = container.disk;
         let command = RootCommand::GrantCompactor { disk };
         let grant = match self.groups.root_command(command, COMMAND_TIMEOUT).await? {
-            RootOutcome::Granted(grant) => grant,
+            outcome if let Some(grant) = grant_of(&outcome) => grant,
             RootOutcome::Refused(RootRefusal::Held { .. }) => return Ok(Compacted::InUse),
             RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => return Ok(Compacted::Done),
             other => return Err(interrupted(format!("the root answered {other:?}"))),
@@ -140,7 +143,7 @@ impl Compactor {
     }
 
     /// The write path under `grant`, with a lease that never holds and no tasks of its own.
-    fn attachment(&self, grant: Grant) -> Arc<Attachment> {
+    fn attachment(&self, grant: (Grant, Option<Lineage>)) -> Arc<Attachment> {
         let VirtualDisk(attachment) = VirtualDisk::new(
             self.env.clone(),
             self.rpc.clone(),
@@ -164,8 +167,8 @@ impl Compactor {
         let group = group.ok_or_else(|| interrupted("the shard table is not known"))?;
         let command = vec![ShardCommand::FenceCompactor {
             container,
-            generation: attachment.generation,
-            writer: attachment.writer,
+            generation: attachment.generation(),
+            writer: attachment.writer(),
             admitted,
         }];
         let outcomes = self.groups.shard_commands(group, command, COMMAND_TIMEOUT);
@@ -183,7 +186,7 @@ impl Compactor {
         container: ContainerId,
     ) -> Result<u64, CompactError> {
         let container = attachment.container(container.index);
-        container.with(|state| state.fenced = true);
+        container.with(|state| state.fence = Some(attachment.generation()));
         let (mut at, mut moved_bytes, mut is_whole) = (Some(0), 0, true);
         while let Some(first_block) = at {
             let began = self.env.now();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use hedgerow_env::{ContainerId, Instant, Sequence};
+use hedgerow_env::{ContainerId, Generation, Instant, Sequence};
 use hedgerow_protocol::{MapView, Placement};
 
 use crate::metacache::{KnownExtent, Metacache};
@@ -21,8 +21,12 @@ pub(crate) struct Container {
 }
 
 pub(crate) struct ContainerState {
-    /// Whether the fence of this attachment stands.
-    pub(crate) fenced: bool,
+    /// The generation of this attachment's newest fence here. Any allows reads; a write needs that
+    /// of the current term.
+    pub(crate) fence: Option<Generation>,
+    /// The writer of `fence` is gone, and has names above the mark that the shard was told. Only a
+    /// new fence frees them.
+    pub(crate) owes_fence: bool,
     /// Placements of this container and of those whose blobs it refers to.
     pub(crate) placements: BTreeMap<ContainerId, Placement>,
     pub(crate) cache: Metacache,
@@ -35,13 +39,36 @@ pub(crate) struct ContainerState {
     waiting: Option<String>,
 }
 
+impl ContainerState {
+    /// The low-water mark, if nothing is outstanding and the shard has not been told it.
+    pub(crate) fn untold_low_water(&self) -> Option<Sequence> {
+        let mark = self.sequences.low_water();
+        (self.sequences.is_idle() && mark > self.told_low_water).then_some(mark)
+    }
+
+    /// A fence of this generation stands.
+    pub(crate) fn fenced(&mut self, generation: Generation) {
+        self.fence = Some(generation);
+        self.owes_fence = false;
+    }
+
+    /// Starts the sequences of a new writer. The cache and the placements stay valid.
+    pub(crate) fn change_writer(&mut self) {
+        assert!(self.sequences.is_idle(), "a term ends with no open write");
+        self.owes_fence |= self.untold_low_water().is_some();
+        self.sequences = Sequences::default();
+        self.told_low_water = self.sequences.low_water();
+    }
+}
+
 impl Container {
     pub(crate) fn new(id: ContainerId) -> Self {
         Self {
             id,
             fencing: tokio::sync::Mutex::new(()),
             state: Mutex::new(ContainerState {
-                fenced: false,
+                fence: None,
+                owes_fence: false,
                 placements: BTreeMap::new(),
                 cache: Metacache::new(CACHED_EXTENTS),
                 sequences: Sequences::default(),

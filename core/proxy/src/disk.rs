@@ -1,28 +1,25 @@
 //! [`VirtualDisk`]: one attachment of a disk, from attach until detach or loss.
 //!
-//! Invariant: an attachment lives under one generation and one writer id. When the shard or the
-//! root says that it was fenced it is *lost* for good: outstanding writes end as
-//! [`IoError::Fenced`], whose outcome is unknown, and a new attachment begins anew. Whoever has to
-//! tell an outcome uses [`crate::Proxy::change`], which sees a write through beyond the loss.
+//! Invariant: nobody else has the disk while an attachment lives, although each snapshot gives it a
+//! new generation and writer id (`term`). When the shard or the root says that it was fenced it is
+//! *lost* for good: outstanding writes end as [`IoError::Fenced`], whose outcome is unknown, and a
+//! new attachment begins anew. Whoever has to tell an outcome uses [`crate::Proxy::change`], which
+//! sees a write through beyond the loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
-use hedgerow_env::mutants::{Mutant, active};
+use futures_util::future::join_all;
 use hedgerow_env::{
-    ContainerId, ContainerIndex, Env, Generation, GroupId, LayerId, Phase, Sequence, VirtualDiskId,
+    ContainerId, ContainerIndex, Env, Generation, GroupId, LayerId, Sequence, VirtualDiskId,
     WriterId, event,
 };
 use hedgerow_net::{GroupClient, Rpc};
-use hedgerow_protocol::{
-    DiskRecord, Grant, RootAnswer, RootQuery, ShardCommand, ShardOutcome, ShardRefusal, ShardReply,
-    ShardRequest,
-};
+use hedgerow_protocol::{DiskRecord, Grant, Lineage, ShardCommand, ShardOutcome, ShardRefusal};
 use tokio::sync::Notify;
 
 use crate::budget::Budget;
@@ -30,13 +27,15 @@ use crate::change::WriteRequest;
 use crate::commit::Committers;
 use crate::compaction::Compaction;
 use crate::container::Container;
-use crate::hedge::HedgeDelay;
+use crate::fence::{FENCE_TIMEOUT, FENCES_AT_ONCE};
+use crate::fetch::{Fetcher, REFRESH_TIMEOUT};
 use crate::inflight::{InflightOperations, Operation, OperationTag};
 use crate::lease::Lease;
 use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
 use crate::policy::KnownPolicy;
 use crate::range_locks::Sharing;
+use crate::term::Term;
 
 /// Pause between attempts that failed for reasons which pass.
 pub(crate) const BACKOFF_FIRST: Duration = Duration::from_millis(20);
@@ -45,13 +44,9 @@ pub(crate) const BACKOFF_MAX: Duration = Duration::from_millis(640);
 /// How long a read is tried before it is answered [`IoError::Unavailable`]; initiators time out
 /// after 30 s or more.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(25);
-/// How long the background fencing of one container is tried before its shard is asked again.
-const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Containers cleared at once beyond the end of a disk.
 const CLEARED_AT_ONCE: usize = 16;
-/// Containers fenced at once in the background: they share entries of a shard's log.
-const FENCES_AT_ONCE: usize = 64;
 
 /// Why an operation did not succeed, by what the caller should do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -99,15 +94,21 @@ pub(crate) struct Attachment {
     /// As it was granted; [`Attachment::policy`] follows changes.
     pub(crate) record: DiskRecord,
     pub(crate) policy: Mutex<KnownPolicy>,
-    pub(crate) hedge_delay: Mutex<HedgeDelay>,
-    pub(crate) generation: Generation,
-    pub(crate) writer: WriterId,
+    pub(crate) fetcher: Fetcher,
+    pub(crate) term: Mutex<Term>,
+    /// Held by a pause and by a detach, so that a detach names the last writer.
+    pub(crate) term_change: Arc<tokio::sync::Mutex<()>>,
+    /// Somebody other than a holder request uses it, and will release it.
+    pub(crate) is_owned: AtomicBool,
+    /// Known once a holder request has written.
+    pub(crate) is_read_only: OnceLock<bool>,
     pub(crate) compaction: Compaction,
     size_bytes: AtomicU64,
     containers: Mutex<BTreeMap<ContainerIndex, Arc<Container>>>,
+    inherited_indices: Mutex<BTreeSet<ContainerIndex>>,
     /// Every container that existed at the attach is fenced.
-    fenced_all: AtomicBool,
-    fenced_signal: Notify,
+    pub(crate) fenced_all: AtomicBool,
+    pub(crate) fenced_signal: Notify,
     /// A range of which some copy was missing is being looked up again.
     pub(crate) looking_again: AtomicBool,
     lost: AtomicBool,
@@ -141,23 +142,26 @@ impl VirtualDisk {
         committers: Arc<Committers>,
         lease: Arc<Mutex<Lease>>,
         inflight: Arc<InflightOperations>,
-        grant: Grant,
+        (grant, lineage): (Grant, Option<Lineage>),
     ) -> Self {
         let size_bytes = AtomicU64::new(grant.disk.size_bytes);
         Self(Arc::new(Attachment {
+            fetcher: Fetcher::new(env.clone(), rpc.clone(), groups.clone()),
             env,
             rpc,
             groups,
             committers,
             lease,
-            generation: grant.disk.generation,
-            writer: grant.writer,
+            term: Mutex::new(Term::new(&grant, lineage)),
+            term_change: Arc::default(),
+            is_owned: AtomicBool::new(false),
+            is_read_only: OnceLock::new(),
             policy: Mutex::new(KnownPolicy::granted(grant.disk.policy.clone())),
-            hedge_delay: Mutex::default(),
             record: grant.disk,
             size_bytes,
             compaction: Compaction::default(),
             containers: Mutex::default(),
+            inherited_indices: Mutex::default(),
             inflight,
             fenced_all: AtomicBool::new(false),
             fenced_signal: Notify::new(),
@@ -189,10 +193,16 @@ impl VirtualDisk {
         self.0.record.disk
     }
 
-    /// The writer id of this attachment.
+    /// The writer id of this attachment. It rises with each snapshot.
     #[must_use]
     pub fn writer(&self) -> WriterId {
-        self.0.writer
+        self.0.writer()
+    }
+
+    /// The generation of this attachment. It rises with each snapshot.
+    #[must_use]
+    pub fn generation(&self) -> Generation {
+        self.0.generation()
     }
 
     /// The present size in bytes.
@@ -308,8 +318,8 @@ impl VirtualDisk {
     }
 
     /// Makes everything in `range` (bytes, whole blocks; also beyond the end) read as zeros, should
-    /// the disk ever reach there. Only containers that exist are touched, a few at a time: a cut
-    /// through a disk that is almost all thin air costs next to nothing.
+    /// the disk ever reach there. Only containers that exist in it or in an ancestor are touched, a
+    /// few at a time, so cutting a sparse disk is cheap.
     ///
     /// # Errors
     /// [`IoError`]; after [`IoError::Fenced`] the outcome is unknown.
@@ -318,10 +328,12 @@ impl VirtualDisk {
         // Every container that existed is known from then on, and an older one cannot be filled.
         self.settled().await?;
         let container_bytes = self.0.record.container_bytes;
-        let existing = self.0.known_containers();
+        let mut existing = self.0.inherited_indices().clone();
+        let own = self.0.known_containers();
+        existing.extend(own.iter().map(|container| container.id.index));
         let cut: Vec<Piece> = existing
-            .iter()
-            .filter_map(|container| Piece::within(container.id.index, &range, container_bytes))
+            .into_iter()
+            .filter_map(|index| Piece::within(index, &range, container_bytes))
             .collect();
         self.operation(tag, (range, Sharing::Shared), |operation| {
             let shared = Arc::clone(&self.0);
@@ -391,18 +403,27 @@ impl VirtualDisk {
         }
     }
 
-    /// Tells shards low-water marks that no commit has carried, once per mark.
+    /// Tells shards low-water marks that no commit has carried, once per mark. The last marks of
+    /// earlier terms are replaced by a fence.
     pub(crate) async fn tell_low_water(&self) {
         if self.is_lost() {
             return;
         }
-        for container in self.0.known_containers() {
-            let due = container.with(|state| {
-                let mark = state.sequences.low_water();
-                (state.sequences.is_idle() && mark > state.told_low_water).then_some(mark)
+        let mut containers = self.0.known_containers();
+        for container in &containers {
+            let due = self.0.with_term(|term| {
+                let low_water = container.with(|state| state.untold_low_water());
+                low_water.map(|low_water| (term.writer, low_water))
             });
-            if let Some(low_water) = due {
-                self.0.tell_mark(&container, low_water).await;
+            if let Some((writer, low_water)) = due {
+                self.0.tell_mark(container, writer, low_water).await;
+            }
+        }
+        containers.retain(|container| container.with(|state| state.owes_fence));
+        for some in containers.chunks(FENCES_AT_ONCE) {
+            let fences = join_all(some.iter().map(|one| self.0.ensure_fenced(one)));
+            if self.0.env.timeout(FENCE_TIMEOUT, fences).await.is_err() {
+                return;
             }
         }
     }
@@ -411,19 +432,24 @@ impl VirtualDisk {
 impl Attachment {
     /// Tells the shard of `container` a low-water mark; where the container moves, its new shard. Any
     /// other answer is left to a later round.
-    async fn tell_mark(&self, container: &Container, low_water: Sequence) {
+    async fn tell_mark(&self, container: &Container, writer: WriterId, low_water: Sequence) {
         let mut pause = BACKOFF_FIRST;
         while let Some(group) = self.group_of(container) {
             let command = ShardCommand::Void {
                 container: container.id,
-                writer: self.writer,
+                writer,
                 sequences: Vec::new(),
                 low_water,
             };
             match self.committers.propose(group, command).await {
                 Ok(ShardOutcome::Ended(_) | ShardOutcome::Done) => {
-                    container.with(|state| {
-                        state.told_low_water = state.told_low_water.max(low_water);
+                    self.with_term(|term| {
+                        // The next term counts its sequences from the start.
+                        if term.writer == writer {
+                            container.with(|state| {
+                                state.told_low_water = state.told_low_water.max(low_water);
+                            });
+                        }
                     });
                     return;
                 }
@@ -534,7 +560,7 @@ impl Attachment {
     /// `offset` or less when there are none.
     ///
     /// Once all containers are fenced this attachment knows each one that exists, and while its
-    /// lease holds nobody else can add one. Older layers may have data in other containers.
+    /// lease holds nobody else can add one. A clone's ancestors count as using theirs.
     pub(crate) fn unused_until(&self, offset: u64) -> u64 {
         if !self.fenced_all.load(Ordering::SeqCst) || self.record.layers.len() > 1 {
             return offset;
@@ -546,10 +572,23 @@ impl Attachment {
             let mut later = containers.range(ContainerIndex(index)..);
             later.next().map(|(index, _)| *index)
         };
+        let inherited = self
+            .inherited_indices()
+            .range(ContainerIndex(index)..)
+            .next()
+            .copied();
+        let next = next.into_iter().chain(inherited).min();
         if self.is_lost() || !self.lease_holds() {
             return offset;
         }
         next.map_or(u64::MAX, |index| u64::from(index.0) * container_bytes)
+    }
+
+    /// Where a clone's ancestors have containers; complete once the attachment is settled.
+    pub(crate) fn inherited_indices(&self) -> MutexGuard<'_, BTreeSet<ContainerIndex>> {
+        self.inherited_indices
+            .lock()
+            .expect("no panic under this lock")
     }
 
     pub(crate) fn known_containers(&self) -> Vec<Arc<Container>> {
@@ -581,49 +620,6 @@ impl Attachment {
         }
     }
 
-    /// Makes sure that the fence of this attachment stands on `container`.
-    pub(crate) async fn ensure_fenced(&self, container: &Container) -> Result<(), IoError> {
-        if container.with(|state| state.fenced) {
-            return Ok(());
-        }
-        let _phase = self.env.phase(Phase::Fence);
-        let _one = container.fencing.lock().await;
-        let mut pause = BACKOFF_FIRST;
-        while !container.with(|state| state.fenced) {
-            if self.is_lost() {
-                return Err(IoError::Fenced);
-            }
-            let Some(group) = self.group_of(container) else {
-                self.refresh_directory().await;
-                self.pause(&mut pause, None).await;
-                continue;
-            };
-            let command = ShardCommand::Fence {
-                container: container.id,
-                generation: self.generation,
-                writers: vec![self.writer],
-                layer: self.layer(),
-            };
-            match self.committers.propose(group, command).await {
-                Ok(ShardOutcome::Fenced { placement, .. }) => {
-                    if let Some(placement) = placement {
-                        container.learn(container.id, placement);
-                    }
-                    container.with(|state| state.fenced = true);
-                }
-                Ok(ShardOutcome::Refused(refusal)) => {
-                    self.refused(&refusal)?;
-                    self.follow(&refusal).await;
-                }
-                Ok(_) | Err(_) => {}
-            }
-            if !container.with(|state| state.fenced) {
-                self.pause(&mut pause, None).await;
-            }
-        }
-        Ok(())
-    }
-
     /// What a shard's refusal means for the attachment; `Ok` when it may pass.
     pub(crate) fn refused(&self, refusal: &ShardRefusal) -> Result<(), IoError> {
         match refusal {
@@ -653,100 +649,6 @@ impl Attachment {
     }
 
     pub(crate) async fn refresh_directory(&self) {
-        self.groups
-            .refresh(self.env.now() + Duration::from_secs(1))
-            .await;
-    }
-
-    /// Fences every container of the disk that exists, also those with holes only, in the
-    /// background.
-    async fn fence_existing(&self) {
-        if active(Mutant::FenceSkippedOnRead) {
-            self.fenced_all.store(true, Ordering::SeqCst);
-            return;
-        }
-        let mut pause = BACKOFF_FIRST;
-        while self.groups.directory().shards().is_empty() && !self.is_lost() {
-            self.refresh_directory().await;
-            self.pause(&mut pause, None).await;
-        }
-        let mut walked = BTreeSet::new();
-        let mut groups = self.groups.directory().shards();
-        while !groups.is_empty() {
-            for group in groups {
-                if self.fence_existing_in(group).await.is_err() {
-                    return;
-                }
-                walked.insert(group);
-            }
-            let Some(shards) = self.present_shards().await else {
-                return;
-            };
-            groups = shards;
-            groups.retain(|group| !walked.contains(group));
-        }
-        self.fenced_all.store(true, Ordering::SeqCst);
-        self.fenced_signal.notify_waiters();
-        event!(
-            self.env,
-            Debug,
-            "proxy",
-            "{}: every container fenced",
-            self.record.name
-        );
-    }
-
-    /// The shards by the root's own word. A container that a walk over an old shard did not find
-    /// because it was moved and cleared is in a shard that the root has shown since before that.
-    /// None: the attachment is lost.
-    async fn present_shards(&self) -> Option<Vec<GroupId>> {
-        let mut pause = BACKOFF_FIRST;
-        while !self.is_lost() {
-            let asked = self
-                .groups
-                .root_query(RootQuery::Table, FENCE_TIMEOUT)
-                .await;
-            if let Ok(RootAnswer::Table(table)) = asked {
-                let shards = table.distinct().into_iter();
-                let shards = shards.map(|shard| shard.group).collect();
-                self.groups.directory().learn_table(table);
-                return Some(shards);
-            }
-            self.pause(&mut pause, None).await;
-        }
-        None
-    }
-
-    async fn fence_existing_in(&self, group: GroupId) -> Result<(), IoError> {
-        let mut pause = BACKOFF_FIRST;
-        let mut after = None;
-        while !self.is_lost() {
-            let request = ShardRequest::ContainersAfter {
-                family: self.record.family,
-                disk: self.record.disk,
-                after,
-            };
-            let Ok(ShardReply::ContainersAfter { found, more }) =
-                self.groups.shard(group, request, FENCE_TIMEOUT).await
-            else {
-                self.pause(&mut pause, None).await;
-                continue;
-            };
-            after = found.last().map(|(id, _)| id.index);
-            for chunk in found.chunks(FENCES_AT_ONCE) {
-                let fences = chunk.iter().map(|(id, placement)| async move {
-                    let container = self.container(id.index);
-                    if let Some(placement) = placement {
-                        container.learn(*id, placement.clone());
-                    }
-                    self.ensure_fenced(&container).await
-                });
-                try_join_all(fences).await?;
-            }
-            if !more {
-                return Ok(());
-            }
-        }
-        Err(IoError::Fenced)
+        self.groups.refresh(self.env.now() + REFRESH_TIMEOUT).await;
     }
 }

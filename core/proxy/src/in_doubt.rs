@@ -6,9 +6,10 @@
 //! that somebody here has attached meanwhile. Does not: delay a renewal, or last longer than the process.
 
 use hedgerow_env::{VirtualDiskId, WriterId, event};
-use hedgerow_protocol::{RootCommand, RootOutcome};
+use hedgerow_protocol::RootCommand;
 
 use crate::proxy::Proxy;
+use crate::term::grant_of;
 
 /// What the root did not answer. Of two ends of one disk the greater stands for both: a grant takes the place of
 /// whatever its session had before.
@@ -45,7 +46,7 @@ impl Proxy {
                     return Some(end);
                 }
                 match self.grant(disk).await {
-                    Ok(RootOutcome::Granted(grant)) => grant.writer,
+                    Ok(outcome) if let Some((grant, _)) = grant_of(&outcome) => grant.writer,
                     Ok(_) => return Some(end),
                     Err(_) => return None,
                 }

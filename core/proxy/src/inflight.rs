@@ -74,7 +74,7 @@ pub(crate) struct InflightOperations {
 }
 
 /// A range claimed until dropped.
-struct RangeGuard {
+pub(crate) struct RangeGuard {
     inflight: Arc<InflightOperations>,
     ticket: Ticket,
 }
@@ -107,6 +107,17 @@ impl InflightOperations {
 
     fn operations(&self) -> MutexGuard<'_, BTreeMap<OperationTag, Arc<Operation>>> {
         self.operations.lock().expect("no panic under this lock")
+    }
+
+    /// Returns when every earlier change has ended. Later ones wait from the first poll on, until the
+    /// guard or this future is dropped.
+    pub(crate) async fn lock_all(self: &Arc<Self>) -> RangeGuard {
+        let claim = RangeGuard {
+            inflight: Arc::clone(self),
+            ticket: self.range_locks().enter(0..u64::MAX, Sharing::Exclusive),
+        };
+        claim.granted(&Operation::default()).await;
+        claim
     }
 
     /// Runs a change of `range` when nothing older excludes it. None: the process is ending.

@@ -7,7 +7,8 @@
 //! `hedge` (when a read asks a second one), `pacer` (what is compacted when).
 //! Drivers: [`Proxy`] (attach, renew, detach; changes that outlast an attachment) and [`VirtualDisk`]
 //! (read, write, zero). [`Volumes`] serves disks to gateways through the block port; [`Compactor`] compacts
-//! detached disks; [`IoMetrics`] counts and times clients' requests.
+//! detached disks; [`IoMetrics`] counts and times clients' requests. [`Proxy::hold`] pauses a disk for a
+//! snapshot, and [`SnapshotReader`] reads one.
 //!
 //! Invariants: a write is acknowledged only after its map commit; nothing of a container is read or
 //! cached before it is fenced under this attachment; a cached entry answers only while the lease
@@ -25,7 +26,10 @@ mod compactor;
 mod container;
 mod disk;
 mod domains;
+mod fence;
+mod fetch;
 mod hedge;
+mod holder;
 mod in_doubt;
 mod inflight;
 mod lease;
@@ -33,6 +37,7 @@ mod metacache;
 mod metrics;
 mod nearest;
 mod pacer;
+mod pause;
 mod pieces;
 mod policy;
 mod proxy;
@@ -40,7 +45,9 @@ mod range_locks;
 mod read;
 mod relocate;
 mod sequences;
+mod snapshot_reader;
 mod suspects;
+mod term;
 mod unit;
 mod volumes;
 mod write;
@@ -59,6 +66,7 @@ pub use metrics::{DiskTotals, IoMetrics};
 pub use pieces::{Piece, pieces};
 pub use proxy::{AttachError, Proxy, ProxyConfig};
 pub use sequences::Sequences;
+pub use snapshot_reader::{SnapshotReadError, SnapshotReader};
 pub use unit::{UnitError, decode_unit, encode_units};
 pub use volumes::{Listed, VolumeCatalog, Volumes};
 pub use write::NO_SPACE_TIMEOUT;

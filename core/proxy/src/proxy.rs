@@ -1,26 +1,30 @@
 //! [`Proxy`]: the session of one process; attaches disks, keeps the lease, detaches.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{Either, join_all, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, NodeId, Phase, Random, VirtualDiskId, event};
 use hedgerow_net::{GroupClient, GroupError, Rpc};
 use hedgerow_protocol::{
-    DiskRecord, LEASE_RENEW_MS, ProxySession, RootAnswer, RootCommand, RootOutcome, RootQuery,
-    RootRefusal,
+    DiskRecord, Grant, LEASE_RENEW_MS, Lineage, ProxySession, RootAnswer, RootCommand, RootOutcome,
+    RootQuery, RootRefusal,
 };
 
 use crate::budget::Budget;
 use crate::commit::Committers;
 use crate::compactor::Compactor;
-use crate::disk::VirtualDisk;
+use crate::disk::{BACKOFF_FIRST, VirtualDisk};
+use crate::holder::Holds;
 use crate::in_doubt::InDoubt;
 use crate::inflight::InflightOperations;
 use crate::lease::Lease;
 use crate::metrics::IoMetrics;
+use crate::pause::Pauses;
+use crate::term::{Term, grant_of};
 
 /// How long a clean stop tries to settle and release each disk. The root and a quorum answer in
 /// milliseconds when they answer at all, and the lease ends five seconds after the last renewal.
@@ -65,6 +69,15 @@ fn try_again(error: GroupError) -> AttachError {
     AttachError::TryAgain(error.to_string())
 }
 
+/// Whether whoever asks for an attachment will release it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Use {
+    /// It will, so a holder request never does.
+    Owned,
+    /// It leaves that to others.
+    Borrowed,
+}
+
 struct Inner {
     env: Env,
     rpc: Rpc,
@@ -73,6 +86,8 @@ struct Inner {
     budget: Arc<Budget>,
     metrics: Arc<IoMetrics>,
     config: ProxyConfig,
+    holds: Holds,
+    pauses: Pauses,
     state: Mutex<State>,
 }
 
@@ -116,6 +131,8 @@ impl Proxy {
             groups,
             committers,
             config,
+            holds: Holds::default(),
+            pauses: Pauses::default(),
             state: Mutex::new(State {
                 session,
                 lease: Arc::default(),
@@ -144,6 +161,14 @@ impl Proxy {
 
     pub(crate) fn groups(&self) -> &GroupClient {
         &self.0.groups
+    }
+
+    pub(crate) fn holds(&self) -> &Holds {
+        &self.0.holds
+    }
+
+    pub(crate) fn pauses(&self) -> &Pauses {
+        &self.0.pauses
     }
 
     /// What outlasts attachments of this disk; forgotten when nobody has one or changes anything.
@@ -214,7 +239,7 @@ impl Proxy {
     pub async fn attach(&self, name: &str) -> Result<VirtualDisk, AttachError> {
         let record = self.find(name).await.map_err(try_again)?;
         let record = record.ok_or_else(|| AttachError::NoSuchDisk(name.to_owned()))?;
-        self.attach_found(record).await
+        self.attach_found(name, record.disk, Use::Owned).await
     }
 
     /// Attaches `disk`, and never another disk that has taken its `name`.
@@ -222,51 +247,75 @@ impl Proxy {
         &self,
         name: &str,
         disk: VirtualDiskId,
+        usage: Use,
     ) -> Result<VirtualDisk, AttachError> {
         let record = self.find(name).await.map_err(try_again)?;
         let record = record.filter(|record| record.disk == disk);
         let record = record.ok_or_else(|| AttachError::NoSuchDisk(name.to_owned()))?;
-        self.attach_found(record).await
+        self.attach_found(name, record.disk, usage).await
     }
 
     /// The present attachment of a disk, if there is one.
     #[must_use]
     pub fn attachment_of(&self, disk: VirtualDiskId) -> Option<VirtualDisk> {
-        let attached = self.with(|state| state.disks.get(&disk).cloned());
-        attached.filter(|disk| !disk.is_lost())
+        self.unreleased(disk).filter(|disk| !disk.is_lost())
     }
 
-    async fn attach_found(&self, record: DiskRecord) -> Result<VirtualDisk, AttachError> {
+    /// The attachment that the root still counts for this session, even a lost one.
+    pub(crate) fn unreleased(&self, disk: VirtualDiskId) -> Option<VirtualDisk> {
+        self.with(|state| state.disks.get(&disk).cloned())
+    }
+
+    /// Attaches `disk`; `name` is for errors.
+    pub(crate) async fn attach_found(
+        &self,
+        name: &str,
+        disk: VirtualDiskId,
+        usage: Use,
+    ) -> Result<VirtualDisk, AttachError> {
         let _phase = self.0.env.phase(Phase::Attach);
-        let inflight = self.inflight(record.disk);
+        let inflight = self.inflight(disk);
         let _one = inflight.attaching.lock().await;
+        let attached = self.attach_locked(name, disk, &inflight).await?;
+        if usage == Use::Owned {
+            attached.own();
+        }
+        Ok(attached)
+    }
+
+    async fn attach_locked(
+        &self,
+        name: &str,
+        disk: VirtualDiskId,
+        inflight: &Arc<InflightOperations>,
+    ) -> Result<VirtualDisk, AttachError> {
         if self.with(|state| state.stopping) {
             return Err(AttachError::TryAgain("the node is stopping".into()));
         }
-        if let Some(disk) = self.attachment_of(record.disk) {
+        if let Some(disk) = self.attachment_of(disk) {
             return Ok(disk);
         }
         let (session, lease) = self.with(|state| (state.session, Arc::clone(&state.lease)));
         let sent = self.0.env.now();
         // Until the root has answered, which whoever asks may not wait for.
         let end = InDoubt::Grant(self.with(|state| state.attaches));
-        self.mark_in_doubt(record.disk, end);
-        let outcome = self.grant(record.disk).await;
+        self.mark_in_doubt(disk, end);
+        let outcome = self.grant(disk).await;
         if outcome.is_ok() {
-            self.resolved(record.disk, end);
+            self.resolved(disk, end);
         }
         match outcome.map_err(try_again)? {
-            RootOutcome::Granted(grant) => {
+            outcome if let Some(grant) = grant_of(&outcome) => {
                 let received = self.0.env.now();
                 lease
                     .lock()
                     .expect("no panic under this lock")
                     .renewed(sent, received);
-                Ok(self.keep(session, (lease, Arc::clone(&inflight)), grant))
+                Ok(self.keep(session, (lease, Arc::clone(inflight)), grant))
             }
             RootOutcome::Refused(RootRefusal::Held { holder }) => Err(AttachError::Held { holder }),
             RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => {
-                Err(AttachError::NoSuchDisk(record.name))
+                Err(AttachError::NoSuchDisk(name.to_owned()))
             }
             RootOutcome::Refused(refusal) => {
                 if refusal == RootRefusal::LeaseEnded {
@@ -280,18 +329,90 @@ impl Proxy {
         }
     }
 
+    /// Attaches a paused disk again, so that it goes on as a writer above the snapshot's watermark.
+    /// Returns when the attachment has its next term, or is lost.
+    pub(crate) async fn renew_term(&self, disk: &VirtualDisk) {
+        let _phase = self.0.env.phase(Phase::Attach);
+        let _one = disk.0.inflight.attaching.lock().await;
+        let (session, lease) = self.with(|state| (state.session, Arc::clone(&state.lease)));
+        if disk.is_lost() || !Arc::ptr_eq(&lease, &disk.0.lease) {
+            return disk.lose("its session has ended");
+        }
+        let (lost, asking) = (pin!(disk.lost()), pin!(self.next_grant(disk, session)));
+        let Either::Right((granted, _)) = select(lost, asking).await else {
+            // The root may grant it all the same.
+            return self.with(|state| {
+                if state.session == session {
+                    state
+                        .in_doubt
+                        .insert(disk.id(), InDoubt::Grant(state.attaches));
+                }
+            });
+        };
+        let Some((grant, lineage)) = granted else {
+            return;
+        };
+        if grant.disk.generation.0 == disk.generation().0 + 1 {
+            disk.0.begin_term(Term::new(&grant, lineage));
+        } else {
+            // Something came between, so nothing that the attachment knows can be trusted.
+            disk.lose("attached anew");
+            let inflight = Arc::clone(&disk.0.inflight);
+            self.keep(session, (lease, inflight), (grant, lineage));
+        }
+    }
+
+    /// Asks until the root grants `disk` again. `None`: it never will, and the attachment is lost.
+    async fn next_grant(
+        &self,
+        disk: &VirtualDisk,
+        session: ProxySession,
+    ) -> Option<(Grant, Option<Lineage>)> {
+        let mut pause = BACKOFF_FIRST;
+        let mut attach = self.attach_command(disk.id(), session);
+        loop {
+            let sent = self.0.env.now();
+            match self.root(attach.clone()).await {
+                Ok(outcome) if let Some(grant) = grant_of(&outcome) => {
+                    let mut lease = disk.0.lease.lock().expect("no panic under this lock");
+                    lease.renewed(sent, self.0.env.now());
+                    return Some(grant);
+                }
+                Ok(RootOutcome::Refused(
+                    refusal @ (RootRefusal::LeaseEnded
+                    | RootRefusal::Held { .. }
+                    | RootRefusal::NoSuchDisk { .. }),
+                )) => {
+                    if refusal == RootRefusal::LeaseEnded {
+                        self.end_session(session);
+                    }
+                    disk.lose(&refusal.to_string());
+                    return None;
+                }
+                // A refused nonce is used up.
+                Ok(_) => attach = self.attach_command(disk.id(), session),
+                // The same nonce again raises the generation only once.
+                Err(_) => {}
+            }
+            disk.0.pause(&mut pause, None).await;
+        }
+    }
+
     /// Asks the root for a disk, under a nonce of its own.
     pub(crate) async fn grant(&self, disk: VirtualDiskId) -> Result<RootOutcome, GroupError> {
-        let (session, nonce) = self.with(|state| {
+        self.root(self.attach_command(disk, self.session())).await
+    }
+
+    fn attach_command(&self, disk: VirtualDiskId, session: ProxySession) -> RootCommand {
+        let nonce = self.with(|state| {
             state.attaches += 1;
-            (state.session, state.attaches)
+            state.attaches
         });
-        let attach = RootCommand::Attach {
+        RootCommand::Attach {
             disk,
             session,
             nonce,
-        };
-        self.root(attach).await
+        }
     }
 
     pub(crate) async fn root(&self, command: RootCommand) -> Result<RootOutcome, GroupError> {
@@ -337,9 +458,9 @@ impl Proxy {
         &self,
         session: ProxySession,
         (lease, inflight): (Arc<Mutex<Lease>>, Arc<InflightOperations>),
-        grant: hedgerow_protocol::Grant,
+        grant: (Grant, Option<Lineage>),
     ) -> VirtualDisk {
-        let id = grant.disk.disk;
+        let id = grant.0.disk.disk;
         let disk = VirtualDisk::new(
             self.0.env.clone(),
             self.0.rpc.clone(),
@@ -386,6 +507,12 @@ impl Proxy {
                 return Err(AttachError::TryAgain(text));
             }
         }
+        let _unpaused = disk.0.unpaused().await;
+        self.detach_settled(disk).await
+    }
+
+    /// The rest of a detach. The caller keeps the term from changing.
+    pub(crate) async fn detach_settled(&self, disk: &VirtualDisk) -> Result<(), AttachError> {
         disk.0.stop_compaction().await;
         // What was overwritten under marks that no commit carried could not be freed before somebody
         // attaches the disk again, if anybody does. A shard that gives no answer is not waited for.
@@ -428,6 +555,7 @@ impl Proxy {
     /// then (a write without a quorum, a root without a leader) is left to the end of the lease.
     pub async fn shutdown(&self) {
         self.with(|state| state.stopping = true);
+        self.pauses().resume_all();
         let releasing = self.attached().into_iter().map(|disk| async move {
             let release = self.0.env.timeout(RELEASE_TIMEOUT, self.detach(&disk));
             let text = match release.await {

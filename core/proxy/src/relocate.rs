@@ -25,10 +25,10 @@ use hedgerow_protocol::{
 
 use crate::container::{Container, known_extents};
 use crate::disk::{Attachment, IoError};
+use crate::fetch::{FetchError, Units, unit_to_copy};
 use crate::metacache::KnownExtent;
 use crate::metrics::Trace;
 use crate::pacer::Outcome;
-use crate::read::{FetchError, Units, unit_to_copy};
 use crate::unit::encode_units;
 use crate::write::{Attempt, Ended, Frame, MapUpdate};
 
@@ -106,10 +106,11 @@ impl Attachment {
         listed: &[KnownExtent],
     ) -> Option<(Vec<KnownExtent>, Units)> {
         let (mut extents, mut units) = (Vec::new(), Units::new());
+        let (lacking, trace) = (Mutex::default(), Trace::default());
         for some in listed.chunks(RANGES_AT_ONCE) {
             let mut some = some.to_vec();
             let fetched = loop {
-                match self.fetch_units(container, &some, &Mutex::default(), &Trace::default()).await {
+                match self.fetcher.fetch_units(container, &some, &lacking, &trace).await {
                     Ok(fetched) => break fetched,
                     Err(FetchError::Unreachable) => return None,
                     Err(FetchError::NoIntactCopy(gone)) => some.retain(|extent| {
@@ -138,7 +139,7 @@ impl Attachment {
             first_block,
         };
         match self.groups.shard(group, request, ASK_TIMEOUT).await {
-            Ok(ShardReply::Sparse { view, .. }) if view.generation > Some(self.generation) => {
+            Ok(ShardReply::Sparse { view, .. }) if view.generation > Some(self.generation()) => {
                 self.lose_fenced("the container is fenced under a newer generation");
                 Err(IoError::Fenced)
             }
@@ -163,12 +164,12 @@ impl Attachment {
         container: &Container,
         packed: Packed,
     ) -> Result<Option<Outcome>, IoError> {
-        let Some((sequence, operation)) = self.compaction.open_move(container) else {
+        let Some((sequence, operation)) = self.open_move(container).await? else {
             return Ok(Some(Outcome::Failed));
         };
         let name = BlobName {
             container: container.id,
-            writer: self.writer,
+            writer: self.writer(),
             sequence,
         };
         let moves = packed.moves;
@@ -177,7 +178,7 @@ impl Attachment {
             layer: self.layer(),
             first_block: moves.first().map_or(0, |first| first.first_block),
             version: Version {
-                writer: self.writer,
+                writer: self.writer(),
                 sequence,
             },
             units: packed.units,

@@ -197,7 +197,7 @@ impl Attachment {
     ) -> Frame {
         let name = BlobName {
             container: container.id,
-            writer: self.writer,
+            writer: self.writer(),
             sequence,
         };
         let header = BlobHeader {
@@ -205,7 +205,7 @@ impl Attachment {
             layer: self.layer(),
             first_block: piece.first_block,
             version: Version {
-                writer: self.writer,
+                writer: self.writer(),
                 sequence,
             },
             units,
@@ -327,7 +327,7 @@ impl Attachment {
             let request = |store| HBlockRequest::Write {
                 store,
                 header: frame.header.clone(),
-                generation: self.generation,
+                generation: self.generation(),
                 epoch: placement.epoch,
                 targets: targets.clone(),
                 write_quorum: placement.write_quorum,
@@ -497,7 +497,7 @@ impl Attachment {
         };
         let request = ShardRequest::EnsurePlaced {
             container: container.id,
-            generation: self.generation,
+            generation: self.generation(),
             policy: self.policy(),
         };
         match self.groups.shard(group, request, PLACE_TIMEOUT).await {
@@ -546,7 +546,7 @@ impl Attachment {
             .collect();
         let request = ShardRequest::Substitute {
             container: container.id,
-            generation: self.generation,
+            generation: self.generation(),
             policy: self.policy(),
             epoch: placement.epoch,
             unavailable,
@@ -567,8 +567,8 @@ impl Attachment {
         low_water: Sequence,
     ) -> ShardCommand {
         let container = attempt.container.id;
-        let (layer, generation) = (self.layer(), self.generation);
-        let (writer, sequence) = (self.writer, attempt.sequence);
+        let (layer, generation) = (self.layer(), self.generation());
+        let (writer, sequence) = (self.writer(), attempt.sequence);
         let acknowledged = acknowledged.iter().copied().collect();
         let stored = attempt
             .frame
@@ -635,7 +635,7 @@ impl Attachment {
                 self.know_members(&current).await;
             }
             ShardRefusal::NotFenced => {
-                attempt.container.with(|state| state.fenced = false);
+                attempt.container.with(|state| state.fence = None);
                 self.ensure_fenced(attempt.container).await?;
             }
             ShardRefusal::NotPlaced => attempt.container.forget_placement(),
@@ -665,7 +665,7 @@ impl Attachment {
             if let Some(group) = self.group_of(attempt.container) {
                 let command = ShardCommand::Void {
                     container: attempt.container.id,
-                    writer: self.writer,
+                    writer: self.writer(),
                     sequences: vec![attempt.sequence],
                     low_water: attempt.container.with(|state| state.sequences.low_water()),
                 };
@@ -694,7 +694,7 @@ impl Attachment {
     /// What the metacache may know after the commit.
     fn known(&self, attempt: &Attempt<'_>, acknowledged: &BTreeSet<StoreId>) -> Vec<KnownExtent> {
         let version = Version {
-            writer: self.writer,
+            writer: self.writer(),
             sequence: attempt.sequence,
         };
         let placement = attempt.container.placement();

@@ -187,7 +187,7 @@ impl AdminService {
         }
         let done = RootCommand::CutDone {
             disk: disk.record().disk,
-            generation: disk.record().generation,
+            generation: disk.generation(),
             end_bytes: end,
         };
         match self.command(done).await? {

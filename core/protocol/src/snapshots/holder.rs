@@ -49,6 +49,8 @@ pub enum HolderAction {
         /// Where the step begins.
         first_block: u32,
     },
+    /// Release the disk now if it is attached only for such requests. Never attaches.
+    Release,
 }
 
 /// A holder's reply.

@@ -4,11 +4,16 @@ use super::*;
 use crate::{ChangeError, NO_SPACE_TIMEOUT, WriteRequest};
 
 /// A change that goes on by itself, and what became of it.
-type Changing = Arc<Mutex<Option<Result<(), ChangeError>>>>;
+pub(super) type Changing = Arc<Mutex<Option<Result<(), ChangeError>>>>;
 
 impl Stage {
     /// Zeroes blocks of 512 bytes of the first container, seen through.
-    fn change(&self, disk: &VirtualDisk, blocks: std::ops::Range<u64>, tag: u64) -> Changing {
+    pub(super) fn change(
+        &self,
+        disk: &VirtualDisk,
+        blocks: std::ops::Range<u64>,
+        tag: u64,
+    ) -> Changing {
         let (proxy, disk) = (self.proxy.clone(), disk.clone());
         let change = WriteRequest::zero(blocks.start * 512, (blocks.end - blocks.start) * 512);
         let ended = Changing::default();
@@ -20,12 +25,12 @@ impl Stage {
         ended
     }
 
-    fn applied(&self) -> Vec<String> {
+    pub(super) fn applied(&self) -> Vec<String> {
         self.other.with(|state| state.applied.clone())
     }
 }
 
-fn outcome(changing: &Changing) -> Option<Result<(), ChangeError>> {
+pub(super) fn outcome(changing: &Changing) -> Option<Result<(), ChangeError>> {
     changing.lock().unwrap().clone()
 }
 

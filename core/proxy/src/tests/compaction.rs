@@ -75,7 +75,7 @@ impl State {
 
 impl Stage {
     /// Stores take 10 ms for a read and for a write, so a move takes 20 ms.
-    async fn with_garbage(moves: u32) -> Self {
+    pub(super) async fn with_garbage(moves: u32) -> Self {
         let stage = Self::set().await;
         stage.other.with(|state| {
             state.compaction.moves_left = Some(moves);
@@ -93,16 +93,16 @@ impl Stage {
         self.proxy.groups().directory().learn_state(state);
     }
 
-    fn log(&self) -> Vec<&'static str> {
+    pub(super) fn log(&self) -> Vec<&'static str> {
         self.other.with(|state| state.compaction.log.clone())
     }
 
-    async fn milliseconds(&self, milliseconds: u64) {
+    pub(super) async fn milliseconds(&self, milliseconds: u64) {
         self.env.sleep(Duration::from_millis(milliseconds)).await;
     }
 
     /// Returns when a move has its sequence and waits for the stores, which are slow.
-    async fn stuck_move(&self) -> VirtualDisk {
+    pub(super) async fn stuck_move(&self) -> VirtualDisk {
         let delay = Duration::from_millis(700);
         self.other.with(|state| state.store_delay = delay);
         let disk = self.attach().await;
@@ -113,7 +113,7 @@ impl Stage {
         disk
     }
 
-    fn voided(&self) -> bool {
+    pub(super) fn voided(&self) -> bool {
         let void = format!("void {}", Sequence(1));
         self.other.with(|state| state.applied.contains(&void))
     }
@@ -235,7 +235,7 @@ async fn a_client_at_the_same_node_takes_over_from_a_limited_compactor_at_once()
         let disk = stage.attach().await;
         disk.zero(0, 4096, OperationTag(1)).await.unwrap();
         assert!(stage.env.now().since(began) < Duration::from_millis(20));
-        stage.other.with(|state| state.floor = disk.0.generation);
+        stage.other.with(|state| state.floor = disk.generation());
         disk
     };
     let (compacted, disk) = join(compactor.compact(container(0), false), client).await;

@@ -243,6 +243,9 @@ impl Device {
         request: WriteRequest,
         tag: OperationTag,
     ) -> BoxFuture<'static, Result<(), BlockError>> {
+        if self.volume.is_read_only {
+            return Box::pin(std::future::ready(Err(BlockError::ReadOnly)));
+        }
         let (volume, key) = (Arc::clone(&self.volume), (self.scope, tag));
         volume.tags.table().writes.insert(key, Progress::Waiting);
         let (first_byte, length_bytes) = request.offset_and_length();

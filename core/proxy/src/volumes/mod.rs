@@ -148,7 +148,7 @@ impl Volumes {
     pub fn uses(&self, attachment: &VirtualDisk) -> bool {
         let volumes = self.volumes();
         let mut attached = volumes.iter().filter_map(|volume| volume.attached());
-        attached.any(|used| used.writer() == attachment.writer())
+        attached.any(|used| Arc::ptr_eq(&used.0, &attachment.0))
     }
 
     /// The clients that have a session at any gateway, by disk.

@@ -20,6 +20,7 @@ use super::device::Tags;
 use super::reports::Reporter;
 use super::throttle::Throttle;
 use crate::metrics::DiskMeter;
+use crate::proxy::Use;
 use crate::{AttachError, Proxy, VirtualDisk};
 
 /// How long a command waits for an attachment held elsewhere: the lease of a dead proxy ends
@@ -54,6 +55,8 @@ pub(super) struct Volume {
     id: VirtualDiskId,
     name: String,
     identity: [u8; 16],
+    /// Set at the disk's creation only.
+    pub(super) is_read_only: bool,
     state: Mutex<State>,
     attaching: tokio::sync::Mutex<()>,
     /// The disk was withdrawn, or its access rules have changed.
@@ -89,6 +92,7 @@ impl Volume {
             id: entry.record.disk,
             name: entry.record.name.clone(),
             identity: identity_of(entry),
+            is_read_only: entry.options.is_read_only(),
             state: Mutex::new(State {
                 record: entry.record.clone(),
                 access: Err(Unserved::Unreadable),
@@ -131,7 +135,10 @@ impl Volume {
     pub(super) fn geometry(&self) -> Geometry {
         self.with(|state| {
             let block_size = state.record.policy.block_size;
-            Geometry::new(block_size, state.record.size_bytes / u64::from(block_size))
+            Geometry {
+                read_only: self.is_read_only,
+                ..Geometry::new(block_size, state.record.size_bytes / u64::from(block_size))
+            }
         })
     }
 
@@ -282,7 +289,7 @@ impl Volume {
             if self.with(|state| state.withdrawn) {
                 return Err(BlockError::Gone);
             }
-            match self.proxy.attach_exactly(name, self.id).await {
+            match self.proxy.attach_exactly(name, self.id, Use::Owned).await {
                 Ok(disk) => {
                     self.adopt(&disk);
                     return Ok(disk);
@@ -316,6 +323,7 @@ impl Volume {
             } else {
                 disk.set_size_bytes(state.record.size_bytes);
             }
+            disk.own();
             state.attached = Some(disk.clone());
         });
     }

@@ -1,0 +1,88 @@
+//! [`Term`]: the generation and writer id of an attachment between two snapshots.
+//!
+//! Invariant: the term changes only during a pause, when no write or move has a sequence. Whoever
+//! holds a range lock or an open move therefore sees one term throughout.
+
+use std::sync::Arc;
+
+use hedgerow_env::{Generation, WriterId};
+use hedgerow_protocol::{Grant, LayerView, Lineage, RootOutcome, SnapshotOutcome};
+
+use crate::container::ContainerState;
+use crate::disk::Attachment;
+
+/// What one grant of the root gave.
+#[derive(Debug, Clone)]
+pub(crate) struct Term {
+    pub(crate) generation: Generation,
+    pub(crate) writer: WriterId,
+    /// `None` for a disk that never had a snapshot or a parent.
+    pub(crate) lineage: Option<Arc<Lineage>>,
+}
+
+impl Term {
+    pub(crate) fn new(grant: &Grant, lineage: Option<Lineage>) -> Self {
+        Self {
+            generation: grant.disk.generation,
+            writer: grant.writer,
+            lineage: lineage.map(Arc::new),
+        }
+    }
+}
+
+/// The grant in an answer of the root, with or without a lineage.
+pub(crate) fn grant_of(outcome: &RootOutcome) -> Option<(Grant, Option<Lineage>)> {
+    match outcome {
+        RootOutcome::Granted(grant) => Some((grant.clone(), None)),
+        RootOutcome::Snapshots(SnapshotOutcome::Granted(grant, lineage)) => {
+            Some((Grant::clone(grant), Some(lineage.clone())))
+        }
+        _ => None,
+    }
+}
+
+impl Attachment {
+    /// The term does not change during `act`, which may lock containers.
+    pub(crate) fn with_term<T>(&self, act: impl FnOnce(&mut Term) -> T) -> T {
+        act(&mut self.term.lock().expect("no panic under this lock"))
+    }
+
+    pub(crate) fn term(&self) -> Term {
+        self.with_term(|term| term.clone())
+    }
+
+    pub(crate) fn generation(&self) -> Generation {
+        self.with_term(|term| term.generation)
+    }
+
+    pub(crate) fn writer(&self) -> WriterId {
+        self.with_term(|term| term.writer)
+    }
+
+    pub(crate) fn lineage(&self) -> Option<Arc<Lineage>> {
+        self.with_term(|term| term.lineage.clone())
+    }
+
+    /// The views that a read looks through: the disk's own layer, then its ancestors.
+    pub(crate) fn chain(&self) -> Vec<LayerView> {
+        let mut chain = vec![LayerView {
+            disk: self.record.disk,
+            layer: self.layer(),
+            watermark: None,
+        }];
+        if let Some(lineage) = self.lineage() {
+            chain.extend(&lineage.ancestors);
+        }
+        chain
+    }
+
+    /// Goes on under `next`, which directly follows the current term. The disk must be paused.
+    pub(crate) fn begin_term(&self, next: Term) {
+        self.with_term(|term| {
+            for container in self.known_containers() {
+                container.with(ContainerState::change_writer);
+            }
+            *term = next;
+        });
+    }
+}
