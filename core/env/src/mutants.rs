@@ -439,6 +439,14 @@ catalogue! {
     SnapshotIgnoresGeneration = "snapshot-ignores-generation",
     /// A deleted snapshot is pruned although it has clones.
     ParentReleasedEarly = "parent-released-early",
+    /// An overwrite releases blocks that a snapshot still sees.
+    OverwriteKeepsNoHistory = "overwrite-keeps-no-history",
+    /// A prune also removes the history that the next snapshot sees.
+    PruneTakesNeighbour = "prune-takes-neighbour",
+    /// A prune removes rows without releasing their blocks.
+    PruneLeaksBlocks = "prune-leaks-blocks",
+    /// A clone's hole vanishes, and the parent's data shows again.
+    CloneHoleVanishes = "clone-hole-vanishes",
 }
 
 #[cfg(feature = "mutants")]

@@ -455,7 +455,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
             disk,
             after,
         } => crate::shard::copies::page(view, family, disk, after),
-        ShardRequest::History(_) => unimplemented!("STUB shard"),
+        ShardRequest::History(query) => crate::shard::history::answer(view, index, &query),
         ShardRequest::Moving { to, from } => moving::page(view, to, &from),
         ShardRequest::Propose(_)
         | ShardRequest::EnsurePlaced { .. }

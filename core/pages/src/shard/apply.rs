@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId, StoreId, VirtualDiskId, WriterId};
-use hedgerow_protocol::ShardRefusal;
+use hedgerow_protocol::{Retention, ShardRefusal};
 
+use super::history::retention;
 use super::keys::{self, Position};
 use super::marks::Marks;
 use super::moving::Own;
@@ -61,6 +62,7 @@ pub(super) struct Apply<'a> {
     containers: BTreeMap<ContainerId, Kept<Option<ContainerRow>>>,
     marks: BTreeMap<(ContainerId, WriterId), Kept<Marks>>,
     floors: BTreeMap<VirtualDiskId, Option<FloorRow>>,
+    retentions: BTreeMap<VirtualDiskId, Retention>,
 }
 
 impl<'a> Apply<'a> {
@@ -75,6 +77,7 @@ impl<'a> Apply<'a> {
             containers: BTreeMap::new(),
             marks: BTreeMap::new(),
             floors: BTreeMap::new(),
+            retentions: BTreeMap::new(),
         })
     }
 
@@ -186,6 +189,42 @@ impl<'a> Apply<'a> {
         Ok(())
     }
 
+    pub(super) fn retention(&mut self, disk: VirtualDiskId) -> Result<Retention, StateError> {
+        if let Some(row) = self.retentions.get(&disk) {
+            return Ok(*row);
+        }
+        let row = retention::read(&*self.state, disk)?;
+        self.retentions.insert(disk, row);
+        Ok(row)
+    }
+
+    /// Replaces the retention of `disk`; the default has no row.
+    pub(super) fn set_retention(
+        &mut self,
+        disk: VirtualDiskId,
+        row: Retention,
+    ) -> Result<(), StateError> {
+        if self.retention(disk)? == row {
+            return Ok(());
+        }
+        self.retentions.insert(disk, row);
+        let key = keys::retention(disk);
+        if row == Retention::default() {
+            return self.state.delete(&key);
+        }
+        self.state.put(&key, &retention::encode(row))
+    }
+
+    /// Records that this entry changed what refers to the blobs of `container`, so that the search
+    /// for garbage looks at it again.
+    pub(super) fn note_change(&mut self, container: ContainerId) -> Result<(), StateError> {
+        if let Some(mut row) = self.container(container)? {
+            row.last_change = self.index();
+            self.set_container(container, Some(row));
+        }
+        Ok(())
+    }
+
     /// Writes the kept containers and marks, and forgets them.
     pub(super) fn write_back(&mut self) -> Result<(), StateError> {
         for (container, kept) in std::mem::take(&mut self.containers) {
@@ -246,6 +285,20 @@ impl<'a> Apply<'a> {
         Ok(true)
     }
 
+    fn mapped_blob(&self, name: BlobName) -> Result<BlobRow, StateError> {
+        tables::blob(&*self.state, name)?.ok_or_else(|| {
+            StateError::Damaged(format!("the map refers to {name}, which has no blob row"))
+        })
+    }
+
+    /// Another entry refers to `blocks` blocks of `name`, which is live.
+    pub(super) fn share_blocks(&mut self, name: BlobName, blocks: u32) -> Result<(), StateError> {
+        let mut blob = self.mapped_blob(name)?;
+        blob.live_blocks = (blob.live_blocks.checked_add(blocks))
+            .expect("a blob has 2,048 blocks, and fewer than two million rows refer to each");
+        self.state.put(&keys::blob(name), &blob.encode())
+    }
+
     /// `blocks` entries of the map no longer refer to `name`; at zero the blob is free.
     pub(super) fn release_blocks(
         &mut self,
@@ -253,11 +306,7 @@ impl<'a> Apply<'a> {
         blocks: u32,
         collect: bool,
     ) -> Result<(), StateError> {
-        let Some(mut blob) = tables::blob(&*self.state, name)? else {
-            return Err(StateError::Damaged(format!(
-                "the map refers to {name}, which has no blob row"
-            )));
-        };
+        let mut blob = self.mapped_blob(name)?;
         assert!(
             blocks <= blob.live_blocks,
             "{name} has as many live blocks as the map refers to"

@@ -1,18 +1,19 @@
 //! DROP: a deleted disk leaves, in bounded steps.
 //!
-//! Order of a container: the map entries of the disk's layers, then what is kept of its writers,
-//! then its members are retired and the container is gone. The floor stays for ever: it refuses
-//! late commands and answers for blobs that an HBlock finds later.
+//! Order of a container: the map entries and history rows of the disk's layers, then what is kept of
+//! its writers, then its members are retired and the container is gone. The floor stays for ever:
+//! it refuses late commands and answers for blobs that an HBlock finds later.
 //! A container whose blobs another disk's layers still name keeps them and its members.
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, FamilyId, LayerId, PlacementEpoch, VirtualDiskId};
-use hedgerow_protocol::{MapTarget, ShardOutcome, ShardRefusal};
+use hedgerow_protocol::{MapTarget, Retention, ShardOutcome, ShardRefusal};
 
 use super::apply::{Apply, Stop};
 use super::blobs::delete_rows;
 use super::fence::delete_floor;
-use super::map::{self, LayerAt};
+use super::history::row;
+use super::map::{self, Entry, LayerAt};
 use super::moving::Own;
 use super::rows::ContainerRow;
 use super::{keys, place, tables};
@@ -38,6 +39,7 @@ pub(super) fn drop_step(
     if !active(Mutant::DropWithoutFloor) {
         delete_floor(apply, disk)?;
     }
+    apply.set_retention(disk, Retention::default())?;
     apply.write_back()?;
     let own = Own::of(apply.view())?;
     let mut containers = Vec::new();
@@ -84,14 +86,28 @@ fn drop_map(
         *budget -= entries.len();
         for entry in entries {
             map::delete_entry(apply, container, at, &entry)?;
-            if let MapTarget::Data { blob, .. } = entry.target {
-                // The container's own names are freed with it; those of others are collected.
-                let own = blob.container == container;
-                apply.release_blocks(blob, entry.blocks, !own)?;
-            }
+            release(apply, container, &entry)?;
+        }
+        let kept = row::page_of(apply.view(), at, *budget)?;
+        *budget -= kept.len();
+        for row in kept {
+            row.delete(apply, at)?;
+            release(apply, container, &row.entry)?;
         }
         if *budget == 0 {
             return Ok(());
+        }
+    }
+    Ok(())
+}
+
+fn release(apply: &mut Apply<'_>, container: ContainerId, entry: &Entry) -> Result<(), Stop> {
+    if let MapTarget::Data { blob, .. } = entry.target {
+        // The container's own names are freed with it; those of others are collected.
+        let own = blob.container == container;
+        apply.release_blocks(blob, entry.blocks, !own)?;
+        if !own {
+            apply.note_change(blob.container)?;
         }
     }
     Ok(())

@@ -15,6 +15,7 @@ use super::apply::{Apply, Stop};
 use super::keys;
 use super::rows::{ContainerRow, Fence, FloorRow};
 use super::tables::{highest_writer, standing_fence, walk};
+use crate::StateError;
 
 /// Most writers admitted to one disk: one for each proxy of a large clustered file system.
 pub(super) const WRITERS_MAX: usize = 256;
@@ -186,7 +187,7 @@ fn drop_marks_of_fenced(
     apply: &mut Apply<'_>,
     container: ContainerId,
     fence: &Fence,
-) -> Result<(), Stop> {
+) -> Result<(), StateError> {
     apply.write_back()?;
     let mut fenced = Vec::new();
     walk(
@@ -228,6 +229,38 @@ pub(super) fn floor(
     };
     apply.set_floor(disk, row)?;
     Ok(ShardOutcome::Done)
+}
+
+/// Fences every writer of `disk` below `generation`, unless such a floor stands already. It is the
+/// floor that FLOOR sets for a detached disk, so the two may come in any order.
+pub(super) fn raise_floor(
+    apply: &mut Apply<'_>,
+    disk: VirtualDiskId,
+    generation: Generation,
+    layer: LayerId,
+) -> Result<(), Stop> {
+    let standing = apply.floor(disk)?;
+    if standing.is_none_or(|floor| floor.fence.generation < generation) {
+        floor(apply, disk, generation, &[], layer)?;
+    }
+    Ok(())
+}
+
+/// Gives an existing container its own fence without writers, at the generation of its disk's floor.
+/// A compactor can follow under that generation, and a client under a later one.
+pub(super) fn close(
+    apply: &mut Apply<'_>,
+    container: ContainerId,
+    generation: Generation,
+    layer: LayerId,
+) -> Result<(), StateError> {
+    let fence = sorted_fence(generation, &[], layer);
+    drop_marks_of_fenced(apply, container, &fence)?;
+    let mut row = apply.container(container)?.expect("the caller found it");
+    assert_succeeds(row.fence.as_ref(), row.highest_writer, &fence);
+    row.fence = Some(fence);
+    apply.set_container(container, Some(row));
+    Ok(())
 }
 
 /// Raises the floor of `disk` to the highest, for good.

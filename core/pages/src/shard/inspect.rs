@@ -13,6 +13,8 @@ use super::split::ShardRow;
 use super::{keys, rows, tables};
 use crate::{StateError, View};
 
+pub use super::history::audit::{Kept, audit, history, retentions};
+
 /// Rows read at once.
 const PAGE: usize = 512;
 

@@ -16,12 +16,15 @@
 //! | 12 sweep | store, container | where its listing goes on |
 //! | 13 feature level | | level |
 //! | 14 shard | | what it answers for, and what it does |
+//! | 15 retention | disk | revision, newest watermark, whether holes are kept |
+//! | 16 history | family, index, layer, span class, first block, overwriter | as in the map |
 
 use hedgerow_env::{
     BlobName, ContainerId, ContainerIndex, FamilyId, LayerId, Sequence, StoreId, VirtualDiskId,
     WriterId,
 };
 
+use super::map::LayerAt;
 use crate::StateError;
 use crate::fields::{Put, Take};
 
@@ -42,7 +45,7 @@ macro_rules! tables {
 tables! {
     pub(super) CONTAINER = 1 => InKey;
     FLOOR = 2 => Everywhere;
-    MAP = 3 => InKey;
+    pub(super) MAP = 3 => InKey;
     BLOB = 4 => InKey;
     MARKS = 5 => InKey;
     pub(super) FREE = 6 => InKey;
@@ -54,6 +57,8 @@ tables! {
     pub(super) SWEEP = 12 => BehindStore;
     FEATURE = 13 => Everywhere;
     SHARD = 14 => Nowhere;
+    pub(super) RETENTION = 15 => Everywhere;
+    pub(super) HISTORY = 16 => InKey;
 }
 
 /// Where a row says which container it belongs to.
@@ -105,7 +110,11 @@ pub(super) fn floor(disk: VirtualDiskId) -> Vec<u8> {
     Put::new(FLOOR).u64(disk.0).done()
 }
 
-/// The disk of a floor's key.
+pub(super) fn retention(disk: VirtualDiskId) -> Vec<u8> {
+    Put::new(RETENTION).u64(disk.0).done()
+}
+
+/// The disk of a floor's key, or of a retention's.
 pub(super) fn disk_of_floor(key: &[u8]) -> Result<VirtualDiskId, StateError> {
     let mut take = Take::new(key, "floor key");
     take.u8()?;
@@ -135,6 +144,17 @@ pub(super) fn map(
         .u64(layer.0)
         .u32(first_block)
         .done()
+}
+
+/// The layer of a map key.
+pub(super) fn map_layer_of_key(key: &[u8]) -> Result<LayerAt, StateError> {
+    let mut take = Take::new(key, "map key");
+    take.u8()?;
+    Ok(LayerAt {
+        family: FamilyId(take.u64()?),
+        index: ContainerIndex(take.u32()?),
+        layer: LayerId(take.u64()?),
+    })
 }
 
 /// The first block of a map key.

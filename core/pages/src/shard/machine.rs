@@ -5,7 +5,7 @@ use hedgerow_protocol::{ShardBatch, ShardCommand, ShardOutcome, decode, encode};
 
 use super::apply::{Apply, Stop};
 use super::place::Proposal;
-use super::{blobs, commit, drop, fence, forget, keys, place, relocate, split};
+use super::{blobs, commit, drop, fence, forget, history, keys, place, relocate, split};
 use crate::fields::{Put, Take};
 use crate::state::check_level;
 use crate::{Machine, StateError, Update, View};
@@ -114,7 +114,7 @@ fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutco
             family,
             layers,
         } => drop::drop_step(apply, *disk, *family, layers),
-        ShardCommand::History(_) => unimplemented!("STUB shard"),
+        ShardCommand::History(command) => history::apply(apply, command),
         ShardCommand::Relocate(command) => relocate::relocate(apply, command),
         ShardCommand::Finalise { feature_level } => finalise(apply, *feature_level),
         ShardCommand::ForgetStore { store } => forget::forget_store(apply, *store),

@@ -11,6 +11,8 @@ use hedgerow_env::{
 use hedgerow_protocol::{Digest, MapExtent, MapTarget, Version};
 
 use super::apply::Apply;
+use super::history::retention;
+use super::history::row::HistoryRow;
 use super::keys::{self, HoleKey};
 use crate::fields::{Put, Take};
 use crate::{StateError, View};
@@ -24,6 +26,14 @@ pub(super) struct LayerAt {
 }
 
 impl LayerAt {
+    pub(super) fn of(container: ContainerId, layer: LayerId) -> Self {
+        Self {
+            family: container.family,
+            index: container.index,
+            layer,
+        }
+    }
+
     pub(super) fn key(self, first_block: u32) -> Vec<u8> {
         keys::map(self.family, self.index, self.layer, first_block)
     }
@@ -54,7 +64,7 @@ impl Entry {
     }
 
     /// The part of it in `first..end`, which it covers.
-    fn part(&self, first: u32, end: u32) -> Self {
+    pub(super) fn part(&self, first: u32, end: u32) -> Self {
         assert!(
             self.first_block <= first && first < end && end <= self.end(),
             "a part lies within its entry"
@@ -75,7 +85,7 @@ impl Entry {
         part
     }
 
-    fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         match self.target {
             MapTarget::Hole => Put::new(0)
                 .u32(self.blocks)
@@ -107,7 +117,15 @@ impl Entry {
         }
     }
 
-    fn decode(at: LayerAt, key: &[u8], value: &[u8]) -> Result<Self, StateError> {
+    pub(super) fn decode(at: LayerAt, key: &[u8], value: &[u8]) -> Result<Self, StateError> {
+        Self::decode_value(at, keys::map_first_block(key)?, value)
+    }
+
+    pub(super) fn decode_value(
+        at: LayerAt,
+        first_block: u32,
+        value: &[u8],
+    ) -> Result<Self, StateError> {
         let mut take = Take::new(value, "map");
         let tag = take.u8()?;
         let blocks = take.u32()?;
@@ -147,7 +165,7 @@ impl Entry {
         };
         take.end()?;
         Ok(Self {
-            first_block: keys::map_first_block(key)?,
+            first_block,
             blocks,
             target,
             version,
@@ -162,6 +180,18 @@ pub(super) fn overlapping(
     first: u32,
     end: u32,
 ) -> Result<Vec<Entry>, StateError> {
+    let blocks = usize::try_from(end - first).expect("a u32 fits a usize here");
+    overlapping_up_to(view, at, first, end, blocks)
+}
+
+/// As [`overlapping`], with at most `limit` of the entries that begin within the range.
+pub(super) fn overlapping_up_to(
+    view: &dyn View,
+    at: LayerAt,
+    first: u32,
+    end: u32,
+    limit: usize,
+) -> Result<Vec<Entry>, StateError> {
     let mut found = Vec::new();
     if let Some((key, value)) = view.last(&at.key(0), &at.key(first))? {
         let before = Entry::decode(at, &key, &value)?;
@@ -169,8 +199,7 @@ pub(super) fn overlapping(
             found.push(before);
         }
     }
-    let blocks = usize::try_from(end - first).expect("a u32 fits a usize here");
-    for (key, value) in view.scan(&at.key(first), &at.key(end), blocks)? {
+    for (key, value) in view.scan(&at.key(first), &at.key(end), limit)? {
         found.push(Entry::decode(at, &key, &value)?);
     }
     Ok(found)
@@ -248,7 +277,8 @@ fn hole_key(container: ContainerId, at: LayerAt, entry: &Entry) -> HoleKey {
     }
 }
 
-/// Makes the range of `new` refer to its target, except where the same writer wrote later.
+/// Makes the range of `new` refer to its target, except where the same writer wrote later. What a
+/// snapshot may see moves to the history, and keeps its blocks.
 pub(super) fn overwrite(
     apply: &mut Apply<'_>,
     container: ContainerId,
@@ -277,7 +307,11 @@ pub(super) fn overwrite(
         if end < old.end() && !mutants::active(mutants::Mutant::OverwriteLosesTail) {
             put_entry(apply, container, at, &old.part(end, old.end()))?;
         }
-        if let MapTarget::Data { blob, .. } = old.target {
+        let overwriter = new.version.writer;
+        if retention::keeps(apply, container.disk, &old, overwriter)? {
+            let entry = old.part(first, end);
+            HistoryRow { entry, overwriter }.put(apply, at)?;
+        } else if let MapTarget::Data { blob, .. } = old.target {
             let lost = mutants::active(mutants::Mutant::OverwriteLosesTail);
             let end = if lost { old.end() } else { end };
             done.released.push((blob, end - first));
@@ -432,7 +466,9 @@ pub(super) fn let_holes_vanish(
                 keys::map_layer(container.family, container.index, hole.layer),
             );
             // An older layer may have the block: then the hole hides it and stays for good.
-            if apply.view().scan(&older.0, &older.1, 1)?.is_empty() {
+            let is_clone = apply.retention(container.disk)?.keeps_holes;
+            let hides = is_clone || !apply.view().scan(&older.0, &older.1, 1)?.is_empty();
+            if !hides || (is_clone && mutants::active(mutants::Mutant::CloneHoleVanishes)) {
                 let at = LayerAt {
                     family: container.family,
                     index: container.index,

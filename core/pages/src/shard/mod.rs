@@ -5,7 +5,7 @@
 //! `moving` make two shards of one; `query` answers;
 //! `work` finds what the leader's driver has to propose, `survey` reads containers for the
 //! reconciler, and `forget` clears what a removed store leaves behind. `garbage` finds what
-//! is to be compacted.
+//! is to be compacted, and `history` keeps what snapshots see.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, nodes' liveness, Raft or the network.
@@ -20,6 +20,7 @@ pub(crate) mod feeds;
 mod fence;
 pub(crate) mod forget;
 pub mod garbage;
+pub mod history;
 pub mod inspect;
 mod keys;
 mod machine;

@@ -1,11 +1,11 @@
 //! What moves in a split: whose each row is, and pages of those that move.
 //!
-//! Invariants: a row belongs to one container, or is kept for every shard (floors, stores, the
-//! feature level) and copied; a page answers rows as they stand, looks at a bounded number of them,
-//! and says where the next goes on.
+//! Invariants: a row belongs to one container, or is kept for every shard (floors, retentions,
+//! stores, the feature level) and copied; a page answers rows as they stand, looks at a bounded number
+//! of them, and says where the next goes on.
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, GroupId, StoreId};
+use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, GroupId, StoreId, VirtualDiskId};
 use hedgerow_protocol::{ShardRefusal, ShardReply, ShardRequest};
 
 use super::keys::{self, Home};
@@ -146,6 +146,15 @@ impl Own {
     pub(super) fn has(&self, container: ContainerId) -> bool {
         let row = self.0.as_ref();
         row.is_none_or(|row| row.refusal(container).is_none())
+    }
+
+    /// Whether it has the containers of `family` at `index`: a shard has all of them or none.
+    pub(super) fn has_index(&self, family: FamilyId, index: ContainerIndex) -> bool {
+        self.has(ContainerId {
+            family,
+            disk: VirtualDiskId(0),
+            index,
+        })
     }
 
     /// Whether it has the row's container. Rows without one are every shard's.

@@ -15,6 +15,7 @@ use hedgerow_protocol::{
     ShardRefusal, ShardReply, ShardStatistics,
 };
 
+use super::attempt::malformed;
 use super::blobs::name_state;
 use super::keys::{self, Position};
 use super::map::{self, Entry, LayerAt};
@@ -68,20 +69,27 @@ pub fn look_up(
     first_block: u32,
     blocks: u32,
 ) -> Result<ShardReply, StateError> {
-    if blocks == 0 || blocks > LOOKUP_BLOCKS_MAX {
-        return Ok(refused(format!(
-            "{blocks} blocks: look 1 to {LOOKUP_BLOCKS_MAX} up at once"
-        )));
-    }
-    let Some(end) = first_block.checked_add(blocks) else {
-        return Ok(refused("the range ends past the last block".into()));
+    let end = match lookup_end(first_block, blocks) {
+        Ok(end) => end,
+        Err(refusal) => return Ok(ShardReply::Refused(refusal)),
     };
     let extents = map::look_up(view, container, layers, first_block, end)?;
     Ok(ShardReply::View(view_of(view, index, container, extents)?))
 }
 
+/// The end of a look-up's range; refuses one that is empty or too long.
+pub(super) fn lookup_end(first_block: u32, blocks: u32) -> Result<u32, ShardRefusal> {
+    if blocks == 0 || blocks > LOOKUP_BLOCKS_MAX {
+        return Err(malformed(format!(
+            "{blocks} blocks: look 1 to {LOOKUP_BLOCKS_MAX} up at once"
+        )));
+    }
+    let end = first_block.checked_add(blocks);
+    end.ok_or_else(|| malformed("the range ends past the last block"))
+}
+
 /// The extents with all that a reader needs to fetch what they name.
-fn view_of(
+pub(super) fn view_of(
     view: &dyn View,
     index: u64,
     container: ContainerId,

@@ -305,7 +305,8 @@ pub(super) struct Listed {
 /// A live blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BlobRow {
-    /// Blocks of the map that refer to it.
+    /// Blocks of map entries and history rows that refer to it. After a revert, several may refer
+    /// to one of its blocks.
     pub(super) live_blocks: u32,
     pub(super) stored_bytes: u32,
     /// When it was committed.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hedgerow_env::{BlobName, ContainerId, StoreId};
 use hedgerow_protocol::{MapTarget, MemberState};
 
+use super::super::inspect;
 use super::super::keys::{self, Position};
 use super::super::map::{self, LayerAt};
 use super::super::rows::{BlobRow, ContainerRow, FeedRow};
@@ -54,6 +55,12 @@ fn check_map(state: &MemoryState) -> Result<BTreeMap<BlobName, BlobRow>, StateEr
             }
         }
     }
+    for row in inspect::history(state)? {
+        if let Some(blob) = row.blob {
+            *named.entry(blob).or_default() += row.blocks;
+        }
+    }
+    assert_eq!(inspect::audit(state)?, Vec::<String>::new());
     let mut blobs = BTreeMap::new();
     for (key, value) in state.0.iter().filter(|(key, _)| key[0] == 4) {
         let name = keys::name_of_key(key)?;

@@ -1,0 +1,124 @@
+//! Where two chains of views differ.
+//!
+//! Invariants: blocks count as equal only if both read as zeros, have one version, or refer to the
+//! same bytes of one unit, so a change is never missed; equal bytes that were written twice count
+//! as changed.
+
+use hedgerow_env::ContainerId;
+use hedgerow_protocol::{ChangedBlocks, LayerView, MapTarget};
+
+use super::chain::{self, Seen};
+use crate::shard::map::Entry;
+use crate::{StateError, View};
+
+/// The limit of each of a page's two look-ups: a few milliseconds in which the replica applies
+/// nothing.
+const DIFF_PAGE_ROWS: usize = 4096;
+
+/// Blocks in which two chains differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Difference {
+    pub(super) first: u32,
+    pub(super) end: u32,
+    /// What the first chain has there, if anything.
+    pub(super) old: Option<Entry>,
+    /// What the second has there; a hole if it has nothing.
+    pub(super) new: MapTarget,
+}
+
+/// One page of a comparison.
+pub(super) struct Compared {
+    /// Ascending.
+    pub(super) differences: Vec<Difference>,
+    /// Where the page ends.
+    pub(super) end: u32,
+    /// Parts that were compared.
+    pub(super) parts: usize,
+}
+
+/// Compares what `old` and `new` see of a range, as far as `limit` reaches.
+pub(super) fn compare(
+    view: &dyn View,
+    container: ContainerId,
+    (old, new): (&[LayerView], &[LayerView]),
+    (first, end): (u32, u32),
+    limit: usize,
+) -> Result<Compared, StateError> {
+    let new = chain::resolve(view, container, new, (first, end), limit)?;
+    let old = chain::resolve(view, container, old, (first, new.end), limit)?;
+    let (mut old_rest, mut new_rest) = (old.parts.as_slice(), new.parts.as_slice());
+    let mut differences = Vec::new();
+    let mut first = first;
+    while first < old.end {
+        let (before, old_end) = at_block(&mut old_rest, first);
+        let (after, new_end) = at_block(&mut new_rest, first);
+        let end = old_end.min(new_end).min(old.end);
+        let [before, after] = [before, after].map(|side| side.map(|one| one.part(first, end)));
+        if !is_equal(before, after) {
+            differences.push(Difference {
+                first,
+                end,
+                old: before,
+                new: target_of(after),
+            });
+        }
+        first = end;
+    }
+    Ok(Compared {
+        differences,
+        end: old.end,
+        parts: old.parts.len() + new.parts.len(),
+    })
+}
+
+/// The part that covers `block`, and the block at which that answer changes. Drops earlier parts.
+fn at_block(rest: &mut &[Seen], block: u32) -> (Option<Entry>, u32) {
+    while let Some((Seen { entry, .. }, later)) = rest.split_first() {
+        if block < entry.first_block {
+            return (None, entry.first_block);
+        }
+        if block < entry.end() {
+            return (Some(*entry), entry.end());
+        }
+        *rest = later;
+    }
+    (None, u32::MAX)
+}
+
+fn target_of(part: Option<Entry>) -> MapTarget {
+    part.map_or(MapTarget::Hole, |part| part.target)
+}
+
+/// Relocation and flattening change the target and keep the version; a revert does the opposite.
+fn is_equal(old: Option<Entry>, new: Option<Entry>) -> bool {
+    let versions = old.zip(new).map(|(old, new)| (old.version, new.version));
+    target_of(old) == target_of(new) || versions.is_some_and(|(old, new)| old == new)
+}
+
+/// One page of changed blocks, and where the next begins.
+pub(super) fn page(
+    view: &dyn View,
+    container: ContainerId,
+    chains: (&[LayerView], &[LayerView]),
+    (first, end): (u32, u32),
+) -> Result<(Vec<ChangedBlocks>, Option<u32>), StateError> {
+    let compared = compare(view, container, chains, (first, end), DIFF_PAGE_ROWS)?;
+    let mut changed: Vec<ChangedBlocks> = Vec::new();
+    for difference in compared.differences {
+        let next = ChangedBlocks {
+            first_block: difference.first,
+            blocks: difference.end - difference.first,
+            is_zero: difference.new == MapTarget::Hole,
+        };
+        match changed.last_mut() {
+            Some(last)
+                if last.is_zero == next.is_zero
+                    && last.first_block + last.blocks == next.first_block =>
+            {
+                last.blocks += next.blocks;
+            }
+            _ => changed.push(next),
+        }
+    }
+    Ok((changed, Some(compared.end).filter(|next| *next < end)))
+}

@@ -1,0 +1,183 @@
+//! PRUNE: removes the rows that only deleted snapshots saw.
+//!
+//! Invariants: the retention is lowered, and a deleted disk fenced, before the first row is read, so
+//! no such row appears behind the cursor; no snapshot is ever taken within a gap, so a repeated or
+//! delayed step removes nothing that one sees.
+
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{ContainerId, WriterId};
+use hedgerow_protocol::{GAPS_MAX, MapTarget, Prune, ShardOutcome, ShardRefusal, WriterGap};
+
+use super::retention;
+use super::row::{self, HistoryRow};
+use super::steps::{self, Budget, CHANGE_WORK, Cursor, FINISHED, Within};
+use crate::StateError;
+use crate::fields::{Put, after_prefix};
+use crate::shard::apply::{Apply, Stop};
+use crate::shard::attempt::malformed;
+use crate::shard::fence;
+use crate::shard::map::{self, Entry, LayerAt};
+
+/// The end of a deleted disk's last gap.
+const NEVER: WriterId = WriterId(u64::MAX);
+
+/// Rows read at once: if all of them go, that is half a step's work.
+const PAGE_ROWS: usize = 256;
+
+/// Gaps by their beginning, each with the furthest end of those up to it.
+struct Gaps(Vec<WriterGap>);
+
+impl Gaps {
+    fn of(prune: &Prune) -> Result<Self, ShardRefusal> {
+        if prune.gaps.len() > GAPS_MAX {
+            return Err(malformed(format!("more than {GAPS_MAX} gaps")));
+        }
+        if !prune.gaps.is_sorted() || prune.gaps.iter().any(|gap| gap.previous >= gap.next) {
+            return Err(malformed("gaps must be ascending and not empty"));
+        }
+        let mut next = WriterId(0);
+        let widened = prune.gaps.iter().map(|gap| {
+            next = next.max(gap.next);
+            WriterGap { next, ..*gap }
+        });
+        let gaps = Self(widened.collect());
+        if gaps.covers_map() && prune.deleted_at.is_none() {
+            return Err(malformed("only a deleted disk has a gap without an end"));
+        }
+        Ok(gaps)
+    }
+
+    /// The furthest end of a gap that begins at or before `writer`.
+    fn end_from(&self, writer: WriterId) -> Option<WriterId> {
+        let begun = self.0.partition_point(|gap| gap.previous <= writer);
+        self.0[..begun].last().map(|gap| gap.next)
+    }
+
+    fn covers_map(&self) -> bool {
+        self.end_from(NEVER) == Some(NEVER)
+    }
+
+    fn contains(&self, row: &HistoryRow) -> bool {
+        let writer = row.entry.version.writer;
+        self.end_from(writer).is_some_and(|next| {
+            row.overwriter < next || (writer < next && active(Mutant::PruneTakesNeighbour))
+        })
+    }
+}
+
+/// Where the prune of a container goes on.
+#[derive(Debug)]
+enum Position {
+    /// At the history key that has these bytes behind the layer's prefix.
+    History(Vec<u8>),
+    /// At this block of a deleted disk's map.
+    Map(u32),
+}
+
+impl Default for Position {
+    fn default() -> Self {
+        Self::History(Vec::new())
+    }
+}
+
+impl Within for Position {
+    fn encode(&self, put: Put) -> Put {
+        match self {
+            Self::History(suffix) => put.u8(0).bytes(suffix),
+            Self::Map(block) => put.u8(1).u32(*block),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        match bytes {
+            [0, suffix @ ..] => Some(Self::History(suffix.to_vec())),
+            [1, block @ ..] => Some(Self::Map(u32::from_be_bytes(block.try_into().ok()?))),
+            _ => None,
+        }
+    }
+}
+
+/// PRUNE.
+pub(super) fn prune(apply: &mut Apply<'_>, prune: &Prune) -> Result<ShardOutcome, Stop> {
+    let gaps = Gaps::of(prune)?;
+    let cursor = Cursor::<Position>::decode(&prune.from)?;
+    if apply.floor(prune.disk)?.is_some_and(|floor| floor.deleted) {
+        return Ok(FINISHED);
+    }
+    if let Some(generation) = prune.deleted_at {
+        fence::raise_floor(apply, prune.disk, generation, prune.layer)?;
+    }
+    retention::record(apply, prune.disk, prune.retention)?;
+    let visit = |apply: &mut Apply<'_>, container, position, budget: &mut Budget| {
+        let at = LayerAt::of(container, prune.layer);
+        match position {
+            Position::History(suffix) => prune_history(apply, at, &gaps, &suffix, budget),
+            Position::Map(block) => prune_map(apply, container, at, &gaps, block, budget),
+        }
+    };
+    Ok(steps::step(
+        apply,
+        (prune.family, prune.disk),
+        cursor,
+        visit,
+    )?)
+}
+
+/// Prunes one page of history rows.
+fn prune_history(
+    apply: &mut Apply<'_>,
+    at: LayerAt,
+    gaps: &Gaps,
+    suffix: &[u8],
+    budget: &mut Budget,
+) -> Result<Option<Position>, StateError> {
+    let prefix = row::prefix(at);
+    let from = [&prefix, suffix].concat();
+    let rows = row::scan(apply.view(), &from, &after_prefix(&prefix), PAGE_ROWS)?;
+    budget.spend(rows.len());
+    for row in rows.iter().filter(|row| gaps.contains(row)) {
+        row.delete(apply, at)?;
+        release(apply, &row.entry)?;
+        budget.spend(CHANGE_WORK);
+    }
+    Ok(match rows.last() {
+        Some(last) if rows.len() == PAGE_ROWS => {
+            let suffix = [&last.key(at)[prefix.len()..], &[0]].concat();
+            Some(Position::History(suffix))
+        }
+        _ => gaps.covers_map().then_some(Position::Map(0)),
+    })
+}
+
+/// Prunes one page of a deleted disk's map: what was written after its last remaining snapshot.
+fn prune_map(
+    apply: &mut Apply<'_>,
+    container: ContainerId,
+    at: LayerAt,
+    gaps: &Gaps,
+    block: u32,
+    budget: &mut Budget,
+) -> Result<Option<Position>, StateError> {
+    let entries = map::page_from(apply.view(), at, block, PAGE_ROWS)?;
+    budget.spend(entries.len());
+    for entry in &entries {
+        if gaps.end_from(entry.version.writer) == Some(NEVER) {
+            map::delete_entry(apply, container, at, entry)?;
+            release(apply, entry)?;
+            budget.spend(CHANGE_WORK);
+        }
+    }
+    let last = entries.last().filter(|_| entries.len() == PAGE_ROWS);
+    Ok(last.map(|last| Position::Map(last.end())))
+}
+
+/// Releases the blocks of a removed row. What is left of the blob may now be worth compacting.
+fn release(apply: &mut Apply<'_>, entry: &Entry) -> Result<(), StateError> {
+    if let MapTarget::Data { blob, .. } = entry.target
+        && !active(Mutant::PruneLeaksBlocks)
+    {
+        apply.release_blocks(blob, entry.blocks, true)?;
+        apply.note_change(blob.container)?;
+    }
+    Ok(())
+}

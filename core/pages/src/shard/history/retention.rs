@@ -1,0 +1,77 @@
+//! A disk's retention row: what an overwrite must keep.
+//!
+//! Invariants: the revision only rises, and `keeps_holes` is never cleared, so a delayed command
+//! brings no older retention back; a disk that never had a snapshot or a parent has no row.
+
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{VirtualDiskId, WriterId};
+use hedgerow_protocol::{MapTarget, Retention};
+
+use crate::fields::{Put, Take};
+use crate::shard::apply::Apply;
+use crate::shard::keys;
+use crate::shard::map::Entry;
+use crate::{StateError, View};
+
+pub(in crate::shard) fn encode(retention: Retention) -> Vec<u8> {
+    Put::value()
+        .u64(retention.revision)
+        .u64(retention.keep_below.0)
+        .u8(u8::from(retention.keeps_holes))
+        .done()
+}
+
+pub(in crate::shard) fn decode(bytes: &[u8]) -> Result<Retention, StateError> {
+    let mut take = Take::new(bytes, "retention");
+    let retention = Retention {
+        revision: take.u64()?,
+        keep_below: WriterId(take.u64()?),
+        keeps_holes: take.u8()? != 0,
+    };
+    take.end()?;
+    Ok(retention)
+}
+
+/// The retention of `disk`; the default if it has no row.
+pub(in crate::shard) fn read(
+    view: &dyn View,
+    disk: VirtualDiskId,
+) -> Result<Retention, StateError> {
+    let bytes = view.get(&keys::retention(disk))?;
+    bytes.map_or(Ok(Retention::default()), |bytes| decode(&bytes))
+}
+
+/// Records `told` unless a later one stands. The disk must not have been dropped: nothing would
+/// delete the row again.
+pub(in crate::shard) fn record(
+    apply: &mut Apply<'_>,
+    disk: VirtualDiskId,
+    told: Retention,
+) -> Result<(), StateError> {
+    let standing = apply.retention(disk)?;
+    let (revision, keep_below) =
+        (standing.revision, standing.keep_below).max((told.revision, told.keep_below));
+    let merged = Retention {
+        revision,
+        keep_below,
+        keeps_holes: standing.keeps_holes || told.keeps_holes,
+    };
+    apply.set_retention(disk, merged)
+}
+
+/// Whether a snapshot of `disk` may see `old`, which `overwriter` replaces.
+pub(in crate::shard) fn keeps(
+    apply: &mut Apply<'_>,
+    disk: VirtualDiskId,
+    old: &Entry,
+    overwriter: WriterId,
+) -> Result<bool, StateError> {
+    if old.version.writer >= overwriter {
+        return Ok(false);
+    }
+    let retention = apply.retention(disk)?;
+    // Without a parent, a block with no row reads as zeros anyway.
+    let matters = old.target != MapTarget::Hole || retention.keeps_holes;
+    let is_seen = old.version.writer < retention.keep_below;
+    Ok(is_seen && matters && !active(Mutant::OverwriteKeepsNoHistory))
+}

@@ -1,0 +1,161 @@
+//! REVERT: makes a layer read as one of its snapshots, without moving data.
+//!
+//! Invariants: every earlier writer is fenced before the first change; the changes are overwrites
+//! by the revert's writer, so snapshots keep what they saw by the usual rule; a container whose own
+//! fence has reached the revert's generation is never changed, so a delayed step does nothing, even
+//! after its snapshot was pruned.
+//! Relies on the root: until every shard has finished, it admits no client or compactor, prunes
+//! nothing that the source sees, and raises the generation only to delete the disk.
+
+use hedgerow_env::{ContainerId, Sequence};
+use hedgerow_protocol::{LayerView, MapTarget, Revert, ShardOutcome, ShardRefusal, Version};
+
+use super::diff::{self, Difference};
+use super::steps::{self, Budget, CHANGE_WORK, Cursor, FINISHED, Within};
+use super::{chain, retention};
+use crate::StateError;
+use crate::fields::Put;
+use crate::shard::apply::{Apply, Stop};
+use crate::shard::attempt::malformed;
+use crate::shard::fence;
+use crate::shard::map::{self, Entry, LayerAt};
+
+/// The limit of each look-up of a page: if everything differs, that is about a step's work.
+const PAGE_ROWS: usize = 256;
+
+/// The block at which the revert of a container goes on.
+#[derive(Debug, Default)]
+struct Position(u32);
+
+impl Within for Position {
+    fn encode(&self, put: Put) -> Put {
+        put.u32(self.0)
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let block = u32::from_be_bytes(bytes.try_into().ok()?);
+        (block < u32::MAX).then_some(Self(block))
+    }
+}
+
+/// Refuses what contradicts itself; returns the view of the layer that is reverted.
+fn check_shape(revert: &Revert) -> Result<LayerView, ShardRefusal> {
+    let own = chain::check_length(&revert.source)?;
+    if own.watermark.is_none_or(|taken| taken > revert.writer) {
+        return Err(malformed("the source is no snapshot before the revert"));
+    }
+    if revert.source.len() > 1 && !revert.retention.keeps_holes {
+        return Err(malformed("the retention of a clone must keep holes"));
+    }
+    Ok(own)
+}
+
+/// REVERT.
+pub(super) fn revert(apply: &mut Apply<'_>, revert: &Revert) -> Result<ShardOutcome, Stop> {
+    let own = check_shape(revert)?;
+    let cursor = Cursor::<Position>::decode(&revert.from)?;
+    let floor = apply.floor(own.disk)?;
+    if floor.is_some_and(|floor| floor.deleted || floor.fence.generation > revert.generation) {
+        return Ok(FINISHED);
+    }
+    fence::raise_floor(apply, own.disk, revert.generation, own.layer)?;
+    retention::record(apply, own.disk, revert.retention)?;
+    let mut live = revert.source.clone();
+    live[0].watermark = None;
+    let visit = |apply: &mut Apply<'_>, container, position, budget: &mut Budget| {
+        revert_page(apply, revert, &live, container, position, budget)
+    };
+    Ok(steps::step(
+        apply,
+        (revert.family, own.disk),
+        cursor,
+        visit,
+    )?)
+}
+
+/// Reverts one page of a container, and fences the container after the last.
+fn revert_page(
+    apply: &mut Apply<'_>,
+    revert: &Revert,
+    live: &[LayerView],
+    container: ContainerId,
+    Position(first): Position,
+    budget: &mut Budget,
+) -> Result<Option<Position>, StateError> {
+    let own_fence = apply.container(container)?.and_then(|row| row.fence);
+    if own_fence.is_some_and(|fence| fence.generation >= revert.generation) {
+        return Ok(None);
+    }
+    let (chains, range) = ((live, revert.source.as_slice()), (first, u32::MAX));
+    let compared = diff::compare(apply.view(), container, chains, range, PAGE_ROWS)?;
+    budget.spend(compared.parts + compared.differences.len() * CHANGE_WORK);
+    let at = LayerAt::of(container, live[0].layer);
+    for entry in entries_for(revert, &compared.differences) {
+        restore(apply, container, at, &entry)?;
+    }
+    if compared.end < u32::MAX {
+        // A page that stopped early has read its limit of rows, whether or not they were visible.
+        budget.spend(PAGE_ROWS);
+        return Ok(Some(Position(compared.end)));
+    }
+    fence::close(apply, container, revert.generation, at.layer)?;
+    Ok(None)
+}
+
+/// The entries that remove `differences`. Neighbours that continue each other become one, or the
+/// map would keep the fragmentation of the writes that are undone.
+fn entries_for(revert: &Revert, differences: &[Difference]) -> Vec<Entry> {
+    let version = Version {
+        writer: revert.writer,
+        sequence: Sequence(1),
+    };
+    let mut entries: Vec<Entry> = Vec::new();
+    for difference in differences {
+        if difference.old.is_some_and(|old| old.version == version) {
+            continue;
+        }
+        let entry = Entry {
+            first_block: difference.first,
+            blocks: difference.end - difference.first,
+            target: difference.new,
+            version,
+        };
+        match entries.last_mut() {
+            Some(last) if continues(last, &entry) => last.blocks += entry.blocks,
+            _ => entries.push(entry),
+        }
+    }
+    entries
+}
+
+fn continues(last: &Entry, next: &Entry) -> bool {
+    let mut expected = last.target;
+    if let MapTarget::Data {
+        unit_offset_blocks, ..
+    } = &mut expected
+    {
+        *unit_offset_blocks += u16::try_from(last.blocks).expect("data lies within one unit");
+    }
+    last.end() == next.first_block && expected == next.target
+}
+
+fn restore(
+    apply: &mut Apply<'_>,
+    container: ContainerId,
+    at: LayerAt,
+    entry: &Entry,
+) -> Result<(), StateError> {
+    if let MapTarget::Data { blob, .. } = entry.target {
+        apply.share_blocks(blob, entry.blocks)?;
+    }
+    let done = map::overwrite(apply, container, at, entry)?;
+    assert_eq!(done.taken, entry.blocks, "a revert has one sequence");
+    for (blob, blocks) in done.released {
+        apply.release_blocks(blob, blocks, true)?;
+    }
+    // Every earlier writer is fenced, so only a clone needs the hole: it hides the parent's data.
+    if entry.target == MapTarget::Hole && !apply.retention(container.disk)?.keeps_holes {
+        map::delete_entry(apply, container, at, entry)?;
+    }
+    apply.note_change(container)
+}
