@@ -7,6 +7,7 @@ mod commits;
 mod compactors;
 mod feeds;
 mod fences;
+mod history;
 mod model;
 mod placements;
 mod relocations;
