@@ -228,7 +228,8 @@ async fn a_container_that_only_the_parent_has_is_not_taken_for_unused() {
 async fn clearing_a_clone_hides_what_its_parent_has_beyond_the_end() {
     let (stage, disk) = Stage::with_clone().await;
     disk.clear(4 * MIB..1 << 40, OperationTag(1)).await.unwrap();
-    let holes = stage.other.with(|state| state.holes.clone());
+    let mut holes = stage.other.with(|state| state.holes.clone());
+    holes.sort_unstable();
     assert_eq!(holes, [(5, 0, 2048), (7, 0, 2048)]);
 }
 

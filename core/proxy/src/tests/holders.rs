@@ -195,8 +195,10 @@ async fn a_change_is_done_anew_however_many_snapshots_its_attachment_has_seen() 
 /// Without a mark or a fence, what the former writer has overwritten would never be freed.
 #[tokio::test(start_paused = true)]
 async fn a_container_whose_last_mark_was_not_told_is_fenced_after_the_snapshot() {
-    let (stage, disk) = Stage::in_use().await;
+    let stage = Stage::with_garbage(0).await;
+    let disk = stage.attach().await;
     stage.milliseconds(100).await;
+    stage.other.with(|state| state.applied.clear());
     disk.zero(0, 4096, OperationTag(1)).await.unwrap();
     stage.snapshot(1).await;
     stage.seconds(5).await;
