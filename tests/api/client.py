@@ -40,6 +40,8 @@ class Client:
             text = response.read()
         finally:
             connection.close()
+        if response.headers["Content-Type"] == "application/octet-stream":
+            return Answer(response.status, response.headers, text)
         return Answer(response.status, response.headers, json.loads(text) if text else None)
 
     def expect(self, status, method, path, body=None, headers=None):

@@ -1,4 +1,4 @@
-"""Keeps a schemathesis run from locking itself out, and from setting the webhook."""
+"""Keeps a schemathesis run from locking itself out, setting the webhook and reading whole disks."""
 
 import schemathesis
 
@@ -11,3 +11,6 @@ def before_call(context, case, kwargs):
     # The run's own token is listed by GET /tokens, so the run would try to revoke it.
     if case.path == "/api/v1/tokens/{name}" and (case.path_parameters or {}).get("name") == "dev":
         case.path_parameters["name"] = "not-dev"
+    # An image has its disk's size, which may be 1 EiB.
+    if case.path.endswith("/{snapshot}/image"):
+        case.headers = {**(case.headers or {}), "Range": "bytes=0-511"}

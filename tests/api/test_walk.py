@@ -12,7 +12,8 @@ from contextlib import contextmanager
 
 from client import TIMEOUT_SECONDS, Client, wait_for
 
-GIB = 1 << 30
+MIB, GIB = 1 << 20, 1 << 30
+RAW = {"Content-Type": "application/octet-stream"}
 admin = Client(os.environ["HEDGEROW_TOKEN"])
 
 
@@ -104,7 +105,56 @@ def test_losing_data_needs_force():
         history = admin.get("/disks/cut/rates?history_seconds=30")["history"]
         assert len(history["write"]["iops"]) == 30
         admin.refused(409, "force_required", "DELETE", "/disks/cut")
+        admin.refused(409, "force_required", "PUT", "/disks/cut/image?offset=0", bytes(512), RAW)
         admin.expect(204, "DELETE", "/disks/cut?force=true")
+
+
+def test_backup_software_reads_the_blocks_that_changed():
+    admin.create("/disks", name="source", size_bytes=8 * MIB)
+    snapshots, image = "/disks/source/snapshots", "/disks/source/image"
+    admin.expect(204, "PUT", f"{image}?offset=0", b"a" * 4 * MIB, RAW)
+    admin.refused(413, "body_too_large", "PUT", f"{image}?offset=0", bytes(4 * MIB + 512), RAW)
+    admin.refused(422, "invalid", "PUT", f"{image}?offset=1", bytes(512), RAW)
+    admin.create(snapshots, name="monday")
+    admin.expect(204, "PUT", f"{image}?offset={6 * MIB}", b"b" * 512, RAW)
+    admin.expect(201, "POST", "/snapshots", {"disks": ["source"], "name": "tuesday"})
+    page = admin.get(f"{snapshots}?limit=1")
+    assert admin.names(f"{snapshots}?cursor={page['next_cursor']}") == ["tuesday"]
+
+    changes = admin.get(f"{snapshots}/tuesday/changes?base=monday")
+    assert changes["ranges"] == [{"offset": 6 * MIB, "length": 512, "zero": False}]
+    image, span = f"{snapshots}/tuesday/image", f"{6 * MIB - 1}-{6 * MIB + 1}"
+    part = admin.expect(206, "GET", image, None, {"Range": f"bytes={span}"})
+    assert (part.body, part.headers["Content-Range"]) == (b"\0bb", f"bytes {span}/{8 * MIB}")
+    admin.refused(416, "bad_range", "GET", image, None, {"Range": f"bytes={8 * MIB}-"})
+    image = f"{snapshots}/monday/image"
+    admin.refused(412, "changed", "GET", image, None, {"If-Match": part.headers["ETag"]})
+    assert admin.get(image) == b"a" * 4 * MIB + bytes(4 * MIB)
+    bearer("reader", "viewer").refused(403, "forbidden", "GET", image)
+
+    assert admin.expect(200, "PUT", f"{snapshots}/monday/holds/audit").body["holds"] == ["audit"]
+    admin.refused(409, "force_required", "DELETE", f"{snapshots}/monday")
+    reverted = admin.send("POST", f"{snapshots}/monday/revert")
+    assert reverted.status == 200 or admin.finish(reverted)["state"] == "succeeded"
+    assert admin.get("/disks/source/space")["mapped_bytes"] == 4 * MIB
+
+    admin.refused(422, "invalid", "POST", "/disks/source/clones", {"name": "x", "snapshot": "no"})
+    clone = admin.create("/disks/source/clones", name="copy", snapshot="tuesday")
+    assert clone["parent"]["snapshot"] == "tuesday"
+    assert admin.names("/disks/copy/family") == ["source", "copy"]
+    flattened = admin.send("POST", "/disks/copy/flatten")
+    assert flattened.status == 200 or admin.finish(flattened)["state"] == "succeeded"
+    assert admin.get("/disks/copy/space")["inherited_bytes"] == 0
+
+
+def test_a_schedule_takes_its_first_snapshot_at_once():
+    daily = {"every_seconds": 86400, "keep_seconds": 14 * 86400}
+    disk = {"name": "daily", "size_bytes": GIB, "schedule": daily | {"keep_seconds": 1}}
+    admin.refused(422, "invalid", "POST", "/disks", disk)
+    assert admin.create("/disks", **disk | {"schedule": daily})["schedule"] == daily
+    first = wait_for(lambda: admin.get("/disks/daily/snapshots")["items"], bool)[0]
+    assert first["scheduled"] and first["expires_at"]
+    assert admin.expect(200, "PATCH", "/disks/daily", {"schedule": None}).body["schedule"] is None
 
 
 def test_roles_limit_changes_and_the_audit_log_has_each_attempt():

@@ -15,6 +15,7 @@ use hedgerow_admin::{
     ErrorCode, Rates, RatesQuery, Task, TaskKind,
 };
 use serde::Deserialize;
+use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -24,6 +25,7 @@ use super::idempotency::{IdempotencyKey, Keyed};
 use super::monitoring::RateWindow;
 use super::page::{Page, Paging, list_of};
 use super::reply::Located;
+use super::schedule::{self, Scheduled};
 use super::{may_retry, tasks};
 use crate::Caller;
 use crate::problem::Problem;
@@ -44,10 +46,10 @@ pub(super) fn routes() -> OpenApiRouter {
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
-struct DiskPath {
+pub(super) struct DiskPath {
     /// The disk's name.
     #[param(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1")]
-    name: String,
+    pub(super) name: String,
 }
 
 list_of!(DiskList, DiskDetails);
@@ -116,12 +118,19 @@ async fn list_disks(
         (status = 409, description = "The name is taken (`exists`), or `quota_exceeded`."),
     )
 )]
-async fn create_disk(caller: Caller, request: Keyed<DiskSpec>) -> Result<Response, Problem> {
+async fn create_disk(caller: Caller, request: Keyed<Value>) -> Result<Response, Problem> {
+    let request = request.read(Scheduled::<DiskSpec>::read)?;
     let creating = request.once(caller, |attempt| async move {
-        let created = attempt
-            .client
-            .provision_disk(attempt.body, Some(attempt.nonce))
-            .await?;
+        let (client, schedule) = (&attempt.client, attempt.body.schedule.flatten());
+        if let Some(schedule) = schedule {
+            schedule::check(client, schedule).await?;
+        }
+        let creating = client.provision_disk(attempt.body.form, Some(attempt.nonce));
+        let mut created = creating.await?;
+        if schedule.is_some() {
+            let scheduled = schedule::set(client, created, schedule).await;
+            created = scheduled.map_err(|error| schedule::half_done("created", &error))?;
+        }
         Ok(Located::created("disks", &created.disk.name, &created))
     });
     creating.await
@@ -141,7 +150,8 @@ async fn get_disk(
 
 /// Change a disk's policy, owner, access rules or limits
 ///
-/// The change applies whole or not at all, also while the disk is in use.
+/// The change applies whole or not at all, also while the disk is in use. Only `schedule` is set in a
+/// second step, whose failure is a 503.
 #[utoipa::path(
     patch, path = "/disks/{name}", tag = "disks", params(DiskPath),
     request_body(content = DiskChange, example = json!({ "qos": { "max_iops": 5000 } })),
@@ -153,17 +163,31 @@ async fn get_disk(
 async fn change_disk(
     caller: Caller,
     Path(path): Path<DiskPath>,
-    Body(change): Body<DiskChange>,
+    Body(body): Body<Value>,
 ) -> Result<Response, Problem> {
+    let Scheduled {
+        form: change,
+        schedule,
+    } = Scheduled::<DiskChange>::read(body)?;
     let (client, mut attempt) = (&caller.client, 1);
-    let (before, after) = loop {
+    if let Some(Some(schedule)) = schedule {
+        schedule::check(client, schedule).await?;
+    }
+    let (before, mut after) = loop {
         let seen = client.show_disk(&path.name).await?;
+        if let Some(schedule) = schedule.filter(|_| change == DiskChange::default()) {
+            return Ok(Json(schedule::set(client, seen, schedule).await?).into_response());
+        }
         let result = client.change_disk(&seen, change.clone()).await;
         if !may_retry(&result, attempt) {
             break (seen, result?);
         }
         attempt += 1;
     };
+    if let Some(schedule) = schedule {
+        let scheduled = schedule::set(client, after, schedule).await;
+        after = scheduled.map_err(|error| schedule::half_done("changed", &error))?;
+    }
     if moves_data(&before, &after)
         && let Some(task) = tasks::running(client, TaskKind::PolicyChange, &path.name).await
     {
@@ -194,6 +218,8 @@ struct DeleteQuery {
 }
 
 /// Delete a disk and all of its data
+///
+/// Its snapshots are deleted too. Its clones keep their data.
 #[utoipa::path(
     delete, path = "/disks/{name}", tag = "disks", params(DiskPath, DeleteQuery),
     responses(

@@ -21,6 +21,7 @@ use crate::problem::{PROBLEM_JSON, ProblemBody};
     tags(
         (name = "monitoring", description = "Health, alerts and live rates."),
         (name = "disks", description = "Virtual disks."),
+        (name = "snapshots", description = "Snapshots, clones, changed blocks and raw images."),
         (name = "nodes", description = "Nodes and proxies: drain, maintenance and removal."),
         (name = "cluster", description = "Settings, upgrades, scrubs and metadata shards."),
         (name = "tenants", description = "Owners of disks, and their quotas."),
@@ -135,6 +136,7 @@ pub(super) fn complete(document: &utoipa::openapi::OpenApi) -> Value {
             add_location(operation);
         }
     }
+    super::schedule::describe(&mut document);
     tidy_descriptions(&mut document);
     document
 }

@@ -81,6 +81,20 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Keyed<T> {
     }
 }
 
+impl Keyed<Value> {
+    /// The request with its body as `read` reads it.
+    pub(super) fn read<T>(
+        self,
+        read: impl FnOnce(Value) -> Result<T, Problem>,
+    ) -> Result<Keyed<T>, Problem> {
+        Ok(Keyed {
+            key: self.key,
+            fingerprint: self.fingerprint,
+            body: read(self.body)?,
+        })
+    }
+}
+
 /// One attempt at a request.
 pub(super) struct Attempt<T> {
     pub(super) client: Arc<AdminClient>,

@@ -4,16 +4,20 @@
 //! Does not: authenticate or limit requests (the server does), or decide rights (the node does).
 
 mod access;
+mod clones;
 mod cluster;
 mod disks;
 mod document;
 mod extract;
 mod idempotency;
+mod images;
 mod monitoring;
 mod nodes;
 mod page;
 mod pki;
 mod reply;
+mod schedule;
+mod snapshots;
 mod strict;
 mod tasks;
 mod tenancy;
@@ -35,6 +39,9 @@ const CHANGE_ATTEMPTS: u32 = 8;
 fn routes() -> OpenApiRouter {
     let routes = (monitoring::routes())
         .merge(disks::routes())
+        .merge(snapshots::routes())
+        .merge(clones::routes())
+        .merge(images::routes())
         .merge(nodes::routes())
         .merge(cluster::routes())
         .merge(tenancy::routes())

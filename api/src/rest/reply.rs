@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::PREFIX;
 
-/// A 201 or 202 answer. It has no `Debug`, since the body may hold a secret.
+/// An answer with a `Location`. It has no `Debug`, since the body may hold a secret.
 pub(super) struct Located {
     pub(super) status: StatusCode,
     /// A path, percent-encoded.
@@ -25,9 +25,15 @@ pub(super) struct Located {
 impl Located {
     /// 201: the object `name` of `collection` exists now.
     pub(super) fn created(collection: &str, name: &str, body: &impl Serialize) -> Self {
+        Self::at(StatusCode::CREATED, &[collection, name], body)
+    }
+
+    /// An answer about the object whose path has these segments.
+    pub(super) fn at(status: StatusCode, path: &[&str], body: &impl Serialize) -> Self {
+        let segments: Vec<String> = path.iter().copied().map(percent_encoded).collect();
         Self {
-            status: StatusCode::CREATED,
-            location: format!("{PREFIX}/{collection}/{}", percent_encoded(name)),
+            status,
+            location: format!("{PREFIX}/{}", segments.join("/")),
             body: json!(body),
             secrets: &[],
         }

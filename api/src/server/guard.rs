@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use hedgerow_env::Env;
+use hedgerow_protocol::TRANSFER_BYTES_MAX;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use tokio::sync::Semaphore;
 
 use crate::problem::Problem;
 
@@ -19,6 +21,12 @@ use crate::problem::Problem;
 pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
 /// For the whole body to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a piece of an image: 4 MiB at 70 kB/s.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// Pieces of images that one process holds at once. Further ones wait for their turn.
+const UPLOADS_MAX: usize = 32;
+
+static UPLOADS: Semaphore = Semaphore::const_new(UPLOADS_MAX);
 
 const RESPONSE_HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
@@ -35,11 +43,12 @@ const RESPONSE_HEADERS: [(&str, &str); 6] = [
 
 /// Middleware for every request.
 pub(super) async fn guard(request: Request, next: Next) -> Response {
+    let (bytes_max, _) = body_limits(&request);
     let mut response = if !request.method().is_safe() && is_cross_origin(request.headers()) {
         let detail = "a page of another origin may not change anything";
         Problem::new(StatusCode::FORBIDDEN, "cross_origin", detail).into_response()
-    } else if request.body().size_hint().lower() > BODY_BYTES_MAX as u64 {
-        too_large().into_response()
+    } else if request.body().size_hint().lower() > bytes_max as u64 {
+        too_large(bytes_max).into_response()
     } else {
         next.run(request).await
     };
@@ -69,8 +78,23 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
     }
 }
 
-fn too_large() -> Problem {
-    let detail = format!("the request's body is larger than {BODY_BYTES_MAX} bytes");
+/// Whether it is `PUT /api/v1/disks/{name}/image`.
+fn is_upload(request: &Request) -> bool {
+    let rest = request.uri().path().strip_prefix("/api/v1/disks/");
+    let resource = rest.and_then(|rest| rest.split_once('/'));
+    request.method() == Method::PUT && matches!(resource, Some((_, "image")))
+}
+
+/// The most bytes of the request's body, and the time for them to arrive.
+fn body_limits(request: &Request) -> (usize, Duration) {
+    match is_upload(request) {
+        true => (TRANSFER_BYTES_MAX as usize, UPLOAD_TIMEOUT),
+        false => (BODY_BYTES_MAX, BODY_TIMEOUT),
+    }
+}
+
+fn too_large(bytes_max: usize) -> Problem {
+    let detail = format!("the request's body is larger than {bytes_max} bytes");
     Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", detail)
 }
 
@@ -80,17 +104,25 @@ pub(super) async fn read_body(
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
+    let (bytes_max, timeout) = body_limits(&request);
+    let _turn = match is_upload(&request) {
+        true => Some(env.timeout(timeout, UPLOADS.acquire()).await.map_err(|_| {
+            let detail = format!("this node is receiving {UPLOADS_MAX} uploads: retry later");
+            Problem::new(StatusCode::TOO_MANY_REQUESTS, "too_many_uploads", detail)
+        })?),
+        false => None,
+    };
     let (head, body) = request.into_parts();
-    let body = Limited::new(body, BODY_BYTES_MAX).collect();
-    let body = match env.timeout(BODY_TIMEOUT, body).await {
+    let body = Limited::new(body, bytes_max).collect();
+    let body = match env.timeout(timeout, body).await {
         Ok(Ok(body)) => body.to_bytes(),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => return Err(too_large()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => return Err(too_large(bytes_max)),
         Ok(Err(error)) => {
             let detail = format!("the request's body cannot be read: {error}");
             return Err(Problem::new(StatusCode::BAD_REQUEST, "invalid", detail));
         }
         Err(_) => {
-            let seconds = BODY_TIMEOUT.as_secs();
+            let seconds = timeout.as_secs();
             let detail = format!("the request's body did not arrive within {seconds} s");
             return Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "timeout", detail));
         }

@@ -7,6 +7,7 @@
 mod assets;
 mod authentication;
 mod connections;
+mod deadline;
 mod guard;
 mod logins;
 mod routes;
@@ -33,6 +34,7 @@ use tokio_rustls::TlsAcceptor;
 
 pub(crate) use self::authentication::Caller;
 use self::connections::{Admission, Connections};
+pub(crate) use self::deadline::ConnectionDeadline;
 use crate::Host;
 use crate::problem::Problem;
 
@@ -44,7 +46,8 @@ const HEADERS_MAX: usize = 64;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// A connection is closed after the first response past this age.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
-/// That last response gets this long, which also ends a client that does not read.
+/// That last response gets this long, which also ends a client that does not read. A download gets
+/// it for each piece.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
 /// For telling a client that it is refused, and for discarding what it still sends.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -181,6 +184,9 @@ impl Treatment {
     }
 }
 
+/// What each request learns of its connection.
+type Extensions = (Source, ConnectionDeadline);
+
 struct Acceptor {
     env: Env,
     tls: Option<TlsAcceptor>,
@@ -211,18 +217,25 @@ impl Acceptor {
             };
             let this = Arc::clone(&self);
             self.env.spawn("api-connection", async move {
-                let connection = this.connection(stream, source, treatment);
+                let deadline = ConnectionDeadline::new(this.env.now() + timeout);
+                let connection = this.connection(stream, (source, deadline.clone()), treatment);
                 // However it ends, there is nobody to tell.
-                this.env.timeout(timeout, connection).await.ok();
+                deadline.limit(&this.env, connection).await;
                 drop(slot);
             });
         }
     }
 
-    async fn connection(&self, stream: Stream, source: Source, treatment: Treatment) -> Option<()> {
+    async fn connection(
+        &self,
+        stream: Stream,
+        extensions: Extensions,
+        treatment: Treatment,
+    ) -> Option<()> {
+        let source = extensions.0;
         let mut io = BufReader::new(stream.into_io());
         let Some(tls) = &self.tls else {
-            return self.http(io, source, treatment).await;
+            return self.http(io, extensions, treatment).await;
         };
         let deadline = self.env.now() + HEAD_TIMEOUT;
         let first = self
@@ -232,10 +245,10 @@ impl Acceptor {
             .ok()?
             .ok()?;
         if *first.first()? != TLS_HANDSHAKE {
-            return self.http(io, source, Treatment::NeedsHttps).await;
+            return self.http(io, extensions, Treatment::NeedsHttps).await;
         }
         match self.env.deadline(deadline, tls.accept(io)).await.ok()? {
-            Ok(io) => self.http(io, source, treatment).await,
+            Ok(io) => self.http(io, extensions, treatment).await,
             Err(error) => {
                 event!(
                     self.env,
@@ -252,12 +265,13 @@ impl Acceptor {
     async fn http(
         &self,
         mut io: impl AsyncRead + AsyncWrite + Unpin,
-        source: Source,
+        (source, deadline): Extensions,
         treatment: Treatment,
     ) -> Option<()> {
         let router = TowerToHyperService::new(self.router.clone());
         let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
             request.extensions_mut().insert(source);
+            request.extensions_mut().insert(deadline.clone());
             let routed = treatment.refusal().ok_or_else(|| router.call(request));
             async move {
                 match routed {

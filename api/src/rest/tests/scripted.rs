@@ -2,17 +2,17 @@
 
 use std::sync::{Arc, Mutex};
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::http::Request;
 use hedgerow_admin::{AdminClient, Identity, LocalNode};
 use hedgerow_env::{
-    BoxFuture, FamilyId, Generation, GroupId, MapEpoch, TenantId, VirtualDiskId, WallTime,
+    BoxFuture, FamilyId, Generation, GroupId, MapEpoch, TenantId, VirtualDiskId, WallTime, WriterId,
 };
 use hedgerow_net::testing::MemoryNetwork;
 use hedgerow_protocol::{
     AccessReply, AdminReply, AdminRequest, DiskRecord, DiskState, DiskView, Extensions, NodeReport,
-    NodeStatus, Policy, Principal, Role, ShardList, SplitView, TaskPhase, TaskRecord, TaskWork,
-    TokenView,
+    NodeStatus, Policy, Principal, RefusalKind, Role, ShardList, SnapshotId, SnapshotRecord,
+    SnapshotReply, SnapshotReport, SplitView, TaskPhase, TaskRecord, TaskWork, TokenView,
 };
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
@@ -35,6 +35,16 @@ impl LocalNode for Scripted {
 
 /// The status and body of the answer to a request that must use up all `replies`.
 async fn check(line: &str, body: Value, replies: Vec<Option<AdminReply>>) -> (u16, Value) {
+    let (status, body) = exchange(line, body, replies).await;
+    (status, serde_json::from_slice(&body.unwrap()).unwrap())
+}
+
+/// As [`check`], with the raw body; `None` if it ended in an error.
+async fn exchange(
+    line: &str,
+    body: Value,
+    replies: Vec<Option<AdminReply>>,
+) -> (u16, Option<Bytes>) {
     let (env, node) = (
         MemoryNetwork::new(1).env(),
         Arc::new(Scripted(Mutex::new(replies))),
@@ -67,9 +77,9 @@ async fn check(line: &str, body: Value, replies: Vec<Option<AdminReply>>) -> (u1
     .body(Body::from(body.to_string()));
     let response = TowerToHyperService::new(router()).call(request.unwrap());
     let (head, body) = response.await.unwrap().into_parts();
+    let body = axum::body::to_bytes(body, usize::MAX).await.ok();
     assert_eq!(*node.0.lock().unwrap(), []);
-    let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
-    (head.status.as_u16(), serde_json::from_slice(&body).unwrap())
+    (head.status.as_u16(), body)
 }
 
 fn disk(size_bytes: u64) -> Option<AdminReply> {
@@ -174,4 +184,45 @@ async fn maintenance_during_a_split_is_a_conflict_and_during_an_outage_is_not() 
             .0,
         503
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_download_whose_snapshot_is_deleted_midway_ends_in_an_error() {
+    let answer = |reply| Some(AdminReply::Snapshots(Box::new(reply)));
+    let record = SnapshotRecord {
+        id: SnapshotId {
+            disk: VirtualDiskId(7),
+            watermark: WriterId(9),
+        },
+        name: "a".into(),
+        nonce: 1,
+        size_bytes: 8192,
+        created: WallTime(0),
+        expires: None,
+        is_scheduled: false,
+        description: String::new(),
+        holds: Vec::new(),
+        clones: 0,
+        is_deleted: false,
+        extensions: Extensions::default(),
+    };
+    let replies = vec![
+        answer(SnapshotReply::Snapshots(vec![SnapshotReport {
+            disk: "db".into(),
+            record,
+            exclusive_bytes: None,
+            extensions: Extensions::default(),
+        }])),
+        answer(SnapshotReply::Data(vec![0; 512].into())),
+        answer(SnapshotReply::Changes {
+            ranges: Vec::new(),
+            next: Some(4096),
+        }),
+        Some(AdminReply::RefusedWithCode {
+            kind: RefusalKind::NOT_FOUND,
+            message: "deleted".into(),
+        }),
+    ];
+    let answer = exchange("GET /disks/db/snapshots/a/image", json!({}), replies).await;
+    assert_eq!(answer, (200, None));
 }

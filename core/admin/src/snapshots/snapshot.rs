@@ -14,6 +14,8 @@ use crate::{AdminClient, AdminError, Disk, DiskDetails, ErrorCode};
 
 /// The lifetime of a temporary snapshot whose owner was killed: enough to copy 15 TiB at 100 MB/s.
 const TEMPORARY_KEEP_SECONDS: u64 = 2 * 86_400;
+/// How often a revert is tried while snapshots get in between the look-up and the request.
+const REVERT_ATTEMPTS: u32 = 4;
 /// Pause between two looks at a revert or a flattening.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -350,6 +352,27 @@ impl AdminClient {
             generation: seen.generation,
         };
         one_disk(self.call_snapshots(request).await?)
+    }
+
+    /// As [`AdminClient::revert_disk`], for the snapshot's disk as it is now.
+    ///
+    /// # Errors
+    /// As [`AdminClient::revert_disk`].
+    pub async fn revert_to(
+        &self,
+        snapshot: &Snapshot,
+        nonce: Option<u64>,
+    ) -> Result<DiskDetails, AdminError> {
+        let mut attempt = 1;
+        loop {
+            let seen = self.find_disk(&snapshot.disk).await?;
+            match self.revert_disk(&seen, snapshot, nonce).await {
+                Err(error) if error.code == ErrorCode::Changed && attempt < REVERT_ATTEMPTS => {
+                    attempt += 1
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Looks at a disk until `is_done`, beginning with `details`.
