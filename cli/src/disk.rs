@@ -4,17 +4,27 @@
 //! person confirms is therefore the disk that is changed.
 
 mod access;
+mod clone;
+mod export;
+mod image_source;
+mod image_target;
+mod import;
 mod list;
+mod schedule;
 mod set;
 mod text;
+mod tree;
+
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use futures_util::future::join;
-use hedgerow_admin::{AdminError, Disk, DiskDetails, DiskSpec, ErrorCode};
+use hedgerow_admin::{AdminError, Disk, DiskDetails, DiskSpace, DiskSpec, ErrorCode};
 use hedgerow_env::parse_disk_size;
 use hedgerow_protocol::{PlacementRule, Policy, Residence, RootRefusal};
 use serde_json::json;
 
+pub(crate) use self::clone::{ExportFlags, export_snapshot};
 use crate::client::Session;
 use crate::limit::QosFlags;
 use crate::out::say;
@@ -22,15 +32,38 @@ use crate::{confirm, render};
 
 /// Other spellings of `--data-centres`.
 const DATA_CENTRES_ALIASES: [&str; 3] = ["data-centers", "data-centre", "data-center"];
+/// `disk show` waits this long for the space of a disk that has no snapshots and no parent.
+const PLAIN_SPACE_WAIT: Duration = Duration::from_secs(1);
 
 /// `hedgerow disk ...`
 #[derive(Subcommand, Debug)]
 pub(crate) enum DiskCommand {
     /// Create a thin virtual disk, and wait until clients can log in to it
     Create(CreateDisk),
+    /// Create a disk from a snapshot or a live disk, without copying. It takes its parent's policy,
+    /// owner, access rules and limits, unless flags say otherwise
+    Clone(clone::CloneDisk),
+    /// Copy what a clone inherits into the clone, in the background, so that its own policy protects
+    /// all of its data
+    Flatten {
+        /// The clone's name
+        name: String,
+        /// Show the progress until it is done. Interrupting this does not stop the work
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Show the disks that share data with a disk, each clone below its parent
+    Tree {
+        /// The name of any of them
+        name: String,
+    },
+    /// Create a disk from a raw image. Holes and blocks of zeros take no space
+    Import(import::ImportDisk),
+    /// Write a disk or a snapshot to a sparse raw image. The disk may be in use
+    Export(export::ExportDisk),
     /// List the virtual disks
     List(list::ListDisks),
-    /// Show a disk's policy, its usage, who is attached and where its copies are
+    /// Show a disk's policy, usage, snapshots and parent, who is attached and where its copies are
     Show {
         /// The disk's name
         name: String,
@@ -45,7 +78,7 @@ pub(crate) enum DiskCommand {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Delete a disk and all of its data
+    /// Delete a disk with all of its data and snapshots. Its clones keep their data
     Delete {
         /// The disk's name
         name: String,
@@ -53,8 +86,8 @@ pub(crate) enum DiskCommand {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Change a disk's policy, owner, access rules or limits, also while it is in use. Data moves in
-    /// the background
+    /// Change a disk's policy, owner, access rules, limits or schedule, also while it is in use. Data
+    /// moves in the background
     Set(set::SetDisk),
     /// Let clients of a deleted disk use the new disk of the same name
     Admit {
@@ -77,6 +110,15 @@ pub(crate) struct CreateDisk {
     /// Its size, such as 10GiB, 10Gi or 10G (all units are binary). A fraction such as 1.1G is
     /// rounded up to a whole block
     size: String,
+    #[command(flatten)]
+    flags: DiskFlags,
+    #[command(flatten)]
+    schedule: schedule::ScheduleFlags,
+}
+
+/// The settings of a new disk.
+#[derive(Args, Debug)]
+pub(crate) struct DiskFlags {
     /// Take the policy and the limits from this class of service, such as gold, silver or bronze.
     /// Other flags override it
     #[arg(long)]
@@ -155,12 +197,21 @@ pub(crate) fn trimmed(names: &[String]) -> Vec<String> {
     names.iter().map(|name| name.trim().to_owned()).collect()
 }
 
-impl CreateDisk {
-    /// A fraction in the size is rounded up to `block_size`.
-    fn into_spec(self, block_size: u32) -> anyhow::Result<DiskSpec> {
+impl DiskFlags {
+    /// The block size that the disk will have.
+    pub(crate) async fn block_size(&self, session: &Session) -> anyhow::Result<u32> {
+        Ok(match (self.block_size, self.class.as_deref()) {
+            (Some(given), _) => given,
+            (None, None | Some("none")) => Policy::of_new_disk().block_size,
+            (None, Some(class)) => crate::class::show(session, class).await?.policy.block_size,
+        })
+    }
+
+    /// Reads the CHAP secrets.
+    pub(crate) fn into_spec(self, name: String, size_bytes: u64) -> anyhow::Result<DiskSpec> {
         Ok(DiskSpec {
-            name: self.name,
-            size_bytes: size_bytes(&self.size, block_size)?,
+            name,
+            size_bytes,
             description: self.description,
             tenant: self.tenant.and_then(unless_none),
             class: self.class.and_then(unless_none),
@@ -194,6 +245,11 @@ pub(crate) async fn run(session: &Session, command: DiskCommand) -> anyhow::Resu
     let client = &session.client;
     match command {
         DiskCommand::Create(options) => create(session, options).await?,
+        DiskCommand::Clone(options) => clone::run(session, options).await?,
+        DiskCommand::Flatten { name, wait } => clone::flatten(session, &name, wait).await?,
+        DiskCommand::Tree { name } => tree::run(session, &name).await?,
+        DiskCommand::Import(options) => import::run(session, options).await?,
+        DiskCommand::Export(options) => export::run(session, options).await?,
         DiskCommand::List(options) => list::run(session, options).await?,
         DiskCommand::Show { name } => show_with_copies(session, &name).await?,
         DiskCommand::Resize { name, size, yes } => resize(session, &name, &size, yes).await?,
@@ -209,40 +265,71 @@ pub(crate) async fn run(session: &Session, command: DiskCommand) -> anyhow::Resu
 }
 
 async fn create(session: &Session, options: CreateDisk) -> anyhow::Result<()> {
-    let block_size = match (options.block_size, options.class.as_deref()) {
-        (Some(given), _) => given,
-        (None, None | Some("none")) => Policy::of_new_disk().block_size,
-        (None, Some(class)) => crate::class::show(session, class).await?.policy.block_size,
-    };
-    let creating = (session.client).provision_disk(options.into_spec(block_size)?, None);
+    let size_bytes = size_bytes(&options.size, options.flags.block_size(session).await?)?;
+    let spec = options.flags.into_spec(options.name, size_bytes)?;
+    let schedule = options.schedule.checked(session, None).await?;
+    let creating = session.client.provision_disk(spec, None);
     let created = session.wait("creating the disk", creating).await?;
+    let created = schedule::set(session, created, schedule, Some("created")).await?;
+    print_created(session, &created);
+    Ok(())
+}
+
+fn print_created(session: &Session, created: &DiskDetails) {
     if session.options.json {
-        print_details(session, &created);
-        return Ok(());
+        return print_details(session, created);
     }
     print_disk(session, &created.disk);
-    // On standard error: scripts take the URL from the last line of standard output.
-    if let Some(notice) = text::refusal_notice(&created, &session.options) {
+    print_notices(session, created);
+}
+
+/// On standard error: scripts take the URL from the last line of standard output.
+fn print_notices(session: &Session, created: &DiskDetails) {
+    if let Some(notice) = text::refusal_notice(created, &session.options) {
         eprintln!("{notice}");
     }
     if !created.warnings.is_empty() {
         eprintln!("{}", render::warnings(&created.warnings).trim_start());
     }
-    Ok(())
 }
 
 async fn show_with_copies(session: &Session, name: &str) -> anyhow::Result<()> {
     let (details, copies) = join(show(session, name), session.client.locate_disk(name)).await;
     // A node of an older release cannot locate them, and the rest is still worth showing.
-    let (details, copies) = (details?, copies.ok());
+    let (mut details, copies) = (details?, copies.ok());
+    let space = space(session, &mut details).await;
     if session.options.json {
-        let document = json!({ "disk": details, "copies": copies });
+        let document = json!({ "disk": details, "copies": copies, "space": space });
         say!("{}", render::json(&document));
     } else {
         let copies = copies.as_ref().map(text::copies).unwrap_or_default();
-        say!("{}{copies}", text::details(&details, &session.options));
+        say!(
+            "{}{copies}",
+            text::details(&details, space.as_ref(), &session.options)
+        );
     }
     Ok(())
+}
+
+/// What the disk shares. If that matters and is unknown, `details` gets a warning.
+async fn space(session: &Session, details: &mut DiskDetails) -> Option<DiskSpace> {
+    let measuring = session.client.disk_space(&details.disk.name);
+    if !tree::has_history(details) {
+        // It may still share data with a clone that was made of the live disk.
+        return session
+            .env
+            .timeout(PLAIN_SPACE_WAIT, measuring)
+            .await
+            .ok()?
+            .ok();
+    }
+    let measured = session.wait("measuring the disk", measuring).await;
+    let warn = |error| {
+        details
+            .warnings
+            .push(format!("its shared space is unknown: {error}"))
+    };
+    measured.map_err(warn).ok()
 }
 
 async fn resize(session: &Session, name: &str, size: &str, yes: bool) -> anyhow::Result<()> {
@@ -318,6 +405,6 @@ fn print_details(session: &Session, details: &DiskDetails) {
     if session.options.json {
         say!("{}", render::json(&json!({ "disk": details })));
     } else {
-        say!("{}", text::details(details, &session.options));
+        say!("{}", text::details(details, None, &session.options));
     }
 }

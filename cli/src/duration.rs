@@ -4,31 +4,56 @@
 
 use std::time::Duration;
 
-/// Each unit in milliseconds with its spellings, the largest first. The first spelling is printed.
-const UNITS: [(u64, &[&str]); 5] = [
+/// Its length in milliseconds, and its spellings.
+type Unit = (u64, &'static [&'static str]);
+
+/// The largest first. The first spelling is printed.
+const UNITS: [Unit; 5] = [
     (86_400_000, &["d", "day", "days"]),
     (3_600_000, &["h", "hr", "hrs", "hour", "hours"]),
     (60_000, &["m", "min", "mins", "minute", "minutes"]),
     (1_000, &["s", "sec", "secs", "second", "seconds"]),
     (1, &["ms"]),
 ];
+/// For how long things are kept. A month is 30 days, and a year 365.
+const LONG_UNITS: [Unit; 3] = [
+    (365 * 86_400_000, &["y", "year", "years"]),
+    (30 * 86_400_000, &["mo", "month", "months"]),
+    (7 * 86_400_000, &["w", "week", "weeks"]),
+];
 /// Finer than a millisecond of a day, and keeps the arithmetic within 128 bits.
 const DECIMALS_MAX: usize = 9;
 
 /// Parses one or more numbers with a unit each. A bare number is refused: it could be any unit.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is not a duration such as 30s, 5m, 1.5h or 2d");
+    parse_with(text, &[])
+        .ok_or_else(|| format!("{text:?} is not a duration such as 30s, 5m, 1.5h or 2d"))
+}
+
+/// As [`parse`], also with weeks, months and years, and in whole seconds from 1 up.
+pub(crate) fn parse_long(text: &str) -> Result<Duration, String> {
+    let is_whole = |time: &Duration| !time.is_zero() && time.subsec_millis() == 0;
+    let wrong = || format!("{text:?} is not a time such as 30s, 15m, 12h, 7d, 2w, 6mo or 1y");
+    parse_with(text, &LONG_UNITS)
+        .filter(is_whole)
+        .ok_or_else(wrong)
+}
+
+fn parse_with(text: &str, more_units: &[Unit]) -> Option<Duration> {
     let lower = text.to_ascii_lowercase();
     let (mut rest, mut total_ms) = (lower.trim(), 0_u64);
     loop {
         let (number, tail) = split(rest, |c| c.is_ascii_digit() || c == '.');
         let (unit, tail) = split(tail.trim_start(), |c| c.is_ascii_alphabetic());
-        let found = UNITS.iter().find(|(_, names)| names.contains(&unit));
+        let found = UNITS
+            .iter()
+            .chain(more_units)
+            .find(|(_, names)| names.contains(&unit));
         let part_ms = found.and_then(|(unit_ms, _)| scaled(number, *unit_ms));
-        total_ms = total_ms.saturating_add(part_ms.ok_or_else(wrong)?);
+        total_ms = total_ms.saturating_add(part_ms?);
         rest = tail.trim_start();
         if rest.is_empty() {
-            return Ok(Duration::from_millis(total_ms));
+            return Some(Duration::from_millis(total_ms));
         }
     }
 }

@@ -73,6 +73,14 @@ fn report(error: &anyhow::Error, in_json: bool) -> (String, u8) {
     (text, exit)
 }
 
+/// `error`, with the same code, followed by `note`: what became of the work that it ended.
+pub(crate) fn with_note(error: anyhow::Error, note: &str) -> anyhow::Error {
+    match error.downcast_ref::<AdminError>() {
+        Some(cause) => AdminError::new(cause.code, format!("{}; {note}", cause.message)).into(),
+        None => anyhow::anyhow!("{error:#}; {note}"),
+    }
+}
+
 /// An error as one line of JSON.
 pub(crate) fn json_line(
     message: &str,

@@ -36,6 +36,7 @@ mod scrub;
 mod secret_file;
 mod settings;
 mod shard;
+mod snapshot;
 mod snitch;
 mod status;
 mod task;
@@ -104,12 +105,19 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Create, inspect, change and delete virtual disks
+    /// Create, clone, import, inspect, change and delete virtual disks
     Disk {
         #[command(flatten)]
         options: ClientOptions,
         #[command(subcommand)]
         command: disk::DiskCommand,
+    },
+    /// Take, list, compare, export and delete snapshots, and revert a disk to one
+    Snapshot {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: snapshot::SnapshotCommand,
     },
     /// Create, inspect, change and delete tenants, which own disks within a quota
     Tenant {
@@ -225,6 +233,7 @@ impl Command {
             Self::Dev(options) => options.json,
             Self::Node { json, .. } => *json,
             Self::Disk { options, .. }
+            | Self::Snapshot { options, .. }
             | Self::Tenant { options, .. }
             | Self::Class { options, .. }
             | Self::Status { options }
@@ -318,6 +327,7 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         }
         Command::Node { config, json } => node_command::run(&config, json, logging).await,
         Command::Disk { options, command } => disk::run(&open(options)?, command).await,
+        Command::Snapshot { options, command } => snapshot::run(&open(options)?, command).await,
         Command::Tenant { options, command } => tenant::run(&open(options)?, command).await,
         Command::Class { options, command } => class::run(&open(options)?, command).await,
         Command::Status { options } => status::run(&open(options)?).await,

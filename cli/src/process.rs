@@ -47,7 +47,19 @@ pub(crate) async fn stop_signal() {
     STOP.acquire().await.expect_err("it has no permits");
 }
 
-fn catch_stop_signals() {
+/// Awaits `work`, or drops it and fails at SIGINT or SIGTERM.
+pub(crate) async fn unless_stopped<T>(
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    tokio::select! {
+        biased;
+        () = stop_signal() => anyhow::bail!("interrupted"),
+        result = work => result,
+    }
+}
+
+/// From now on SIGINT and SIGTERM do not kill the process, but complete [`stop_signal`].
+pub(crate) fn catch_stop_signals() {
     static CAUGHT: Once = Once::new();
     CAUGHT.call_once(|| {
         for kind in [SignalKind::interrupt(), SignalKind::terminate()] {

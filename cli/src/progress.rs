@@ -7,7 +7,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use hedgerow_env::Env;
+use hedgerow_env::{ByteCount, Env};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 
 use crate::render::printable;
@@ -23,6 +23,13 @@ pub(crate) async fn shown<T>(
 ) -> T {
     // This target draws nothing unless it is a terminal.
     drawn(env, what, work, ProgressDrawTarget::stderr()).await
+}
+
+/// The line of a copy that has reached `position` of an image, and found `data_bytes` so far.
+pub(crate) fn copied(activity: &str, position: u64, size_bytes: u64, data_bytes: u64) -> String {
+    let percent = u128::from(position) * 100 / u128::from(size_bytes.max(1));
+    let (size, data) = (ByteCount(size_bytes), ByteCount(data_bytes));
+    format!("{activity}: {percent} % of {size}, {data} of data")
 }
 
 async fn drawn<T>(

@@ -56,6 +56,11 @@ pub(crate) fn size(bytes: Option<u64>) -> String {
     bytes.map_or_else(|| "unknown".into(), |bytes| ByteCount(bytes).to_string())
 }
 
+/// Such as `1 clone` or `2 clones`.
+pub(crate) fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
 /// A latency in three digits and a unit, or `-`.
 pub(crate) fn latency(seconds: Option<f64>) -> String {
     match seconds {

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 
 use anyhow::bail;
 use clap::Subcommand;
-use hedgerow_admin::{Task, TaskProgress, TaskState};
+use hedgerow_admin::{AdminError, Task, TaskKind, TaskProgress, TaskState};
 use hedgerow_env::ByteCount;
 use serde_json::json;
 
@@ -56,14 +56,7 @@ pub(crate) async fn run(session: &Session, command: TaskCommand) -> anyhow::Resu
             print(session, &task);
         }
         TaskCommand::Wait { id } => {
-            let line = RefCell::new(String::from("reading the task"));
-            let observe = |task: &Task| {
-                let (amount, message) = (amount(&task.progress), &task.progress.message);
-                let text = format!("{} of {}: {amount}, {message}", task.kind, task.target);
-                line.replace(printable(&text));
-            };
-            let waiting = client.wait_for_task(&id, observe);
-            let task = session.show(|| line.borrow().clone(), waiting).await?;
+            let task = follow(session, &id).await?;
             print(session, &task);
             if task.state != TaskState::Succeeded {
                 bail!(
@@ -75,6 +68,47 @@ pub(crate) async fn run(session: &Session, command: TaskCommand) -> anyhow::Resu
         }
     }
     Ok(())
+}
+
+/// Waits until a task has ended. A terminal shows its progress.
+async fn follow(session: &Session, id: &str) -> Result<Task, AdminError> {
+    let line = RefCell::new(String::from("reading the task"));
+    let observe = |task: &Task| {
+        let (amount, message) = (amount(&task.progress), &task.progress.message);
+        let text = format!("{} of {}: {amount}, {message}", task.kind, task.target);
+        line.replace(printable(&text));
+    };
+    let waiting = session.client.wait_for_task(id, observe);
+    session.show(|| line.borrow().clone(), waiting).await
+}
+
+/// Follows the running task of this kind and target, if there is one. Fails if the task does.
+pub(crate) async fn follow_newest(
+    session: &Session,
+    kind: TaskKind,
+    target: &str,
+) -> anyhow::Result<()> {
+    let newest = session
+        .wait("reading the task", session.client.newest_task(kind, target))
+        .await;
+    // The task only tells the progress: the caller looks at the work's object afterwards.
+    let Some(task) = newest
+        .ok()
+        .flatten()
+        .filter(|task| task.state == TaskState::Running)
+    else {
+        return Ok(());
+    };
+    match follow(session, &task.id).await {
+        Ok(task) if task.state != TaskState::Succeeded => {
+            bail!(
+                "the {kind} ended as {}: {}",
+                task.state,
+                task.progress.message
+            )
+        }
+        _ => Ok(()),
+    }
 }
 
 fn amount(progress: &TaskProgress) -> String {

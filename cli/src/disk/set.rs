@@ -5,6 +5,7 @@ use hedgerow_admin::{DiskChange, DiskDetails};
 use hedgerow_protocol::Policy;
 
 use super::access::AccessFlags;
+use super::schedule::{self, ScheduleFlags};
 use super::{
     DATA_CENTRES_ALIASES, Placement, ResidenceName, print_details, show, trimmed, unless_none,
 };
@@ -15,6 +16,7 @@ use crate::limit::QosFlags;
 #[derive(Args, Debug)]
 #[command(group(
     ArgGroup::new("setting").required(true).multiple(true).args(AccessFlags::IDS).args(QosFlags::IDS)
+        .args(ScheduleFlags::IDS)
 ))]
 #[command(override_usage = "hedgerow disk set <NAME> <OPTION>...")]
 pub(crate) struct SetDisk {
@@ -66,6 +68,8 @@ pub(crate) struct SetDisk {
     no_mutual_chap: bool,
     #[command(flatten)]
     qos: QosFlags,
+    #[command(flatten)]
+    schedule: ScheduleFlags,
     /// Accepted only to explain that it cannot change.
     #[arg(long, hide = true, value_parser = refuse_block_size)]
     block_size: Option<String>,
@@ -98,11 +102,17 @@ impl SetDisk {
 }
 
 pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<()> {
-    let name = options.name.clone();
+    let (name, flags) = (options.name.clone(), options.schedule);
     let change = options.into_change()?;
     let before = show(session, &name).await?;
-    let changing = session.client.change_disk(&before, change);
-    let after = session.wait("changing the disk", changing).await?;
+    let schedule = flags.checked(session, before.schedule).await?;
+    let after = if flags.is_given() && change == DiskChange::default() {
+        schedule::set(session, before.clone(), schedule, None).await?
+    } else {
+        let changing = session.client.change_disk(&before, change);
+        let changed = session.wait("changing the disk", changing).await?;
+        schedule::set(session, changed, schedule, Some("changed")).await?
+    };
     print_details(session, &after);
     if !session.options.json && moves_data(&before, &after) {
         let status = session.options.command_line("status");

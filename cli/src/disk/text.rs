@@ -2,7 +2,7 @@
 //!
 //! Invariant: the table's columns and their order stay as they are, since scripts parse them.
 
-use hedgerow_admin::{Disk, DiskAccess, DiskCopies, DiskDetails, NodeCopies};
+use hedgerow_admin::{Disk, DiskAccess, DiskCopies, DiskDetails, DiskSpace, NodeCopies};
 use hedgerow_env::ByteCount;
 
 use crate::client::ClientOptions;
@@ -165,7 +165,11 @@ fn health(details: &DiskDetails) -> String {
 }
 
 /// The disk's row, and below it everything that is known of the disk.
-pub(super) fn details(details: &DiskDetails, options: &ClientOptions) -> String {
+pub(super) fn details(
+    details: &DiskDetails,
+    space: Option<&DiskSpace>,
+    options: &ClientOptions,
+) -> String {
     let (disk, policy) = (&details.disk, &details.disk.policy);
     let yes_no = |flag: bool| String::from(if flag { "yes" } else { "no" });
     let (copies, quorum) = (policy.replication_factor, policy.write_quorum());
@@ -200,6 +204,7 @@ pub(super) fn details(details: &DiskDetails, options: &ClientOptions) -> String 
         ),
     ];
     fields.extend(tenancy_fields(details));
+    fields.extend(super::tree::fields(details, space));
     if !disk.description.is_empty() {
         fields.push(("description", disk.description.clone()));
     }
@@ -260,7 +265,14 @@ pub(super) fn delete_consequence(details: &DiskDetails) -> String {
     if let Some(used) = details.used_bytes {
         text.push_str(&format!(", {} used", ByteCount(used)));
     }
-    text.push_str(") and cannot be undone.");
+    text.push(')');
+    if details.snapshots > 0 {
+        text.push_str(&format!(
+            " with its {}",
+            render::count(details.snapshots, "snapshot")
+        ));
+    }
+    text.push_str(" and cannot be undone.");
     let clients = clients(details).unwrap_or_default();
     if !clients.is_empty() {
         text.push_str(&format!(" It is in use by {}.", list(&clients)));

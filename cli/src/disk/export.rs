@@ -1,0 +1,158 @@
+//! `hedgerow disk export`.
+//!
+//! Invariant: an image is of one instant. A live disk is read through a temporary snapshot, which
+//! is deleted however the export ends.
+
+use std::cell::Cell;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use futures_util::TryStreamExt as _;
+use hedgerow_admin::Snapshot;
+use hedgerow_env::ByteCount;
+use serde_json::json;
+
+use super::image_target::ImageTarget;
+use crate::client::Session;
+use crate::out::{EXIT_PIPE, say};
+use crate::snapshot::{self, Source};
+use crate::{process, progress, render};
+
+/// Zeros that are written to a device or a pipe between two updates of the progress.
+const FILL_BYTES: u64 = 64 << 20;
+
+/// `hedgerow disk export`
+#[derive(Args, Debug)]
+pub(crate) struct ExportDisk {
+    /// The disk as it is now, or one of its snapshots
+    #[arg(value_name = "NAME[@SNAPSHOT]")]
+    source: Source,
+    /// The file to create, a block device, or `-` for standard output
+    file: PathBuf,
+    /// Overwrite the file or the block device
+    #[arg(long)]
+    force: bool,
+}
+
+pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Result<()> {
+    let (
+        Source {
+            disk,
+            snapshot: name,
+        },
+        path,
+    ) = (&options.source, options.file.as_path());
+    let target = ImageTarget::open(path, options.force).with_context(|| cannot_write(path))?;
+    let temporary_file = target.temporary();
+    process::catch_stop_signals();
+    let snapshot = match name {
+        Some(name) => snapshot::find(session, disk, name).await?,
+        None => {
+            let taking = session.client.create_temporary_snapshot(disk, "export");
+            session.wait("taking a snapshot", taking).await?
+        }
+    };
+    let copied = process::unless_stopped(copy(session, &snapshot, target, path)).await;
+    if let Some(file) = temporary_file.filter(|_| copied.is_err()) {
+        // After Ctrl-C the process may end before the thread that holds the target drops it.
+        std::fs::remove_file(file).ok();
+    }
+    if name.is_none() {
+        delete_temporary(session, &snapshot).await;
+    }
+    let is_broken_pipe = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
+    if copied
+        .as_ref()
+        .is_err_and(|error| error.downcast_ref().is_some_and(is_broken_pipe))
+    {
+        std::process::exit(EXIT_PIPE);
+    }
+    let (data_bytes, size_bytes) = (copied?, snapshot.size_bytes);
+    let summary = match session.options.json {
+        true => render::json(&json!({
+            "disk": disk, "snapshot": name, "file": path.to_string_lossy(),
+            "size_bytes": size_bytes, "data_bytes": data_bytes,
+        })),
+        false => {
+            let (size, data) = (ByteCount(size_bytes), ByteCount(data_bytes));
+            format!("Exported {size}, of which {data} is data.")
+        }
+    };
+    // Only a file is certainly not standard output, which `/dev/stdout` also names.
+    match path != Path::new("-") && path.is_file() && session.options.json {
+        true => say!("{summary}"),
+        false => eprintln!("{summary}"),
+    }
+    Ok(())
+}
+
+fn cannot_write(path: &Path) -> String {
+    match path == Path::new("-") {
+        true => "cannot write to standard output".into(),
+        false => format!("cannot write {}", path.display()),
+    }
+}
+
+/// Runs `job` on the target, away from the async threads.
+async fn on_target(
+    session: &Session,
+    (mut target, path): (ImageTarget, &Path),
+    job: impl FnOnce(&mut ImageTarget) -> io::Result<u64> + Send + 'static,
+) -> anyhow::Result<(ImageTarget, u64)> {
+    let work = move || job(&mut target).map(|number| (target, number));
+    let result = session.env.blocking("export", work).await;
+    result.with_context(|| cannot_write(path))
+}
+
+/// Returns how many bytes are not zeros.
+async fn copy(
+    session: &Session,
+    snapshot: &Snapshot,
+    mut target: ImageTarget,
+    path: &Path,
+) -> anyhow::Result<u64> {
+    let (position, data_bytes, size) = (Cell::new(0), Cell::new(0), snapshot.size_bytes);
+    target.begin(size).with_context(|| cannot_write(path))?;
+    let copying = async {
+        let mut extents = session.client.read_data(snapshot, 0..size);
+        loop {
+            let extent = extents.try_next().await?;
+            let hole_end = extent.as_ref().map_or(size, |extent| extent.offset);
+            let mut number;
+            while position.get() < hole_end {
+                let fill = move |target: &mut ImageTarget| target.fill(hole_end, FILL_BYTES);
+                (target, number) = on_target(session, (target, path), fill).await?;
+                position.set(number);
+            }
+            let Some(extent) = extent else { break };
+            position.set(extent.end());
+            let write = move |target: &mut ImageTarget| target.write(&extent);
+            (target, number) = on_target(session, (target, path), write).await?;
+            data_bytes.set(data_bytes.get() + number);
+        }
+        on_target(session, (target, path), |target| {
+            target.finish().map(|()| 0)
+        })
+        .await
+    };
+    let line = || progress::copied("exporting", position.get(), size, data_bytes.get());
+    session.show(line, copying).await?;
+    Ok(data_bytes.get())
+}
+
+async fn delete_temporary(session: &Session, snapshot: &Snapshot) {
+    let deleting = session.client.delete_snapshot(snapshot, false);
+    if let Err(error) = session
+        .wait("deleting the temporary snapshot", deleting)
+        .await
+    {
+        let (label, expiry) = (
+            snapshot.label(),
+            snapshot.expires_at.as_deref().unwrap_or("-"),
+        );
+        let warning = format!("the temporary snapshot {label} may stay until {expiry}: {error}");
+        eprintln!("{}", render::warnings(&[warning]).trim_start());
+    }
+}

@@ -1,0 +1,184 @@
+//! [`ImageSource`]: the file or block device that an import reads.
+//!
+//! Invariant: only what the file system reports as a hole is skipped. Where it cannot tell,
+//! everything is read.
+
+use std::ffi::CString;
+use std::fs::File;
+use std::io::{self, Seek as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
+use std::path::Path;
+
+use anyhow::{bail, ensure};
+use hedgerow_admin::Extent;
+use hedgerow_protocol::TRANSFER_BYTES_MAX;
+use rustix::fd::OwnedFd;
+use rustix::fs::{Mode, OFlags, SeekFrom};
+use rustix::io::Errno;
+
+use crate::client::shell_word;
+
+/// The largest block size. Extents begin at multiples of it.
+const ALIGNMENT_BYTES: u64 = 64 << 10;
+/// Holds every signature of [`FORMATS`].
+const HEAD_BYTES: u64 = 512;
+const CONVERT: &str = "qemu-img convert -O raw FILE image.raw";
+
+/// What is not a raw image: its name, the offset and bytes of its signature, and the conversion.
+const FORMATS: [(&str, usize, &[u8], &str); 10] = [
+    ("qcow2", 0, b"QFI\xfb", CONVERT),
+    ("VMDK", 0, b"KDMV", CONVERT),
+    ("VMDK", 0, b"# Disk DescriptorFile", CONVERT),
+    ("VHDX", 0, b"vhdxfile", CONVERT),
+    ("VHD", 0, b"conectix", CONVERT),
+    ("VDI", 64, b"\x7f\x10\xda\xbe", CONVERT),
+    ("gzip", 0, b"\x1f\x8b\x08", "gzip -dc FILE > image.raw"),
+    ("xz", 0, b"\xfd7zXZ\0", "xz -dc FILE > image.raw"),
+    ("zstd", 0, b"\x28\xb5\x2f\xfd", "zstd -dc FILE > image.raw"),
+    ("bzip2", 4, b"1AY&SY", "bzip2 -dc FILE > image.raw"),
+];
+
+/// A raw image, open for reading.
+pub(super) struct ImageSource {
+    file: File,
+    /// The same file for `SEEK_DATA`, which `std` lacks.
+    seeker: Option<OwnedFd>,
+    pub(super) size_bytes: u64,
+}
+
+impl ImageSource {
+    /// Refuses what is evidently no raw image, unless `is_raw`.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the user's file is no part of a node's disk"
+    )]
+    pub(super) fn open(path: &Path, is_raw: bool) -> anyhow::Result<Self> {
+        let unsized_input = "its size must be known beforehand: save it to a file first";
+        ensure!(
+            path != Path::new("-"),
+            "it is standard input, and {unsized_input}"
+        );
+        // Before it is opened, since opening a FIFO waits for a writer.
+        let kind = std::fs::metadata(path)?.file_type();
+        ensure!(!kind.is_dir(), "it is a directory, not a raw image");
+        let has_size = kind.is_file() || kind.is_block_device();
+        ensure!(
+            has_size,
+            "it is no file or block device, and {unsized_input}"
+        );
+        let mut file = File::open(path)?;
+        // The metadata of a block device has no length.
+        let size_bytes = file.seek(io::SeekFrom::End(0))?;
+        ensure!(size_bytes > 0, "it is empty");
+        let mut head = vec![0; usize::try_from(size_bytes.min(HEAD_BYTES))?];
+        file.read_exact_at(&mut head, 0)?;
+        let mut formats = FORMATS.iter().filter(|_| !is_raw);
+        let found =
+            formats.find(|(_, at, magic, _)| head.get(*at..at + magic.len()) == Some(magic));
+        if let Some((format, _, _, command)) = found {
+            let command = command.replace("FILE", &shell_word(&path.to_string_lossy()));
+            bail!(
+                "its format is {format}, not raw: convert it with `{command}`, or add --raw to \
+                 import its bytes as they are"
+            );
+        }
+        // Not by its path, which may name another file by now.
+        let same = CString::new(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
+        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
+        let seeker = kind
+            .is_file()
+            .then(|| rustix::fs::open(&*same, flags, Mode::empty()));
+        Ok(Self {
+            file,
+            seeker: seeker.and_then(Result::ok),
+            size_bytes,
+        })
+    }
+
+    /// The next run that may hold data, as its start and end.
+    fn next_data(&self, offset: u64) -> io::Result<Option<(u64, u64)>> {
+        let Some(seeker) = &self.seeker else {
+            return Ok(Some((offset, self.size_bytes)));
+        };
+        match rustix::fs::seek(seeker, SeekFrom::Data(offset)) {
+            Ok(start) => {
+                let end = rustix::fs::seek(seeker, SeekFrom::Hole(start));
+                Ok(Some((start, end.unwrap_or(self.size_bytes).max(start + 1))))
+            }
+            Err(Errno::NXIO) if self.file.metadata()?.len() < self.size_bytes => {
+                Err(io::Error::other("the file has shrunk"))
+            }
+            Err(Errno::NXIO) => Ok(None),
+            Err(_) => Ok(Some((offset, self.size_bytes))),
+        }
+    }
+
+    /// Up to 4 MiB at or after `offset`, which is 0 or the end of the extent before. The last one
+    /// is filled with zeros up to `disk_bytes`.
+    pub(super) fn next_extent(&self, offset: u64, disk_bytes: u64) -> io::Result<Option<Extent>> {
+        if offset >= self.size_bytes {
+            return Ok(None);
+        }
+        let Some((start, end)) = self
+            .next_data(offset)?
+            .filter(|run| run.0 < self.size_bytes)
+        else {
+            return Ok(None);
+        };
+        let offset = start - start % ALIGNMENT_BYTES;
+        let end = end.next_multiple_of(ALIGNMENT_BYTES).min(disk_bytes);
+        let end = end.min(offset + u64::from(TRANSFER_BYTES_MAX));
+        let length = |end: u64| usize::try_from(end - offset).expect("one transfer");
+        let mut data = vec![0; length(end)];
+        self.file
+            .read_exact_at(&mut data[..length(end.min(self.size_bytes))], offset)?;
+        let data = data.into();
+        Ok(Some(Extent { offset, data }))
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "it reads real files")]
+mod tests {
+    use super::*;
+
+    fn scratch(name: &str) -> std::path::PathBuf {
+        std::env::temp_dir().join(format!("hedgerow-{name}-{}", std::process::id()))
+    }
+
+    #[test]
+    fn holes_are_skipped_and_the_last_block_is_filled_with_zeros() {
+        let (path, far) = (scratch("sparse"), 1 << 36);
+        let file = File::create(&path).unwrap();
+        file.write_all_at(b"first", 70_000).unwrap();
+        file.write_all_at(b"last", far).unwrap();
+        let source = ImageSource::open(&path, false).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        let next = |offset| source.next_extent(offset, far + 4096).unwrap();
+        let first = next(0).unwrap();
+        let at = usize::try_from(70_000 - first.offset).unwrap();
+        assert_eq!(&first.data[at..at + 5], b"first");
+        let last = next(first.end()).unwrap();
+        assert_eq!((last.offset, last.data.len()), (far, 4096));
+        assert_eq!(last.data, [&b"last"[..], &[0; 4092]].concat());
+        assert_eq!(next(last.end()), None);
+    }
+
+    #[test]
+    fn what_is_no_raw_image_is_refused_with_its_remedy() {
+        let path = scratch("image");
+        let refusal = |path: &Path| ImageSource::open(path, false).err().unwrap().to_string();
+        for (bytes, expected) in [
+            (&b""[..], "it is empty"),
+            (b"QFI\xfb\0\0\0\x03", "qemu-img convert -O raw /"),
+            (b"\xfd7zXZ\0\0", "xz -dc /"),
+        ] {
+            std::fs::write(&path, bytes).unwrap();
+            assert!(refusal(&path).contains(expected), "{}", refusal(&path));
+        }
+        assert_eq!(ImageSource::open(&path, true).unwrap().size_bytes, 7);
+        std::fs::remove_file(&path).unwrap();
+        assert!(refusal(&std::env::temp_dir()).contains("a directory"));
+    }
+}

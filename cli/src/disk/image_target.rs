@@ -1,0 +1,218 @@
+//! [`ImageTarget`]: the file, device or pipe that an export writes.
+//!
+//! Invariants: a file appears under its name only when it is complete and durable; a device or a
+//! pipe is written in place, and never replaced by a file.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, IsTerminal as _, Seek as _, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use hedgerow_admin::Extent;
+
+/// Holes are written to a device or a pipe in pieces of this size.
+const ZERO_BYTES: usize = 1 << 20;
+const EXISTS: &str = "it exists: add --force to overwrite it";
+
+/// Where an image goes.
+pub(super) struct ImageTarget {
+    file: File,
+    kind: Kind,
+    /// Where the next byte goes, in a device or a pipe.
+    position: u64,
+}
+
+enum Kind {
+    File(Rename),
+    BlockDevice,
+    Stream,
+}
+
+/// A temporary file, which is removed when this is dropped, and the name that it is to have.
+struct Rename {
+    temporary: PathBuf,
+    path: PathBuf,
+    may_replace: bool,
+}
+
+impl Drop for Rename {
+    fn drop(&mut self) {
+        // After a rename it is gone already.
+        fs::remove_file(&self.temporary).ok();
+    }
+}
+
+impl Rename {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the user's file is no part of a node's disk"
+    )]
+    fn finish(&self) -> io::Result<()> {
+        // Unlike a rename, a link never replaces a file that has appeared meanwhile.
+        if self.may_replace || fs::hard_link(&self.temporary, &self.path).is_err() {
+            if !self.may_replace && self.path.symlink_metadata().is_ok() {
+                return Err(io::Error::other(EXISTS));
+            }
+            fs::rename(&self.temporary, &self.path)?;
+        }
+        fs::remove_file(&self.temporary).ok();
+        File::open(self.path.parent().expect("the path is absolute"))?.sync_all()
+    }
+}
+
+impl ImageTarget {
+    /// `-` is standard output. A file or a block device that exists needs `force`.
+    pub(super) fn open(path: &Path, force: bool) -> anyhow::Result<Self> {
+        if path == Path::new("-") {
+            let stdout = io::stdout();
+            ensure!(
+                !stdout.is_terminal(),
+                "it is a terminal: redirect it, or name a file"
+            );
+            return Ok(Self::of(
+                stdout.as_fd().try_clone_to_owned()?.into(),
+                Kind::Stream,
+            ));
+        }
+        let in_place = || OpenOptions::new().write(true).open(path);
+        let old = match fs::metadata(path) {
+            Ok(old) if old.is_dir() => bail!("it is a directory: name a file"),
+            Ok(old) if old.file_type().is_block_device() => {
+                ensure!(force, "it is a block device: add --force to overwrite it");
+                return Ok(Self::of(in_place()?, Kind::BlockDevice));
+            }
+            Ok(old) if !old.is_file() => return Ok(Self::of(in_place()?, Kind::Stream)),
+            Ok(old) => Some(old),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(error.into()),
+        };
+        ensure!(force || path.symlink_metadata().is_err(), EXISTS);
+        let names_directory = path.as_os_str().as_encoded_bytes().ends_with(b"/");
+        ensure!(!names_directory, "there is no such directory");
+        // A symbolic link stays, and its target is replaced.
+        let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+        let name = format!("hedgerow-export-{}.partial", std::process::id());
+        let temporary = path.with_file_name(name);
+        let file = File::create_new(&temporary)
+            .with_context(|| format!("creating {}", temporary.display()))?;
+        let rename = Rename {
+            temporary,
+            path,
+            may_replace: force,
+        };
+        if let Some(old) = old {
+            file.set_permissions(old.permissions())?;
+        }
+        Ok(Self::of(file, Kind::File(rename)))
+    }
+
+    fn of(file: File, kind: Kind) -> Self {
+        Self {
+            file,
+            kind,
+            position: 0,
+        }
+    }
+
+    /// The file to remove if the export is abandoned during a write.
+    pub(super) fn temporary(&self) -> Option<PathBuf> {
+        match &self.kind {
+            Kind::File(rename) => Some(rename.temporary.clone()),
+            Kind::BlockDevice | Kind::Stream => None,
+        }
+    }
+
+    /// Fails if an image of this size does not fit.
+    pub(super) fn begin(&mut self, size_bytes: u64) -> io::Result<()> {
+        match self.kind {
+            Kind::File(_) => self.file.set_len(size_bytes),
+            Kind::BlockDevice => match self.file.seek(io::SeekFrom::End(0))? {
+                room if room >= size_bytes => self.file.rewind(),
+                room => Err(io::Error::other(format!(
+                    "the device has {room} bytes, and the image {size_bytes}"
+                ))),
+            },
+            Kind::Stream => Ok(()),
+        }
+    }
+
+    /// Writes up to `limit` bytes of the hole before `offset`, and returns how far the image is
+    /// complete. A file gets a real hole at once.
+    pub(super) fn fill(&mut self, offset: u64, limit: u64) -> io::Result<u64> {
+        if let Kind::File(_) = self.kind {
+            return Ok(offset);
+        }
+        let (zeros, end) = (vec![0; ZERO_BYTES], offset.min(self.position + limit));
+        while self.position < end {
+            let length =
+                usize::try_from(end - self.position).map_or(ZERO_BYTES, |n| n.min(ZERO_BYTES));
+            self.file.write_all(&zeros[..length])?;
+            self.position += length as u64;
+        }
+        Ok(self.position)
+    }
+
+    /// Writes the extent up to which the image is complete. Returns how much of it is not zeros.
+    pub(super) fn write(&mut self, extent: &Extent) -> io::Result<u64> {
+        let runs = extent.without_zeros(0);
+        if let Kind::File(_) = self.kind {
+            for run in &runs {
+                self.file.write_all_at(&run.data, run.offset)?;
+            }
+        } else {
+            assert_eq!(
+                self.position, extent.offset,
+                "extents ascend, and holes are filled"
+            );
+            self.file.write_all(&extent.data)?;
+            self.position = extent.end();
+        }
+        Ok(runs.iter().map(|run| run.data.len() as u64).sum())
+    }
+
+    /// Makes the image durable, and gives a file its name.
+    pub(super) fn finish(&mut self) -> io::Result<()> {
+        match &self.kind {
+            Kind::File(rename) => self.file.sync_all().and_then(|()| rename.finish()),
+            Kind::BlockDevice => self.file.sync_all(),
+            Kind::Stream => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "it writes real files")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_appears_complete_or_not_at_all_and_replaces_none_unasked() {
+        let folder = std::env::temp_dir().join(format!("hedgerow-target-{}", std::process::id()));
+        fs::create_dir(&folder).unwrap();
+        let (path, files) = (folder.join("image"), || {
+            fs::read_dir(&folder).unwrap().count()
+        });
+        let written = |force| {
+            let mut target = ImageTarget::open(&path, force).unwrap();
+            target.begin(4).unwrap();
+            let data = vec![7].into();
+            assert_eq!(target.write(&Extent { offset: 2, data }).unwrap(), 1);
+            target
+        };
+        drop(written(false));
+        assert_eq!(files(), 0);
+
+        let mut overtaken = written(false);
+        fs::write(&path, "other").unwrap();
+        assert_eq!(overtaken.finish().unwrap_err().to_string(), EXISTS);
+        drop(overtaken);
+        assert!(ImageTarget::open(&path, false).is_err());
+        assert_eq!(fs::read(&path).unwrap(), b"other");
+
+        written(true).finish().unwrap();
+        assert_eq!((fs::read(&path).unwrap(), files()), (vec![0, 0, 7, 0], 1));
+        fs::remove_dir_all(&folder).unwrap();
+    }
+}

@@ -1,0 +1,115 @@
+//! `hedgerow disk import`.
+//!
+//! Invariant: the new disk is deleted after a failure or Ctrl-C. If that fails too, or the process
+//! is killed, the disk's description says that it is incomplete.
+
+use std::cell::Cell;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use clap::Args;
+use futures_util::stream;
+use hedgerow_admin::{Disk, IncompleteDisk};
+use hedgerow_env::ByteCount;
+use serde_json::json;
+
+use super::image_source::ImageSource;
+use super::schedule::{self, ScheduleFlags};
+use super::{DiskFlags, print_created};
+use crate::client::{Session, shell_word};
+use crate::out::say;
+use crate::{failure, process, progress, render};
+
+/// `hedgerow disk import`
+#[derive(Args, Debug)]
+pub(crate) struct ImportDisk {
+    /// A raw image, or a block device. Nothing may write to it meanwhile
+    file: PathBuf,
+    /// The new disk's name: 1 to 128 lower-case letters, digits, hyphens and dots
+    name: String,
+    /// Import the bytes as they are, even if they look like qcow2, VMDK, VHDX or a compressed file
+    #[arg(long)]
+    raw: bool,
+    #[command(flatten)]
+    flags: DiskFlags,
+    #[command(flatten)]
+    schedule: ScheduleFlags,
+}
+
+pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Result<()> {
+    let (client, path) = (&session.client, options.file.display());
+    let source = ImageSource::open(&options.file, options.raw);
+    let source = Arc::new(source.with_context(|| format!("cannot import {path}"))?);
+    let (image_bytes, block_size) = (source.size_bytes, options.flags.block_size(session).await?);
+    // The cluster refuses a block size of 0.
+    let size_bytes = image_bytes.next_multiple_of(block_size.max(1).into());
+    let spec = options.flags.into_spec(options.name, size_bytes)?;
+    let schedule = options.schedule.checked(session, None).await?;
+
+    process::catch_stop_signals();
+    let creating = client.create_incomplete_disk(spec, "import");
+    let new = session.wait("creating the disk", creating).await?;
+    if size_bytes != image_bytes && !session.options.json {
+        eprintln!(
+            "The image's {image_bytes} bytes are not whole blocks of {block_size}: the disk has \
+             {size_bytes} bytes, and ends in zeros."
+        );
+    }
+    let data_bytes = match process::unless_stopped(copy(session, &source, &new.disk)).await {
+        Ok(data_bytes) => data_bytes,
+        Err(error) => return Err(failure::with_note(error, &abandon(session, &new).await)),
+    };
+    let completed = session.wait("finishing", client.complete_disk(&new)).await;
+    let name = &new.disk.name;
+    let details = completed.map_err(|error| {
+        let command = format!("disk set {name} --description {}", shell_word(""));
+        let command = session.options.command_line(&command);
+        let note = format!("all data was copied, but {name} may still be marked: run `{command}`");
+        failure::with_note(error.into(), &note)
+    })?;
+    let details = schedule::set(session, details, schedule, Some("imported")).await?;
+    if session.options.json {
+        let all = json!({ "disk": details, "image_bytes": image_bytes, "data_bytes": data_bytes });
+        say!("{}", render::json(&all));
+    } else {
+        let (data, image) = (ByteCount(data_bytes), ByteCount(image_bytes));
+        eprintln!("Imported {image}, of which {data} is data.");
+        print_created(session, &details);
+    }
+    Ok(())
+}
+
+/// Returns how many bytes were written.
+async fn copy(session: &Session, source: &Arc<ImageSource>, disk: &Disk) -> anyhow::Result<u64> {
+    let (position, written, size_bytes) = (Cell::new(0), Cell::new(0), disk.size_bytes);
+    let extents = stream::try_unfold(0, |offset| {
+        position.set(offset);
+        let source = Arc::clone(source);
+        async move {
+            let read = move || source.next_extent(offset, size_bytes);
+            let extent = session.env.blocking("import", read).await;
+            let extent =
+                extent.with_context(|| format!("cannot read the image after byte {offset}"))?;
+            anyhow::Ok(extent.map(|extent| (extent.clone(), extent.end())))
+        }
+    });
+    let count = |length| written.set(written.get() + length);
+    let line = || progress::copied("importing", position.get(), size_bytes, written.get());
+    session
+        .show(line, session.client.write_extents(disk, extents, count))
+        .await?;
+    Ok(written.get())
+}
+
+/// Deletes the disk, and says what became of it.
+async fn abandon(session: &Session, new: &IncompleteDisk) -> String {
+    let (deleting, name) = (session.client.abandon_disk(new), &new.disk.name);
+    match session.wait("deleting the incomplete disk", deleting).await {
+        Ok(()) => format!("the incomplete disk {name} was deleted"),
+        Err(_) => {
+            let command = session.options.command_line(&format!("disk delete {name}"));
+            format!("the disk {name} is incomplete: run `{command}`")
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The flags that give a disk a schedule of snapshots.
+//!
+//! Invariant: the cluster sets a schedule in a step of its own, so what could refuse it is checked
+//! before the disk is created or changed.
+
+use std::time::Duration;
+
+use clap::Args;
+use hedgerow_admin::{AdminError, DiskDetails, ErrorCode, SnapshotSchedule};
+use hedgerow_protocol::Schedule;
+
+use crate::client::Session;
+use crate::duration;
+
+const DAY_SECONDS: u64 = 86_400;
+
+/// The value of `--backup`.
+#[derive(Debug, Clone, Copy)]
+struct Backup(Option<SnapshotSchedule>);
+
+fn backup(text: &str) -> Result<Backup, String> {
+    if text.eq_ignore_ascii_case("none") {
+        return Ok(Backup(None));
+    }
+    match duration::parse_long(text).map(|keep| keep.as_secs()) {
+        Ok(keep_seconds @ DAY_SECONDS..) => Ok(Backup(Some(SnapshotSchedule {
+            every_seconds: DAY_SECONDS,
+            keep_seconds,
+        }))),
+        _ => Err("use 2w, 1mo, 2mo, 6mo, another time of at least 1d, or `none`".into()),
+    }
+}
+
+/// When a disk's snapshots are taken and deleted.
+#[derive(Args, Debug, Clone, Copy)]
+pub(super) struct ScheduleFlags {
+    /// Take a snapshot now and every day, and keep each this long: 2w, 1mo, 2mo, 6mo or any other
+    /// time. `none` ends the schedule. `hedgerow backup` copies snapshots out of the cluster
+    #[arg(long, value_name = "TIME", value_parser = backup)]
+    #[arg(conflicts_with_all = ["snapshot_every", "snapshot_keep"])]
+    backup: Option<Backup>,
+    /// Take a snapshot now and then at this interval, such as 15m or 1h
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_long)]
+    snapshot_every: Option<Duration>,
+    /// Keep each scheduled snapshot this long, such as 30d. The newest is always kept
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_long)]
+    snapshot_keep: Option<Duration>,
+}
+
+impl ScheduleFlags {
+    /// The ids of the flags, for a group of a command.
+    pub(super) const IDS: [&str; 3] = ["backup", "snapshot_every", "snapshot_keep"];
+
+    pub(super) fn is_given(&self) -> bool {
+        self.backup.is_some() || self.snapshot_every.is_some() || self.snapshot_keep.is_some()
+    }
+
+    /// The schedule that a disk with `present` is to have.
+    fn applied_to(
+        &self,
+        present: Option<SnapshotSchedule>,
+    ) -> Result<Option<SnapshotSchedule>, String> {
+        if let Some(Backup(schedule)) = self.backup {
+            return Ok(schedule);
+        } else if !self.is_given() {
+            return Ok(present);
+        }
+        let seconds = |given: Option<Duration>| given.map(|time| time.as_secs());
+        let every = seconds(self.snapshot_every).or(present.map(|old| old.every_seconds));
+        let keep = seconds(self.snapshot_keep).or(present.map(|old| old.keep_seconds));
+        let (every_seconds, keep_seconds) = (every.zip(keep))
+            .ok_or("a new schedule needs both --snapshot-every and --snapshot-keep")?;
+        let schedule = SnapshotSchedule {
+            every_seconds,
+            keep_seconds,
+        };
+        Schedule::from(schedule).check()?;
+        Ok(Some(schedule))
+    }
+
+    /// As [`Self::applied_to`], and refuses a schedule that the cluster would refuse.
+    pub(super) async fn checked(
+        &self,
+        session: &Session,
+        present: Option<SnapshotSchedule>,
+    ) -> Result<Option<SnapshotSchedule>, AdminError> {
+        let schedule = self.applied_to(present);
+        let schedule = schedule.map_err(|why| AdminError::new(ErrorCode::Invalid, why))?;
+        if schedule != present {
+            let checking = session.client.check_snapshot_level();
+            session.wait("checking the feature level", checking).await?;
+        }
+        Ok(schedule)
+    }
+}
+
+/// Gives `disk` the schedule, unless it has it. An error says that the disk was `done` before
+/// (created or changed), and how to repeat the rest.
+pub(super) async fn set(
+    session: &Session,
+    disk: DiskDetails,
+    schedule: Option<SnapshotSchedule>,
+    done: Option<&str>,
+) -> Result<DiskDetails, AdminError> {
+    if disk.schedule == schedule {
+        return Ok(disk);
+    }
+    let setting = session.client.set_schedule(&disk, schedule);
+    let result = session.wait("setting the schedule", setting).await;
+    let Some(done) = done else { return result };
+    result.map_err(|error| {
+        let flags = schedule.map_or("--backup none".into(), |schedule| {
+            let (every, keep) = times(schedule);
+            format!("--snapshot-every {every} --snapshot-keep {keep}")
+        });
+        let name = &disk.disk.name;
+        let command = session
+            .options
+            .command_line(&format!("disk set {name} {flags}"));
+        let cause = error.message;
+        let message =
+            format!("{name} was {done}, but setting its schedule failed: {cause}; run `{command}`");
+        AdminError::new(error.code, message)
+    })
+}
+
+fn times(schedule: SnapshotSchedule) -> (String, String) {
+    let Schedule { every_ms, keep_ms } = schedule.into();
+    (duration::text(every_ms), duration::text(keep_ms))
+}
+
+/// Such as `every 1d, kept for 14d`, or `none`.
+pub(super) fn text(schedule: Option<SnapshotSchedule>) -> String {
+    match schedule.map(times) {
+        Some((every, keep)) => format!("every {every}, kept for {keep}"),
+        None => "none".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Command {
+        #[command(flatten)]
+        flags: ScheduleFlags,
+    }
+
+    /// The schedule after these command lines, one after another.
+    fn check(lines: &[&str]) -> Result<String, String> {
+        let mut schedule = None;
+        for line in lines {
+            let parsed = Command::try_parse_from(format!("set {line}").split(' '));
+            schedule = parsed
+                .map_err(|error| error.to_string())?
+                .flags
+                .applied_to(schedule)?;
+        }
+        Ok(text(schedule))
+    }
+
+    #[test]
+    fn backup_is_daily_and_either_half_of_a_schedule_can_change() {
+        for (lines, expected) in [
+            (&["--backup 2w"][..], "every 1d, kept for 14d"),
+            (
+                &["--backup 6mo", "--snapshot-every 1h"],
+                "every 1h, kept for 180d",
+            ),
+            (&["--backup 1mo", "--backup none"], "none"),
+            (
+                &["--snapshot-every 15m --snapshot-keep 1y"],
+                "every 15m, kept for 365d",
+            ),
+        ] {
+            assert_eq!(check(lines).unwrap(), expected);
+        }
+        for (line, expected) in [
+            ("--backup 2m", "2mo"),
+            ("--snapshot-every 1h", "needs both"),
+            (
+                "--snapshot-every 1d --snapshot-keep 1h",
+                "at least one interval",
+            ),
+            ("--backup 2w --snapshot-keep 1d", "cannot be used with"),
+        ] {
+            assert!(check(&[line]).unwrap_err().contains(expected), "{line}");
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! The commands `hedgerow snapshot ...`.
+//!
+//! Invariant: a snapshot is looked up by name once, and the change names it by its id. What a
+//! person confirms is therefore the snapshot that is deleted or reverted to.
+
+mod diff;
+mod names;
+mod text;
+
+use std::time::Duration;
+
+use anyhow::bail;
+use clap::{Args, Subcommand};
+use hedgerow_admin::{AdminError, ErrorCode, NewSnapshot, Snapshot, TaskKind};
+use serde_json::json;
+
+use self::names::SnapshotName;
+pub(crate) use self::names::Source;
+use crate::client::Session;
+use crate::out::say;
+use crate::{confirm, disk, duration, render, task};
+
+/// The name of a hold, unless one is given.
+const HOLD_DEFAULT: &str = "operator";
+
+/// `hedgerow snapshot ...`
+#[derive(Subcommand, Debug)]
+pub(crate) enum SnapshotCommand {
+    /// Take a snapshot of a disk, or of several at one instant. They may be in use
+    Create(CreateSnapshot),
+    /// List a disk's snapshots, oldest first, with the space that each alone holds
+    List {
+        /// The disk's name
+        disk: String,
+        /// Do not measure their space, which reads the disk's whole map
+        #[arg(long)]
+        no_space: bool,
+    },
+    /// Show one snapshot
+    Show(SnapshotName),
+    /// Delete a snapshot, and free what it alone holds. Its clones keep their data
+    Delete {
+        #[command(flatten)]
+        snapshot: SnapshotName,
+        /// Also if it has holds
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation (only a terminal is asked)
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Give a detached disk the contents of one of its snapshots. What was written since its newest
+    /// snapshot is lost; all snapshots stay. Interrupting this does not stop the revert
+    Revert {
+        #[command(flatten)]
+        snapshot: SnapshotName,
+        /// Do not ask for confirmation (only a terminal is asked)
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// List the byte ranges that differ between two snapshots, or that hold data in one
+    Diff(diff::DiffSnapshots),
+    /// Keep a snapshot from expiring, and from being deleted without --force
+    Hold(Hold),
+    /// Remove a hold
+    Release(Hold),
+    /// Serve a snapshot as a read-only disk, until `disk delete` deletes that disk
+    Export {
+        #[command(flatten)]
+        snapshot: SnapshotName,
+        #[command(flatten)]
+        export: disk::ExportFlags,
+    },
+}
+
+/// `hedgerow snapshot create`
+#[derive(Args, Debug)]
+#[command(override_usage = "hedgerow snapshot create [OPTIONS] <DISK>... <NAME>")]
+pub(crate) struct CreateSnapshot {
+    /// Up to 64 disks and then the snapshot's name, or DISK@NAME. A name has 1 to 128 letters,
+    /// digits, hyphens, underscores, dots and colons
+    #[arg(value_name = "DISK... NAME", required = true)]
+    words: Vec<String>,
+    /// Free text that `snapshot list` prints
+    #[arg(long, default_value = "")]
+    description: String,
+    /// Delete the snapshot after this time, such as 12h, 7d, 2w or 6mo [default: never]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_long)]
+    keep: Option<Duration>,
+}
+
+/// `hedgerow snapshot hold` and `release`
+#[derive(Args, Debug)]
+pub(crate) struct Hold {
+    #[command(flatten)]
+    snapshot: SnapshotName,
+    /// The hold's name. A snapshot can have several holds
+    #[arg(long, value_name = "HOLDER", default_value = HOLD_DEFAULT)]
+    by: String,
+}
+
+/// Runs a snapshot command.
+pub(crate) async fn run(session: &Session, command: SnapshotCommand) -> anyhow::Result<()> {
+    let client = &session.client;
+    match command {
+        SnapshotCommand::Create(options) => create(session, options).await?,
+        SnapshotCommand::List { disk, no_space } => {
+            let listing = client.list_snapshots(&disk, !no_space);
+            let snapshots = session.wait("listing snapshots", listing).await?;
+            match session.options.json {
+                true => say!("{}", render::json(&json!({ "snapshots": snapshots }))),
+                false => say!("{}", text::table(&snapshots)),
+            }
+        }
+        SnapshotCommand::Show(snapshot) => {
+            let (disk, name) = snapshot.split()?;
+            let showing = client.show_snapshot(disk, name);
+            let snapshot = session.wait("measuring the snapshot", showing).await?;
+            print(session, &snapshot, &text::details(&snapshot));
+        }
+        SnapshotCommand::Delete {
+            snapshot,
+            force,
+            yes,
+        } => delete(session, &snapshot, force, yes).await?,
+        SnapshotCommand::Revert { snapshot, yes } => revert(session, &snapshot, yes).await?,
+        SnapshotCommand::Diff(options) => diff::run(session, &options).await?,
+        SnapshotCommand::Hold(hold) => set_hold(session, &hold, true).await?,
+        SnapshotCommand::Release(hold) => set_hold(session, &hold, false).await?,
+        SnapshotCommand::Export { snapshot, export } => {
+            let (disk, name) = snapshot.split()?;
+            disk::export_snapshot(session, disk, name, export).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn create(session: &Session, options: CreateSnapshot) -> anyhow::Result<()> {
+    let (disks, name) = names::group(&options.words)?;
+    let new = NewSnapshot {
+        name,
+        description: options.description,
+        keep_seconds: options.keep.map(|keep| keep.as_secs()),
+    };
+    let creating = session.client.create_snapshots(disks, new, None);
+    let snapshots = session.wait("taking the snapshot", creating).await?;
+    if session.options.json {
+        say!("{}", render::json(&json!({ "snapshots": snapshots })));
+    } else {
+        snapshots
+            .iter()
+            .for_each(|one| say!("{}", text::created(one)));
+    }
+    Ok(())
+}
+
+async fn delete(
+    session: &Session,
+    name: &SnapshotName,
+    force: bool,
+    yes: bool,
+) -> anyhow::Result<()> {
+    let (disk, name) = name.split()?;
+    let snapshot = find(session, disk, name).await?;
+    let label = snapshot.label();
+    // The root enforces the holds too, but cannot name the flags.
+    if let Some(hold) = snapshot.holds.first().filter(|_| !force) {
+        let release = format!("snapshot release {label} --by {hold}");
+        let message = format!(
+            "{label} is held by {}: run `{}`, or add --force",
+            snapshot.holds.join(", "),
+            session.options.command_line(&release)
+        );
+        bail!(AdminError::new(ErrorCode::Protected, message));
+    }
+    if !yes && confirm::is_interactive() {
+        let question = format!("Delete {label}?");
+        confirm::ask(&text::delete_consequence(&snapshot), &question)?;
+    }
+    let deleting = session.client.delete_snapshot(&snapshot, force);
+    session.wait("deleting the snapshot", deleting).await?;
+    print(
+        session,
+        &snapshot,
+        &format!("deleted {}", render::printable(&label)),
+    );
+    Ok(())
+}
+
+async fn revert(session: &Session, name: &SnapshotName, yes: bool) -> anyhow::Result<()> {
+    let (client, (disk, name)) = (&session.client, name.split()?);
+    let snapshot = find(session, disk, name).await?;
+    if !yes && confirm::is_interactive() {
+        let question = format!("Revert {disk}?");
+        confirm::ask(&text::revert_consequence(&snapshot), &question)?;
+    }
+    let begun = session
+        .wait("reverting", client.revert_to(&snapshot, None))
+        .await?;
+    if begun.reverting {
+        task::follow_newest(session, TaskKind::Revert, disk).await?;
+    }
+    let waiting = client.wait_for_disk(begun, |now| !now.reverting);
+    let details = session.wait("reverting", waiting).await?;
+    if session.options.json {
+        let document = json!({ "disk": details, "snapshot": snapshot });
+        say!("{}", render::json(&document));
+    } else {
+        say!(
+            "{}",
+            render::printable(&format!("reverted {disk} to {}", snapshot.label()))
+        );
+    }
+    Ok(())
+}
+
+async fn set_hold(session: &Session, hold: &Hold, is_held: bool) -> anyhow::Result<()> {
+    let (disk, name) = hold.snapshot.split()?;
+    let before = find(session, disk, name).await?;
+    let changing = session.client.set_hold(&before, &hold.by, is_held);
+    let after = session.wait("changing the holds", changing).await?;
+    if !is_held && !before.holds.contains(&hold.by) && !session.options.json {
+        let warning = format!("{} had no hold called {}", before.label(), hold.by);
+        eprintln!("{}", render::warnings(&[warning]).trim_start());
+    }
+    print(session, &after, &text::holds(&after));
+    Ok(())
+}
+
+/// The snapshot of this name, without its space.
+pub(crate) async fn find(
+    session: &Session,
+    disk: &str,
+    name: &str,
+) -> Result<Snapshot, AdminError> {
+    let finding = session.client.find_snapshot(disk, name);
+    session.wait("looking up the snapshot", finding).await
+}
+
+fn print(session: &Session, snapshot: &Snapshot, text: &str) {
+    match session.options.json {
+        true => say!("{}", render::json(&json!({ "snapshot": snapshot }))),
+        false => say!("{text}"),
+    }
+}
