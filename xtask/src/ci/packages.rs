@@ -24,6 +24,7 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("xz", "xz-utils"),
     ("mke2fs", "e2fsprogs"),
     ("e2fsck", "e2fsprogs"),
+    ("debugfs", "e2fsprogs"),
     ("losetup", "mount"),
     ("mount", "mount"),
     ("qemu-img", QEMU),

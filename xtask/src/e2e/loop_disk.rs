@@ -1,4 +1,4 @@
-//! An ext4 file system on a [`Power`] device: qemu-storage-daemon shows the device as a file through
+//! An ext4 file system on an NBD export, such as a [`Power`] device: qemu-storage-daemon shows the device as a file through
 //! FUSE, and a loop device without a cache of its own makes a disk of that file.
 //!
 //! Invariant: what is mounted and attached is let go of again, whatever happens in between.
@@ -42,12 +42,22 @@ pub(super) fn need_root() -> anyhow::Result<()> {
 impl LoopDisk {
     /// Makes a new file system on the device, or mounts the one that is there.
     pub(super) fn mount(power: &Power, folder: &Path, new: bool) -> anyhow::Result<LoopDisk> {
+        Self::mount_export(power.port(), "", folder, new)
+    }
+
+    /// As [`LoopDisk::mount`], for the export of this name at a port of loopback.
+    pub(super) fn mount_export(
+        port: u16,
+        export: &str,
+        folder: &Path,
+        new: bool,
+    ) -> anyhow::Result<LoopDisk> {
         let file = folder.join("device");
         std::fs::write(&file, "")?;
-        let port = power.port();
         let mut command = Command::new("qemu-storage-daemon");
         command.arg("--blockdev").arg(format!(
-            "driver=nbd,node-name=power,server.type=inet,server.host=127.0.0.1,server.port={port}"
+            "driver=nbd,node-name=power,server.type=inet,server.host=127.0.0.1,server.port={port},\
+             export={export}"
         ));
         command.arg("--export").arg(format!(
             "type=fuse,id=file,node-name=power,mountpoint={},writable=on,growable=off",

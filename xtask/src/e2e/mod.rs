@@ -22,6 +22,7 @@ mod process;
 pub(crate) mod qemu;
 mod scrub;
 mod secure;
+mod snapshots;
 mod space;
 mod suites;
 mod tenants;
@@ -105,6 +106,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "space",
         claim: "mostly discarded data is freed while no client is connected",
         tell: space::tell,
+    },
+    Scenario {
+        name: "snapshots",
+        claim: "a snapshot of busy ext4 is sound and never changes; clones outlive their parents",
+        tell: snapshots::tell,
     },
     Scenario {
         name: "process",
