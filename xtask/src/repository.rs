@@ -17,10 +17,13 @@ pub(crate) fn root() -> PathBuf {
     root.to_path_buf()
 }
 
-/// The cargo that started this program.
+/// The cargo that started this program. Optimising test harnesses would double the time of a build.
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root());
+    if std::env::var_os("RUSTC_WRAPPER").is_none() {
+        command.env("RUSTC_WRAPPER", root().join("xtask/unoptimised-tests.sh"));
+    }
     command
 }
 

@@ -1,0 +1,9 @@
+#!/bin/sh
+# A compiler wrapper that builds test harnesses without optimisation, against optimised libraries.
+# A harness compiles its whole crate a second time, and a Cargo profile cannot tell the two apart.
+for argument; do
+    if [ "$argument" = --test ]; then
+        exec "$@" -C opt-level=0
+    fi
+done
+exec "$@"
