@@ -25,9 +25,11 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, GroupId, Instant};
 use hedgerow_net::{Caller, Directory, Message, Refusal, RefusalCode, Service, VersionRange};
 use hedgerow_protocol::{
-    GroupBody, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer, RootReply, RootRequest,
-    ShardRefusal, ShardReply, ShardRequest, WatchReport, decode, encode,
+    GroupBody, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer, RootCommand, RootReply,
+    RootRequest, ShardRefusal, ShardReply, ShardRequest, SnapshotCommand, WatchReport, decode,
+    encode,
 };
+use tokio::sync::Notify;
 
 use crate::root::RootMachine;
 use crate::shard::{ShardMachine, garbage, moving, query, split, usage};
@@ -128,6 +130,8 @@ struct Inner {
     /// Groups to which this node is adding a learner.
     adding: Mutex<BTreeSet<GroupId>>,
     watch_reports: WatchReports,
+    /// Wakes the root's leader when a command may have left prunes or reverts.
+    history: Notify,
 }
 
 /// How a request ended without an answer of the state machine.
@@ -175,6 +179,7 @@ impl GroupService {
             retired: Mutex::default(),
             adding: Mutex::default(),
             watch_reports: WatchReports::default(),
+            history: Notify::new(),
         }))
     }
 
@@ -193,6 +198,11 @@ impl GroupService {
     /// The disks' policies as this node knows them.
     pub(crate) fn policies(&self) -> &PolicyCache {
         &self.0.policies
+    }
+
+    /// Completes after a snapshot was deleted or reverted to through this node.
+    pub(crate) async fn history_asked(&self) {
+        self.0.history.notified().await;
     }
 
     /// Where requests for the report of `group` wait for its reconciler.
@@ -277,9 +287,8 @@ impl GroupService {
         }
         let answered = match body {
             GroupBody::Root(request) if group == ROOT_GROUP => {
-                answer_root(&front, replica, request)
-                    .await
-                    .map(GroupReply::Root)
+                let answered = answer_root(&front, replica, request, &self.0.history).await;
+                answered.map(GroupReply::Root)
             }
             GroupBody::Shard(request) if group != ROOT_GROUP => {
                 let asked = Asked {
@@ -320,10 +329,21 @@ async fn answer_root(
     front: &Front,
     replica: Arc<dyn GroupReplica>,
     request: RootRequest,
+    history: &Notify,
 ) -> Result<RootReply, Failure> {
     match request {
         RootRequest::Propose(commands) => {
+            let leaves_work = commands.iter().any(|command| {
+                use SnapshotCommand::{Delete, Revert};
+                matches!(
+                    command,
+                    RootCommand::Snapshots(Delete { .. } | Revert { .. })
+                )
+            });
             let applied = front.root.propose(replica, commands).await?;
+            if leaves_work {
+                history.notify_one();
+            }
             Ok(RootReply::Outcomes(applied))
         }
         RootRequest::Query(query) => {

@@ -189,10 +189,10 @@ impl AdminService {
         let disks = reports.iter().flat_map(|report| &report.disks);
         let lacking = disks.filter(|disk| disk.unavailable_bytes > 0);
         let lacking: BTreeSet<_> = lacking.map(|disk| disk.disk).collect();
-        let disks = self.disks().await?.into_iter();
-        let names: Vec<String> = disks
-            .filter_map(|disk| lacking.contains(&disk.disk).then_some(disk.name))
-            .collect();
+        let mut disks = self.disks().await?;
+        self.add_retained(view, &mut disks).await?;
+        disks.retain(|disk| lacking.contains(&disk.disk));
+        let names: Vec<String> = disks.iter().map(|disk| disk.label()).collect();
         let holdings = Holdings::of(view, record, &reports);
         absence::check_removal_of_data(view, record, holdings, &names).map_err(AdminError::invalid)
     }

@@ -82,10 +82,11 @@ impl AdminService {
     pub(crate) async fn health(&self) -> Result<HealthReport, AdminError> {
         let Survey {
             status,
-            disks,
+            mut disks,
             cluster,
             copies,
         } = self.status().await?;
+        self.add_retained(&cluster, &mut disks).await?;
         let nodes = &status.view.nodes;
         let replies = self.ask_unless_down(nodes, &NodeRequest::Pools).await;
         let pools = nodes
@@ -108,11 +109,26 @@ impl AdminService {
             cluster: report,
             state: (*cluster.state).clone(),
             root_members: root.iter().map(|member| member.node).collect(),
-            disks: disks.into_iter().map(|one| (one.disk, one.name)).collect(),
+            disks: disks.iter().map(|one| (one.disk, one.label())).collect(),
             replication: copies.sum,
             unreported: copies.unreported,
             extensions: Extensions::default(),
         })
+    }
+
+    /// Adds the deleted disks whose data clones still read, if `view` knows of any.
+    pub(super) async fn add_retained(
+        &self,
+        view: &ClusterView,
+        disks: &mut Vec<DiskRecord>,
+    ) -> Result<(), AdminError> {
+        if view.state.has_retained() {
+            let retained = self.groups.retained_disks(GROUP_TIMEOUT).await?;
+            let ids: BTreeSet<_> = retained.iter().map(|entry| entry.record.disk).collect();
+            disks.retain(|record| !ids.contains(&record.disk));
+            disks.extend(retained.into_iter().map(|entry| entry.record));
+        }
+        Ok(())
     }
 
     /// One reply for each node, in order.

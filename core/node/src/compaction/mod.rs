@@ -38,11 +38,18 @@ pub(crate) async fn run(
     compactor: Compactor,
 ) {
     let mut backlogs = BTreeMap::<GroupId, Backlog>::new();
+    let mut has_retained = false;
     loop {
         env.sleep(ROUND_PAUSE).await;
-        if !groups.directory().view().state.can_heal() {
+        let state = groups.directory().view().state;
+        if !state.can_heal() {
             continue;
         }
+        if state.has_retained() && !has_retained {
+            // Until this news came, a retained disk was taken for gone.
+            backlogs.clear();
+        }
+        has_retained = state.has_retained();
         let mut shards = running.replicas();
         backlogs.retain(|group, _| shards.iter().any(|replica| replica.group() == *group));
         shards.retain(|replica| replica.group() != ROOT_GROUP && replica.leadership().is_leader);
@@ -55,7 +62,7 @@ pub(crate) async fn run(
         if !has_due {
             continue;
         }
-        let Some(attached) = list_disks(&groups).await else {
+        let Some(attached) = list_disks(&groups, has_retained).await else {
             continue;
         };
         for replica in &shards {
@@ -89,12 +96,19 @@ async fn scan(replica: &dyn GroupReplica, backlog: &mut Backlog) -> Option<()> {
     }
 }
 
-/// For each disk, whether it is attached.
-async fn list_disks(groups: &GroupClient) -> Option<BTreeMap<VirtualDiskId, bool>> {
+/// For each disk, whether it is attached. Deleted disks that clones need count as detached.
+async fn list_disks(
+    groups: &GroupClient,
+    has_retained: bool,
+) -> Option<BTreeMap<VirtualDiskId, bool>> {
     let answer = groups.root_query(RootQuery::Disks, LIST_TIMEOUT).await;
-    let Ok(RootAnswer::Disks(disks)) = answer else {
+    let Ok(RootAnswer::Disks(mut disks)) = answer else {
         return None;
     };
+    if has_retained {
+        let retained = groups.retained_disks(LIST_TIMEOUT).await.ok()?;
+        disks.extend(retained.into_iter().map(|entry| entry.record));
+    }
     let attached = disks
         .iter()
         .map(|one| (one.disk, !one.attachments.is_empty()));

@@ -5,7 +5,7 @@
 //! leaves a group, `leaders` who leads it, and `members` acts on them; `departures` frees removed
 //! replicas; `auto_split` picks the shard to split;
 //! `drain` records what is left on draining nodes; `split` makes two shards of one;
-//! `reconcile` restores the placement of containers;
+//! `reconcile` restores the placement of containers; `history` pushes prunes and reverts;
 //! `verdicts` takes over from `health` at feature level 3;
 //! `root` and `shard` are the loops. `rejoin` alone runs for members that are retired.
 //!
@@ -20,6 +20,7 @@ mod drain;
 mod growth;
 mod health;
 mod hints;
+mod history;
 mod leaders;
 mod leases;
 mod members;

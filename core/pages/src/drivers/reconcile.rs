@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_env::{GroupId, Instant, StoreId, VirtualDiskId, event};
-use hedgerow_protocol::{ClusterView, Extensions, ReplicationReport, ShardCommand};
+use hedgerow_protocol::{ClusterView, DiskEntries, Extensions, ReplicationReport, ShardCommand};
 
 use super::Drivers;
 use crate::placement::Stores;
@@ -97,7 +97,7 @@ impl Drivers {
                 continue;
             }
             let state = self.client.directory().view().state;
-            if let Ok(entries) = self.client.disk_entries(None, ROOT_TIMEOUT).await {
+            if let Some(entries) = self.disks_with_data().await {
                 cache.set(Policies::new(&state, entries));
                 for ((), done) in requests {
                     // One that gave up does not want to know.
@@ -105,6 +105,17 @@ impl Drivers {
                 }
             }
         }
+    }
+
+    /// The disks, and the deleted ones that clones need. Those are asked for second: a disk only
+    /// ever moves from the first list to the second, so none is missed.
+    async fn disks_with_data(&self) -> Option<DiskEntries> {
+        let mut list = self.client.disk_entries(None, ROOT_TIMEOUT).await.ok()?;
+        if list.has_retained() {
+            let retained = self.client.retained_disks(ROOT_TIMEOUT).await.ok()?;
+            list.entries.extend(retained);
+        }
+        Some(list)
     }
 }
 

@@ -16,7 +16,10 @@ use hedgerow_protocol::{
 use super::Drivers;
 use super::growth::plan_shards;
 use super::health::HealthWatch;
+use super::history::Lanes;
 use super::leases::LeaseWatch;
+use crate::root::RootMachine;
+use crate::root::snapshots::work;
 use crate::service::read_local;
 use crate::{GroupReplica, root};
 
@@ -177,14 +180,16 @@ impl Drivers {
         (reply == Some(NodeReply::Alive)).then_some(node)
     }
 
-    /// Floors, drops and the first shards.
+    /// Floors, drops and the first shards; starts the tasks for prunes and reverts.
     pub(super) async fn root_work(self) {
         // The shards that were seen alive and at the root's level, under this term and level.
         let mut alive = ((0, 0), BTreeSet::new());
         // The term and the applied index at which there was last nothing to do.
         let mut at_rest = None;
+        let mut lanes = Lanes::new();
         loop {
-            self.env.sleep(self.config.round / 2).await;
+            let asked = self.service.history_asked();
+            self.env.timeout(self.config.round / 2, asked).await.ok();
             let Some((replica, term)) = self.leading_root() else {
                 continue;
             };
@@ -192,14 +197,22 @@ impl Drivers {
             if at_rest == Some(now) {
                 continue;
             }
-            let level = self.root_answer(&replica, RootQuery::FeatureLevel).await;
-            let Some(RootAnswer::FeatureLevel(level)) = level else {
-                continue;
+            let read = |view: &dyn crate::View, _| {
+                Ok((RootMachine::feature_level(view)?, work::lanes(view)?))
             };
+            let (level, wanted) = match read_local(&replica, read).await {
+                Ok(found) => found,
+                Err(reason) => {
+                    event!(self.env, Warn, "pages", "root: {reason}");
+                    continue;
+                }
+            };
+            let mut rests = wanted.is_empty();
+            self.start_lanes(wanted, &mut lanes);
             if alive.0 != (term, level) {
                 alive = ((term, level), BTreeSet::new());
             }
-            let mut rests = self.shards(&replica, level, &mut alive.1).await;
+            rests &= self.shards(&replica, level, &mut alive.1).await;
             let floors = self.root_answer(&replica, RootQuery::PendingFloors).await;
             rests &= floors == Some(RootAnswer::Pending(Vec::new()));
             if let Some(RootAnswer::Pending(work)) = floors {

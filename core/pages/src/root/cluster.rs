@@ -263,7 +263,7 @@ fn check_others_suffice(state: &dyn Update, record: &NodeRecord) -> Result<(), S
     let others = keepers.filter(|node| node.node != record.node);
     let (draining, left): (Vec<_>, Vec<_>) =
         others.partition(|node| node.state == NodeState::Draining);
-    let disks = super::query::disks(state)?;
+    let disks = super::query::disks_with_data(state)?;
     let neediest = disks
         .iter()
         .max_by_key(|disk| disk.policy.replication_factor);
@@ -278,7 +278,7 @@ fn check_others_suffice(state: &dyn Update, record: &NodeRecord) -> Result<(), S
         "{} cannot drain: the {copies} copies of disk {} need {copies} other nodes that keep data \
          (role hblock), there are {}",
         record.name,
-        disk.name,
+        disk.label(),
         left.len()
     );
     if !draining.is_empty() {

@@ -12,6 +12,7 @@ use hedgerow_protocol::{
 
 use super::keys::{self, Counter};
 use super::leases::floor_pending;
+use super::snapshots::{reclaim, revert};
 use super::tables::{self, Stop, invalid};
 use super::tenancy::quota;
 use super::{clients, listing, options, policy, status};
@@ -40,10 +41,13 @@ fn check_size(size_bytes: u64, container_bytes: u64, policy: &Policy) -> Result<
     Ok(())
 }
 
-fn check_new(new: &NewDisk) -> Result<(), RootRefusal> {
+fn check_new(new: &NewDisk, is_clone: bool) -> Result<(), RootRefusal> {
     check_disk_name(&new.name).map_err(invalid)?;
     new.policy.check().map_err(invalid)?;
-    options::check(&new.options)?;
+    match is_clone {
+        true => options::check_of_clone(&new.options)?,
+        false => options::check(&new.options)?,
+    }
     if !CONTAINER_BYTES.contains(&new.container_bytes) || !new.container_bytes.is_power_of_two() {
         return Err(invalid(format!(
             "container size {}: use a power of two from {} to {} bytes",
@@ -73,7 +77,7 @@ pub(super) fn create(
 ) -> Result<RootOutcome, Stop> {
     let record = match made_with(state, new.nonce)? {
         Some(record) => record,
-        None => create_for(state, index, new, TenantId(0))?,
+        None => create_for(state, index, new, TenantId(0), None)?,
     };
     Ok(RootOutcome::Disk(record))
 }
@@ -88,21 +92,23 @@ pub(super) fn made_with(view: &dyn View, nonce: u64) -> Result<Option<DiskRecord
     }
 }
 
-/// Creates a disk that `tenant` owns, for a nonce that has made none.
+pub(super) fn check_name_is_free(view: &dyn View, name: &str) -> Result<(), Stop> {
+    match view.get(&keys::name(name))? {
+        Some(_) => Err(RootRefusal::NameTaken { name: name.into() }.into()),
+        None => Ok(()),
+    }
+}
+
+/// Creates a disk that `tenant` owns, for a nonce that has made none; a clone names its `family`.
 pub(super) fn create_for(
     state: &mut dyn Update,
     index: u64,
     new: &NewDisk,
     tenant: TenantId,
+    family: Option<FamilyId>,
 ) -> Result<DiskRecord, Stop> {
-    check_new(new)?;
-    let name_key = keys::name(&new.name);
-    if state.get(&name_key)?.is_some() {
-        return Err(RootRefusal::NameTaken {
-            name: new.name.clone(),
-        }
-        .into());
-    }
+    check_new(new, family.is_some())?;
+    check_name_is_free(state, &new.name)?;
     listing::check_room(state, 1)?;
     quota::check(state, tenant, new.size_bytes)?;
     let options = policy::options_of_new(state, new)?;
@@ -112,7 +118,10 @@ pub(super) fn create_for(
     let disk = tables::next_number(state, Counter::Disk)?;
     let record = DiskRecord {
         disk: VirtualDiskId(disk),
-        family: FamilyId(tables::next_number(state, Counter::Family)?),
+        family: match family {
+            Some(family) => family,
+            None => FamilyId(tables::next_number(state, Counter::Family)?),
+        },
         name: new.name.clone(),
         size_bytes: new.size_bytes,
         container_bytes: new.container_bytes,
@@ -127,7 +136,7 @@ pub(super) fn create_for(
     };
     tables::write_disk(state, &record)?;
     options::create(state, record.disk, &options)?;
-    tables::write_number(state, &name_key, disk)?;
+    tables::write_number(state, &keys::name(&new.name), disk)?;
     tables::write_number(state, &keys::creation(new.nonce), disk)?;
     tables::write_number(state, &keys::nonce_of(record.disk), new.nonce)?;
     quota::add_disk(state, &record)?;
@@ -145,6 +154,18 @@ pub(super) fn ready(state: &dyn Update, disk: VirtualDiskId) -> Result<DiskRecor
     }
 }
 
+fn check_resizable(view: &dyn View, record: &DiskRecord, size_bytes: u64) -> Result<(), Stop> {
+    check_size(size_bytes, record.container_bytes, &record.policy)?;
+    if size_bytes == record.size_bytes {
+        return Ok(());
+    }
+    if options::read(view, record.disk)?.options.is_read_only() {
+        let name = &record.name;
+        return Err(invalid(format!("disk {name} is read-only, and cannot be resized")).into());
+    }
+    revert::check_not_reverting(view, record)
+}
+
 /// `ResizeDisk`: whoever proposes it has written holes beyond a smaller end before.
 pub(super) fn resize_unseen(
     state: &mut dyn Update,
@@ -152,7 +173,7 @@ pub(super) fn resize_unseen(
     size_bytes: u64,
 ) -> Result<RootOutcome, Stop> {
     let mut record = ready(state, disk)?;
-    check_size(size_bytes, record.container_bytes, &record.policy)?;
+    check_resizable(state, &record, size_bytes)?;
     if size_bytes > record.size_bytes {
         grow(&record, tables::read_number(state, &keys::cut(disk))?)?;
     }
@@ -176,7 +197,7 @@ pub(super) fn resize(
     size_bytes: u64,
 ) -> Result<RootOutcome, Stop> {
     let mut record = ready(state, disk)?;
-    check_size(size_bytes, record.container_bytes, &record.policy)?;
+    check_resizable(state, &record, size_bytes)?;
     let mut cut = tables::read_number(state, &keys::cut(disk))?;
     if size_bytes != record.size_bytes {
         if seen != (record.size_bytes, record.generation) {
@@ -259,7 +280,11 @@ pub(super) fn cut_done(
 }
 
 /// `DeleteDisk`.
-pub(super) fn delete(state: &mut dyn Update, disk: VirtualDiskId) -> Result<RootOutcome, Stop> {
+pub(super) fn delete(
+    state: &mut dyn Update,
+    index: u64,
+    disk: VirtualDiskId,
+) -> Result<RootOutcome, Stop> {
     let Some(mut record) = tables::disk(state, disk)? else {
         return Err(RootRefusal::NoSuchDisk {
             disk: disk.to_string(),
@@ -279,6 +304,18 @@ pub(super) fn delete(state: &mut dyn Update, disk: VirtualDiskId) -> Result<Root
     record.state = DiskState::Deleting;
     record.generation.0 += 1;
     tables::write_disk(state, &record)?;
+    if !reclaim::delete_disk(state, index, &record)? {
+        drop_pending(state, index, disk)?;
+    }
+    Ok(RootOutcome::Disk(record))
+}
+
+/// Has every shard drop a deleted disk.
+pub(super) fn drop_pending(
+    state: &mut dyn Update,
+    index: u64,
+    disk: VirtualDiskId,
+) -> Result<(), Stop> {
     // The drop raises the floor to the highest: what was pending is overtaken.
     for (key, _) in tables::rows(state, &keys::pending_of(keys::PENDING_FLOOR, disk))? {
         state.delete(&key)?;
@@ -288,14 +325,15 @@ pub(super) fn delete(state: &mut dyn Update, disk: VirtualDiskId) -> Result<Root
         state.put(&keys::pending(keys::PENDING_DROP, disk, *group), &[])?;
     }
     if shards.is_empty() {
-        forget(state, disk)?;
+        forget(state, index, disk)?;
     }
-    Ok(RootOutcome::Disk(record))
+    Ok(())
 }
 
 /// `DiskDropped`.
 pub(super) fn dropped(
     state: &mut dyn Update,
+    index: u64,
     disk: VirtualDiskId,
     group: GroupId,
 ) -> Result<RootOutcome, Stop> {
@@ -303,14 +341,14 @@ pub(super) fn dropped(
     if state.get(&key)?.is_some() {
         state.delete(&key)?;
         if tables::rows(state, &keys::pending_of(keys::PENDING_DROP, disk))?.is_empty() {
-            forget(state, disk)?;
+            forget(state, index, disk)?;
         }
     }
     Ok(RootOutcome::Done)
 }
 
 /// Nothing of the disk is left anywhere.
-fn forget(state: &mut dyn Update, disk: VirtualDiskId) -> Result<(), Stop> {
+fn forget(state: &mut dyn Update, index: u64, disk: VirtualDiskId) -> Result<(), Stop> {
     let nonce_key = keys::nonce_of(disk);
     if let Some(nonce) = tables::read_number(state, &nonce_key)? {
         state.delete(&keys::creation(nonce))?;
@@ -322,6 +360,7 @@ fn forget(state: &mut dyn Update, disk: VirtualDiskId) -> Result<(), Stop> {
     state.delete(&keys::cut(disk))?;
     if let Some(record) = tables::disk(state, disk)? {
         clients::forget(state, &record)?;
+        reclaim::forget_disk(state, index, &record)?;
     }
     state.delete(&keys::options(disk))?;
     state.delete(&keys::disk(disk))?;

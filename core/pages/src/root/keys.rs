@@ -47,6 +47,8 @@
 //! | 50 dedicated | tenant | tenant, if it has dedicated proxies |
 //! | 51 newest tenant | | the id handed out last |
 //! | 52 list summary | | log index of the newest change to the disk list, its disks, its bytes |
+//!
+//! Those from 60 on are in `snapshots/keys.rs`.
 
 use hedgerow_env::{GroupId, NodeId, StoreId, TenantId, VirtualDiskId};
 use hedgerow_protocol::ProxySession;

@@ -12,10 +12,13 @@
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Generation, GroupId, VirtualDiskId, WriterId};
-use hedgerow_protocol::{Attachment, DiskRecord, Grant, ProxySession, RootOutcome, RootRefusal};
+use hedgerow_protocol::{Attachment, DiskRecord, ProxySession, RootOutcome, RootRefusal};
 
 use super::disks::ready;
 use super::keys::{self, Counter};
+use super::snapshots::clones::granted;
+use super::snapshots::reclaim::is_retained;
+use super::snapshots::revert::check_not_reverting;
 use super::tables::{self, Stop};
 use crate::{StateError, Update};
 
@@ -86,10 +89,7 @@ fn grant(
     }) {
         let writer = granted.writer;
         note_renewal(state, index, session)?;
-        return Ok(RootOutcome::Granted(Grant {
-            disk: record,
-            writer,
-        }));
+        return granted(state, record, writer);
     }
     let mut others = record.attachments.iter();
     if let Some(other) = others.find(|held| held.session != session)
@@ -103,6 +103,7 @@ fn grant(
     }
     check_not_overtaken(state, disk, session, nonce)?;
     check_cut_is_known(state, &record)?;
+    check_not_reverting(state, &record)?;
     let writer = WriterId(tables::next_number(state, Counter::Writer)?);
     // The same session again: its former attachment is released by this.
     record.attachments.retain(|held| held.session != session);
@@ -118,10 +119,7 @@ fn grant(
     state.put(&keys::attached(session, disk), &[])?;
     note_attach(state, disk, session, nonce)?;
     note_renewal(state, index, session)?;
-    Ok(RootOutcome::Granted(Grant {
-        disk: record,
-        writer,
-    }))
+    granted(state, record, writer)
 }
 
 /// A session asks under one nonce at a time, and has its answer: what is still on its way of this attach, or of an
@@ -177,16 +175,17 @@ pub(super) fn grant_compactor(
     state: &mut dyn Update,
     disk: VirtualDiskId,
 ) -> Result<RootOutcome, Stop> {
-    let record = ready(state, disk)?;
+    let record = match tables::disk(state, disk)? {
+        Some(record) if is_retained(state, disk)? => record,
+        _ => ready(state, disk)?,
+    };
+    check_not_reverting(state, &record)?;
     if let Some(held) = record.attachments.first() {
         let holder = held.session;
         return Err(RootRefusal::Held { holder }.into());
     }
     let writer = WriterId(tables::next_number(state, Counter::Writer)?);
-    Ok(RootOutcome::Granted(Grant {
-        disk: record,
-        writer,
-    }))
+    granted(state, record, writer)
 }
 
 /// Detach.

@@ -1,13 +1,14 @@
 //! The options of disks: identity and protection.
 //!
-//! Invariants: a disk's identity never changes; a disk has an options row only from feature level 2
-//! on, so commands of level 1 behave alike on every build until that level is committed.
+//! Invariants: a disk's identity, and whether it is read-only, never change;
+//! a disk has an options row only from feature level 2 on, so commands of level 1 behave alike on
+//! every build until that level is committed.
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    DiskOptions, DiskRecord, LEVEL_DISK_OPTIONS, OptionsRow, RootOutcome, RootRefusal, digest,
-    encode,
+    DiskOptions, DiskRecord, LEVEL_DISK_OPTIONS, OptionsRow, RootOutcome, RootRefusal,
+    TAG_READ_ONLY, digest, encode,
 };
 
 use super::tables::{self, Stop, invalid};
@@ -23,6 +24,12 @@ pub(super) fn read(view: &dyn View, disk: VirtualDiskId) -> Result<OptionsRow, S
 pub(super) fn check(options: &DiskOptions) -> Result<(), RootRefusal> {
     // The tags of level 2, not those of this build: every replica must decide alike.
     let checked = options.extensions.check(&[]);
+    checked.map_err(|error| invalid(format!("disk options: {error}")))
+}
+
+/// As [`check`], but allows [`TAG_READ_ONLY`]: for those of a new clone, and those that are stored.
+pub(super) fn check_of_clone(options: &DiskOptions) -> Result<(), RootRefusal> {
+    let checked = options.extensions.check(&[TAG_READ_ONLY]);
     checked.map_err(|error| invalid(format!("disk options: {error}")))
 }
 
@@ -55,14 +62,19 @@ pub(super) fn set(
     revision: u64,
     options: &DiskOptions,
 ) -> Result<RootOutcome, Stop> {
-    check(options)?;
     let present = read(state, record.disk)?;
     let mut options = options.clone();
+    if present.options.is_read_only() {
+        options.extensions.set(TAG_READ_ONLY, Vec::new());
+        check_of_clone(&options)?;
+    } else {
+        check(&options)?;
+    }
     let data_centres = present.options.data_centres();
     // Only `SetPolicy` changes them, since it checks them against the cluster.
     if status::is_enabled(state)? && options.data_centres() != data_centres {
         options.set_data_centres(&data_centres);
-        check(&options)?;
+        check_of_clone(&options)?;
     }
     // The revision rises even if nothing else changes, so that a delayed earlier request fails.
     let wanted = OptionsRow {

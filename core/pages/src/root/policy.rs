@@ -6,8 +6,8 @@
 //! Does not: move data, or raise the disk's generation. Clients stay attached.
 
 use hedgerow_protocol::{
-    DiskOptions, DiskRecord, NewDisk, NodeRecord, OptionsRow, PlacementRule, PolicyChange,
-    RootOutcome, RootRefusal, SetPolicy, check_data_centre_names, encode,
+    DiskOptions, DiskRecord, DiskState, NewDisk, NodeRecord, OptionsRow, PlacementRule,
+    PolicyChange, RootOutcome, RootRefusal, SetPolicy, check_data_centre_names, encode,
 };
 
 use super::sites::{self, Sites};
@@ -83,7 +83,7 @@ pub(super) fn change(
     };
     if data_centres != former {
         options.set_data_centres(&data_centres);
-        options::check(&options)?;
+        options::check_of_clone(&options)?;
     }
     let row = OptionsRow { revision, options };
     state.put(&keys::options(record.disk), &encode(&row))?;
@@ -161,7 +161,7 @@ pub(super) fn options_of_new(view: &dyn View, new: &NewDisk) -> Result<DiskOptio
     }
     if !data_centres.is_empty() {
         options.set_data_centres(&data_centres);
-        options::check(&options)?;
+        options::check_of_clone(&options)?;
     }
     Ok(options)
 }
@@ -174,17 +174,22 @@ pub(super) fn check_data_centres_suffice(view: &dyn View, node: &NodeRecord) -> 
     let mut others = tables::nodes(view)?;
     others.retain(|other| other.node != node.node);
     let sites = Sites::new(others, &status::read(view)?);
-    for disk in query::disks(view)? {
+    for disk in query::disks_with_data(view)? {
         let data_centres = options::read(view, disk.disk)?.options.data_centres();
         let (copies, left) = (disk.policy.replication_factor, sites.count(&data_centres));
         if data_centres.contains(&node.location.data_centre) && left < usize::from(copies) {
+            let name = disk.label();
+            let remedy = match disk.state {
+                DiskState::Ready => {
+                    format!("move the disk with `hedgerow disk set {name} --data-centres`")
+                }
+                DiskState::Deleting => "flatten or delete its clones".into(),
+            };
             return Err(invalid(format!(
                 "{} cannot drain: the {copies} copies of disk {name} stay within {}, which would \
-                 keep {left} of {copies} nodes: add a node there first, or move the disk with \
-                 `hedgerow disk set {name} --data-centres`",
+                 keep {left} of {copies} nodes: add a node there first, or {remedy}",
                 node.name,
                 sites::place(&data_centres),
-                name = disk.name,
             ))
             .into());
         }

@@ -8,7 +8,7 @@ use hedgerow_protocol::{
     RootAnswer, RootQuery, ShardTable, Topology,
 };
 
-use super::{clients, keys, options, status, tables};
+use super::{clients, keys, options, snapshots, status, tables};
 use crate::{StateError, View};
 
 /// Answers `query`.
@@ -37,7 +37,7 @@ pub fn answer(view: &dyn View, query: &RootQuery) -> Result<RootAnswer, StateErr
         RootQuery::Records(query) => RootAnswer::Records(super::records::page(view, query)?),
         RootQuery::Audit(query) => RootAnswer::Audit(super::audit::answer(view, query)?),
         RootQuery::Tenancy(query) => RootAnswer::Tenancy(super::tenancy::answer(view, query)?),
-        RootQuery::Snapshots(_) => unimplemented!("STUB root"),
+        RootQuery::Snapshots(query) => RootAnswer::Snapshots(snapshots::answer(view, query)?),
         RootQuery::ClusterState => {
             RootAnswer::ClusterState(topology(view)?, Box::new(cluster_state(view)?))
         }
@@ -81,7 +81,12 @@ pub(super) fn disks(view: &dyn View) -> Result<Vec<DiskRecord>, StateError> {
     Ok(found)
 }
 
-fn disk_by_name(view: &dyn View, name: &str) -> Result<Option<DiskRecord>, StateError> {
+/// Disks whose data must keep its copies: those that can be used, and those retained for clones.
+pub(super) fn disks_with_data(view: &dyn View) -> Result<Vec<DiskRecord>, StateError> {
+    Ok([disks(view)?, snapshots::retained(view)?].concat())
+}
+
+pub(super) fn disk_by_name(view: &dyn View, name: &str) -> Result<Option<DiskRecord>, StateError> {
     let Some(disk) = tables::read_number(view, &keys::name(name))? else {
         return Ok(None);
     };
@@ -99,6 +104,16 @@ fn entries(view: &dyn View, name: Option<&str>) -> Result<DiskEntries, StateErro
 
 /// Everything that the root knows of these disks.
 pub(super) fn entries_of(
+    view: &dyn View,
+    records: Vec<DiskRecord>,
+) -> Result<DiskEntries, StateError> {
+    let mut list = polled_entries_of(view, records)?;
+    snapshots::add_ancestries(view, &mut list)?;
+    Ok(list)
+}
+
+/// As [`entries_of`], without the ancestries: the list's revision does not follow those.
+pub(super) fn polled_entries_of(
     view: &dyn View,
     records: Vec<DiskRecord>,
 ) -> Result<DiskEntries, StateError> {
@@ -121,6 +136,7 @@ pub(super) fn entries_of(
         extensions: Extensions::default(),
     };
     super::tenancy::fill(view, &mut list)?;
+    snapshots::flag_retained(view, &mut list.extensions)?;
     Ok(list)
 }
 

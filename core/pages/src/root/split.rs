@@ -14,6 +14,7 @@ use hedgerow_protocol::{
 };
 
 use super::keys;
+use super::snapshots::{PENDING_PRUNE, PENDING_REVERT};
 use super::tables::{self, Stop, invalid};
 use crate::{StateError, Update};
 
@@ -87,7 +88,12 @@ fn first_members(state: &dyn Update, old: &GroupRecord) -> Result<Vec<GroupMembe
 
 /// What waits for the old shard concerns containers that move.
 fn copy_pending(state: &mut dyn Update, split: &SplitRecord) -> Result<(), StateError> {
-    for kind in [keys::PENDING_FLOOR, keys::PENDING_DROP] {
+    for kind in [
+        keys::PENDING_FLOOR,
+        keys::PENDING_DROP,
+        PENDING_PRUNE,
+        PENDING_REVERT,
+    ] {
         for (key, value) in tables::rows(state, &keys::kind(kind))? {
             let (disk, group) = keys::pending_of_key(&key)?;
             if group == split.from && !active(Mutant::SplitWithoutPendingFloors) {

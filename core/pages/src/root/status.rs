@@ -83,6 +83,8 @@ fn all<T: Envelope>(view: &dyn View, kind: u8) -> Result<Vec<T>, StateError> {
 
 /// The whole state.
 pub(super) fn read(view: &dyn View) -> Result<ClusterState, StateError> {
+    let mut extensions = Extensions::default();
+    super::snapshots::flag_retained(view, &mut extensions)?;
     Ok(ClusterState {
         index: tables::read_number(view, &keys::state_index())?.unwrap_or(0),
         feature_level: tables::feature_level(view)?,
@@ -91,6 +93,6 @@ pub(super) fn read(view: &dyn View) -> Result<ClusterState, StateError> {
         nodes: all(view, keys::NODE_STATUS)?,
         stores: all(view, keys::STORE_STATUS)?,
         removed: all(view, keys::REMOVED)?,
-        extensions: Extensions::default(),
+        extensions,
     })
 }

@@ -10,7 +10,7 @@ pub(super) mod quota;
 mod tenants;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_env::{FamilyId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     AccessRules, DiskRecord, DiskTenancy, NewDisk, PolicyChange, RefusalKind, RootOutcome,
     RootRefusal, SetPolicy, TenancyCommand, check_label, encode,
@@ -66,12 +66,12 @@ pub(super) fn apply(
                     return Err(RootRefusal::Held { holder }.into());
                 }
             }
-            disks::delete(state, *disk)
+            disks::delete(state, index, *disk)
         }
     }
 }
 
-fn check_owner(record: &DiskRecord, owner: Option<TenantId>) -> Result<(), Stop> {
+pub(super) fn check_owner(record: &DiskRecord, owner: Option<TenantId>) -> Result<(), Stop> {
     if owner.is_none_or(|owner| owner == record.tenant) || active(Mutant::TenantNotConfined) {
         return Ok(());
     }
@@ -94,19 +94,42 @@ fn create(
     new: &NewDisk,
     tenancy: &DiskTenancy,
 ) -> Result<RootOutcome, Stop> {
-    if let Some(made) = disks::made_with(state, new.nonce)? {
+    let record = match made_with(state, new, tenancy)? {
+        Some(made) => made,
+        None => create_in(state, index, new, tenancy, None)?,
+    };
+    Ok(RootOutcome::Disk(record))
+}
+
+/// The disk that an earlier attempt of this creation made.
+pub(super) fn made_with(
+    view: &dyn View,
+    new: &NewDisk,
+    tenancy: &DiskTenancy,
+) -> Result<Option<DiskRecord>, Stop> {
+    match disks::made_with(view, new.nonce)? {
         // The requester chooses the nonce, and must not learn of another's disk by it.
-        if (made.tenant, &made.name) != (tenancy.tenant, &new.name) {
-            return Err(invalid("this request's nonce was used for another disk").into());
+        Some(made) if (made.tenant, &made.name) != (tenancy.tenant, &new.name) => {
+            Err(invalid("this request's nonce was used for another disk").into())
         }
-        return Ok(RootOutcome::Disk(made));
+        made => Ok(made),
     }
+}
+
+/// Creates a disk for a nonce that has made none; a clone names its `family`.
+pub(super) fn create_in(
+    state: &mut dyn Update,
+    index: u64,
+    new: &NewDisk,
+    tenancy: &DiskTenancy,
+    family: Option<FamilyId>,
+) -> Result<DiskRecord, Stop> {
     check(tenancy)?;
     quota::check_share(state, tenancy.tenant, 1)?;
-    let record = disks::create_for(state, index, new, tenancy.tenant)?;
+    let record = disks::create_for(state, index, new, tenancy.tenant, family)?;
     write_access(state, record.disk, tenancy)?;
     quota::count_rows(state, &record)?;
-    Ok(RootOutcome::Disk(record))
+    Ok(record)
 }
 
 fn change(

@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::Env;
 use hedgerow_protocol::{
-    Envelope, RootBatch, RootCommand, RootOutcome, ShardBatch, ShardCommand, ShardOutcome, decode,
-    encode,
+    Envelope, GROUP_DISKS_MAX, RootBatch, RootCommand, RootOutcome, ShardBatch, ShardCommand,
+    ShardOutcome, SnapshotCommand, decode, encode,
 };
 use tokio::sync::oneshot;
 
@@ -72,6 +72,12 @@ impl Kind for RootKind {
                 2048 + 256 * clients.iter().flatten().count()
             }
             RootCommand::ReportStores(report) => 2048 + 640 * report.stores.len(),
+            // By the size of their outcomes, which those of one entry must also keep small.
+            RootCommand::Snapshots(SnapshotCommand::Create(new)) => {
+                8192 * new.disks.len().clamp(1, GROUP_DISKS_MAX)
+            }
+            RootCommand::Snapshots(SnapshotCommand::Expire { .. }) => 128 << 10,
+            RootCommand::Snapshots(_) => 8192,
             _ => 2048,
         }
     }

@@ -36,7 +36,14 @@ pub(in crate::root) fn answer(
         TenancyQuery::Page { range, tenant } => page(view, range, *tenant),
         TenancyQuery::EntriesUnless(known) => match listing::summary(view)? {
             Some(summary) if summary.revision == *known => Ok(TenancyAnswer::Unchanged),
-            _ => only_page(view, query::disks(view)?),
+            _ => {
+                let entries = query::polled_entries_of(view, query::disks(view)?)?;
+                Ok(TenancyAnswer::Page {
+                    total: entries.entries.len() as u64,
+                    entries,
+                    has_more: false,
+                })
+            }
         },
     }
 }

@@ -1,0 +1,211 @@
+//! `Clone`, `Flatten` and `Flattened`, and the chains of views that disks read through.
+//!
+//! Invariants: a snapshot reads through its disk's parent exactly if the disk did when it was taken,
+//! so its chain never changes; no chain is longer than [`CHAIN_LAYERS_MAX`].
+
+use hedgerow_env::{TenantId, VirtualDiskId, WriterId};
+use hedgerow_protocol::{
+    CHAIN_LAYERS_MAX, DiskRecord, DiskTenancy, Extensions, Flattening, Grant, LayerView, Lineage,
+    NewDisk, ParentLink, Retention, RootOutcome, SnapshotId, SnapshotOutcome, SnapshotRecord,
+};
+
+use super::rows::{self, Summary};
+use super::{delete, keys, live_disk, live_snapshot, owned_snapshot, reclaim};
+use crate::root::tables::{self, Stop, invalid};
+use crate::root::{disks, tenancy};
+use crate::{StateError, Update, View};
+
+/// The snapshot that is to be cloned.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Source {
+    pub(super) id: SnapshotId,
+    pub(super) owner: Option<TenantId>,
+    pub(super) is_consumed: bool,
+}
+
+/// `Clone`.
+pub(super) fn create(
+    state: &mut dyn Update,
+    index: u64,
+    source: Source,
+    new: &NewDisk,
+    wanted: &DiskTenancy,
+) -> Result<RootOutcome, Stop> {
+    if let Some(made) = tenancy::made_with(state, new, wanted)? {
+        // The retry may have taken another snapshot for itself.
+        if source.is_consumed && live_snapshot(state, source.id)?.is_some() {
+            delete::delete(state, index, source.id, source.owner, false)?;
+        }
+        return Ok(RootOutcome::Disk(made));
+    }
+    disks::check_name_is_free(state, &new.name)?;
+    let (parent, mut snapshot) = owned_snapshot(state, source.id, source.owner)?;
+    check_fits(state, &parent, &snapshot, new)?;
+    if source.is_consumed {
+        delete::check_deletable(state, &parent, &snapshot, false)?;
+    }
+    let clone = tenancy::create_in(state, index, new, wanted, Some(parent.family))?;
+    let mut summary = Summary::default();
+    // Above that of a shard which knows nothing of the disk.
+    summary.retention.revision = 1;
+    summary.retention.keeps_holes = true;
+    summary.ancestry.is_read_only = new.options.is_read_only();
+    summary.ancestry.parent = Some(ParentLink {
+        id: source.id,
+        disk_name: parent.name.clone(),
+        snapshot_name: snapshot.name.clone(),
+    });
+    summary.write(state, &clone)?;
+    rows::set(state, &keys::link(parent.disk, clone.disk), true)?;
+    snapshot.clones += 1;
+    rows::write_snapshot(state, &snapshot)?;
+    if source.is_consumed {
+        delete::remove(state, &parent, snapshot)?;
+        reclaim::advance(state, index, parent.disk)?;
+    }
+    Ok(RootOutcome::Disk(clone))
+}
+
+fn check_fits(
+    view: &dyn View,
+    parent: &DiskRecord,
+    snapshot: &SnapshotRecord,
+    new: &NewDisk,
+) -> Result<(), Stop> {
+    let name = &parent.name;
+    let reason = if new.container_bytes != parent.container_bytes {
+        let bytes = parent.container_bytes;
+        format!("a clone must have the container size of disk {name}, {bytes} bytes")
+    } else if new.policy.block_size != parent.policy.block_size {
+        let bytes = parent.policy.block_size;
+        format!("a clone must have the block size of disk {name}, {bytes} bytes")
+    } else if new.size_bytes < snapshot.size_bytes {
+        let (size, least) = (new.size_bytes, snapshot.size_bytes);
+        format!("size {size}: a clone must be at least as large as its snapshot, {least} bytes")
+    } else if chain(view, parent, Some(snapshot.id.watermark))?.len() >= CHAIN_LAYERS_MAX {
+        format!(
+            "a clone has at most {} ancestors: run `hedgerow disk flatten {name}`, and clone a \
+             snapshot that is taken after it has finished",
+            CHAIN_LAYERS_MAX - 1
+        )
+    } else {
+        return Ok(());
+    };
+    Err(invalid(reason).into())
+}
+
+/// The snapshot that the disk reads through as it is now.
+pub(super) fn live_parent(summary: &Summary) -> Option<SnapshotId> {
+    let parent = summary.ancestry.parent.as_ref().map(|link| link.id);
+    parent.filter(|_| summary.ancestry.flattening != Flattening::Done)
+}
+
+/// The snapshot that the snapshot `id` reads through.
+pub(super) fn parent_of(view: &dyn View, id: SnapshotId) -> Result<Option<SnapshotId>, StateError> {
+    if view.get(&keys::of_snapshot(keys::DEPENDENT, id))?.is_none() {
+        return Ok(None);
+    }
+    let parent = Summary::read(view, id.disk)?.ancestry.parent;
+    Ok(parent.map(|link| link.id))
+}
+
+/// The views of a snapshot of `record`, or of the disk as it is now; its own layer first.
+pub(super) fn chain(
+    view: &dyn View,
+    record: &DiskRecord,
+    watermark: Option<WriterId>,
+) -> Result<Vec<LayerView>, StateError> {
+    let disk = record.disk;
+    let parent = match watermark {
+        Some(watermark) => parent_of(view, SnapshotId { disk, watermark })?,
+        None => live_parent(&Summary::read(view, disk)?),
+    };
+    let mut chain = vec![layer_view(record, watermark)?];
+    chain.extend(views_from(view, parent)?);
+    Ok(chain)
+}
+
+fn views_from(view: &dyn View, mut next: Option<SnapshotId>) -> Result<Vec<LayerView>, StateError> {
+    let mut views = Vec::new();
+    while let Some(id) = next {
+        let record = tables::disk(view, id.disk)?.filter(|_| views.len() < CHAIN_LAYERS_MAX);
+        let broken = || StateError::Damaged(format!("a chain of clones is broken at {}", id.disk));
+        views.push(layer_view(&record.ok_or_else(broken)?, Some(id.watermark))?);
+        next = parent_of(view, id)?;
+    }
+    Ok(views)
+}
+
+fn layer_view(record: &DiskRecord, watermark: Option<WriterId>) -> Result<LayerView, StateError> {
+    let disk = record.disk;
+    let missing = || StateError::Damaged(format!("{disk} has no layer"));
+    Ok(LayerView {
+        disk,
+        layer: *record.layers.first().ok_or_else(missing)?,
+        watermark,
+    })
+}
+
+pub(super) fn lineage(view: &dyn View, summary: &Summary) -> Result<Lineage, StateError> {
+    Ok(Lineage {
+        retention: summary.retention,
+        ancestors: views_from(view, live_parent(summary))?,
+        extensions: Extensions::default(),
+    })
+}
+
+/// The answer to `Attach` and `GrantCompactor`.
+pub(in crate::root) fn granted(
+    view: &dyn View,
+    disk: DiskRecord,
+    writer: WriterId,
+) -> Result<RootOutcome, Stop> {
+    let summary = Summary::read(view, disk.disk)?;
+    let grant = Grant { disk, writer };
+    if summary.retention == Retention::default() {
+        return Ok(RootOutcome::Granted(grant));
+    }
+    let outcome = SnapshotOutcome::Granted(Box::new(grant), lineage(view, &summary)?);
+    Ok(RootOutcome::Snapshots(outcome))
+}
+
+/// `Flatten`.
+pub(super) fn flatten(
+    state: &mut dyn Update,
+    disk: VirtualDiskId,
+    owner: Option<TenantId>,
+) -> Result<RootOutcome, Stop> {
+    let record = disks::ready(state, disk)?;
+    tenancy::check_owner(&record, owner)?;
+    let mut summary = Summary::read(state, disk)?;
+    if summary.ancestry.flattening == Flattening::NotAsked {
+        if summary.ancestry.parent.is_none() {
+            let reason = format!("disk {} is not a clone: nothing to flatten", record.name);
+            return Err(invalid(reason).into());
+        }
+        summary.ancestry.flattening = Flattening::Running;
+        summary.write(state, &record)?;
+        rows::set(state, &keys::of_disk(keys::FLATTEN, disk), true)?;
+    }
+    Ok(RootOutcome::Disk(record))
+}
+
+/// `Flattened`.
+pub(super) fn flattened(
+    state: &mut dyn Update,
+    index: u64,
+    disk: VirtualDiskId,
+    epoch: u64,
+) -> Result<RootOutcome, Stop> {
+    let mut summary = Summary::read(state, disk)?;
+    let is_current = summary.ancestry.flattening == Flattening::Running
+        && summary.flatten_epoch == epoch
+        && !summary.ancestry.is_reverting;
+    if let Some(record) = live_disk(state, disk)?.filter(|_| is_current) {
+        summary.ancestry.flattening = Flattening::Done;
+        summary.write(state, &record)?;
+        state.delete(&keys::of_disk(keys::FLATTEN, disk))?;
+        reclaim::advance(state, index, disk)?;
+    }
+    Ok(RootOutcome::Done)
+}

@@ -1,0 +1,155 @@
+//! `Delete`, `Expire` and `Hold`: the end of a snapshot as its user sees it.
+//!
+//! Invariant: a deleted snapshot keeps its row for as long as it has clones, and no longer.
+//! Does not: free data (`reclaim` has the shards do that).
+
+use std::collections::BTreeSet;
+
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{TenantId, WallTime};
+use hedgerow_protocol::{
+    DiskRecord, HOLDS_MAX, RefusalKind, RootOutcome, SnapshotId, SnapshotRecord,
+    check_snapshot_name,
+};
+
+use super::rows::{self, Summary};
+use super::{keys, live_snapshot, owned_snapshot, reclaim, snapshots_outcome};
+use crate::fields::after_prefix;
+use crate::root::tables::{Stop, invalid, refusal};
+use crate::root::tenancy::check_owner;
+use crate::{Pair, StateError, Update, View};
+
+/// Snapshots that one `Expire` deletes: some ten rows each, and all are in its answer.
+const EXPIRE_STEP: usize = 64;
+
+/// `Delete`.
+pub(super) fn delete(
+    state: &mut dyn Update,
+    index: u64,
+    id: SnapshotId,
+    owner: Option<TenantId>,
+    force: bool,
+) -> Result<RootOutcome, Stop> {
+    if let Some((disk, snapshot)) = live_snapshot(state, id)? {
+        check_owner(&disk, owner)?;
+        check_deletable(state, &disk, &snapshot, force)?;
+        remove(state, &disk, snapshot)?;
+        reclaim::advance(state, index, disk.disk)?;
+    }
+    Ok(RootOutcome::Done)
+}
+
+pub(super) fn check_deletable(
+    view: &dyn View,
+    disk: &DiskRecord,
+    snapshot: &SnapshotRecord,
+    force: bool,
+) -> Result<(), Stop> {
+    let (disk, name) = (&disk.name, &snapshot.name);
+    if rows::is_revert_source(view, snapshot.id)? {
+        let message = format!("disk {disk} is being reverted to snapshot {name}: wait for that");
+        return Err(refusal(RefusalKind::IN_USE, message));
+    }
+    if !force && !snapshot.holds.is_empty() {
+        let holds = snapshot.holds.join(", ");
+        let message = format!(
+            "snapshot {disk}@{name} has holds ({holds}): release them, or force the deletion"
+        );
+        return Err(refusal(RefusalKind::IN_USE, message));
+    }
+    Ok(())
+}
+
+/// Deletes a snapshot of a disk that stays. The caller then calls [`reclaim::advance`].
+pub(super) fn remove(
+    state: &mut dyn Update,
+    disk: &DiskRecord,
+    mut snapshot: SnapshotRecord,
+) -> Result<SnapshotRecord, StateError> {
+    hide(state, &mut snapshot)?;
+    if snapshot.is_scheduled {
+        let newest = rows::newest(state, keys::SCHEDULED, disk.disk)?;
+        rows::review_expiry(state, newest)?;
+    }
+    let mut summary = Summary::read(state, disk.disk)?;
+    summary.ancestry.snapshots -= 1;
+    summary.write(state, disk)?;
+    if snapshot.clones == 0 || active(Mutant::ParentReleasedEarly) {
+        reclaim::release(state, disk, &snapshot)?;
+    }
+    Ok(snapshot)
+}
+
+/// Marks a snapshot as deleted, and frees its name.
+pub(super) fn hide(
+    state: &mut dyn Update,
+    snapshot: &mut SnapshotRecord,
+) -> Result<(), StateError> {
+    // The name of one that is deleted already may be another's by now.
+    if !snapshot.is_deleted {
+        state.delete(&keys::name(snapshot.id.disk, &snapshot.name))?;
+        state.delete(&keys::of_snapshot(keys::SCHEDULED, snapshot.id))?;
+        snapshot.is_deleted = true;
+        snapshot.holds.clear();
+        rows::write_snapshot(state, snapshot)?;
+    }
+    Ok(())
+}
+
+/// The first rows of the table of expiries that are due at `now`.
+pub(super) fn expired(
+    view: &dyn View,
+    now: WallTime,
+    limit: usize,
+) -> Result<Vec<Pair>, StateError> {
+    view.scan(
+        &[keys::EXPIRY],
+        &after_prefix(&keys::expiries_at(now)),
+        limit,
+    )
+}
+
+/// `Expire`.
+pub(super) fn expire(
+    state: &mut dyn Update,
+    index: u64,
+    now: WallTime,
+) -> Result<RootOutcome, Stop> {
+    let mut deleted = Vec::new();
+    for (key, _) in expired(state, now, EXPIRE_STEP)? {
+        match live_snapshot(state, keys::snapshot_in(&key)?)? {
+            Some((disk, snapshot)) => deleted.push(remove(state, &disk, snapshot)?),
+            // Its disk is deleted, and the sweep has not come this far.
+            None => state.delete(&key)?,
+        }
+    }
+    // Only now, so that a disk's gaps share one prune.
+    let disks: BTreeSet<_> = deleted.iter().map(|snapshot| snapshot.id.disk).collect();
+    for disk in disks {
+        reclaim::advance(state, index, disk)?;
+    }
+    Ok(snapshots_outcome(deleted))
+}
+
+/// `Hold`.
+pub(super) fn hold(
+    state: &mut dyn Update,
+    id: SnapshotId,
+    owner: Option<TenantId>,
+    hold: &str,
+    is_held: bool,
+) -> Result<RootOutcome, Stop> {
+    check_snapshot_name("hold", hold).map_err(invalid)?;
+    let (_, mut snapshot) = owned_snapshot(state, id, owner)?;
+    snapshot.holds.retain(|known| known != hold);
+    if is_held {
+        if snapshot.holds.len() >= HOLDS_MAX {
+            let message = format!("a snapshot has at most {HOLDS_MAX} holds: release some");
+            return Err(refusal(RefusalKind::QUOTA_EXCEEDED, message));
+        }
+        snapshot.holds.push(hold.to_owned());
+        snapshot.holds.sort();
+    }
+    rows::write_snapshot(state, &snapshot)?;
+    Ok(snapshots_outcome(vec![snapshot]))
+}

@@ -1,0 +1,121 @@
+//! Snapshots, clones and schedules. Feature level 5; docs/protocol/snapshots.md has the protocol.
+//!
+//! `create`, `clones`, `revert`, `schedule` and `delete` hold the commands; `reclaim` turns deleted
+//! snapshots into prunes and drops; `query` and `work` answer; `keys` and `rows` are the tables.
+//!
+//! Invariants: no command reads more than a bounded number of snapshots; a disk without a
+//! [`rows::Summary`] behaves as at level 4; a snapshot's chain of views never changes; nothing that
+//! a clone may read is pruned or dropped.
+//! Does not: know the time, or talk to shards (`drivers/history.rs` does).
+
+pub(super) mod clones;
+mod create;
+mod delete;
+mod keys;
+mod query;
+pub(super) mod reclaim;
+pub(super) mod revert;
+mod rows;
+mod schedule;
+pub(crate) mod work;
+
+use hedgerow_env::{TenantId, VirtualDiskId};
+use hedgerow_protocol::{
+    DiskRecord, DiskState, RefusalKind, RootOutcome, SnapshotCommand, SnapshotId, SnapshotOutcome,
+    SnapshotRecord,
+};
+
+pub(super) use self::keys::{PENDING_PRUNE, PENDING_REVERT};
+pub use self::query::flattens;
+pub(super) use self::query::{add_ancestries, answer, flag_retained, retained};
+use super::tables::{self, Stop, refusal};
+use super::tenancy::check_owner;
+use crate::{StateError, Update, View};
+
+pub(super) fn apply(
+    state: &mut dyn Update,
+    index: u64,
+    command: &SnapshotCommand,
+) -> Result<RootOutcome, Stop> {
+    use SnapshotCommand as C;
+    match command {
+        C::Create(new) => create::create(state, new),
+        C::Delete { id, owner, force } => delete::delete(state, index, *id, *owner, *force),
+        C::Hold {
+            id,
+            owner,
+            hold,
+            is_held,
+        } => delete::hold(state, *id, *owner, hold, *is_held),
+        C::Clone {
+            id,
+            owner,
+            disk,
+            tenancy,
+            consumes_snapshot,
+        } => {
+            let source = clones::Source {
+                id: *id,
+                owner: *owner,
+                is_consumed: *consumes_snapshot,
+            };
+            clones::create(state, index, source, disk, tenancy)
+        }
+        C::Revert {
+            id,
+            owner,
+            generation,
+            nonce,
+        } => revert::begin(state, *id, *owner, *generation, *nonce),
+        C::Reverted {
+            disk,
+            writer,
+            group,
+        } => revert::reverted(state, index, *disk, *writer, *group),
+        C::Pruned {
+            disk,
+            revision,
+            group,
+        } => reclaim::pruned(state, index, *disk, *revision, *group),
+        C::Flatten { disk, owner } => clones::flatten(state, *disk, *owner),
+        C::Flattened { disk, epoch } => clones::flattened(state, index, *disk, *epoch),
+        C::SetSchedule {
+            disk,
+            owner,
+            revision,
+            schedule,
+        } => schedule::set(state, *disk, *owner, *revision, *schedule),
+        C::Expire { now } => delete::expire(state, index, *now),
+        C::Sweep => reclaim::sweep(state, index),
+    }
+}
+
+fn snapshots_outcome(records: Vec<SnapshotRecord>) -> RootOutcome {
+    RootOutcome::Snapshots(SnapshotOutcome::Snapshots(records))
+}
+
+/// The record of a disk that is not deleted.
+fn live_disk(view: &dyn View, disk: VirtualDiskId) -> Result<Option<DiskRecord>, StateError> {
+    Ok(tables::disk(view, disk)?.filter(|record| record.state == DiskState::Ready))
+}
+
+/// A snapshot with its disk, if neither is deleted.
+fn live_snapshot(
+    view: &dyn View,
+    id: SnapshotId,
+) -> Result<Option<(DiskRecord, SnapshotRecord)>, StateError> {
+    let snapshot = rows::snapshot(view, id)?.filter(|snapshot| !snapshot.is_deleted);
+    Ok(live_disk(view, id.disk)?.zip(snapshot))
+}
+
+/// As [`live_snapshot`], for a command that needs it.
+fn owned_snapshot(
+    view: &dyn View,
+    id: SnapshotId,
+    owner: Option<TenantId>,
+) -> Result<(DiskRecord, SnapshotRecord), Stop> {
+    let deleted = || refusal(RefusalKind::NOT_FOUND, "the snapshot was deleted");
+    let (disk, snapshot) = live_snapshot(view, id)?.ok_or_else(deleted)?;
+    check_owner(&disk, owner)?;
+    Ok((disk, snapshot))
+}
