@@ -140,7 +140,7 @@ impl Drivers {
             self.env.spawn("pages-history", async move {
                 match lane {
                     Lane::Prunes(group) | Lane::Reverts(group) => drivers.push(lane, group).await,
-                    Lane::Sweep => drivers.sweep().await,
+                    Lane::Sweep => drivers.sweep_snapshots().await,
                 }
                 runs.store(false, Ordering::SeqCst);
             });
@@ -163,7 +163,7 @@ impl Drivers {
         matches!(self.ask(ROOT_GROUP, body).await, GroupReply::Root(_))
     }
 
-    async fn sweep(&self) {
+    async fn sweep_snapshots(&self) {
         while self.read_as_leader(work::has_sweep).await == Some(true) {
             let command = RootCommand::Snapshots(SnapshotCommand::Sweep);
             if !self.applied(vec![command]).await {

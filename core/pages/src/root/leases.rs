@@ -84,10 +84,10 @@ fn grant(
 ) -> Result<RootOutcome, Stop> {
     let mut record = ready(state, disk)?;
     let mut standing = record.attachments.iter();
-    if let Some(granted) = standing.find(|held| {
+    if let Some(held) = standing.find(|held| {
         held.session == session && (held.nonce == nonce || active(Mutant::AttachNonceIgnored))
     }) {
-        let writer = granted.writer;
+        let writer = held.writer;
         note_renewal(state, index, session)?;
         return granted(state, record, writer);
     }

@@ -22,6 +22,7 @@ mod lifecycle;
 mod options;
 mod policy;
 mod records;
+mod snapshots;
 mod tenancy;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);

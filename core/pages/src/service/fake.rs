@@ -39,6 +39,8 @@ pub(crate) struct FakeReplica {
     state: Arc<Mutex<(MemoryState, u64)>>,
     /// Its own number; the group counts [`only_member`] alone, whatever this is.
     pub(crate) member: Mutex<MemberId>,
+    /// Takes the place of its group's own.
+    pub(crate) machine: Mutex<Option<Arc<dyn Machine>>>,
     pub(crate) leads: AtomicBool,
     /// Proposals are applied, and their outcome is lost.
     pub(crate) loses_outcomes: AtomicBool,
@@ -56,6 +58,7 @@ impl FakeReplica {
             address: address.into(),
             state: Arc::default(),
             member: Mutex::new(only_member(address).member),
+            machine: Mutex::default(),
             leads: AtomicBool::new(true),
             loses_outcomes: AtomicBool::new(false),
             stalls: AtomicBool::new(false),
@@ -68,10 +71,11 @@ impl FakeReplica {
         let mut state = self.state.lock().unwrap();
         state.1 += 1;
         let index = state.1;
-        let machine: &dyn Machine = if self.group == ROOT_GROUP {
-            &RootMachine
-        } else {
-            &ShardMachine
+        let other = self.machine.lock().unwrap();
+        let machine: &dyn Machine = match &*other {
+            Some(other) => &**other,
+            None if self.group == ROOT_GROUP => &RootMachine,
+            None => &ShardMachine,
         };
         let outcomes = machine.apply(&mut state.0, index, batch).unwrap();
         Proposed { index, outcomes }

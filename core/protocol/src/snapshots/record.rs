@@ -172,6 +172,9 @@ pub enum Flattening {
 pub struct DiskAncestry {
     /// Its snapshots that are not deleted.
     pub snapshots: u64,
+    /// Whether the shards may keep overwritten data for it: for snapshots, deleted ones with clones
+    /// included, or until a prune has finished.
+    pub has_history: bool,
     /// Its parent, while it or one of its snapshots needs that.
     pub parent: Option<ParentLink>,
     /// Whether it is being flattened.

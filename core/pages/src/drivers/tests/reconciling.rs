@@ -5,7 +5,7 @@ use hedgerow_protocol::{DiskRecord, ReplicationReport, ShardReply, ShardRequest}
 use super::*;
 
 /// A disk of one copy, its first container, and that container's shard.
-async fn one_copy(cluster: &Cluster) -> (DiskRecord, ContainerId, GroupId) {
+pub(super) async fn one_copy(cluster: &Cluster) -> (DiskRecord, ContainerId, GroupId) {
     cluster.seconds(4).await;
     let create = RootCommand::CreateDisk {
         nonce: 1,
@@ -30,7 +30,7 @@ async fn one_copy(cluster: &Cluster) -> (DiskRecord, ContainerId, GroupId) {
     (disk, container, group)
 }
 
-async fn report(cluster: &Cluster, group: GroupId) -> ReplicationReport {
+pub(super) async fn report(cluster: &Cluster, group: GroupId) -> ReplicationReport {
     let view = cluster.client.cluster_view(TIMEOUT).await.unwrap();
     cluster
         .client
@@ -39,8 +39,31 @@ async fn report(cluster: &Cluster, group: GroupId) -> ReplicationReport {
         .unwrap()
 }
 
-fn holders(report: &ReplicationReport) -> Vec<StoreId> {
+pub(super) fn holders(report: &ReplicationReport) -> Vec<StoreId> {
     report.stores.iter().map(|holding| holding.store).collect()
+}
+
+pub(super) async fn place_on_lost_store(
+    cluster: &Cluster,
+    disk: &DiskRecord,
+    container: ContainerId,
+    group: GroupId,
+) {
+    let place = ShardCommand::Place {
+        container,
+        generation: disk.generation,
+        epoch: PlacementEpoch(1),
+        members: vec![PlacementMember {
+            store: LOST_STORE,
+            node: NodeId(9),
+            state: MemberState::Active,
+        }],
+        layout: Layout::Replicated { copies: 1 },
+        write_quorum: 1,
+        lost: Vec::new(),
+    };
+    let outcome = cluster.shard(group, place).await;
+    assert!(!matches!(outcome, ShardOutcome::Refused(_)), "{outcome:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -65,20 +88,7 @@ async fn a_container_is_placed_by_the_policy_of_the_root_and_reported_at_once() 
 async fn a_store_that_the_root_does_not_know_is_replaced_and_then_the_log_is_quiet() {
     let cluster = Cluster::start().await;
     let (disk, container, group) = one_copy(&cluster).await;
-    let place = ShardCommand::Place {
-        container,
-        generation: disk.generation,
-        epoch: PlacementEpoch(1),
-        members: vec![PlacementMember {
-            store: LOST_STORE,
-            node: NodeId(9),
-            state: MemberState::Active,
-        }],
-        layout: Layout::Replicated { copies: 1 },
-        write_quorum: 1,
-        lost: Vec::new(),
-    };
-    cluster.shard(group, place).await;
+    place_on_lost_store(&cluster, &disk, container, group).await;
     cluster.seconds(15).await;
     let replica = cluster.replicas.0.lock().unwrap()[&group].clone();
     let entries = replica.entries.load(Ordering::SeqCst);

@@ -11,8 +11,8 @@ use hedgerow_protocol::{
     SnapshotId, SnapshotOutcome, SnapshotRecord, check_snapshot_name,
 };
 
-use super::rows::{self, Summary, Timer};
-use super::{clones, keys, live_disk, snapshots_outcome};
+use super::rows::{self, Summary};
+use super::{clones, keys, live_disk, schedule, snapshots_outcome};
 use crate::root::keys::{Counter, PENDING_FLOOR, cut};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::{disks, tenancy};
@@ -31,6 +31,9 @@ pub(super) fn create(state: &mut dyn Update, new: &NewSnapshots) -> Result<RootO
         records.push(record);
     }
     if let Some(made) = made_with(state, new)? {
+        for snapshot in made.iter().filter(|_| new.is_scheduled) {
+            schedule::note_taken(state, snapshot.id.disk, new.created)?;
+        }
         return Ok(snapshots_outcome(made));
     }
     for record in &records {
@@ -135,10 +138,7 @@ fn add(
         let superseded = rows::newest(state, keys::SCHEDULED, disk)?;
         rows::set(state, &keys::of_snapshot(keys::SCHEDULED, id), true)?;
         rows::review_expiry(state, superseded)?;
-        if let Some(schedule) = summary.ancestry.schedule {
-            let (every_ms, last) = (schedule.every_ms, Some(new.created));
-            Timer { every_ms, last }.write(state, disk)?;
-        }
+        schedule::note_taken(state, disk, new.created)?;
     }
     if clones::live_parent(&summary).is_some() {
         rows::set(state, &keys::of_snapshot(keys::DEPENDENT, id), true)?;

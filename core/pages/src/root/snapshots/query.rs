@@ -127,7 +127,7 @@ fn family(view: &dyn View, disk: VirtualDiskId) -> Result<SnapshotAnswer, StateE
         if record.state == DiskState::Deleting && !reclaim::is_retained(view, record.disk)? {
             continue;
         }
-        let ancestry = Summary::read(view, record.disk)?.ancestry;
+        let ancestry = ancestry(view, record.disk)?;
         let row = options::read(view, record.disk)?;
         bytes += encode(&record).len() + encode(&row).len() + encode(&ancestry).len();
         if bytes > FAMILY_BYTES_MAX {
@@ -138,6 +138,20 @@ fn family(view: &dyn View, disk: VirtualDiskId) -> Result<SnapshotAnswer, StateE
         entries.push(entry);
     }
     list_of(view, entries).map(SnapshotAnswer::Entries)
+}
+
+fn ancestry(view: &dyn View, disk: VirtualDiskId) -> Result<DiskAncestry, StateError> {
+    let Summary {
+        retention,
+        ancestry,
+        ..
+    } = Summary::read(view, disk)?;
+    let has_history = retention.keep_below > WriterId(0)
+        || retention.revision > 0 && rows::has(view, keys::PRUNE, disk)?;
+    Ok(DiskAncestry {
+        has_history,
+        ..ancestry
+    })
 }
 
 /// An entry without clients and access rules.
@@ -188,7 +202,7 @@ pub(in crate::root) fn add_ancestries(
     }
     let mut ancestries = Vec::with_capacity(list.entries.len());
     for entry in &list.entries {
-        ancestries.push(Summary::read(view, entry.record.disk)?.ancestry);
+        ancestries.push(ancestry(view, entry.record.disk)?);
     }
     if list.entries.len() > DISK_PAGE_MAX as usize {
         let sent = ancestries

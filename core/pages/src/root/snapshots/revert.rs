@@ -16,6 +16,10 @@ use crate::root::tenancy::{check_owner, quota};
 use crate::root::{disks, options};
 use crate::{Update, View};
 
+/// A proxy repeats a write of unknown outcome if the generation rose by at most three between its
+/// attachments. With the release before it and the attach after it, a revert must exceed that.
+const REVERT_RISES: u64 = 2;
+
 /// `Revert`.
 pub(super) fn begin(
     state: &mut dyn Update,
@@ -35,7 +39,7 @@ pub(super) fn begin(
     // The last step that can refuse, and the first that writes.
     quota::resize(state, record.tenant, record.size_bytes, snapshot.size_bytes)?;
     record.size_bytes = snapshot.size_bytes;
-    record.generation.0 += 1;
+    record.generation.0 += REVERT_RISES;
     tables::write_disk(state, &record)?;
 
     let brings_parent_back = clones::parent_of(state, id)?.is_some();

@@ -20,6 +20,7 @@ pub(super) struct Summary {
     pub(super) last_create: (u64, Generation),
     /// The nonce and watermark of its newest `Revert`.
     pub(super) last_revert: (u64, WriterId),
+    /// Its `has_history` is not stored, but derived for each answer.
     pub(super) ancestry: DiskAncestry,
 }
 

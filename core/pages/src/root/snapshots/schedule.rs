@@ -58,6 +58,23 @@ pub(super) fn set(
     Ok(RootOutcome::Disk(record))
 }
 
+/// The disk's schedule has its snapshot for the interval of `time`.
+pub(super) fn note_taken(
+    state: &mut dyn Update,
+    disk: VirtualDiskId,
+    time: WallTime,
+) -> Result<(), StateError> {
+    let row = state.get(&keys::of_disk(keys::SCHEDULE, disk))?;
+    match row.as_deref().map(Timer::decode).transpose()? {
+        Some(timer) if is_due(timer, time) => Timer {
+            last: Some(time),
+            ..timer
+        }
+        .write(state, disk),
+        _ => Ok(()),
+    }
+}
+
 fn is_due(timer: Timer, now: WallTime) -> bool {
     let interval = |time: WallTime| time.0 / timer.every_ms.max(1);
     timer.last.is_none_or(|last| {
