@@ -47,7 +47,8 @@ struct OpenMove {
 #[derive(Default)]
 struct State {
     pacer: Pacer,
-    open: Option<OpenMove>,
+    /// One of compaction and one of flattening at most.
+    open: Vec<OpenMove>,
     step_began: Option<Instant>,
     stopped: bool,
     /// The disk is paused for a snapshot: no move may open.
@@ -61,7 +62,7 @@ impl State {
         }
         let sequence = container.with(|container| container.sequences.begin())?;
         let operation = Arc::<Operation>::default();
-        self.open = Some(OpenMove {
+        self.open.push(OpenMove {
             index: container.id.index,
             sequence,
             operation: Arc::clone(&operation),
@@ -76,6 +77,8 @@ pub(crate) struct Compaction {
     state: Mutex<State>,
     /// The attachment is a compactor's: losing it to a client is routine.
     is_background: AtomicBool,
+    /// A step of flattening is under way.
+    pub(crate) is_flattening: AtomicBool,
     pace_raised: Notify,
     progress: Notify,
 }
@@ -96,11 +99,10 @@ impl Compaction {
     /// A client's change was committed under `sequence`.
     pub(crate) fn note(&self, index: ContainerIndex, sequence: Sequence, changed: Changed) {
         let is_raised = self.with(|state| {
-            if let Some(open) = &state.open
-                && open.index == index
-                && sequence.0 >= open.sequence.0 + OVERTAKEN_SEQUENCES
-            {
-                open.operation.cancel();
+            for open in &state.open {
+                if open.index == index && sequence.0 >= open.sequence.0 + OVERTAKEN_SEQUENCES {
+                    open.operation.cancel();
+                }
             }
             state.pacer.note(index, changed)
         });
@@ -115,8 +117,9 @@ impl Compaction {
         self.progress.notify_waiters();
     }
 
-    pub(crate) fn close_move(&self) {
-        self.with(|state| state.open = None);
+    pub(crate) fn close_move(&self, operation: &Arc<Operation>) {
+        let is_other = |open: &OpenMove| !Arc::ptr_eq(&open.operation, operation);
+        self.with(|state| state.open.retain(is_other));
         self.progress.notify_waiters();
     }
 
@@ -171,6 +174,10 @@ impl Attachment {
 
     fn plan(&self) -> Option<(ContainerIndex, Pace)> {
         let (now, is_idle) = (self.env.now(), self.is_idle());
+        if self.lineage().is_some() {
+            self.compaction
+                .with(|state| state.pacer.expect_history(now));
+        }
         let plan = self.compaction.with(|state| state.pacer.plan(now, is_idle));
         if plan.is_some_and(|(_, pace)| pace > Pace::Gentle) {
             return plan;
@@ -193,7 +200,7 @@ impl Attachment {
         });
         let (outcome, transferred_bytes) = match step {
             Step::Count { after } => (count_garbage(&self.groups, container.id, after).await, 0),
-            Step::Move { first_block } => self.relocate(&container, first_block).await?,
+            Step::Move { from } => self.relocate(&container, from).await?,
         };
         if outcome == Outcome::Failed {
             // The container may have moved to another shard.
@@ -286,8 +293,10 @@ impl Attachment {
         loop {
             let progress = self.compaction.progress.notified();
             let is_open = self.compaction.with(|state| {
-                let open = state.open.as_ref();
-                open.inspect(|open| open.operation.cancel()).is_some()
+                for open in &state.open {
+                    open.operation.cancel();
+                }
+                !state.open.is_empty()
             });
             if !is_open || self.is_lost() {
                 return;

@@ -1,7 +1,7 @@
 //! [`Compactor`]: compacts containers of disks that nobody has attached.
 //!
 //! A compactor is no attachment: it has no lease and no session, and the root keeps no record of it.
-//! It gets a writer id under the generation of the detached disk, and a fence that admits RELOCATE
+//! It gets a writer id under the generation of the detached disk, and a fence that admits moves
 //! alone. Any attach, shrink or delete raises the generation, and so fences it without waiting.
 //!
 //! Invariant: a container without garbage costs no log entry.
@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
-use hedgerow_env::{ContainerId, Env, event};
+use hedgerow_env::{ContainerId, Env, GroupId, event};
 use hedgerow_net::{GroupClient, GroupError, Rpc};
 use hedgerow_protocol::{
-    Grant, Lineage, RootCommand, RootOutcome, RootRefusal, ShardCommand, ShardOutcome,
+    Grant, Lineage, RootCommand, RootOutcome, RootRefusal, RowPosition, ShardCommand, ShardOutcome,
 };
 
 use crate::budget::{Budget, SharedLimit};
@@ -25,9 +25,9 @@ use crate::relocate::count_garbage;
 use crate::term::grant_of;
 
 /// A command to the root or a shard; an election ends within it.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// A step that takes longer is abandoned: its shard does not answer, and other containers wait.
-const STEP_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What became of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,18 +49,18 @@ pub enum CompactError {
     Interrupted(String),
 }
 
-fn interrupted(reason: impl ToString) -> CompactError {
+pub(crate) fn interrupted(reason: impl ToString) -> CompactError {
     CompactError::Interrupted(reason.to_string())
 }
 
-/// Compacts detached disks. It needs no other role on its node.
+/// Compacts detached disks, and flattens clones. It needs no other role on its node.
 pub struct Compactor {
-    env: Env,
+    pub(crate) env: Env,
     rpc: Rpc,
-    groups: GroupClient,
+    pub(crate) groups: GroupClient,
     /// Its own, so that clients' commits never queue behind a relocation.
     committers: Arc<Committers>,
-    budget: Arc<Budget>,
+    pub(crate) budget: Arc<Budget>,
 }
 
 impl Compactor {
@@ -143,7 +143,7 @@ impl Compactor {
     }
 
     /// The write path under `grant`, with a lease that never holds and no tasks of its own.
-    fn attachment(&self, grant: (Grant, Option<Lineage>)) -> Arc<Attachment> {
+    pub(crate) fn attachment(&self, grant: (Grant, Option<Lineage>)) -> Arc<Attachment> {
         let VirtualDisk(attachment) = VirtualDisk::new(
             self.env.clone(),
             self.rpc.clone(),
@@ -157,21 +157,35 @@ impl Compactor {
         attachment
     }
 
-    async fn fence(
+    pub(crate) async fn fence(
         &self,
         attachment: &Attachment,
         container: ContainerId,
         admitted: bool,
     ) -> Result<(), CompactError> {
-        let group = self.groups.directory().shard_of(container);
-        let group = group.ok_or_else(|| interrupted("the shard table is not known"))?;
-        let command = vec![ShardCommand::FenceCompactor {
+        let command = ShardCommand::FenceCompactor {
             container,
             generation: attachment.generation(),
             writer: attachment.writer(),
             admitted,
-        }];
-        let outcomes = self.groups.shard_commands(group, command, COMMAND_TIMEOUT);
+        };
+        self.propose(container, command).await
+    }
+
+    pub(crate) fn shard_of(&self, container: ContainerId) -> Result<GroupId, CompactError> {
+        let group = self.groups.directory().shard_of(container);
+        group.ok_or_else(|| interrupted("the shard table is not known"))
+    }
+
+    pub(crate) async fn propose(
+        &self,
+        container: ContainerId,
+        command: ShardCommand,
+    ) -> Result<(), CompactError> {
+        let group = self.shard_of(container)?;
+        let outcomes = self
+            .groups
+            .shard_commands(group, vec![command], COMMAND_TIMEOUT);
         match outcomes.await?.pop() {
             Some(ShardOutcome::Done) => Ok(()),
             Some(ShardOutcome::Refused(refusal)) => Err(interrupted(refusal)),
@@ -187,10 +201,10 @@ impl Compactor {
     ) -> Result<u64, CompactError> {
         let container = attachment.container(container.index);
         container.with(|state| state.fence = Some(attachment.generation()));
-        let (mut at, mut moved_bytes, mut is_whole) = (Some(0), 0, true);
-        while let Some(first_block) = at {
+        let (mut at, mut moved_bytes, mut is_whole) = (Some(RowPosition::default()), 0, true);
+        while let Some(from) = at {
             let began = self.env.now();
-            let step = attachment.relocate(&container, first_block);
+            let step = attachment.relocate(&container, from);
             let step = self.env.timeout(STEP_TIMEOUT, step).await;
             let step = step.map_err(interrupted)?;
             let (outcome, transferred_bytes) =

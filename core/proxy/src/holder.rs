@@ -105,7 +105,9 @@ impl Proxy {
                 self.env().to_the_end("proxy-release", releasing).await;
                 HolderReply::Done
             }
-            HolderAction::Flatten { .. } => HolderReply::TryAgain("STUB flatten".into()),
+            HolderAction::Flatten { index, first_block } => {
+                self.flatten_step(disk, index, first_block).await
+            }
         })
     }
 

@@ -7,8 +7,8 @@
 //! `hedge` (when a read asks a second one), `pacer` (what is compacted when).
 //! Drivers: [`Proxy`] (attach, renew, detach; changes that outlast an attachment) and [`VirtualDisk`]
 //! (read, write, zero). [`Volumes`] serves disks to gateways through the block port; [`Compactor`] compacts
-//! detached disks; [`IoMetrics`] counts and times clients' requests. [`Proxy::hold`] pauses a disk for a
-//! snapshot, and [`SnapshotReader`] reads one.
+//! detached disks and flattens clones; [`IoMetrics`] counts and times clients' requests.
+//! [`Proxy::hold`] pauses a disk for a snapshot, and [`SnapshotReader`] reads one.
 //!
 //! Invariants: a write is acknowledged only after its map commit; nothing of a container is read or
 //! cached before it is fenced under this attachment; a cached entry answers only while the lease
@@ -28,15 +28,19 @@ mod disk;
 mod domains;
 mod fence;
 mod fetch;
+mod flatten;
+mod flattener;
 mod hedge;
 mod holder;
 mod in_doubt;
 mod inflight;
 mod lease;
+mod map_update;
 mod metacache;
 mod metrics;
 mod nearest;
 mod pacer;
+mod pack;
 mod pause;
 mod pieces;
 mod policy;
@@ -59,6 +63,7 @@ pub use budget::SharedLimit;
 pub use change::{ChangeError, WriteRequest};
 pub use compactor::{CompactError, Compacted, Compactor};
 pub use disk::{IoError, VirtualDisk};
+pub use flattener::{FlattenProgress, Flattened};
 pub use inflight::OperationTag;
 pub use lease::Lease;
 pub use metacache::{CommitToken, FillToken, KnownExtent, Metacache};

@@ -6,13 +6,14 @@
 //! Invariants: a pass leaves at most four stored bytes for each live one, so the disk stores at most
 //! 4 x live + debt; writers wait while debt exceeds live + [`DEBT_BYTES_MAX`]; discards are no debt,
 //! so they never make a writer wait; neither does a container whose compaction fails.
+//! A prune frees blocks without the holder's knowledge, so a disk with snapshots is also recounted.
 //! Does not: perform I/O, or know the operator's limit on background work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hedgerow_env::{BlobName, ContainerIndex, Instant};
-use hedgerow_protocol::GarbageCount;
+use hedgerow_protocol::{GarbageCount, RowPosition};
 
 /// Possible garbage beyond half of the live bytes that makes compaction brisk. A count reads a row
 /// for each blob, so the half keeps its cost in proportion to the writes.
@@ -25,6 +26,10 @@ pub(crate) const DEBT_BYTES_MAX: u64 = 64 << 20;
 const FREED_PER_MOVED: u64 = 3;
 /// Pause before a container whose step failed is tried again; an election takes about as long.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// Pause before an unchanged container of a disk with snapshots is counted again.
+const RECOUNT_FIRST: Duration = Duration::from_secs(10);
+/// The pause doubles up to this while the count stays the same: each count wakes a shard.
+const RECOUNT_MAX: Duration = Duration::from_secs(160);
 
 /// How soon the next step follows the last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,9 +47,16 @@ pub(crate) enum Pace {
 pub(crate) enum Step {
     /// Count a page of blobs.
     Count { after: Option<BlobName> },
-    /// Move what a page of the map has in mostly dead blobs.
-    Move { first_block: u32 },
+    /// Move what a page of the map and its history has in mostly dead blobs.
+    Move { from: RowPosition },
 }
+
+const FIRST_MOVE: Step = Step::Move {
+    from: RowPosition {
+        first_block: 0,
+        overwritten: None,
+    },
+};
 
 /// How a step ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +69,7 @@ pub(crate) enum Outcome {
     Uncounted,
     Moved {
         bytes: u64,
-        next: Option<u32>,
+        next: Option<RowPosition>,
         /// Some blob stays, because no member had an intact copy.
         skipped: bool,
     },
@@ -100,6 +112,9 @@ struct Account {
     retry_at: Option<Instant>,
     /// When its last step was, counted in steps.
     turn: u64,
+    /// When it is counted again even if no client has changed it.
+    recount_at: Option<Instant>,
+    recount_pause: Duration,
 }
 
 impl Account {
@@ -130,27 +145,36 @@ impl Account {
             return;
         }
         self.is_uncounted = false;
+        if self.live_bytes != pass.counted.live_bytes {
+            self.recount_pause = Duration::ZERO;
+        }
         self.live_bytes = pass.counted.live_bytes;
         pass.garbage_bytes = pass.counted.garbage_bytes;
         let settled = pass.debt_bytes.saturating_sub(pass.garbage_bytes);
         pass.debt_bytes -= settled;
         self.debt_bytes -= settled;
-        pass.step = Step::Move { first_block: 0 };
+        pass.step = FIRST_MOVE;
         self.pass = (pass.garbage_bytes > 0).then_some(pass);
     }
 
-    fn moved(&mut self, mut pass: Pass, bytes: u64, next: Option<u32>) {
+    fn moved(&mut self, mut pass: Pass, bytes: u64, next: Option<RowPosition>) {
         let freed = bytes * FREED_PER_MOVED;
         self.debt_bytes = self.debt_bytes.saturating_sub(freed);
         pass.debt_bytes = pass.debt_bytes.saturating_sub(freed);
         pass.garbage_bytes = pass.garbage_bytes.saturating_sub(freed);
-        self.pass = next.map(|first_block| Pass {
-            step: Step::Move { first_block },
+        self.pass = next.map(|from| Pass {
+            step: Step::Move { from },
             ..pass
         });
         if next.is_none() {
             self.debt_bytes -= pass.debt_bytes;
         }
+    }
+
+    /// A container without data has nothing that a prune could free.
+    fn plan_recount(&mut self, now: Instant) {
+        self.recount_pause = (self.recount_pause * 2).clamp(RECOUNT_FIRST, RECOUNT_MAX);
+        self.recount_at = (self.live_bytes > 0).then(|| now + self.recount_pause);
     }
 }
 
@@ -168,9 +192,19 @@ pub(crate) struct Pacer {
     accounts: BTreeMap<ContainerIndex, Account>,
     totals: Totals,
     steps: u64,
+    has_history: bool,
 }
 
 impl Pacer {
+    /// The disk can have history, whose blocks are freed without a client's change.
+    pub(crate) fn expect_history(&mut self, now: Instant) {
+        if !std::mem::replace(&mut self.has_history, true) {
+            for account in self.accounts.values_mut() {
+                account.plan_recount(now);
+            }
+        }
+    }
+
     /// Makes sure that the container gets one pass: earlier holders may have left garbage.
     pub(crate) fn know(&mut self, index: ContainerIndex) {
         self.accounts.entry(index).or_default();
@@ -197,7 +231,10 @@ impl Pacer {
 
     /// The container whose turn it is, and the pace. `is_idle`: no client's operation is under way.
     pub(crate) fn plan(&self, now: Instant, is_idle: bool) -> Option<(ContainerIndex, Pace)> {
-        let has_work = |account: &Account| account.pass.is_some() || !account.is_unchanged;
+        let has_work = |account: &Account| {
+            let is_recount_due = account.recount_at.is_some_and(|at| at <= now);
+            account.pass.is_some() || !account.is_unchanged || is_recount_due
+        };
         let may_try = |account: &Account| account.retry_at.is_none_or(|at| at <= now);
         let due = self.accounts.iter();
         let due = due.filter(|(_, account)| has_work(account) && may_try(account));
@@ -211,7 +248,7 @@ impl Pacer {
             let pass = account.pass.filter(|_| account.retry_at.is_none());
             let pace = match pass.map(|pass| pass.step) {
                 // The count and the first move are one turn.
-                Some(Step::Move { first_block: 0 }) => pressure.max(Pace::Brisk),
+                Some(FIRST_MOVE) => pressure.max(Pace::Brisk),
                 Some(Step::Move { .. }) if is_idle && !account.is_uncounted => {
                     pressure.max(Pace::Brisk)
                 }
@@ -244,6 +281,7 @@ impl Pacer {
 
     /// Takes in the outcome of the step that was begun.
     pub(crate) fn end(&mut self, index: ContainerIndex, outcome: Outcome, now: Instant) {
+        let has_history = self.has_history;
         self.update(index, |account| {
             let pass = account.pass.expect("a step was begun");
             account.retry_at = (outcome == Outcome::Failed).then(|| now + RETRY_PAUSE);
@@ -251,7 +289,7 @@ impl Pacer {
                 Outcome::Counted { count, next } => account.counted(pass, count, next),
                 Outcome::Uncounted => {
                     account.is_uncounted = true;
-                    let step = Step::Move { first_block: 0 };
+                    let step = FIRST_MOVE;
                     account.pass = Some(Pass { step, ..pass });
                 }
                 Outcome::Moved {
@@ -263,6 +301,9 @@ impl Pacer {
                     account.moved(pass, bytes, next);
                 }
                 Outcome::Yielded | Outcome::Failed => {}
+            }
+            if has_history && account.pass.is_none() {
+                account.plan_recount(now);
             }
         });
     }

@@ -13,39 +13,47 @@ use std::pin::pin;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::{Either, select};
-use hedgerow_env::mutants::Mutant;
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Phase, event};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Phase, WriterId, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    BlobHeader, MapTarget, Move, MovedRange, ShardReply, ShardRequest, UNIT_BYTES_MAX, UnitRecord,
-    Version,
+    BlobHeader, HistoryAnswer, HistoryQuery, MapTarget, MapView, RowPosition, ShardReply,
+    ShardRequest, Version,
 };
 
 use crate::container::{Container, known_extents};
 use crate::disk::{Attachment, IoError};
-use crate::fetch::{FetchError, Units, unit_to_copy};
+use crate::fetch::{FetchError, Units};
+use crate::map_update::MapUpdate;
 use crate::metacache::KnownExtent;
 use crate::metrics::Trace;
 use crate::pacer::Outcome;
-use crate::unit::encode_units;
-use crate::write::{Attempt, Ended, Frame, MapUpdate};
+use crate::pack::{Packed, pack};
+use crate::write::{Attempt, Ended, Frame};
 
 /// A question to the shard.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A relocation that has not ended by then is made void: nobody waits for it, and while it is open it
 /// keeps the low-water mark down.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Ranges read at once. Each may need a whole unit, so that 2 MiB are ahead of clients' reads.
 const RANGES_AT_ONCE: usize = 32;
 
-/// A new blob put together from pieces of others, under no name yet.
-struct Packed {
-    units: Vec<UnitRecord>,
-    payload: Bytes,
-    moved: Vec<MovedRange>,
-    moves: Vec<Move>,
+/// One page of the rows that refer to mostly dead blobs.
+struct Sparse {
+    extents: Vec<KnownExtent>,
+    /// For each extent, the overwriter of its history row. `None`: the disk has no history.
+    overwritten: Option<Vec<Option<WriterId>>>,
+    next: Option<RowPosition>,
+}
+
+/// The blob that an extent refers to.
+fn blob_of(extent: &KnownExtent) -> Option<BlobName> {
+    match extent.target {
+        MapTarget::Data { blob, .. } => Some(blob),
+        MapTarget::Hole => None,
+    }
 }
 
 /// Asks the shard for one page of a container's garbage.
@@ -67,142 +75,204 @@ pub(crate) async fn count_garbage(
 }
 
 impl Attachment {
-    /// Moves what one page of the container's map has in mostly dead blobs. Also returns the bytes
-    /// that it read and wrote.
+    /// Moves what one page of the container's map, and of its history if it can have one, has in
+    /// mostly dead blobs. Also returns the bytes that it read and wrote.
     pub(crate) async fn relocate(
         &self,
         container: &Container,
-        first_block: u32,
+        from: RowPosition,
     ) -> Result<(Outcome, u64), IoError> {
         self.ensure_fenced(container).await?;
-        let Some((listed, next)) = self.ask_sparse(container, first_block).await? else {
+        let Some(listed) = self.ask_sparse(container, from).await? else {
             return Ok((Outcome::Failed, 0));
         };
-        let _phase = (!listed.is_empty()).then(|| self.env.phase(Phase::Relocation));
-        let Some((extents, units)) = self.fetch_intact(container, &listed).await else {
+        let _phase = (!listed.extents.is_empty()).then(|| self.env.phase(Phase::Relocation));
+        let Some((read, units)) = self.fetch_intact(container, &listed.extents).await else {
             return Ok((Outcome::Failed, 0));
         };
+        let extents: Vec<_> = read.iter().map(|at| listed.extents[*at].clone()).collect();
         let blocks: u32 = extents.iter().map(|extent| extent.blocks).sum();
         let moved = Outcome::Moved {
             bytes: u64::from(blocks) * BLOCK_UNIT_BYTES,
-            next,
-            skipped: extents.len() < listed.len(),
+            next: listed.next,
+            skipped: extents.len() < listed.extents.len(),
         };
         if extents.is_empty() {
             return Ok((moved, 0));
         }
-        let packed = pack(&extents, &units, self.policy().compression);
+        let (packed, moves) = pack(&extents, &units, self.policy().compression);
         let transferred = packed.payload.len() + units.values().map(Bytes::len).sum::<usize>();
         drop(units);
-        let unmoved = self.move_to_new(container, packed).await?;
-        Ok((unmoved.unwrap_or(moved), transferred as u64))
+        let blobs: BTreeSet<BlobName> = moves.iter().map(|one| one.from).collect();
+        let change = match listed.overwritten {
+            None => MapUpdate::Relocate(moves),
+            Some(overwritten) => {
+                MapUpdate::RelocateRows(moves, read.iter().map(|at| overwritten[*at]).collect())
+            }
+        };
+        let outcome = match self.move_to_new(container, packed, change).await? {
+            Ok(name) => {
+                let text = format!("{blocks} blocks of {} blobs move to {name}", blobs.len());
+                event!(self.env, Debug, "proxy", "{text}");
+                moved
+            }
+            Err(unmoved) => unmoved,
+        };
+        Ok((outcome, transferred as u64))
     }
 
     /// Reads `listed`, less the ranges of blobs without an intact copy: they were overwritten and freed
-    /// meanwhile, or are damaged. None: a member did not answer.
-    async fn fetch_intact(
+    /// meanwhile, or are damaged. Returns the positions of those read. None: a member did not answer.
+    pub(crate) async fn fetch_intact(
         &self,
         container: &Container,
         listed: &[KnownExtent],
-    ) -> Option<(Vec<KnownExtent>, Units)> {
-        let (mut extents, mut units) = (Vec::new(), Units::new());
-        let (lacking, trace) = (Mutex::default(), Trace::default());
-        for some in listed.chunks(RANGES_AT_ONCE) {
-            let mut some = some.to_vec();
+    ) -> Option<(Vec<usize>, Units)> {
+        let (mut read, mut units) = (Vec::new(), Units::new());
+        for positions in Vec::from_iter(0..listed.len()).chunks(RANGES_AT_ONCE) {
+            let mut positions = positions.to_vec();
             let fetched = loop {
-                match self.fetcher.fetch_units(container, &some, &lacking, &trace).await {
+                let some: Vec<_> = positions.iter().map(|at| listed[*at].clone()).collect();
+                let (lacking, trace) = (Mutex::default(), Trace::default());
+                match self
+                    .fetcher
+                    .fetch_units(container, &some, &lacking, &trace)
+                    .await
+                {
                     Ok(fetched) => break fetched,
                     Err(FetchError::Unreachable) => return None,
-                    Err(FetchError::NoIntactCopy(gone)) => some.retain(|extent| {
-                        !matches!(extent.target, MapTarget::Data { blob, .. } if blob == gone)
-                    }),
+                    Err(FetchError::NoIntactCopy(gone)) => {
+                        positions.retain(|at| blob_of(&listed[*at]) != Some(gone));
+                    }
                 }
             };
             units.extend(fetched);
-            extents.extend(some);
+            read.extend(positions);
         }
-        Some((extents, units))
+        Some((read, units))
     }
 
     /// Asks what refers to mostly dead blobs. None: not now.
     async fn ask_sparse(
         &self,
         container: &Container,
-        first_block: u32,
-    ) -> Result<Option<(Vec<KnownExtent>, Option<u32>)>, IoError> {
+        from: RowPosition,
+    ) -> Result<Option<Sparse>, IoError> {
+        let layer = self.layer();
+        let request = match self.lineage() {
+            None => ShardRequest::Sparse {
+                container: container.id,
+                layer,
+                first_block: from.first_block,
+            },
+            Some(_) => ShardRequest::History(HistoryQuery::Sparse {
+                container: container.id,
+                layer,
+                from,
+            }),
+        };
+        let (view, overwritten, next) = match self.ask_for_moves(container, request).await? {
+            Some(ShardReply::Sparse { view, next }) => {
+                let entry_at = |first_block| RowPosition {
+                    first_block,
+                    overwritten: None,
+                };
+                (view, None, next.map(entry_at))
+            }
+            Some(ShardReply::History(HistoryAnswer::Sparse {
+                view,
+                overwritten,
+                next,
+            })) if overwritten.len() == view.extents.len() => (view, Some(overwritten), next),
+            _ => return Ok(None),
+        };
+        Ok(Some(Sparse {
+            extents: self.extents_to_move(container, &view)?,
+            overwritten,
+            next,
+        }))
+    }
+
+    /// Asks the container's shard, and acts on a refusal. None: not now.
+    pub(crate) async fn ask_for_moves(
+        &self,
+        container: &Container,
+        request: ShardRequest,
+    ) -> Result<Option<ShardReply>, IoError> {
         let Some(group) = self.group_of(container) else {
             return Ok(None);
         };
-        let request = ShardRequest::Sparse {
-            container: container.id,
-            layer: self.layer(),
-            first_block,
-        };
         match self.groups.shard(group, request, ASK_TIMEOUT).await {
-            Ok(ShardReply::Sparse { view, .. }) if view.generation > Some(self.generation()) => {
-                self.lose_fenced("the container is fenced under a newer generation");
-                Err(IoError::Fenced)
-            }
-            Ok(ShardReply::Sparse { view, next }) => {
-                for (id, placement) in &view.placements {
-                    container.learn(*id, placement.clone());
-                }
-                Ok(Some((known_extents(&view), next)))
-            }
             Ok(ShardReply::Refused(refusal)) => {
                 self.refused(&refusal)?;
                 self.follow(&refusal).await;
                 Ok(None)
             }
-            Ok(_) | Err(_) => Ok(None),
+            reply => Ok(reply.ok()),
         }
     }
 
-    /// Stores the new blob and proposes the moves, under one name. Returns why not, if nothing moved.
-    async fn move_to_new(
+    /// The extents of a listing; its placements are remembered, so that they can be read.
+    pub(crate) fn extents_to_move(
+        &self,
+        container: &Container,
+        view: &MapView,
+    ) -> Result<Vec<KnownExtent>, IoError> {
+        if view.generation > Some(self.generation()) {
+            self.lose_fenced("the container is fenced under a newer generation");
+            return Err(IoError::Fenced);
+        }
+        for (id, placement) in &view.placements {
+            container.learn(*id, placement.clone());
+        }
+        Ok(known_extents(view))
+    }
+
+    /// Stores the new blob, unless it is empty, and proposes `change`, under one name. Returns that
+    /// name, or why nothing moved.
+    pub(crate) async fn move_to_new(
         &self,
         container: &Container,
         packed: Packed,
-    ) -> Result<Option<Outcome>, IoError> {
+        change: MapUpdate,
+    ) -> Result<Result<BlobName, Outcome>, IoError> {
         let Some((sequence, operation)) = self.open_move(container).await? else {
-            return Ok(Some(Outcome::Failed));
+            return Ok(Err(Outcome::Failed));
         };
         let name = BlobName {
             container: container.id,
             writer: self.writer(),
             sequence,
         };
-        let moves = packed.moves;
-        let header = BlobHeader {
-            name,
-            layer: self.layer(),
-            first_block: moves.first().map_or(0, |first| first.first_block),
-            version: Version {
-                writer: self.writer(),
-                sequence,
+        let frame = packed.moved.first().copied().map(|first| Frame {
+            header: BlobHeader {
+                name,
+                layer: self.layer(),
+                first_block: first.first_block,
+                version: Version {
+                    writer: self.writer(),
+                    sequence,
+                },
+                units: packed.units,
+                key: 0,
+                moved: packed.moved,
             },
-            units: packed.units,
-            key: 0,
-            moved: packed.moved,
-        };
-        let attempt = Attempt {
-            container,
-            operation: &operation,
-            change: MapUpdate::Relocate(moves.clone()),
-            sequence,
-            frame: Some(Frame {
-                header,
-                payload: packed.payload,
-            }),
-        };
+            payload: packed.payload,
+        });
         // What the cache knows of these ranges is dropped, and nothing older fills them.
         let tokens: Vec<_> = container.with(|state| {
-            let ranges = moves.iter();
-            let ranges = ranges.map(|one| one.first_block..one.first_block + one.blocks);
+            let ranges = change.ranges().into_iter();
             ranges
                 .map(|range| state.cache.begin_commit(range))
                 .collect()
         });
+        let attempt = Attempt {
+            container,
+            operation: &operation,
+            change,
+            sequence,
+            frame,
+        };
         let ended = self.run_or_void(&attempt).await;
         container.with(|state| {
             for token in tokens {
@@ -212,15 +282,8 @@ impl Attachment {
                 state.sequences.settle(sequence);
             }
         });
-        self.compaction.close_move();
-        let unmoved = ended?;
-        if unmoved.is_none() {
-            let blobs: BTreeSet<BlobName> = moves.iter().map(|one| one.from).collect();
-            let blocks: u32 = moves.iter().map(|one| one.blocks).sum();
-            let text = format!("{blocks} blocks of {} blobs move to {name}", blobs.len());
-            event!(self.env, Debug, "proxy", "{text}");
-        }
-        Ok(unmoved)
+        self.compaction.close_move(&operation);
+        Ok(ended?.map_or(Ok(name), Err))
     }
 
     /// Drives a move to its end. When it is cancelled or overdue, the calls in flight are not waited
@@ -242,79 +305,5 @@ impl Attachment {
         attempt.operation.cancel();
         let is_applied = matches!(self.run_attempt(attempt).await?.0, Ended::Applied);
         Ok((!is_applied).then_some(otherwise))
-    }
-}
-
-/// Puts the ranges of `extents` together, each within one unit.
-fn pack(extents: &[KnownExtent], units: &Units, compression: bool) -> Packed {
-    let unit_bytes = usize::try_from(UNIT_BYTES_MAX).expect("64 KiB");
-    let bytes_of =
-        |blocks: u64| usize::try_from(blocks * BLOCK_UNIT_BYTES).expect("a blob is at most 1 MiB");
-    let mut plain: Vec<BytesMut> = Vec::new();
-    let mut moves = Vec::new();
-    let mut moved = Vec::new();
-    for extent in extents {
-        let (
-            MapTarget::Data {
-                blob,
-                unit: from_unit,
-                unit_offset_blocks: from_offset_blocks,
-                digest: from_digest,
-            },
-            Some(version),
-        ) = (extent.target, extent.version)
-        else {
-            continue;
-        };
-        let start = bytes_of(from_offset_blocks.into());
-        let length = bytes_of(extent.blocks.into());
-        let copied = unit_to_copy(units, blob, from_unit, Mutant::MoveCopiesFirstUnit);
-        let bytes = &units[&(blob, copied)][start..start + length];
-        if plain
-            .last()
-            .is_none_or(|unit| unit.len() + length > unit_bytes)
-        {
-            plain.push(BytesMut::new());
-        }
-        let last = plain.len() - 1;
-        let unit = u16::try_from(last).expect("a blob has few units");
-        let offset = plain[last].len() / bytes_of(1);
-        let unit_offset_blocks = u16::try_from(offset).expect("a unit is at most 64 KiB");
-        plain[last].extend_from_slice(bytes);
-        moved.push(MovedRange {
-            first_block: extent.first_block,
-            blocks: extent.blocks,
-            unit,
-            unit_offset_blocks,
-            version,
-        });
-        moves.push(Move {
-            first_block: extent.first_block,
-            blocks: extent.blocks,
-            from: blob,
-            from_unit,
-            from_offset_blocks,
-            from_digest,
-            unit,
-            unit_offset_blocks,
-            // Known when the unit is complete.
-            digest: from_digest,
-        });
-    }
-    let mut records = Vec::with_capacity(plain.len());
-    let mut payload = BytesMut::new();
-    for unit in plain {
-        let (record, stored) = encode_units(&unit.freeze(), compression);
-        records.extend(record);
-        payload.extend_from_slice(&stored);
-    }
-    for one in &mut moves {
-        one.digest = records[usize::from(one.unit)].digest;
-    }
-    Packed {
-        units: records,
-        payload: payload.freeze(),
-        moved,
-        moves,
     }
 }

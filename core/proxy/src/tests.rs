@@ -5,6 +5,7 @@ mod attachments;
 mod changes;
 mod clones;
 mod compaction;
+mod flattening;
 mod holders;
 mod leases;
 mod reads;
@@ -129,6 +130,7 @@ struct State {
     header: Option<BlobHeader>,
     compaction: compaction::Played,
     history: clones::Played,
+    flattening: flattening::Played,
 }
 
 /// The node that plays everybody else.
@@ -177,6 +179,7 @@ impl Other {
         let outcome = |command: &RootCommand| match command {
             RootCommand::Attach { .. } => self.grant(),
             RootCommand::GrantCompactor { .. } => self.grant_compactor(),
+            RootCommand::Snapshots(command) => self.with(|state| state.flattening.root(command)),
             RootCommand::Detach { .. } => {
                 self.with(|state| state.detached = true);
                 RootOutcome::Done
@@ -201,12 +204,18 @@ impl Other {
             state.attached += 1;
             let mut disk = Self::record();
             disk.generation.0 += state.attached + state.foreign_rises;
+            if state.flattening.is_retained {
+                disk.state = DiskState::Deleting;
+            }
             let writer = WriterId(9 + state.attached);
             state.history.granted(Grant { disk, writer })
         })
     }
 
     fn shard(&self, request: ShardRequest) -> ShardReply {
+        if let Some(reply) = self.answer_flattening(&request) {
+            return reply;
+        }
         if let Some(reply) = self.answer_compaction(&request) {
             return reply;
         }

@@ -9,7 +9,7 @@
 //! name void.
 
 use std::collections::BTreeSet;
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -19,16 +19,16 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, Phase, PlacementEpoch, Sequence, StoreId, event};
 use hedgerow_net::{CallOptions, Message, Peer, ServiceId};
 use hedgerow_protocol::{
-    AttemptEnd, BlobHeader, Commit, CommitExtent, CommitTarget, HBlockReply, HBlockRequest,
-    IoStage, MapTarget, Move, Placement, PlacementMember, Quorum, Relocate, SERVICE_HBLOCK,
-    ShardCommand, ShardOutcome, ShardRefusal, ShardReply, ShardRequest, UnitRecord, Version,
-    WriteTarget, decode, encode,
+    AttemptEnd, BlobHeader, CommitExtent, CommitTarget, HBlockReply, HBlockRequest, IoStage,
+    MapTarget, Placement, PlacementMember, Quorum, SERVICE_HBLOCK, ShardCommand, ShardOutcome,
+    ShardRefusal, ShardReply, ShardRequest, UnitRecord, Version, WriteTarget, decode, encode,
 };
 
 use crate::ack_tracker::{AckOutcome, AckTracker, Shortfall};
 use crate::container::Container;
 use crate::disk::{Attachment, BACKOFF_FIRST, IoError};
 use crate::inflight::Operation;
+use crate::map_update::{MapUpdate, extents_of};
 use crate::metacache::KnownExtent;
 use crate::pieces::Piece;
 use crate::unit::encode_units;
@@ -64,14 +64,6 @@ enum Stored {
     Enough(hedgerow_env::PlacementEpoch, BTreeSet<StoreId>),
     /// Try again after a pause.
     NotYet(Shortfall),
-}
-
-/// What an attempt does to the map.
-pub(crate) enum MapUpdate {
-    /// A client's write of this range: of the frame, or of zeros without one.
-    Write(Range<u32>),
-    /// Ranges that refer to other blobs are to refer to the frame, which has the same bytes.
-    Relocate(Vec<Move>),
 }
 
 /// One change of one container under one name.
@@ -559,50 +551,6 @@ impl Attachment {
         }
     }
 
-    fn command_of(
-        &self,
-        attempt: &Attempt<'_>,
-        epoch: PlacementEpoch,
-        acknowledged: &BTreeSet<StoreId>,
-        low_water: Sequence,
-    ) -> ShardCommand {
-        let container = attempt.container.id;
-        let (layer, generation) = (self.layer(), self.generation());
-        let (writer, sequence) = (self.writer(), attempt.sequence);
-        let acknowledged = acknowledged.iter().copied().collect();
-        let stored = attempt
-            .frame
-            .as_ref()
-            .map_or(0, |frame| frame.payload.len());
-        let stored_bytes = u32::try_from(stored).expect("a blob is at most 1 MiB");
-        match &attempt.change {
-            MapUpdate::Write(range) => ShardCommand::Commit(Commit {
-                container,
-                layer,
-                generation,
-                epoch,
-                writer,
-                sequence,
-                low_water,
-                extents: extents_of(range, attempt.frame.as_ref()),
-                acknowledged,
-                stored_bytes,
-            }),
-            MapUpdate::Relocate(moves) => ShardCommand::Relocate(Relocate {
-                container,
-                layer,
-                generation,
-                epoch,
-                writer,
-                sequence,
-                low_water,
-                moves: moves.clone(),
-                acknowledged,
-                stored_bytes,
-            }),
-        }
-    }
-
     /// Proposes the map commit. None: the outcome is open, or more acknowledgements are needed.
     async fn commit(
         &self,
@@ -741,31 +689,4 @@ impl Attachment {
             .map(known)
             .collect()
     }
-}
-
-/// The extents of a write: one for each unit, or one hole.
-fn extents_of(range: &Range<u32>, frame: Option<&Frame>) -> Vec<CommitExtent> {
-    let Some(frame) = frame else {
-        return vec![CommitExtent {
-            first_block: range.start,
-            blocks: range.end - range.start,
-            target: CommitTarget::Hole,
-        }];
-    };
-    let mut at = range.start;
-    let extent = |(unit, record): (usize, &UnitRecord)| {
-        let blocks = record.logical_bytes / 512;
-        let first_block = at;
-        at += blocks;
-        CommitExtent {
-            first_block,
-            blocks,
-            target: CommitTarget::Data {
-                unit: u16::try_from(unit).expect("a blob has few units"),
-                unit_offset_blocks: 0,
-                digest: record.digest,
-            },
-        }
-    };
-    frame.header.units.iter().enumerate().map(extent).collect()
 }

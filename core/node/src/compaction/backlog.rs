@@ -13,6 +13,8 @@ use hedgerow_pages::shard::garbage::Candidate;
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 /// The pause doubles up to this. Each try writes a few log entries.
 const RETRY_MAX: Duration = Duration::from_secs(600);
+/// How long a compactor in a clone's container is left alone: several turns of flattening.
+const FLATTEN_GRACE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
 struct Waiting {
@@ -43,6 +45,15 @@ impl Backlog {
         for candidate in found {
             let waiting = self.waiting.entry(candidate.container).or_default();
             waiting.has_compactor |= candidate.has_compactor;
+        }
+    }
+
+    /// Call before [`Self::scanned`] for a container whose compactor may be flattening it. Fencing
+    /// that one as dead in every round would void one copy after the other.
+    pub(super) fn defer_once(&mut self, container: ContainerId, now: Instant) {
+        let waiting = self.waiting.entry(container).or_default();
+        if !waiting.has_compactor {
+            waiting.not_before = waiting.not_before.max(now + FLATTEN_GRACE);
         }
     }
 
@@ -117,6 +128,22 @@ mod tests {
         assert!(!backlog.has_due(now), "the other disk was deleted");
         assert_eq!(backlog.scan_from(7), None);
         assert_eq!(backlog.scan_from(8), Some(107));
+    }
+
+    #[test]
+    fn a_compactor_that_may_be_flattening_is_fenced_late_but_in_the_end() {
+        let mut backlog = Backlog::default();
+        let busy = Candidate {
+            has_compactor: true,
+            ..of_disk(1)
+        };
+        let is_due = |second: &u64| {
+            let now = Instant::default() + Duration::from_secs(*second);
+            backlog.defer_once(busy.container, now);
+            backlog.scanned(*second, *second, vec![busy]);
+            backlog.has_due(now)
+        };
+        assert_eq!((0..60).find(is_due), Some(FLATTEN_GRACE.as_secs()));
     }
 
     #[test]

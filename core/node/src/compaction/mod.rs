@@ -4,10 +4,13 @@
 //! cluster neither scans nor sends anything for it. While a changed container belongs to an attached
 //! disk, the node reads the disk list once a round, to learn of the detach.
 //!
+//! The same loop starts the flattening of clones (`flattening`).
+//!
 //! Does not: run below feature level 3, or keep anything durable. A new leader counts the garbage of
 //! each container once.
 
 mod backlog;
+mod flattening;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +25,7 @@ use hedgerow_proxy::{Compacted, Compactor};
 
 use crate::roles::Running;
 use backlog::Backlog;
+use flattening::Flattening;
 
 /// Pause between two rounds: about as long as a disk without sessions stays attached.
 const ROUND_PAUSE: Duration = Duration::from_secs(3);
@@ -37,6 +41,7 @@ pub(crate) async fn run(
     running: Arc<Running>,
     compactor: Compactor,
 ) {
+    let (compactor, mut flattening) = (Arc::new(compactor), Flattening::default());
     let mut backlogs = BTreeMap::<GroupId, Backlog>::new();
     let mut has_retained = false;
     loop {
@@ -52,11 +57,15 @@ pub(crate) async fn run(
         has_retained = state.has_retained();
         let mut shards = running.replicas();
         backlogs.retain(|group, _| shards.iter().any(|replica| replica.group() == *group));
-        shards.retain(|replica| replica.group() != ROOT_GROUP && replica.leadership().is_leader);
+        shards.retain(|replica| replica.leadership().is_leader);
+        if let Some(root) = shards.iter().find(|replica| replica.group() == ROOT_GROUP) {
+            flattening.start_if_asked(&env, root, &compactor).await;
+        }
+        shards.retain(|replica| replica.group() != ROOT_GROUP);
         let mut has_due = false;
         for replica in &shards {
             let backlog = backlogs.entry(replica.group()).or_default();
-            scan(&**replica, backlog).await;
+            scan(&env, &**replica, backlog).await;
             has_due |= backlog.has_due(env.now());
         }
         if !has_due {
@@ -74,19 +83,27 @@ pub(crate) async fn run(
 }
 
 /// Adds the containers that have changed. A scan that fails is repeated in the next round.
-async fn scan(replica: &dyn GroupReplica, backlog: &mut Backlog) -> Option<()> {
+async fn scan(env: &Env, replica: &dyn GroupReplica, backlog: &mut Backlog) -> Option<()> {
     let applied_index = replica.applied_index();
     let since = backlog.scan_from(applied_index)?;
     let (mut found, mut after, mut position) = (Vec::new(), None, u64::MAX);
     loop {
         let (answer, answered) = tokio::sync::oneshot::channel();
         let read = replica.read(Box::new(move |view, index| {
-            let page = view.and_then(|view| garbage::candidates(view, index, since, after));
+            let page = view.and_then(|view| {
+                let page = garbage::candidates(view, index, since, after)?;
+                let found = page.as_ref().map_or(&[][..], |page| &page.found);
+                let flattened = garbage::maybe_flattened(view, found)?;
+                Ok(page.map(|page| (page, flattened)))
+            });
             // The node may be stopping.
             answer.send(page).ok();
         }));
         read.await;
-        let page = answered.await.ok()?.ok()??;
+        let (page, flattened) = answered.await.ok()?.ok()??;
+        for container in flattened {
+            backlog.defer_once(container, env.now());
+        }
         found.extend(page.found);
         (after, position) = (page.next, position.min(page.position));
         if after.is_none() {

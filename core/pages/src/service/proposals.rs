@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::Env;
 use hedgerow_protocol::{
-    Envelope, GROUP_DISKS_MAX, RootBatch, RootCommand, RootOutcome, ShardBatch, ShardCommand,
-    ShardOutcome, SnapshotCommand, decode, encode,
+    Envelope, GROUP_DISKS_MAX, HistoryCommand, RootBatch, RootCommand, RootOutcome, ShardBatch,
+    ShardCommand, ShardOutcome, SnapshotCommand, decode, encode,
 };
 use tokio::sync::oneshot;
 
@@ -98,6 +98,12 @@ impl Kind for ShardKind {
         let more = match command {
             ShardCommand::Commit(commit) => 40 * commit.extents.len(),
             ShardCommand::Relocate(relocate) => 100 * relocate.moves.len(),
+            ShardCommand::History(HistoryCommand::Relocate(rows)) => {
+                110 * rows.relocate.moves.len()
+            }
+            ShardCommand::History(HistoryCommand::Fill(fill)) => {
+                120 * fill.relocate.moves.len() + 30 * fill.holes.len()
+            }
             ShardCommand::Place { members, lost, .. } => 20 * (members.len() + lost.len()),
             ShardCommand::Fence { writers, .. } | ShardCommand::Floor { writers, .. } => {
                 10 * writers.len()

@@ -140,9 +140,25 @@ pub(super) fn compactor(
 ) -> Result<ShardOutcome, Stop> {
     let floor = apply.floor(container.disk)?;
     check_not_deleted(floor.as_ref())?;
-    let mut row = apply.container(container)?.ok_or(ShardRefusal::NotPlaced)?;
+    let row = apply.container(container)?.ok_or(ShardRefusal::NotPlaced)?;
+    standing_fence(floor.as_ref(), Some(&row)).ok_or(ShardRefusal::NotFenced)?;
+    any_compactor(apply, container, generation, writer, admitted)
+}
+
+/// As [`compactor`], also in a container that its disk has never used: a clone is flattened there.
+pub(super) fn any_compactor(
+    apply: &mut Apply<'_>,
+    container: ContainerId,
+    generation: Generation,
+    writer: WriterId,
+    admitted: bool,
+) -> Result<ShardOutcome, Stop> {
+    let floor = apply.floor(container.disk)?;
+    check_not_deleted(floor.as_ref())?;
+    let mut row = apply.container(container)?.unwrap_or_default();
     let highest = highest_writer(floor.as_ref(), Some(&row));
-    let standing = standing_fence(floor.as_ref(), Some(&row));
+    let none = sorted_fence(Generation(0), &[], NO_LAYER);
+    let standing = standing_fence(floor.as_ref(), Some(&row)).unwrap_or(&none);
     check_compactor(standing, highest, generation, writer)?;
     let writers = admitted.then_some(writer);
     let fence = sorted_fence(generation, writers.as_slice(), NO_LAYER);
@@ -155,12 +171,11 @@ pub(super) fn compactor(
 
 /// Refuses a compactor that was superseded or released, or that would displace a client.
 fn check_compactor(
-    standing: Option<&Fence>,
+    standing: &Fence,
     highest: WriterId,
     generation: Generation,
     writer: WriterId,
 ) -> Result<(), ShardRefusal> {
-    let standing = standing.ok_or(ShardRefusal::NotFenced)?;
     let has_client = !standing.writers.is_empty() && !admits_compactor(standing);
     let current = standing.generation;
     if generation < current || (generation == current && has_client) {

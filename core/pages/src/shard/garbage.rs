@@ -7,6 +7,7 @@ use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId};
 use hedgerow_protocol::{GarbageCount, ShardReply};
 
 use super::fence::admits_compactor;
+use super::history::retention;
 use super::query::is_sparse;
 use super::rows::{BlobRow, ContainerRow};
 use super::split::{self, Stage};
@@ -107,4 +108,21 @@ pub fn candidates(
         next: last.filter(|_| rows.len() == GARBAGE_PAGE_ROWS),
         position: split::position(view, index)?,
     }))
+}
+
+/// The containers among `found` that are of a clone and admit a compactor.
+///
+/// # Errors
+/// [`StateError`].
+pub fn maybe_flattened(
+    view: &dyn View,
+    found: &[Candidate],
+) -> Result<Vec<ContainerId>, StateError> {
+    let mut containers = Vec::new();
+    for one in found.iter().filter(|one| one.has_compactor) {
+        if retention::read(view, one.container.disk)?.keeps_holes {
+            containers.push(one.container);
+        }
+    }
+    Ok(containers)
 }

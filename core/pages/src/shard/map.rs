@@ -241,7 +241,7 @@ pub(super) struct Overwritten {
     pub(super) released: Vec<(BlobName, u32)>,
 }
 
-fn put_entry(
+pub(super) fn put_entry(
     apply: &mut Apply<'_>,
     container: ContainerId,
     at: LayerAt,

@@ -22,6 +22,7 @@ use super::attempt::{Attempt, malformed};
 use super::fence::{check_admitted, check_not_deleted};
 use super::map::{Entry, LayerAt, replace_parts};
 use super::tables::standing_fence;
+use crate::StateError;
 
 /// Blocks of the largest unit.
 const UNIT_BLOCKS_MAX: u32 = UNIT_BYTES_MAX / 512;
@@ -32,22 +33,28 @@ fn check_shape(relocate: &Relocate) -> Result<(), ShardRefusal> {
     }
     let mut next = 0;
     for one in &relocate.moves {
-        let Some(end) = one.first_block.checked_add(one.blocks) else {
-            return Err(malformed("a move ends past the last block"));
-        };
-        if one.blocks == 0 || one.first_block < next {
-            return Err(malformed("moves must be ascending and not overlap"));
-        }
-        let offset = one.from_offset_blocks.max(one.unit_offset_blocks);
-        if u32::from(offset).saturating_add(one.blocks) > UNIT_BLOCKS_MAX {
-            return Err(malformed("a move reaches beyond the largest unit"));
-        }
+        let end = check_move(one, next)?;
         if one.from.container != relocate.container {
             return Err(malformed("a move from another container"));
         }
         next = end;
     }
     Ok(())
+}
+
+/// Refuses a move that begins before `next` or leaves its units; returns its end.
+pub(super) fn check_move(one: &Move, next: u32) -> Result<u32, ShardRefusal> {
+    let Some(end) = one.first_block.checked_add(one.blocks) else {
+        return Err(malformed("a move ends past the last block"));
+    };
+    if one.blocks == 0 || one.first_block < next {
+        return Err(malformed("moves must be ascending and not overlap"));
+    }
+    let offset = one.from_offset_blocks.max(one.unit_offset_blocks);
+    if u32::from(offset).saturating_add(one.blocks) > UNIT_BLOCKS_MAX {
+        return Err(malformed("a move reaches beyond the largest unit"));
+    }
+    Ok(end)
 }
 
 fn attempt_of(relocate: &Relocate) -> Attempt<'_> {
@@ -66,9 +73,21 @@ fn attempt_of(relocate: &Relocate) -> Attempt<'_> {
 
 /// RELOCATE.
 pub(super) fn relocate(apply: &mut Apply<'_>, command: &Relocate) -> Result<ShardOutcome, Stop> {
-    let attempt = attempt_of(command);
-    attempt.check_shape()?;
     check_shape(command)?;
+    apply_once(apply, command, |apply, name| {
+        change_map(apply, command, name)
+    })
+}
+
+/// Runs `change` if the name of `command` can take effect, and counts the new blob with the blocks
+/// that `change` makes refer to it. Without moves there is no blob.
+pub(super) fn apply_once(
+    apply: &mut Apply<'_>,
+    command: &Relocate,
+    change: impl FnOnce(&mut Apply<'_>, BlobName) -> Result<u32, Stop>,
+) -> Result<ShardOutcome, Stop> {
+    let (attempt, has_blob) = (attempt_of(command), !command.moves.is_empty());
+    attempt.check_shape()?;
     let floor = apply.floor(command.container.disk)?;
     check_not_deleted(floor.as_ref())?;
     let row = apply.container(command.container)?;
@@ -78,12 +97,16 @@ pub(super) fn relocate(apply: &mut Apply<'_>, command: &Relocate) -> Result<Shar
     if let Some(index) = attempt.applied_before(apply, &marks)? {
         return Ok(ShardOutcome::Committed { index });
     }
-    attempt.check_members(row.as_ref())?;
+    if has_blob {
+        attempt.check_members(row.as_ref())?;
+    }
     attempt.check_name(apply, &marks)?;
 
     attempt.record(apply, marks, row);
-    let moved = change_map(apply, command, attempt.name)?;
-    attempt.add_blob(apply, moved)?;
+    let moved = change(apply, attempt.name)?;
+    if has_blob {
+        attempt.add_blob(apply, moved)?;
+    }
     Ok(ShardOutcome::Committed {
         index: apply.index(),
     })
@@ -91,31 +114,42 @@ pub(super) fn relocate(apply: &mut Apply<'_>, command: &Relocate) -> Result<Shar
 
 /// Moves what may be moved; answers how many blocks refer to the new blob now.
 fn change_map(apply: &mut Apply<'_>, command: &Relocate, name: BlobName) -> Result<u32, Stop> {
-    let at = LayerAt {
-        family: command.container.family,
-        index: command.container.index,
-        layer: command.layer,
-    };
-    let mut moved = 0;
-    let mut released = BTreeMap::<BlobName, u32>::new();
+    let mut replaced = Vec::new();
     for one in &command.moves {
-        let change = |part: &Entry| moved_part(part, one, name);
-        let range = (one.first_block, one.blocks);
-        for part in replace_parts(apply, command.container, at, range, &change)? {
-            moved += part.blocks;
-            if let MapTarget::Data { blob, .. } = part.target {
-                *released.entry(blob).or_default() += part.blocks;
-            }
+        replaced.extend(move_entries(apply, command, one, name)?);
+    }
+    release(apply, &replaced)
+}
+
+/// Moves the parts of the map that still refer to the source of `one`; returns them as they were.
+pub(super) fn move_entries(
+    apply: &mut Apply<'_>,
+    command: &Relocate,
+    one: &Move,
+    name: BlobName,
+) -> Result<Vec<Entry>, StateError> {
+    let at = LayerAt::of(command.container, command.layer);
+    let change = |part: &Entry| moved_part(part, one, name);
+    let range = (one.first_block, one.blocks);
+    replace_parts(apply, command.container, at, range, &change)
+}
+
+/// Takes the blocks of the `replaced` parts from their old blobs; returns how many they are.
+pub(super) fn release(apply: &mut Apply<'_>, replaced: &[Entry]) -> Result<u32, Stop> {
+    let mut released = BTreeMap::<BlobName, u32>::new();
+    for part in replaced {
+        if let MapTarget::Data { blob, .. } = part.target {
+            *released.entry(blob).or_default() += part.blocks;
         }
     }
     for (blob, blocks) in released {
         apply.release_blocks(blob, blocks, true)?;
     }
-    Ok(moved)
+    Ok(replaced.iter().map(|part| part.blocks).sum())
 }
 
 /// What becomes of a part of an entry that lies within the range of `one`; none when it stays.
-fn moved_part(part: &Entry, one: &Move, name: BlobName) -> Option<Entry> {
+pub(super) fn moved_part(part: &Entry, one: &Move, name: BlobName) -> Option<Entry> {
     let skipped = u16::try_from(part.first_block - one.first_block)
         .expect("a move lies within the largest unit");
     let old = MapTarget::Data {

@@ -77,7 +77,7 @@ impl Disk {
         let (index, pace) = self.pacer.plan(Instant::default(), false)?;
         let outcome = match self.pacer.begin(index) {
             Step::Count { .. } => self.count(index),
-            Step::Move { first_block } => self.relocate(index, first_block as usize),
+            Step::Move { from } => self.relocate(index, from.first_block as usize),
         };
         self.pacer.end(index, outcome, Instant::default());
         Some(pace)
@@ -98,7 +98,10 @@ impl Disk {
         let sparse = container.map.range(first..);
         let sparse = sparse.filter(|(_, blob)| container.is_sparse(**blob));
         let mut blocks: Vec<usize> = sparse.map(|(block, _)| *block).take(BLOB + 1).collect();
-        let next = blocks.get(BLOB).map(|block| u32::try_from(*block).unwrap());
+        let next = blocks.get(BLOB).map(|block| RowPosition {
+            first_block: u32::try_from(*block).unwrap(),
+            overwritten: None,
+        });
         blocks.truncate(BLOB);
         self.put(index, &blocks);
         self.moved += blocks.len() as u64;
@@ -179,4 +182,70 @@ fn no_writer_waits_for_a_container_that_cannot_be_compacted_or_counted() {
         assert_eq!(pacer.plan(now, false).map(|(index, _)| index), later);
         assert!(pacer.plan(now + RETRY_PAUSE, false).is_some());
     }
+}
+
+/// Takes every step that is due at `now`, with these counts; no move frees anything.
+fn passes(pacer: &mut Pacer, now: Instant, live_bytes: u64, garbage_bytes: u64) -> u32 {
+    let mut passes = 0;
+    while let Some((index, _)) = pacer.plan(now, true) {
+        let outcome = match pacer.begin(index) {
+            Step::Count { .. } => {
+                passes += 1;
+                let count = GarbageCount {
+                    live_bytes,
+                    garbage_bytes,
+                };
+                Outcome::Counted { count, next: None }
+            }
+            Step::Move { .. } => Outcome::Moved {
+                bytes: 0,
+                next: None,
+                skipped: false,
+            },
+        };
+        pacer.end(index, outcome, now);
+        assert!(passes <= 1, "it spins");
+    }
+    passes
+}
+
+/// A reverted clone can refer to a mostly dead blob of its parent.
+#[test]
+fn garbage_that_no_move_frees_costs_one_pass_and_keeps_no_writer_waiting() {
+    let (mut pacer, now) = (Pacer::default(), Instant::default());
+    pacer.expect_history(now);
+    pacer.note(FIRST, Changed::Written(1 << 30));
+    assert_eq!(passes(&mut pacer, now, MIB, 1 << 30), 1);
+    pacer.note(FIRST, Changed::Written(MIB));
+    assert!(!pacer.is_over_limit());
+    assert_eq!(pacer.plan(now, false), Some((FIRST, Pace::Gentle)));
+}
+
+#[test]
+fn overwrites_whose_old_data_a_snapshot_keeps_are_no_debt_after_one_count() {
+    let (mut pacer, now) = (Pacer::default(), Instant::default());
+    pacer.expect_history(now);
+    pacer.note(FIRST, Changed::Written(1 << 30));
+    assert_eq!(passes(&mut pacer, now, 2 << 30, 0), 1);
+    pacer.note(FIRST, Changed::Written(2 << 30));
+    assert!(!pacer.is_over_limit());
+}
+
+#[test]
+fn only_a_disk_with_history_is_recounted_and_ever_more_rarely_while_nothing_changes() {
+    let counted_at = |has_history: bool| {
+        let mut pacer = Pacer::default();
+        pacer.know(FIRST);
+        if has_history {
+            pacer.expect_history(Instant::default());
+        }
+        let is_counted = |second: &u64| {
+            let now = Instant::default() + Duration::from_secs(*second);
+            let is_pruned = *second > 400;
+            passes(&mut pacer, now, if is_pruned { MIB } else { 2 * MIB }, 0) > 0
+        };
+        (0..510).filter(is_counted).collect::<Vec<u64>>()
+    };
+    assert_eq!(counted_at(false), [0]);
+    assert_eq!(counted_at(true), [0, 10, 30, 70, 150, 310, 470, 480, 500]);
 }

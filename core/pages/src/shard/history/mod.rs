@@ -2,14 +2,17 @@
 //!
 //! `row` and `retention` are its two tables. `chain` looks blocks up through views, and `diff`,
 //! `space` and `containers` answer the other questions, which `query` checks. `prune` and `revert`
-//! are commands that work in `steps`. `audit` is for tests and oracles.
+//! are commands that work in `steps`. `relocate` compacts, and `fill` flattens a clone. `audit` is
+//! for tests and oracles.
 
 pub(super) mod audit;
 pub(super) mod chain;
 pub(super) mod containers;
 mod diff;
+mod fill;
 mod prune;
 mod query;
+mod relocate;
 pub(super) mod retention;
 mod revert;
 pub(super) mod row;
@@ -38,8 +41,12 @@ pub(super) fn apply(apply: &mut Apply<'_>, command: &HistoryCommand) -> Result<S
         }
         HistoryCommand::Prune(command) => prune::prune(apply, command),
         HistoryCommand::Revert(command) => revert::revert(apply, command),
-        HistoryCommand::Relocate(_)
-        | HistoryCommand::FenceCompactor { .. }
-        | HistoryCommand::Fill(_) => unimplemented!("STUB flatten"),
+        HistoryCommand::Relocate(command) => relocate::relocate(apply, command),
+        HistoryCommand::FenceCompactor {
+            container,
+            generation,
+            writer,
+        } => fence::any_compactor(apply, *container, *generation, *writer, true),
+        HistoryCommand::Fill(command) => fill::fill(apply, command),
     }
 }

@@ -6,7 +6,7 @@
 use hedgerow_env::ContainerId;
 use hedgerow_protocol::{HistoryAnswer, HistoryQuery, LayerView, ShardReply};
 
-use super::{chain, containers, diff, retention, space};
+use super::{chain, containers, diff, fill, relocate, retention, space};
 use crate::shard::apply::Stop;
 use crate::shard::attempt::malformed;
 use crate::shard::fence::check_not_deleted;
@@ -69,9 +69,17 @@ fn try_answer(view: &dyn View, index: u64, query: &HistoryQuery) -> Result<Histo
             }
             Ok(space::page(view, *container, chain, *first_block)?)
         }
-        HistoryQuery::Sparse { .. } | HistoryQuery::Inherited { .. } => {
-            unimplemented!("STUB flatten")
-        }
+        HistoryQuery::Sparse {
+            container,
+            layer,
+            from,
+        } => Ok(relocate::sparse(view, index, *container, *layer, *from)?),
+        HistoryQuery::Inherited {
+            container,
+            chain,
+            first_block,
+            end_block,
+        } => inherited(view, index, *container, chain, (*first_block, *end_block)),
     }
 }
 
@@ -93,6 +101,21 @@ fn changed(
         next,
         revision: retention::read(view, container.disk)?.revision,
     })
+}
+
+fn inherited(
+    view: &dyn View,
+    index: u64,
+    container: ContainerId,
+    chain: &[LayerView],
+    range: (u32, u32),
+) -> Result<HistoryAnswer, Stop> {
+    chain::check(container, chain)?;
+    check_range(range)?;
+    if chain[0].watermark.is_some() {
+        return Err(malformed("a disk is flattened, not a snapshot").into());
+    }
+    Ok(fill::inherited(view, index, container, chain, range)?)
 }
 
 fn check_range((first, end): (u32, u32)) -> Result<(), Stop> {

@@ -1,0 +1,158 @@
+//! Compaction of a layer with history: listing the rows in mostly dead blobs, and moving them.
+//!
+//! Invariants: those of RELOCATE; a history row moves whole, only if it still refers to what was
+//! read, and keeps its version and its overwriter; map entries and history rows are listed in one
+//! order by block, so rows that share bytes after a revert are neighbours and can go on sharing.
+
+use std::collections::BTreeMap;
+
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, LayerId, WriterId};
+use hedgerow_protocol::{
+    BLOB_BYTES_MAX, HistoryAnswer, MOVES_MAX, MapTarget, Move, RelocateRows, RowPosition,
+    ShardOutcome, ShardRefusal,
+};
+
+use super::row::{self, DATA_CLASS, HistoryRow};
+use crate::shard::apply::{Apply, Stop};
+use crate::shard::attempt::malformed;
+use crate::shard::map::{self, Entry, LayerAt};
+use crate::shard::query::{SPARSE_STEP_ROWS, is_sparse, view_of};
+use crate::shard::relocate::{apply_once, check_move, move_entries, moved_part, release};
+use crate::shard::tables;
+use crate::{StateError, View};
+
+type Row = (RowPosition, Entry);
+
+/// The rows that can have data, from `from` on, and the first row after them.
+fn page(
+    view: &dyn View,
+    at: LayerAt,
+    from: RowPosition,
+) -> Result<(Vec<Row>, Option<RowPosition>), StateError> {
+    let positioned = |entry: Entry, overwritten| {
+        let position = RowPosition {
+            first_block: entry.first_block,
+            overwritten,
+        };
+        (position, entry)
+    };
+    // The entry at the first block comes before the history rows there.
+    let first_entry = (from.first_block).saturating_add(from.overwritten.is_some().into());
+    let entries = map::page_from(view, at, first_entry, SPARSE_STEP_ROWS + 1)?;
+    let overwriter = from.overwritten.unwrap_or_default();
+    let first = row::key(at, DATA_CLASS, from.first_block, overwriter);
+    let end = row::key(at, DATA_CLASS + 1, 0, WriterId(0));
+    let history = row::scan(view, &first, &end, SPARSE_STEP_ROWS + 1)?;
+    let entries = entries.into_iter().map(|entry| positioned(entry, None));
+    let history = history.into_iter();
+    let history = history.map(|row| positioned(row.entry, Some(row.overwriter)));
+    let mut rows: Vec<Row> = entries.chain(history).collect();
+    rows.sort_by_key(|(position, _)| *position);
+    let next = rows.get(SPARSE_STEP_ROWS).map(|(position, _)| *position);
+    rows.truncate(SPARSE_STEP_ROWS);
+    Ok((rows, next))
+}
+
+/// Answers which rows refer to mostly dead blobs of the container itself: as many as one relocation
+/// can move, after a bounded number of rows.
+pub(super) fn sparse(
+    view: &dyn View,
+    index: u64,
+    container: ContainerId,
+    layer: LayerId,
+    from: RowPosition,
+) -> Result<HistoryAnswer, StateError> {
+    let (rows, mut next) = page(view, LayerAt::of(container, layer), from)?;
+    let mut known = BTreeMap::<BlobName, bool>::new();
+    let mut room = u64::from(BLOB_BYTES_MAX) / BLOCK_UNIT_BYTES;
+    let (mut extents, mut overwritten) = (Vec::new(), Vec::new());
+    for (position, entry) in rows {
+        let MapTarget::Data { blob: name, .. } = entry.target else {
+            continue;
+        };
+        if name.container == container && !known.contains_key(&name) {
+            let blob = tables::blob(view, name)?;
+            known.insert(name, blob.as_ref().is_some_and(is_sparse));
+        }
+        if known.get(&name) != Some(&true) {
+            continue;
+        }
+        if extents.len() == MOVES_MAX || room < u64::from(entry.blocks) {
+            next = Some(position);
+            break;
+        }
+        room -= u64::from(entry.blocks);
+        extents.push(entry.extent());
+        overwritten.push(position.overwritten);
+    }
+    Ok(HistoryAnswer::Sparse {
+        view: view_of(view, index, container, extents)?,
+        overwritten,
+        next,
+    })
+}
+
+fn check_shape(command: &RelocateRows) -> Result<(), ShardRefusal> {
+    let moves = &command.relocate.moves;
+    if !(1..=MOVES_MAX).contains(&moves.len()) || moves.len() != command.overwritten.len() {
+        return Err(malformed(format!(
+            "1 to {MOVES_MAX} moves, each with its row"
+        )));
+    }
+    let mut last = None;
+    for (one, overwritten) in moves.iter().zip(&command.overwritten) {
+        check_move(one, 0)?;
+        if one.from.container != command.relocate.container {
+            return Err(malformed("a move from another container"));
+        }
+        let position = Some((one.first_block, *overwritten));
+        if position <= last {
+            return Err(malformed("rows must be ascending"));
+        }
+        last = position;
+    }
+    Ok(())
+}
+
+/// RELOCATE, of history rows and map entries.
+pub(super) fn relocate(
+    apply: &mut Apply<'_>,
+    command: &RelocateRows,
+) -> Result<ShardOutcome, Stop> {
+    check_shape(command)?;
+    let relocate = &command.relocate;
+    let at = LayerAt::of(relocate.container, relocate.layer);
+    apply_once(apply, relocate, |apply, name| {
+        let mut replaced = Vec::new();
+        for (one, overwritten) in relocate.moves.iter().zip(&command.overwritten) {
+            match *overwritten {
+                None => replaced.extend(move_entries(apply, relocate, one, name)?),
+                Some(overwriter) => replaced.extend(move_row(apply, at, one, overwriter, name)?),
+            }
+        }
+        release(apply, &replaced)
+    })
+}
+
+/// Moves a history row unless it was pruned or moved meanwhile; returns its entry as it was.
+fn move_row(
+    apply: &mut Apply<'_>,
+    at: LayerAt,
+    one: &Move,
+    overwriter: WriterId,
+    name: BlobName,
+) -> Result<Option<Entry>, StateError> {
+    let key = row::key(at, DATA_CLASS, one.first_block, overwriter);
+    let Some(value) = apply.view().get(&key)? else {
+        return Ok(None);
+    };
+    let old = HistoryRow::decode(&key, &value)?.1.entry;
+    let Some(entry) = moved_part(&old, one, name).filter(|_| old.blocks == one.blocks) else {
+        return Ok(None);
+    };
+    // Its version bounds its lifetime.
+    let version = old.version;
+    let entry = Entry { version, ..entry };
+    HistoryRow { entry, overwriter }.put(apply, at)?;
+    Ok(Some(old))
+}

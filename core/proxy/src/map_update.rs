@@ -1,0 +1,128 @@
+//! [`MapUpdate`]: what an attempt does to the map, and the shard's command for it.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use hedgerow_env::{PlacementEpoch, Sequence, StoreId, WriterId};
+use hedgerow_protocol::{
+    Commit, CommitExtent, CommitTarget, Fill, HistoryCommand, InheritedHole, Move, Relocate,
+    RelocateRows, Retention, ShardCommand, UnitRecord,
+};
+
+use crate::disk::Attachment;
+use crate::write::{Attempt, Frame};
+
+/// What an attempt does to the map.
+pub(crate) enum MapUpdate {
+    /// A client's write of this range: of the frame, or of zeros without one.
+    Write(Range<u32>),
+    /// Ranges that refer to other blobs are to refer to the frame, which has the same bytes.
+    Relocate(Vec<Move>),
+    /// The same for history rows too: each move comes with the overwriter of its row.
+    RelocateRows(Vec<Move>, Vec<Option<WriterId>>),
+    /// A clone gets its own copy of ancestors' data, which the frame has, and of their holes.
+    Fill(Vec<Move>, Vec<InheritedHole>, Retention),
+}
+
+impl MapUpdate {
+    /// The ranges of the map that it may change. History rows are no part of the map.
+    pub(crate) fn ranges(&self) -> Vec<Range<u32>> {
+        let range = |one: &Move| one.first_block..one.first_block + one.blocks;
+        match self {
+            Self::Write(range) => vec![range.clone()],
+            // An ancestor's hole reads the same as its copy, and refers to nothing that may go.
+            Self::Relocate(moves) | Self::Fill(moves, ..) => moves.iter().map(range).collect(),
+            Self::RelocateRows(moves, overwritten) => {
+                let rows = moves.iter().zip(overwritten);
+                let entries = rows.filter(|(_, overwritten)| overwritten.is_none());
+                entries.map(|(one, _)| range(one)).collect()
+            }
+        }
+    }
+}
+
+impl Attachment {
+    pub(crate) fn command_of(
+        &self,
+        attempt: &Attempt<'_>,
+        epoch: PlacementEpoch,
+        acknowledged: &BTreeSet<StoreId>,
+        low_water: Sequence,
+    ) -> ShardCommand {
+        let container = attempt.container.id;
+        let (layer, generation) = (self.layer(), self.generation());
+        let (writer, sequence) = (self.writer(), attempt.sequence);
+        let frame = attempt.frame.as_ref();
+        let stored = frame.map_or(0, |frame| frame.payload.len());
+        let stored_bytes = u32::try_from(stored).expect("a blob is at most 1 MiB");
+        let relocate = |moves: &[Move]| Relocate {
+            container,
+            layer,
+            generation,
+            epoch,
+            writer,
+            sequence,
+            low_water,
+            moves: moves.to_vec(),
+            acknowledged: acknowledged.iter().copied().collect(),
+            stored_bytes,
+        };
+        match &attempt.change {
+            MapUpdate::Write(range) => ShardCommand::Commit(Commit {
+                container,
+                layer,
+                generation,
+                epoch,
+                writer,
+                sequence,
+                low_water,
+                extents: extents_of(range, frame),
+                acknowledged: acknowledged.iter().copied().collect(),
+                stored_bytes,
+            }),
+            MapUpdate::Relocate(moves) => ShardCommand::Relocate(relocate(moves)),
+            MapUpdate::RelocateRows(moves, overwritten) => {
+                ShardCommand::History(HistoryCommand::Relocate(Box::new(RelocateRows {
+                    relocate: relocate(moves),
+                    overwritten: overwritten.clone(),
+                })))
+            }
+            MapUpdate::Fill(moves, holes, retention) => {
+                let moved = frame.iter().flat_map(|frame| &frame.header.moved);
+                ShardCommand::History(HistoryCommand::Fill(Box::new(Fill {
+                    relocate: relocate(moves),
+                    versions: moved.map(|range| range.version).collect(),
+                    holes: holes.clone(),
+                    retention: *retention,
+                })))
+            }
+        }
+    }
+}
+
+/// The extents of a write: one for each unit, or one hole.
+pub(crate) fn extents_of(range: &Range<u32>, frame: Option<&Frame>) -> Vec<CommitExtent> {
+    let Some(frame) = frame else {
+        return vec![CommitExtent {
+            first_block: range.start,
+            blocks: range.end - range.start,
+            target: CommitTarget::Hole,
+        }];
+    };
+    let mut at = range.start;
+    let extent = |(unit, record): (usize, &UnitRecord)| {
+        let blocks = record.logical_bytes / 512;
+        let first_block = at;
+        at += blocks;
+        CommitExtent {
+            first_block,
+            blocks,
+            target: CommitTarget::Data {
+                unit: u16::try_from(unit).expect("a blob has few units"),
+                unit_offset_blocks: 0,
+                digest: record.digest,
+            },
+        }
+    };
+    frame.header.units.iter().enumerate().map(extent).collect()
+}
