@@ -5,6 +5,7 @@ mod access_rules;
 mod admissions;
 mod attachments;
 mod cluster;
+mod holders;
 mod lifecycle;
 mod logins;
 mod metrics;

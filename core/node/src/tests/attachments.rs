@@ -121,6 +121,23 @@ async fn a_volume_leaves_alone_what_another_user_of_its_proxy_has_attached() {
     assert!(!others.is_lost());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_read_only_disk_is_read_and_refuses_every_change() {
+    let stage = Stage::set().await;
+    stage.with(|state| state.is_read_only = true);
+    let (_volumes, device) = attached(&stage).await;
+    assert!(device.geometry().read_only);
+    let tag = OperationTag(1);
+    for change in [
+        device.write(0, vec![7; 4096].into(), tag),
+        device.write_partial(1, vec![7].into(), tag),
+        device.write_zeroes(0, 4096, true, tag),
+    ] {
+        assert_eq!(change.await, Err(BlockError::ReadOnly));
+    }
+    assert_eq!(stage.with(|state| state.commits), 0);
+}
+
 /// A list that was requested before a shrink must not bring the former size back.
 #[tokio::test(start_paused = true)]
 async fn a_list_from_before_a_newer_generation_changes_nothing() {

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use hedgerow_iscsi::initiator::{ConnectError, InitiatorConfig, InitiatorSession, SessionError};
+use hedgerow_iscsi::initiator::{
+    Command, CommandError, ConnectError, InitiatorConfig, InitiatorSession, SessionError,
+};
 use hedgerow_iscsi::target_name;
 
 use super::stage::{Stage, demo};
@@ -89,4 +91,37 @@ async fn the_sessions_of_a_replaced_disk_end_and_those_of_its_successor_stay() {
     new.geometry().await.unwrap();
     let again = log_in(&stage, "IQN.X:OLD", &target).await;
     assert_eq!(again.err(), Some(AUTHORIZATION_FAILURE));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_only_disk_answers_every_change_with_data_protect() {
+    let stage = Stage::set().await;
+    stage.with(|state| state.is_read_only = true);
+    stage.list(&[demo()]);
+    let _portal = portal(&stage).await;
+    let target = target_name("demo").unwrap();
+    let session = log_in(&stage, "iqn.x:me", &target).await.unwrap();
+    let block_bytes = session.geometry().await.unwrap().block_size_bytes;
+    let (first_block, block_count) = (0, 1);
+    let data = vec![7; block_bytes as usize].into();
+    for command in [
+        Command::Write {
+            first_block,
+            block_count,
+            data,
+        },
+        Command::WriteZeroes {
+            first_block,
+            block_count,
+        },
+        Command::Unmap {
+            ranges: vec![(first_block, block_count)],
+        },
+    ] {
+        let (key, code) = (7, 0x2700);
+        assert_eq!(
+            session.perform(command).await,
+            Err(CommandError::Sense { key, code })
+        );
+    }
 }

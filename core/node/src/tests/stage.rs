@@ -39,6 +39,8 @@ pub(super) struct State {
     pub(super) is_old: bool,
     /// What every listed disk has at level 2.
     pub(super) identity: Option<[u8; 16]>,
+    /// Every listed disk refuses writes.
+    pub(super) is_read_only: bool,
     /// The access rules of every listed disk.
     pub(super) rules: hedgerow_protocol::AccessRules,
     pub(super) proxies: hedgerow_protocol::DedicatedProxies,
@@ -106,6 +108,10 @@ impl State {
         let entry = |record: &DiskRecord| {
             let mut entry = DiskEntry::from(record.clone());
             entry.options.identity = self.identity;
+            if self.is_read_only {
+                let tag = hedgerow_protocol::TAG_READ_ONLY;
+                entry.options.extensions.set(tag, Vec::new());
+            }
             entry.set_access_rules(&self.rules);
             let named = self.reports.values().filter(|one| one.name == record.name);
             let deleted = named.filter(|one| one.disk != record.disk);
