@@ -6,6 +6,7 @@
 //! Invariant: nothing here decides what a caller may change. The node does, as for the CLI.
 //! Does not: read files or configuration, or run in the simulator.
 
+mod backup_jobs;
 mod crypto;
 mod host;
 mod notifier;

@@ -1,1 +1,43 @@
-//! Backups of snapshots in a directory or an S3 bucket.
+//! Backups of snapshots in a directory or an S3 bucket; docs/format/backup.md has the format.
+//!
+//! A [`Repository`] stores chunks under their SHA-256, and for each backup a manifest that leads to
+//! all of its chunks. An incremental backup reads and sends less, but is like any other afterwards.
+//!
+//! Invariants: a manifest is written only after all that it refers to is durable; whatever is read
+//! is checked against its hash before it is used; chunks are deleted only under the exclusive lock.
+//! Does not: encrypt, print, or run in the simulator.
+
+mod catalog;
+mod changes;
+mod collect;
+mod copy;
+mod create;
+mod error;
+mod expire;
+mod lock;
+mod manifest;
+mod object;
+mod progress;
+mod repository;
+mod restore;
+mod store;
+mod target;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod verify;
+
+pub use catalog::{Backup, BackupState};
+pub use create::{CreatedBackup, NewBackup};
+pub use error::BackupError;
+pub use expire::{ExpiryRule, Removal};
+pub use progress::{Progress, ProgressView};
+pub use repository::Repository;
+pub use restore::RestoredBackup;
+pub use target::{S3_REGION_DEFAULT, Target};
+pub use verify::{Verification, VerifiedBackup};
+
+/// Objects that one job transfers at once. Each takes up to about 3 MiB of memory.
+const IN_FLIGHT: usize = 8;
+
+type Result<T> = std::result::Result<T, BackupError>;

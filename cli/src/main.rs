@@ -8,6 +8,7 @@
 mod alert;
 mod api;
 mod audit;
+mod backup;
 mod bench_proxy;
 mod class;
 mod client;
@@ -118,6 +119,13 @@ enum Command {
         options: ClientOptions,
         #[command(subcommand)]
         command: snapshot::SnapshotCommand,
+    },
+    /// Copy snapshots to a directory or to S3, and list, verify, restore and expire the copies
+    Backup {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: backup::BackupCommand,
     },
     /// Create, inspect, change and delete tenants, which own disks within a quota
     Tenant {
@@ -234,6 +242,7 @@ impl Command {
             Self::Node { json, .. } => *json,
             Self::Disk { options, .. }
             | Self::Snapshot { options, .. }
+            | Self::Backup { options, .. }
             | Self::Tenant { options, .. }
             | Self::Class { options, .. }
             | Self::Status { options }
@@ -328,6 +337,9 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         Command::Node { config, json } => node_command::run(&config, json, logging).await,
         Command::Disk { options, command } => disk::run(&open(options)?, command).await,
         Command::Snapshot { options, command } => snapshot::run(&open(options)?, command).await,
+        Command::Backup { options, command } => {
+            backup::run(client_env(logging), options, command).await
+        }
         Command::Tenant { options, command } => tenant::run(&open(options)?, command).await,
         Command::Class { options, command } => class::run(&open(options)?, command).await,
         Command::Status { options } => status::run(&open(options)?).await,

@@ -1,4 +1,4 @@
-"""Keeps a schemathesis run from locking itself out, setting the webhook and reading whole disks."""
+"""Keeps schemathesis from locking itself out, naming a host or a path, and reading whole disks."""
 
 import schemathesis
 
@@ -8,6 +8,8 @@ def before_call(context, case, kwargs):
     """Runs before each request, in every phase."""
     if case.path.endswith("/webhook"):
         raise RuntimeError("the webhook must be disabled in schemathesis.toml")
+    if case.path == "/api/v1/backup-targets" and case.method.upper() != "GET":
+        raise RuntimeError("adding a backup target must be disabled in schemathesis.toml")
     # The run's own token is listed by GET /tokens, so the run would try to revoke it.
     if case.path == "/api/v1/tokens/{name}" and (case.path_parameters or {}).get("name") == "dev":
         case.path_parameters["name"] = "not-dev"

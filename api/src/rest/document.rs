@@ -28,6 +28,7 @@ use crate::problem::{PROBLEM_JSON, ProblemBody};
         (name = "classes", description = "Classes of service: named policies and QoS limits."),
         (name = "access", description = "Bearer tokens and the audit log."),
         (name = "certificates", description = "Join tokens, credentials and the authority."),
+        (name = "backups", description = "Backup targets, and the backups at each."),
         (name = "tasks", description = "The progress of long work."),
     )
 )]

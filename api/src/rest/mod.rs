@@ -4,6 +4,7 @@
 //! Does not: authenticate or limit requests (the server does), or decide rights (the node does).
 
 mod access;
+mod backup;
 mod clones;
 mod cluster;
 mod disks;
@@ -47,6 +48,7 @@ fn routes() -> OpenApiRouter {
         .merge(tenancy::routes())
         .merge(access::routes())
         .merge(pki::routes())
+        .merge(backup::routes())
         .merge(tasks::routes());
     OpenApiRouter::with_openapi(document::base()).nest(PREFIX, routes)
 }

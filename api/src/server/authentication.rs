@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use super::Source;
 use super::logins::{FAILURES_MAX, FailedLogins};
 use crate::Host;
+use crate::backup_jobs::BackupJobs;
 use crate::problem::Problem;
 
 /// Tokens that are remembered as having worked.
@@ -33,6 +34,7 @@ pub(crate) struct Caller {
     pub(crate) client: Arc<AdminClient>,
     pub(crate) identity: Identity,
     pub(crate) env: Env,
+    pub(crate) backup_jobs: Arc<BackupJobs>,
 }
 
 /// Why a request is not let in.
@@ -84,6 +86,7 @@ pub(super) struct Authenticator {
     env: Env,
     host: Arc<dyn Host>,
     memory: Mutex<Memory>,
+    backup_jobs: Arc<BackupJobs>,
 }
 
 fn bearer(headers: &HeaderMap) -> Result<&str, Rejection> {
@@ -102,8 +105,13 @@ fn hash(token: &str) -> [u8; 32] {
 
 impl Authenticator {
     pub(super) fn new(env: Env, host: Arc<dyn Host>) -> Self {
-        let memory = Mutex::default();
-        Self { env, host, memory }
+        let own = AdminClient::local(env.clone(), host.clone(), Principal::local());
+        Self {
+            backup_jobs: BackupJobs::new(env.clone(), own),
+            env,
+            host,
+            memory: Mutex::default(),
+        }
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
@@ -201,6 +209,7 @@ pub(super) async fn authenticate(
         client: Arc::new(client),
         identity,
         env: authenticator.env.clone(),
+        backup_jobs: Arc::clone(&authenticator.backup_jobs),
     });
     Ok(next.run(request).await)
 }

@@ -10,6 +10,7 @@
 
 mod access;
 mod alerts;
+mod backup;
 mod client;
 mod disk;
 mod error;
@@ -32,6 +33,7 @@ mod upgrade;
 
 pub use access::*;
 pub use alerts::*;
+pub use backup::BackupTarget;
 pub use client::{AdminClient, LocalNode};
 pub use disk::{ConnectedClient, Disk, DiskDetails, NewDisk};
 pub use error::{AdminError, ErrorCode};

@@ -13,6 +13,7 @@ use std::time::Instant;
 use anyhow::bail;
 use clap::builder::PossibleValuesParser;
 
+pub(crate) use self::packages::seaweedfs;
 use crate::run::{Finished, collected, is_root, shown, teed};
 use crate::{e2e, jepsen, mutants, repository, tidy};
 

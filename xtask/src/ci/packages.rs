@@ -1,4 +1,5 @@
-//! The programs of the machine that the steps need: found, installed through apt, or asked for.
+//! The programs of the machine that the steps need: found, installed through apt or micromamba, or
+//! asked for.
 //!
 //! Invariant: a step never finds one of these missing, nor the right to mount where it needs that. As root on a machine with apt what lacks is
 //! installed; elsewhere the run ends here and says what to install.
@@ -63,8 +64,37 @@ pub(super) fn check_user(is_root: bool, skipped: &[&str]) -> anyhow::Result<()> 
 
 /// Finds what is missing and installs it; returns the number of programs that are there.
 pub(super) fn install() -> anyhow::Result<Tally> {
+    install_with_apt()?;
+    seaweedfs()?;
+    Ok(Tally::passed(PROGRAMS.len() + 2))
+}
+
+/// The S3 service of the end-to-end test `backup`. Debian has none, so it comes from conda-forge.
+pub(crate) fn seaweedfs() -> anyhow::Result<PathBuf> {
+    let prefix = repository::target().join("seaweedfs");
+    let own = prefix.join("bin/weed");
+    if own.is_file() {
+        return Ok(own);
+    }
+    if installed("weed") {
+        return Ok("weed".into());
+    }
+    if !installed("micromamba") {
+        bail!(
+            "install SeaweedFS first: put its `weed` in PATH, or install micromamba, with which \
+             this command takes it from conda-forge"
+        );
+    }
+    let mut command = Command::new("micromamba");
+    command.args(["create", "-y", "-q", "-p"]).arg(prefix);
+    // The test's flags are those of this version.
+    shown(command.args(["-c", "conda-forge", "seaweedfs=4.18"]))?;
+    Ok(own)
+}
+
+fn install_with_apt() -> anyhow::Result<()> {
     if missing().is_empty() {
-        return Ok(Tally::passed(PROGRAMS.len() + 1));
+        return Ok(());
     }
     if !can_install() {
         bail!("{}", advice(&missing()));
@@ -81,7 +111,7 @@ pub(super) fn install() -> anyhow::Result<Tally> {
     if !left.is_empty() {
         bail!("apt installed what it had, and yet: {}", advice(&left));
     }
-    Ok(Tally::passed(PROGRAMS.len() + 1))
+    Ok(())
 }
 
 /// The packages that lack, each once.

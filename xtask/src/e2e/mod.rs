@@ -6,6 +6,7 @@
 mod admin;
 mod alerts;
 pub(crate) mod api;
+mod backup;
 mod chap;
 pub(crate) mod cluster;
 mod dev;
@@ -111,6 +112,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "snapshots",
         claim: "a snapshot of busy ext4 is sound and never changes; clones outlive their parents",
         tell: snapshots::tell,
+    },
+    Scenario {
+        name: "backup",
+        claim: "full, incremental and resumed backups restore in a second cluster; damaged ones do not",
+        tell: backup::tell,
     },
     Scenario {
         name: "process",

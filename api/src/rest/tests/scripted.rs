@@ -19,6 +19,7 @@ use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
 
 use crate::Caller;
+use crate::backup_jobs::BackupJobs;
 use crate::rest::router;
 
 /// Gives these replies in turn; for `None` it never answers.
@@ -64,6 +65,7 @@ async fn exchange(
         node.clone(),
         Principal::local(),
     ));
+    let own = AdminClient::local(env.clone(), node.clone(), Principal::local());
     let (method, path) = line.split_once(' ').unwrap();
     let request = (Request::builder()
         .method(method)
@@ -72,6 +74,7 @@ async fn exchange(
     .extension(Caller {
         client,
         identity,
+        backup_jobs: BackupJobs::new(env.clone(), own),
         env,
     })
     .body(Body::from(body.to_string()));

@@ -1,0 +1,379 @@
+//! `/backup-targets`, and the backups at each.
+//!
+//! Invariant: only the request that adds a target names a path or an address.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::Response;
+use hedgerow_admin::{BackupTarget, DiskAccessChange, DiskSpec, QosChange, Task};
+use hedgerow_backup::{Backup, ExpiryRule, NewBackup, S3_REGION_DEFAULT, Target};
+use hedgerow_protocol::{PlacementRule, Residence, S3Access, S3Secret};
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::extract::{Empty, Path, Query};
+use super::idempotency::{IdempotencyKey, Keyed};
+use super::page::{Paging, list_of};
+use super::reply::Located;
+use crate::Caller;
+use crate::backup_jobs::Job;
+use crate::problem::Problem;
+
+pub(super) fn routes() -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(list_backup_targets, add_backup_target))
+        .routes(routes!(get_backup_target, remove_backup_target))
+        .routes(routes!(list_backups, create_backup))
+        .routes(routes!(delete_backup))
+        .routes(routes!(restore_backup))
+        .routes(routes!(verify_backups))
+        .routes(routes!(expire_backups))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+struct TargetPath {
+    /// The target's name.
+    #[param(pattern = "^[a-z0-9][a-z0-9.-]{0,62}$", example = "offsite")]
+    name: String,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+struct BackupPath {
+    /// The target's name.
+    #[param(pattern = "^[a-z0-9][a-z0-9.-]{0,62}$", example = "offsite")]
+    name: String,
+    /// The backup's id.
+    #[param(pattern = "^[A-Za-z0-9._-]{1,160}$")]
+    id: String,
+}
+
+list_of!(BackupTargetList, BackupTarget);
+list_of!(BackupList, Backup);
+
+/// List backup targets
+#[utoipa::path(
+    get, path = "/backup-targets", tag = "backups", params(Paging),
+    responses((status = 200, description = "A page of targets.", body = BackupTargetList))
+)]
+async fn list_backup_targets(
+    caller: Caller,
+    Query(paging): Query<Paging>,
+) -> Result<Json<BackupTargetList>, Problem> {
+    let targets = caller.client.backup_targets().await?;
+    let page = paging.cut(targets, |target| target.name.clone())?;
+    Ok(BackupTargetList::of(page))
+}
+
+/// A place for backups.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewBackupTarget {
+    /// Its name.
+    #[schema(pattern = "^[a-z0-9][a-z0-9.-]{0,62}$")]
+    name: String,
+    /// An absolute path, which must be the same directory on every node that serves the API; or
+    /// `s3://BUCKET/PREFIX`.
+    url: String,
+    /// Required for S3.
+    s3: Option<NewS3Access>,
+}
+
+/// How to reach an S3 service.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewS3Access {
+    /// `https://HOST[:PORT]` or `http://HOST[:PORT]`; by default the region's at AWS.
+    endpoint: Option<String>,
+    /// `us-east-1` by default.
+    region: Option<String>,
+    /// The id of the access key.
+    access_key_id: String,
+    /// Its secret, which no answer shows.
+    #[schema(write_only)]
+    secret_access_key: String,
+    /// The token that comes with temporary keys.
+    #[schema(write_only)]
+    session_token: Option<String>,
+    /// Certificates in PEM form, to trust instead of the system's authorities.
+    ca_pem: Option<String>,
+}
+
+impl From<NewS3Access> for S3Access {
+    fn from(new: NewS3Access) -> Self {
+        Self {
+            endpoint: new.endpoint,
+            region: new.region.unwrap_or_else(|| S3_REGION_DEFAULT.into()),
+            access_key_id: new.access_key_id,
+            secret_access_key: S3Secret(new.secret_access_key),
+            session_token: new.session_token.map(S3Secret),
+            ca_pem: new.ca_pem,
+        }
+    }
+}
+
+/// Add a backup target
+///
+/// For admins. The target is not contacted; listing its backups tests it.
+#[utoipa::path(
+    post, path = "/backup-targets", tag = "backups", params(IdempotencyKey),
+    request_body = NewBackupTarget,
+    responses((status = 201, description = "The target.", body = BackupTarget))
+)]
+async fn add_backup_target(
+    caller: Caller,
+    request: Keyed<NewBackupTarget>,
+) -> Result<Response, Problem> {
+    let adding = request.once(caller, |attempt| async move {
+        let NewBackupTarget { name, url, s3 } = attempt.body;
+        let s3 = s3.map(S3Access::from);
+        Target::new(&url, s3.clone())?;
+        let adding = (attempt.client).add_backup_target(name, url, s3, Some(attempt.nonce));
+        let target = adding.await?;
+        Ok(Located::created("backup-targets", &target.name, &target))
+    });
+    adding.await
+}
+
+/// Show a backup target
+#[utoipa::path(
+    get, path = "/backup-targets/{name}", tag = "backups", params(TargetPath),
+    responses((status = 200, description = "The target.", body = BackupTarget))
+)]
+async fn get_backup_target(
+    caller: Caller,
+    Path(path): Path<TargetPath>,
+) -> Result<Json<BackupTarget>, Problem> {
+    Ok(Json(caller.client.backup_target(&path.name).await?))
+}
+
+/// Remove a backup target
+///
+/// For admins. Its backups stay where they are, and running jobs go on.
+#[utoipa::path(
+    delete, path = "/backup-targets/{name}", tag = "backups", params(TargetPath),
+    responses((status = 204, description = "The target is removed."))
+)]
+async fn remove_backup_target(
+    caller: Caller,
+    Path(path): Path<TargetPath>,
+    _: Query<Empty>,
+) -> Result<StatusCode, Problem> {
+    caller.client.remove_backup_target(&path.name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct BackupQuery {
+    #[param(ignore)]
+    limit: Option<u32>,
+    #[param(ignore)]
+    cursor: Option<String>,
+    /// Only the backups of the disks of this name.
+    disk: Option<String>,
+}
+
+/// List the backups at a target
+///
+/// By id: by disk, and then oldest first. A target that fails gives 503 `target_failed`.
+#[utoipa::path(
+    get, path = "/backup-targets/{name}/backups", tag = "backups",
+    params(TargetPath, Paging, BackupQuery),
+    responses((status = 200, description = "A page of backups.", body = BackupList))
+)]
+async fn list_backups(
+    caller: Caller,
+    Path(path): Path<TargetPath>,
+    Query(query): Query<BackupQuery>,
+) -> Result<Json<BackupList>, Problem> {
+    let BackupQuery {
+        limit,
+        cursor,
+        disk,
+    } = query;
+    let listing = (caller.backup_jobs).list(&caller.client, &path.name, disk.as_deref());
+    let page = Paging { limit, cursor }.cut(listing.await?, |backup| backup.id.clone())?;
+    Ok(BackupList::of(page))
+}
+
+/// Starts the job that `job` makes of the request's body.
+async fn start<T: Send + 'static>(
+    caller: Caller,
+    target: String,
+    request: Keyed<T>,
+    job: impl FnOnce(T) -> Result<Job, Problem> + Send + 'static,
+) -> Result<Response, Problem> {
+    let jobs = Arc::clone(&caller.backup_jobs);
+    let starting = request.once(caller, |attempt| async move {
+        let job = job(attempt.body)?;
+        let task = jobs.start(attempt.client, target, job, Some(attempt.nonce));
+        Ok(Located::accepted(&task.await?))
+    });
+    starting.await
+}
+
+/// Back a disk or a snapshot up
+///
+/// Incrementally where that is possible. The same request resumes an interrupted backup. The
+/// task's last message begins with the backup's id.
+#[utoipa::path(
+    post, path = "/backup-targets/{name}/backups", tag = "backups",
+    params(TargetPath, IdempotencyKey), request_body = NewBackup,
+    responses((status = 202, description = "The task of the backup.", body = Task))
+)]
+async fn create_backup(
+    caller: Caller,
+    Path(path): Path<TargetPath>,
+    request: Keyed<NewBackup>,
+) -> Result<Response, Problem> {
+    start(caller, path.name, request, |new| Ok(Job::Create(new))).await
+}
+
+/// Delete a backup
+///
+/// Also the chunks that no other backup needs.
+#[utoipa::path(
+    delete, path = "/backup-targets/{name}/backups/{id}", tag = "backups", params(BackupPath),
+    responses((status = 202, description = "The task of the deletion.", body = Task))
+)]
+async fn delete_backup(
+    caller: Caller,
+    Path(path): Path<BackupPath>,
+    _: Query<Empty>,
+) -> Result<Located, Problem> {
+    let task = (caller.backup_jobs).start(caller.client, path.name, Job::Delete(path.id), None);
+    Ok(Located::accepted(&task.await?))
+}
+
+/// The disk that a backup is restored into. It has the backup's size, and the backup's policy
+/// where neither a setting nor a class is given.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RestoreSpec {
+    /// Its name, unique in the cluster.
+    #[schema(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1-restored")]
+    name: String,
+    /// Free text for people; by default that of the disk that was backed up.
+    #[serde(default)]
+    #[schema(max_length = 1024)]
+    description: String,
+    /// Its owner.
+    tenant: Option<String>,
+    /// The class of service to take its policy (but not the block size) and QoS limits from.
+    class: Option<String>,
+    /// The number of copies.
+    #[schema(minimum = 1, maximum = 6)]
+    replication_factor: Option<u8>,
+    /// How the copies are spread.
+    #[schema(value_type = Option<hedgerow_admin::schema::PlacementRule>)]
+    placement: Option<PlacementRule>,
+    /// The kind of pool.
+    #[schema(value_type = Option<hedgerow_admin::schema::Residence>)]
+    residence: Option<Residence>,
+    /// Whether writes are compressed.
+    compression: Option<bool>,
+    /// The data centres that its copies stay within; empty for any.
+    #[serde(default)]
+    data_centres: Vec<String>,
+    /// Whether it refuses deletion and shrinking.
+    #[serde(default)]
+    protected: bool,
+    /// Who may use it; everybody by default.
+    #[serde(default)]
+    access: DiskAccessChange,
+    /// Its limits.
+    #[serde(default)]
+    qos: QosChange,
+}
+
+impl From<RestoreSpec> for DiskSpec {
+    fn from(spec: RestoreSpec) -> Self {
+        Self {
+            name: spec.name,
+            description: spec.description,
+            tenant: spec.tenant,
+            class: spec.class,
+            replication_factor: spec.replication_factor,
+            placement: spec.placement,
+            residence: spec.residence,
+            compression: spec.compression,
+            data_centres: spec.data_centres,
+            protected: spec.protected,
+            access: spec.access,
+            qos: spec.qos,
+            ..Self::default()
+        }
+    }
+}
+
+/// Restore a backup into a new disk
+///
+/// A disk's name in place of the id stands for its newest backup. If the backup is damaged, the
+/// task fails and the disk is deleted.
+#[utoipa::path(
+    post, path = "/backup-targets/{name}/backups/{id}/restore", tag = "backups",
+    params(BackupPath, IdempotencyKey), request_body = RestoreSpec,
+    responses((status = 202, description = "The task of the restore.", body = Task))
+)]
+async fn restore_backup(
+    caller: Caller,
+    Path(path): Path<BackupPath>,
+    request: Keyed<RestoreSpec>,
+) -> Result<Response, Problem> {
+    let BackupPath { name, id } = path;
+    let job = |spec: RestoreSpec| Ok(Job::Restore(id, Box::new(spec.into())));
+    start(caller, name, request, job).await
+}
+
+/// Which backups to verify.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct VerifySpec {
+    /// The id of one backup; by default all.
+    #[schema(pattern = "^[A-Za-z0-9._-]{1,160}$")]
+    id: Option<String>,
+}
+
+/// Verify backups
+///
+/// Reads and checks every chunk. The task fails if a backup is damaged; the list then shows why.
+#[utoipa::path(
+    post, path = "/backup-targets/{name}/verify", tag = "backups",
+    params(TargetPath, IdempotencyKey), request_body = Option<VerifySpec>,
+    responses((status = 202, description = "The task of the check.", body = Task))
+)]
+async fn verify_backups(
+    caller: Caller,
+    Path(path): Path<TargetPath>,
+    request: Keyed<Option<VerifySpec>>,
+) -> Result<Response, Problem> {
+    let job = |spec: Option<VerifySpec>| Ok(Job::Verify(spec.and_then(|spec| spec.id)));
+    start(caller, path.name, request, job).await
+}
+
+/// Delete old backups
+///
+/// Needs `keep_last`, `keep_within_seconds`, or both.
+#[utoipa::path(
+    post, path = "/backup-targets/{name}/expire", tag = "backups",
+    params(TargetPath, IdempotencyKey), request_body = ExpiryRule,
+    responses((status = 202, description = "The task of the expiry.", body = Task))
+)]
+async fn expire_backups(
+    caller: Caller,
+    Path(path): Path<TargetPath>,
+    request: Keyed<ExpiryRule>,
+) -> Result<Response, Problem> {
+    let job = |rule: ExpiryRule| {
+        rule.check()?;
+        Ok(Job::Expire(rule))
+    };
+    start(caller, path.name, request, job).await
+}

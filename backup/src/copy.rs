@@ -1,0 +1,249 @@
+//! Copies the chunks of one snapshot into the repository, from a checkpoint on.
+//!
+//! Invariant: a checkpoint lists only chunks that are durable, and describes the snapshot up to
+//! its offset.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use hedgerow_env::Instant;
+
+use crate::catalog::UNFINISHED;
+use crate::changes::{Changes, Step, shared_bytes};
+use crate::manifest::{Entry, Manifest, Unfinished};
+use crate::object::{CHUNK_BYTES, Hash, is_zero};
+use crate::repository::Marks;
+use crate::tree::Tree;
+use crate::{IN_FLIGHT, Progress, Repository, Result};
+
+/// After a kill, at most this many stored chunks are read again, beside those in flight.
+const CHECKPOINT_CHUNKS: u64 = 32;
+/// On a slow link, checkpoints come this often.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
+/// Chunks that are remembered as sent, so that a disk's repeated contents are sent once.
+const RECENT_MAX: usize = 1 << 16;
+
+/// What a run transferred.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Transferred {
+    pub(crate) read_bytes: u64,
+    pub(crate) stored_bytes: u64,
+}
+
+/// What the chunks in flight share.
+struct Sender<'a> {
+    repository: &'a Repository,
+    marks: &'a Marks,
+    changes: Changes<'a>,
+    rewrite: bool,
+    recent: Mutex<BTreeSet<Hash>>,
+}
+
+/// A step of one chunk at most, after its transfer.
+struct Done {
+    step: Step,
+    chunk: Option<Entry>,
+    stored_bytes: u64,
+}
+
+impl Sender<'_> {
+    fn was_stored(&self, hash: Hash) -> bool {
+        (self.recent.lock().expect("no panic under this lock")).contains(&hash)
+    }
+
+    fn remember(&self, hash: Hash) {
+        let mut recent = self.recent.lock().expect("no panic under this lock");
+        if recent.len() >= RECENT_MAX {
+            recent.clear();
+        }
+        recent.insert(hash);
+    }
+
+    async fn transfer(&self, step: Step) -> Result<Done> {
+        let (mut chunk, mut stored_bytes) = (None, 0);
+        if let Step::Read(range) = &step {
+            let (repository, client) = (self.repository, self.changes.client);
+            let (offset, bytes) = (range.start, range.end - range.start);
+            let length = u32::try_from(bytes).expect("one chunk");
+            let read = || client.read_snapshot(self.changes.snapshot, offset, length);
+            let data = client.with_retries(read).await?;
+            let hashed = data.clone();
+            let hash = move || (!is_zero(&hashed)).then(|| Hash::of(&hashed));
+            if let Some(sha256) = repository.env.blocking("backup-hash", hash).await {
+                let is_trusted = !self.rewrite && !self.marks.contains(&sha256);
+                if !self.was_stored(sha256) {
+                    if !(is_trusted && repository.store.exists(&sha256.key()).await?) {
+                        stored_bytes = repository.put(sha256, data, self.marks).await?;
+                    }
+                    self.remember(sha256);
+                }
+                chunk = Some(Entry {
+                    offset,
+                    sha256,
+                    bytes,
+                });
+            }
+        }
+        Ok(Done {
+            step,
+            chunk,
+            stored_bytes,
+        })
+    }
+}
+
+/// `step`, with a read cut into single chunks.
+fn pieces(step: Step) -> impl Iterator<Item = Step> {
+    let (clear, read) = match step {
+        Step::Read(range) => (None, range),
+        clear => (Some(clear), 0..0),
+    };
+    let chunks = read.start / CHUNK_BYTES..read.end.div_ceil(CHUNK_BYTES);
+    let starts = chunks.map(|index| index * CHUNK_BYTES);
+    let reads = starts.map(move |start| Step::Read(start..read.end.min(start + CHUNK_BYTES)));
+    clear.into_iter().chain(reads)
+}
+
+/// One run of one backup.
+pub(crate) struct Run<'a> {
+    tree: Tree<'a>,
+    /// Without its pages.
+    manifest: Manifest,
+    /// Without its open pages.
+    state: Unfinished,
+    progress: &'a Progress,
+    transferred: Transferred,
+    unsaved_chunks: u64,
+    saved_at: Instant,
+}
+
+impl<'a> Run<'a> {
+    /// Continues from `checkpoint`. A new one has the pages of its base, and the offset 0.
+    pub(crate) fn new(
+        repository: &'a Repository,
+        marks: &'a Marks,
+        mut checkpoint: Manifest,
+        progress: &'a Progress,
+    ) -> Self {
+        let mut state = checkpoint.unfinished.take().unwrap_or_default();
+        Self {
+            tree: Tree {
+                repository,
+                marks,
+                pages: std::mem::take(&mut checkpoint.pages),
+                index: state.index.take(),
+                leaf: state.leaf.take(),
+            },
+            manifest: checkpoint,
+            state,
+            progress,
+            transferred: Transferred::default(),
+            unsaved_chunks: 0,
+            saved_at: repository.env.now(),
+        }
+    }
+
+    /// Copies all that is left, and returns the manifest, which is not stored yet.
+    pub(crate) async fn finish(mut self, changes: Changes<'a>) -> Result<(Manifest, Transferred)> {
+        if let Some(base) = changes.base.filter(|_| self.state.offset == 0) {
+            let shared = shared_bytes(base.size_bytes, self.manifest.size_bytes);
+            if shared < base.size_bytes {
+                self.tree.clear(shared..base.size_bytes).await?;
+                self.tree.flush().await?;
+            }
+        }
+        self.save().await?;
+        if let Err(error) = self.copy(changes).await {
+            if !matches!(error, crate::BackupError::Store(_)) {
+                // The last checkpoint is good too.
+                self.save().await.ok();
+            }
+            return Err(error);
+        }
+        self.manifest.pages = self.tree.pages;
+        self.manifest.written_ms = self.tree.repository.env.wall().0;
+        Ok((self.manifest, self.transferred))
+    }
+
+    async fn save(&mut self) -> Result<()> {
+        let repository = self.tree.repository;
+        let checkpoint = Manifest {
+            pages: self.tree.pages.clone(),
+            written_ms: repository.env.wall().0,
+            unfinished: Some(Unfinished {
+                index: self.tree.index.clone(),
+                leaf: self.tree.leaf.clone(),
+                ..self.state.clone()
+            }),
+            ..self.manifest.clone()
+        };
+        let key = format!("{UNFINISHED}/{}", checkpoint.id);
+        (repository.store.put(&key, checkpoint.encode().into())).await?;
+        (self.unsaved_chunks, self.saved_at) = (0, repository.env.now());
+        Ok(())
+    }
+
+    async fn measure(&self, mut changes: Changes<'_>) -> Result<()> {
+        let (label, mut total) = (changes.snapshot.label(), 0);
+        self.progress
+            .doing(format!("finding what to copy of {label}"));
+        while let Some(steps) = changes.next().await? {
+            self.progress.check()?;
+            for step in steps {
+                if let Step::Read(range) = step {
+                    total += range.end - range.start;
+                }
+            }
+        }
+        self.progress.begin(total);
+        self.progress.doing(format!("backing up {label}"));
+        Ok(())
+    }
+
+    async fn copy(&mut self, mut changes: Changes<'a>) -> Result<()> {
+        changes.offset = self.state.offset;
+        self.measure(changes.clone()).await?;
+        let sender = Sender {
+            repository: self.tree.repository,
+            marks: self.tree.marks,
+            changes: changes.clone(),
+            rewrite: self.state.rewrite,
+            recent: Mutex::default(),
+        };
+        while let Some(steps) = changes.next().await? {
+            let steps = stream::iter(steps.into_iter().flat_map(pieces));
+            let transfers = steps.map(|step| sender.transfer(step));
+            let mut transfers = transfers.buffered(IN_FLIGHT).boxed();
+            while let Some(done) = transfers.next().await {
+                self.apply(done?).await?;
+                self.progress.check()?;
+            }
+            self.progress.check()?;
+        }
+        self.tree.flush().await
+    }
+
+    async fn apply(&mut self, done: Done) -> Result<()> {
+        self.state.offset = match done.step {
+            Step::Clear(range) => {
+                self.tree.clear(range.clone()).await?;
+                range.end
+            }
+            Step::Read(range) => {
+                self.tree.set(range.start, done.chunk).await?;
+                self.transferred.read_bytes += range.end - range.start;
+                self.transferred.stored_bytes += done.stored_bytes;
+                self.progress.advance(range.end - range.start);
+                self.unsaved_chunks += 1;
+                range.end
+            }
+        };
+        let age = self.tree.repository.env.now().since(self.saved_at);
+        if self.unsaved_chunks >= CHECKPOINT_CHUNKS || age >= CHECKPOINT_INTERVAL {
+            self.save().await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,359 @@
+//! Makes a backup: chooses the snapshot and the base, and looks after their holds.
+//!
+//! Invariants: a base is a backup of the same disk identity in which no damage is known; a hold is
+//! released only after the backup that replaces its snapshot as the base is complete.
+
+use bytes::Bytes;
+use hedgerow_admin::{AdminClient, AdminError, ErrorCode, NewSnapshot, Snapshot};
+use hedgerow_env::ByteCount;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::catalog::{BACKUPS, COMPLETED, Item, UNFINISHED};
+use crate::changes::Changes;
+use crate::copy::{Run, Transferred};
+use crate::lock::{Lock, Mode};
+use crate::manifest::{
+    FORMAT_VERSION, MANIFEST_BYTES_MAX, Manifest, SourceDisk, SourceSnapshot, Unfinished, backup_id,
+};
+use crate::repository::{MARKS_MAX, Marks};
+use crate::{Backup, BackupError, Progress, Repository, Result};
+
+/// A backup to be made.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewBackup {
+    /// The name of the disk.
+    #[schema(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1")]
+    pub disk: String,
+    /// The name of its snapshot. By default one is taken, unless an interrupted backup has one.
+    #[schema(pattern = "^[A-Za-z0-9][A-Za-z0-9_.:-]{0,127}$")]
+    pub snapshot: Option<String>,
+    /// Read and store every chunk, also those that the target has.
+    #[serde(default)]
+    pub full: bool,
+}
+
+/// A backup that was made, and what that took.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct CreatedBackup {
+    /// The backup.
+    pub backup: Backup,
+    /// Whether it continued an interrupted run.
+    pub resumed: bool,
+    /// Whether the repository had it already.
+    pub existed: bool,
+    /// Bytes that this run read from the cluster.
+    pub read_bytes: u64,
+    /// Bytes of chunks that this run sent, after compression.
+    pub stored_bytes: u64,
+    /// What could not be cleaned up.
+    pub warnings: Vec<String>,
+}
+
+impl CreatedBackup {
+    /// One line for people.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let id = &self.backup.id;
+        if self.existed {
+            return format!("{id} exists already");
+        }
+        let kind = (self.backup.base.as_ref()).map_or("full", |_| "incremental");
+        let resumed = if self.resumed { ", resumed" } else { "" };
+        let (read, stored) = (ByteCount(self.read_bytes), ByteCount(self.stored_bytes));
+        format!("{id} ({kind}{resumed}): read {read}, stored {stored}")
+    }
+}
+
+/// One backup under its lock, with what it found at its start.
+struct Job<'a> {
+    repository: &'a Repository,
+    client: &'a AdminClient,
+    lock: &'a Lock<'a>,
+    progress: &'a Progress,
+    disk: SourceDisk,
+    /// The name of our holds, and the start of the names of the snapshots that we take.
+    hold: String,
+    marks: Marks,
+    /// The disk's backups and checkpoints.
+    items: Vec<Item>,
+    snapshots: Vec<Snapshot>,
+}
+
+impl Repository {
+    /// Backs a snapshot up: incrementally if an earlier backup's snapshot still exists, and from
+    /// its checkpoint if it was interrupted. Creates the repository if there is none.
+    ///
+    /// # Errors
+    /// The cluster or the store fails, or the disk is being backed up here already. The same
+    /// request then continues where this one stopped.
+    pub async fn create(
+        &self,
+        client: &AdminClient,
+        new: &NewBackup,
+        progress: &Progress,
+    ) -> Result<CreatedBackup> {
+        progress.doing("preparing the backup");
+        client.check_snapshot_level().await?;
+        let disk = client.find_disk(&new.disk).await?;
+        if let Some(name) = &new.snapshot {
+            client.find_snapshot(&disk.name, name).await?;
+        }
+        let disk = SourceDisk {
+            cluster: client.cluster_id().await?,
+            id: disk.id,
+            name: disk.name,
+            description: disk.description,
+            policy: disk.policy,
+        };
+        let hold = format!("backup-{}", self.id_or_new(progress).await?);
+        let (mode, work) = (
+            Mode::Backup(disk.identity()),
+            format!("a backup of {}", disk.name),
+        );
+        let lock = &self.lock(mode, &work, progress).await?;
+        let work = async move {
+            let marks = self.marks().await?;
+            let mut items = self.catalog(Some(&disk.name)).await?;
+            let is_ours = |known: &Manifest| known.disk.identity() == disk.identity();
+            items.retain(|item| item.manifest.as_ref().is_some_and(is_ours));
+            self.apply_marks(&mut items, &marks).await?;
+            let list = || client.list_snapshots(&disk.name, false);
+            let snapshots = client.with_retries(list).await?;
+            let job = Job {
+                repository: self,
+                client,
+                lock,
+                progress,
+                disk,
+                hold,
+                marks,
+                items,
+                snapshots,
+            };
+            job.run(new).await
+        };
+        lock.during(Box::pin(work)).await
+    }
+
+    async fn id_or_new(&self, progress: &Progress) -> Result<String> {
+        if let Some(id) = self.id().await? {
+            return Ok(id);
+        }
+        match (self.lock(Mode::Exclusive, "its first backup", progress)).await {
+            Ok(lock) => lock.during(Box::pin(self.initialize())).await,
+            // A backup that started at the same time may have created it.
+            Err(error) => self.id().await?.ok_or(error),
+        }
+    }
+}
+
+impl Job<'_> {
+    async fn run(mut self, new: &NewBackup) -> Result<CreatedBackup> {
+        let snapshot = self.choose_snapshot(new).await?;
+        if snapshot.disk_id != self.disk.id {
+            let message = format!("{} was replaced by another disk meanwhile", self.disk.name);
+            return Err(AdminError::new(ErrorCode::Changed, message).into());
+        }
+        let hold = || self.client.set_hold(&snapshot, &self.hold, true);
+        let snapshot = self.client.with_retries(hold).await?;
+        self.snapshots.retain(|other| other.id != snapshot.id);
+        self.snapshots.push(snapshot.clone());
+
+        let id = backup_id(&self.disk, &SourceSnapshot::of(&snapshot));
+        let existing = self.good(&id).filter(|_| !new.full).cloned();
+        let existed = existing.is_some();
+        let (manifest, transferred, resumed) = match existing {
+            Some(manifest) => (manifest, Transferred::default(), false),
+            None => self.copy(&snapshot, new.full).await?,
+        };
+        self.progress.doing("finishing the backup");
+        let store = &self.repository.store;
+        if !existed {
+            let file = manifest.encode();
+            if file.len() > MANIFEST_BYTES_MAX {
+                return Err(BackupError::invalid(
+                    "the disk has too much data for one backup",
+                ));
+            }
+            self.lock.confirm().await?;
+            store.put(&format!("{BACKUPS}/{id}"), file.into()).await?;
+        }
+        store
+            .put(&format!("{COMPLETED}/{id}"), Bytes::new())
+            .await?;
+        let item = Item::of(manifest);
+        let backup = item.report();
+        self.items.push(item);
+        Ok(CreatedBackup {
+            backup,
+            resumed,
+            existed,
+            read_bytes: transferred.read_bytes,
+            stored_bytes: transferred.stored_bytes,
+            warnings: self.clean_up(&id).await,
+        })
+    }
+
+    fn good(&self, id: &str) -> Option<&Manifest> {
+        (self.items.iter().filter_map(Item::good)).find(|manifest| manifest.id == id)
+    }
+
+    fn was_taken_by_us(&self, snapshot: &Snapshot) -> bool {
+        snapshot.name.starts_with(&format!("{}-", self.hold))
+    }
+
+    async fn choose_snapshot(&self, new: &NewBackup) -> Result<Snapshot> {
+        let (client, disk) = (self.client, &self.disk.name);
+        if let Some(name) = &new.snapshot {
+            return Ok(client.find_snapshot(disk, name).await?);
+        }
+        let interrupted = (self.items.iter())
+            .filter(|item| !item.is_finished && self.good(&item.id).is_none())
+            .filter_map(|item| item.manifest.as_ref()?.snapshot.among(&self.snapshots))
+            .filter(|snapshot| self.was_taken_by_us(snapshot))
+            .max_by_key(|snapshot| snapshot.id);
+        if let Some(snapshot) = interrupted {
+            return Ok(snapshot.clone());
+        }
+        let nonce = self.repository.env.random("backup-snapshot").bits();
+        let new = NewSnapshot {
+            name: format!("{}-{:08x}", self.hold, nonce >> 32),
+            description: "taken by a backup; the next one is compared with it".into(),
+            keep_seconds: None,
+        };
+        let take = || client.create_snapshot(disk, new.clone(), Some(nonce));
+        Ok(client.with_retries(take).await?)
+    }
+
+    /// The newest good backup before the snapshot `before` whose own snapshot exists.
+    fn newest_base(&self, before: u64) -> Option<(&Manifest, &Snapshot)> {
+        (self.items.iter().filter_map(Item::good))
+            .filter(|manifest| manifest.snapshot.id < before)
+            .filter_map(|manifest| Some((manifest, manifest.snapshot.among(&self.snapshots)?)))
+            .max_by_key(|(_, snapshot)| snapshot.id)
+    }
+
+    /// The checkpoint from which a backup of `snapshot` starts.
+    fn start(&self, snapshot: &Snapshot, base: Option<&Manifest>, is_full: bool) -> Manifest {
+        let source = SourceSnapshot::of(snapshot);
+        Manifest {
+            version: FORMAT_VERSION,
+            id: backup_id(&self.disk, &source),
+            disk: self.disk.clone(),
+            snapshot: source,
+            size_bytes: snapshot.size_bytes,
+            written_ms: 0,
+            base: base.map(|base| base.id.clone()),
+            pages: base.map(|base| base.pages.clone()).unwrap_or_default(),
+            unfinished: Some(Unfinished {
+                base_snapshot: base.map(|base| base.snapshot.clone()),
+                rewrite: is_full,
+                ..Unfinished::default()
+            }),
+        }
+    }
+
+    /// The stored checkpoint of the backup `id`, if it can be continued.
+    fn checkpoint(&self, id: &str, is_full: bool) -> Option<&Manifest> {
+        let item = (self.items.iter()).find(|item| item.id == id && !item.is_finished)?;
+        let checkpoint = item.manifest.as_ref().filter(|_| item.problem.is_none())?;
+        let state = checkpoint.unfinished.as_ref()?;
+        let has_base =
+            (state.base_snapshot.iter()).all(|base| base.among(&self.snapshots).is_some());
+        (has_base && (state.rewrite || !is_full)).then_some(checkpoint)
+    }
+
+    /// Also returns whether it resumed.
+    async fn copy(
+        &self,
+        snapshot: &Snapshot,
+        is_full: bool,
+    ) -> Result<(Manifest, Transferred, bool)> {
+        // Some damaged chunks may have no mark.
+        let is_full = is_full || self.marks.len() >= MARKS_MAX;
+        let base = self.newest_base(snapshot.id).filter(|_| !is_full);
+        let fresh = self.start(snapshot, base.map(|(manifest, _)| manifest), is_full);
+        let stored = self.checkpoint(&fresh.id, is_full).cloned();
+        let resumed = stored.is_some();
+        let first = self.copy_from(stored.unwrap_or(fresh), snapshot, &self.marks);
+        match first.await {
+            // A page of the base has just been found damaged, and was marked.
+            Err(BackupError::Damaged(_)) => {
+                let marks = self.repository.marks().await?;
+                let fresh = self.start(snapshot, None, is_full);
+                let (manifest, transferred) = self.copy_from(fresh, snapshot, &marks).await?;
+                Ok((manifest, transferred, false))
+            }
+            result => result.map(|(manifest, transferred)| (manifest, transferred, resumed)),
+        }
+    }
+
+    async fn copy_from(
+        &self,
+        checkpoint: Manifest,
+        snapshot: &Snapshot,
+        marks: &Marks,
+    ) -> Result<(Manifest, Transferred)> {
+        let state = checkpoint.unfinished.as_ref();
+        let base = state.and_then(|state| state.base_snapshot.as_ref()?.among(&self.snapshots));
+        if let Some(base) = base.filter(|base| !base.holds.contains(&self.hold)) {
+            let hold = || self.client.set_hold(base, &self.hold, true);
+            self.client.with_retries(hold).await?;
+        }
+        let changes = Changes {
+            client: self.client,
+            snapshot,
+            base,
+            offset: 0,
+        };
+        let run = Run::new(self.repository, marks, checkpoint, self.progress);
+        run.finish(changes).await
+    }
+
+    /// Removes the disk's checkpoints, and lets go of every snapshot but the next base. Whatever
+    /// fails here, the next backup tries again.
+    async fn clean_up(&self, id: &str) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let others = (self.items.iter()).filter(|item| !item.is_finished && item.id != id);
+        let mut ids: Vec<&str> = others.map(|item| item.id.as_str()).collect();
+        ids.push(id);
+        for id in ids {
+            let key = format!("{UNFINISHED}/{id}");
+            if let Err(error) = self.repository.store.delete(&key).await {
+                warnings.push(error.to_string());
+            }
+        }
+        let next_base = self.newest_base(u64::MAX).map(|(_, snapshot)| snapshot.id);
+        // Again, since this run may have put a hold on its base.
+        let snapshots = match self.client.list_snapshots(&self.disk.name, false).await {
+            Ok(snapshots) => snapshots,
+            Err(error) => {
+                warnings.push(format!("earlier snapshots were not released: {error}"));
+                return warnings;
+            }
+        };
+        for snapshot in &snapshots {
+            if snapshot.disk_id != self.disk.id || Some(snapshot.id) == next_base {
+                continue;
+            }
+            if let Err(error) = self.release(snapshot).await {
+                warnings.push(format!("{} was kept: {error}", snapshot.label()));
+            }
+        }
+        warnings
+    }
+
+    async fn release(&self, snapshot: &Snapshot) -> std::result::Result<(), AdminError> {
+        if snapshot.holds.contains(&self.hold) {
+            self.client.set_hold(snapshot, &self.hold, false).await?;
+        }
+        // Another hold, such as that of a second repository, keeps it.
+        if self.was_taken_by_us(snapshot) && snapshot.holds.iter().all(|hold| *hold == self.hold) {
+            self.client.delete_snapshot(snapshot, false).await?;
+        }
+        Ok(())
+    }
+}

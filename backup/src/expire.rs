@@ -1,0 +1,237 @@
+//! Deletes backups, one by name or the old ones by a rule.
+//!
+//! Invariant: if a rule removes a good backup of a disk, it keeps a good one. Damage that nobody
+//! has found yet is no exception: what a kept backup does not share with a removed one is read
+//! first.
+
+use std::collections::BTreeMap;
+
+use hedgerow_env::ByteCount;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::catalog::{BACKUPS, COMPLETED, Item, UNFINISHED};
+use crate::collect::check_readable;
+use crate::lock::{Lock, Mode};
+use crate::manifest::id_parts;
+use crate::verify::Checker;
+use crate::{BackupError, Progress, Repository, Result};
+
+/// Which backups of each disk to keep. One that either limit covers is kept, and so is always the
+/// newest good one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ExpiryRule {
+    /// Keep this many of the newest good backups.
+    #[schema(minimum = 1, example = 7)]
+    pub keep_last: Option<u32>,
+    /// Keep those whose snapshots are younger than this.
+    pub keep_within_seconds: Option<u64>,
+    /// Expire only the backups of the disks of this name.
+    #[schema(pattern = "^[a-z0-9.-]{1,128}$")]
+    pub disk: Option<String>,
+    /// Only report which backups would be deleted.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// What a deletion or an expiry did.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Removal {
+    /// The ids of the backups that were deleted.
+    pub deleted: Vec<String>,
+    /// Bytes of chunks that were deleted, as they were stored.
+    pub freed_bytes: u64,
+    /// Whether nothing was really deleted.
+    pub dry_run: bool,
+    /// Damage that was found, and why space was not freed.
+    pub warnings: Vec<String>,
+}
+
+impl Removal {
+    /// One line for people.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let count = self.deleted.len();
+        let backups = format!("{count} backup{}", if count == 1 { "" } else { "s" });
+        match self.dry_run {
+            true => format!("would delete {backups}"),
+            false => format!("deleted {backups}, freed {}", ByteCount(self.freed_bytes)),
+        }
+    }
+}
+
+impl ExpiryRule {
+    /// Checks that it has a limit.
+    ///
+    /// # Errors
+    /// It has none, or would keep nothing.
+    pub fn check(&self) -> Result<()> {
+        match (self.keep_last, self.keep_within_seconds) {
+            (Some(0), _) => Err(BackupError::invalid(
+                "keep at least 1 backup; `hedgerow backup delete` removes a disk's last one",
+            )),
+            (None, None) => Err(BackupError::invalid(
+                "say how many backups to keep, or for how long",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Which of a disk's backups to keep. They are given newest first, as (time, is good).
+    fn keeps(&self, backups: impl Iterator<Item = (u64, bool)>, now_ms: u64) -> Vec<bool> {
+        let (wanted, mut good) = (self.keep_last.unwrap_or(1), 0);
+        let within_ms = (self.keep_within_seconds).map_or(0, |limit| limit.saturating_mul(1000));
+        let keep = |(taken_ms, is_good): (u64, bool)| {
+            let is_kept = good < wanted || now_ms.saturating_sub(taken_ms) < within_ms;
+            good += u32::from(is_good);
+            is_kept
+        };
+        backups.map(keep).collect()
+    }
+}
+
+impl Repository {
+    /// Deletes a backup, also a damaged or an unfinished one, and the chunks that only it needs.
+    ///
+    /// # Errors
+    /// There is no such backup, another job uses the repository, or the store fails.
+    pub async fn delete(&self, id: &str, progress: &Progress) -> Result<Removal> {
+        self.require().await?;
+        let disk = id_parts(id).ok_or_else(|| self.no_such_backup(id))?.0;
+        let lock = &self.lock(Mode::Exclusive, "a deletion", progress).await?;
+        let work = async {
+            if !(self.catalog(Some(disk)).await?.iter()).any(|item| item.id == id) {
+                return Err(self.no_such_backup(id));
+            }
+            self.remove(id, lock).await?;
+            let mut removal = Removal::default();
+            removal.deleted.push(id.to_owned());
+            // Otherwise two damaged backups would each keep the other from being deleted.
+            match self.collect(lock, progress).await {
+                Err(BackupError::Damaged(problem)) => removal.warnings.push(problem),
+                freed => removal.freed_bytes = freed?,
+            }
+            Ok(removal)
+        };
+        lock.during(Box::pin(work)).await
+    }
+
+    /// Deletes the backups that `rule` does not keep, and the chunks that no backup needs.
+    ///
+    /// # Errors
+    /// A manifest or a page is unreadable, another job uses the repository, or the store fails.
+    pub async fn expire(&self, rule: &ExpiryRule, progress: &Progress) -> Result<Removal> {
+        rule.check()?;
+        self.require().await?;
+        let lock = &self.lock(Mode::Exclusive, "an expiry", progress).await?;
+        let work = async {
+            let mut items = self.catalog(None).await?;
+            check_readable(&items)?;
+            let is_wanted = |item: &Item| rule.disk.iter().all(|name| name == item.disk_name());
+            items.retain(|item| item.is_finished && is_wanted(item));
+            let mut checker = Checker::new(self, progress).await?;
+            self.apply_marks(&mut items, &checker.marks).await?;
+            let mut disks = BTreeMap::<_, Vec<Item>>::new();
+            for item in items {
+                let identity = item.manifest.as_ref().map(|known| known.disk.identity());
+                disks.entry(identity).or_default().push(item);
+            }
+            let mut removal = Removal {
+                dry_run: rule.dry_run,
+                ..Removal::default()
+            };
+            progress.doing("checking the backups that are kept");
+            for items in disks.into_values() {
+                self.plan(items, rule, &mut checker, &mut removal).await?;
+            }
+            if !rule.dry_run {
+                for id in &removal.deleted {
+                    self.remove(id, lock).await?;
+                }
+                removal.freed_bytes = self.collect(lock, progress).await?;
+            }
+            Ok(removal)
+        };
+        lock.during(Box::pin(work)).await
+    }
+
+    /// Adds those of one disk's backups that are to go to `removal`.
+    async fn plan(
+        &self,
+        mut items: Vec<Item>,
+        rule: &ExpiryRule,
+        checker: &mut Checker<'_>,
+        removal: &mut Removal,
+    ) -> Result<()> {
+        let snapshot = |item: &Item| {
+            let known = item.manifest.as_ref().map(|known| &known.snapshot);
+            known.map_or((0, 0), |snapshot| (snapshot.id, snapshot.created_ms))
+        };
+        items.sort_by_key(|item| std::cmp::Reverse(snapshot(item)));
+        // Each further round follows one more backup that was found damaged.
+        'plan: loop {
+            let facts = (items.iter()).map(|item| (snapshot(item).1, item.good().is_some()));
+            let keeps = rule.keeps(facts, self.env.wall().0);
+            let (kept, removed): (Vec<usize>, Vec<usize>) =
+                (0..items.len()).partition(|index| keeps[*index]);
+            // The oldest shares most with those that go.
+            let survivor = kept
+                .into_iter()
+                .rfind(|index| items[*index].good().is_some());
+            for &index in &removed {
+                let (Some(survivor), Some(old)) = (survivor, items[index].good()) else {
+                    continue;
+                };
+                let mut verdict = checker.check(&items[survivor], Some(old)).await?;
+                if let Some(problem) = verdict.problems.pop() {
+                    (removal.warnings).push(format!("{} is damaged: {problem}", verdict.id));
+                    items[survivor].problem = Some(problem);
+                    continue 'plan;
+                }
+            }
+            let oldest_first = removed.into_iter().rev();
+            (removal.deleted).extend(oldest_first.map(|index| items[index].id.clone()));
+            return Ok(());
+        }
+    }
+
+    async fn remove(&self, id: &str, lock: &Lock<'_>) -> Result<()> {
+        lock.confirm().await?;
+        // In this order, a crash leaves nothing that looks like a lost manifest.
+        for folder in [UNFINISHED, COMPLETED, BACKUPS] {
+            self.store.delete(&format!("{folder}/{id}")).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `states` has a `g` for each good backup and a `d` for each damaged one, newest first and
+    /// one second apart. The result has a `-` for each that goes.
+    fn check(states: &str, keep_last: Option<u32>, keep_within_seconds: Option<u64>) -> String {
+        let rule = ExpiryRule {
+            keep_last,
+            keep_within_seconds,
+            ..ExpiryRule::default()
+        };
+        let times = (0..100).rev().map(|second| second * 1000);
+        let keeps = rule.keeps(times.zip(states.chars().map(|c| c == 'g')), 100_000);
+        let shown = |(state, is_kept)| if is_kept { state } else { '-' };
+        states.chars().zip(keeps).map(shown).collect()
+    }
+
+    #[test]
+    fn either_limit_keeps_a_backup_and_damaged_ones_do_not_count() {
+        assert_eq!(check("gggg", Some(2), None), "gg--");
+        assert_eq!(check("gggg", Some(1), Some(4)), "ggg-");
+        assert_eq!(check("gggg", None, Some(0)), "g---");
+        assert_eq!(check("dgdgdg", Some(2), None), "dgdg--");
+        assert_eq!(check("ddgg", None, Some(2)), "ddg-");
+        assert_eq!(check("ddd", Some(1), None), "ddd");
+    }
+}

@@ -1,0 +1,311 @@
+//! Manifests, checkpoints, pages and ids, as docs/format/backup.md describes them. Pure.
+//!
+//! Invariant: what is decoded has ascending, aligned entries within its bounds, so no file in a
+//! repository can make a restore write a place twice or beyond the disk.
+
+use std::ops::Range;
+
+use hedgerow_admin::Snapshot;
+use hedgerow_env::WallTime;
+use hedgerow_protocol::{Policy, check_disk_name};
+use serde::{Deserialize, Serialize};
+
+use crate::object::{CHUNK_BYTES, Hash, is_hex};
+
+/// The version of the repository's format.
+pub(crate) const FORMAT_VERSION: u32 = 1;
+/// A leaf page lists the chunks of this many bytes: at most 1,024 lines.
+pub(crate) const LEAF_BYTES: u64 = CHUNK_BYTES << 10;
+/// An index page lists the leaf pages of this many bytes: at most 1,024 lines.
+pub(crate) const INDEX_BYTES: u64 = LEAF_BYTES << 10;
+/// A manifest takes about 130 bytes for each TiB that has data, so this allows over 100 PiB.
+pub(crate) const MANIFEST_BYTES_MAX: usize = 16 << 20;
+/// The largest disk.
+const DISK_BYTES_MAX: u64 = 1 << 60;
+/// Digits of an id that tell apart the snapshots of one name and second.
+const ID_DIGITS: usize = 12;
+
+/// A chunk, or a page that leads to chunks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    /// Where in the disk it begins.
+    pub(crate) offset: u64,
+    pub(crate) sha256: Hash,
+    /// The length of the chunk, or of all chunks that the page leads to.
+    pub(crate) bytes: u64,
+}
+
+pub(crate) fn total_bytes(entries: &[Entry]) -> u64 {
+    entries.iter().map(|entry| entry.bytes).sum()
+}
+
+/// The entry at `offset` among ascending ones.
+pub(crate) fn entry_at(entries: &[Entry], offset: u64) -> Option<Entry> {
+    let found = entries.binary_search_by_key(&offset, |entry| entry.offset);
+    found.ok().map(|index| entries[index])
+}
+
+/// Whether `entries` ascend in multiples of `step` within `bounds`.
+fn are_in_order(entries: &[Entry], bounds: &Range<u64>, step: u64) -> bool {
+    let fits = |entry: &Entry| {
+        bounds.contains(&entry.offset)
+            && entry.offset.is_multiple_of(step)
+            && (1..=step).contains(&entry.bytes)
+    };
+    entries.iter().all(fits) && entries.is_sorted_by(|a, b| a.offset < b.offset)
+}
+
+pub(crate) fn encode_page(entries: &[Entry]) -> Vec<u8> {
+    let line = |entry: &Entry| format!("{} {} {}\n", entry.offset, entry.sha256, entry.bytes);
+    entries.iter().map(line).collect::<String>().into_bytes()
+}
+
+/// The entries of `page`, which covers `span` bytes of the disk.
+pub(crate) fn decode_page(contents: &[u8], page: &Entry, span: u64) -> Option<Vec<Entry>> {
+    let entry = |line: &str| {
+        let mut words = line.split(' ');
+        let entry = Entry {
+            offset: words.next()?.parse().ok()?,
+            sha256: Hash::parse(words.next()?)?,
+            bytes: words.next()?.parse().ok()?,
+        };
+        words.next().is_none().then_some(entry)
+    };
+    let lines = std::str::from_utf8(contents).ok()?.lines();
+    let entries: Vec<Entry> = lines.map(entry).collect::<Option<_>>()?;
+    let is_sound = are_in_order(&entries, &(page.offset..page.offset + span), span >> 10)
+        && total_bytes(&entries) == page.bytes;
+    is_sound.then_some(entries)
+}
+
+/// The disk that was backed up. `cluster` and `id` are its identity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SourceDisk {
+    pub(crate) cluster: String,
+    pub(crate) id: u64,
+    pub(crate) name: String,
+    pub(crate) description: String,
+    pub(crate) policy: Policy,
+}
+
+impl SourceDisk {
+    pub(crate) fn identity(&self) -> String {
+        format!("{}/{}", self.cluster, self.id)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SourceSnapshot {
+    pub(crate) id: u64,
+    /// Random. A cluster that was put back from copies of its pools gives out ids again.
+    pub(crate) group: String,
+    pub(crate) name: String,
+    pub(crate) created_ms: u64,
+}
+
+impl SourceSnapshot {
+    pub(crate) fn of(snapshot: &Snapshot) -> Self {
+        Self {
+            id: snapshot.id,
+            group: snapshot.group.clone(),
+            name: snapshot.name.clone(),
+            created_ms: snapshot.created_ms,
+        }
+    }
+
+    /// It, among the present snapshots of its disk.
+    pub(crate) fn among<'a>(&self, snapshots: &'a [Snapshot]) -> Option<&'a Snapshot> {
+        (snapshots.iter()).find(|one| one.id == self.id && one.group == self.group)
+    }
+}
+
+/// A page that a running backup is changing, and has not stored yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OpenPage {
+    pub(crate) offset: u64,
+    pub(crate) entries: Vec<Entry>,
+}
+
+/// What a checkpoint has beside the fields of a manifest.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unfinished {
+    /// Below this the pages describe the snapshot; from here on, the base.
+    pub(crate) offset: u64,
+    pub(crate) base_snapshot: Option<SourceSnapshot>,
+    /// Chunks that the repository has are stored again.
+    pub(crate) rewrite: bool,
+    pub(crate) index: Option<OpenPage>,
+    pub(crate) leaf: Option<OpenPage>,
+}
+
+/// A backup, or with `unfinished` the checkpoint of one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub(crate) version: u32,
+    pub(crate) id: String,
+    pub(crate) disk: SourceDisk,
+    pub(crate) snapshot: SourceSnapshot,
+    pub(crate) size_bytes: u64,
+    pub(crate) written_ms: u64,
+    /// The backup that it was compared with. It does not need that one.
+    pub(crate) base: Option<String>,
+    /// Its index pages.
+    pub(crate) pages: Vec<Entry>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unfinished: Option<Unfinished>,
+}
+
+impl Manifest {
+    /// One line of JSON, and one with the SHA-256 of that line.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let line = serde_json::to_string(self).expect("it has only string keys") + "\n";
+        format!("{line}{}\n", Hash::of(line.as_bytes())).into_bytes()
+    }
+
+    /// The manifest in the file `id`, or what is wrong with it.
+    pub(crate) fn decode(file: &[u8], id: &str) -> Result<Self, String> {
+        let (line, sum) = file.split_at(file.len().saturating_sub(65));
+        if sum != format!("{}\n", Hash::of(line)).as_bytes() {
+            return Err("its manifest is truncated or changed".into());
+        }
+        let manifest: Self = serde_json::from_slice(line)
+            .map_err(|error| format!("its manifest cannot be read: {error}"))?;
+        let version = manifest.version;
+        if version != FORMAT_VERSION {
+            return Err(format!("its manifest has the unknown version {version}"));
+        }
+        if manifest.id != id {
+            return Err("its manifest is that of another backup".into());
+        }
+        match manifest.is_sound() {
+            true => Ok(manifest),
+            false => Err("its manifest lists pages that are out of place".into()),
+        }
+    }
+
+    fn is_sound(&self) -> bool {
+        let is_page = |page: &Option<OpenPage>, span: u64| {
+            page.as_ref().is_none_or(|OpenPage { offset, entries }| {
+                *offset < self.size_bytes
+                    && are_in_order(entries, &(*offset..offset + span), span >> 10)
+            })
+        };
+        self.size_bytes <= DISK_BYTES_MAX
+            && are_in_order(&self.pages, &(0..self.size_bytes), INDEX_BYTES)
+            && self.unfinished.as_ref().is_none_or(|open| {
+                (open.index.is_some() || open.leaf.is_none())
+                    && is_page(&open.index, INDEX_BYTES)
+                    && is_page(&open.leaf, LEAF_BYTES)
+            })
+    }
+
+    /// The leaf pages and the chunks that a checkpoint lists itself.
+    pub(crate) fn open_entries(&self) -> (&[Entry], &[Entry]) {
+        fn entries(page: &Option<OpenPage>) -> &[Entry] {
+            page.as_ref().map_or(&[], |page| &page.entries)
+        }
+        match &self.unfinished {
+            Some(open) => (entries(&open.index), entries(&open.leaf)),
+            None => (&[], &[]),
+        }
+    }
+}
+
+/// `20261226T130005Z`.
+pub(crate) fn compact_time(time: WallTime) -> String {
+    let text = time.to_string();
+    let seconds = text.split('.').next().unwrap_or_default();
+    seconds.replace(['-', ':'], "") + "Z"
+}
+
+/// The same for every backup of this snapshot. It names the disk and the time, so that a backup
+/// whose manifest is lost can still be placed. No disk's name has an underscore.
+pub(crate) fn backup_id(disk: &SourceDisk, snapshot: &SourceSnapshot) -> String {
+    let identity = format!("{}/{}/{}", disk.identity(), snapshot.id, snapshot.group);
+    let digits = Hash::of(identity.as_bytes()).to_string();
+    let time = compact_time(WallTime(snapshot.created_ms));
+    format!("{}_{time}_{}", disk.name, &digits[..ID_DIGITS])
+}
+
+/// The disk's name and the time in an id; `None` if it is no id.
+pub(crate) fn id_parts(id: &str) -> Option<(&str, &str)> {
+    let (disk, rest) = id.split_once('_')?;
+    let (time, digits) = rest.split_once('_')?;
+    let is_time = time.len() == 16 && time.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let is_id = is_time && digits.len() == ID_DIGITS && is_hex(digits);
+    (is_id && check_disk_name(disk).is_ok()).then_some((disk, time))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: &str = "db_19700101T000001Z_0123456789ab";
+
+    fn signed(line: &str) -> Vec<u8> {
+        let line = format!("{line}\n");
+        format!("{line}{}\n", Hash::of(line.as_bytes())).into_bytes()
+    }
+
+    fn line() -> String {
+        format!(
+            "{{\"version\":1,\"id\":\"{ID}\",\"disk\":{{\"cluster\":\"c\",\"id\":7,\
+             \"name\":\"db\",\"description\":\"\",\"policy\":{{\"replication_factor\":3,\
+             \"placement\":\"agnostic\",\"block_size\":512,\"residence\":\"hdd\",\
+             \"compression\":false,\"encryption\":\"none\",\"deduplication\":false,\
+             \"client_cache\":false,\"clustered\":false}}}},\"snapshot\":{{\"id\":9,\
+             \"group\":\"0a\",\"name\":\"s\",\"created_ms\":1000}},\"size_bytes\":4096,\
+             \"written_ms\":2000,\"base\":null,\
+             \"pages\":[{{\"offset\":0,\"sha256\":\"{}\",\"bytes\":4096}}]}}",
+            "ab".repeat(32)
+        )
+    }
+
+    #[test]
+    fn a_manifest_of_format_version_1_keeps_its_bytes() {
+        let file = signed(&line());
+        assert_eq!(Manifest::decode(&file, ID).unwrap().encode(), file);
+    }
+
+    #[test]
+    fn a_wrong_manifest_is_refused_even_with_a_right_checksum() {
+        for (from, to, cause) in [
+            ("\"version\":1", "\"version\":2", "unknown version 2"),
+            ("db_1970", "db_1971", "another backup"),
+            ("\"offset\":0", "\"offset\":1099511627776", "out of place"),
+            ("\"bytes\":4096", "\"bytes\":0", "out of place"),
+            ("\"abab", "\"../b", "cannot be read"),
+        ] {
+            let problem = Manifest::decode(&signed(&line().replace(from, to)), ID).unwrap_err();
+            assert!(problem.contains(cause), "{to}: {problem}");
+        }
+    }
+
+    #[test]
+    fn a_page_has_ascending_entries_within_its_span() {
+        let sha256 = Hash::of(b"");
+        let decoded = |offsets: [u64; 2], bytes| {
+            let text = offsets.map(|offset| format!("{offset} {sha256} 512\n"));
+            let offset = 0;
+            let page = Entry {
+                offset,
+                sha256,
+                bytes,
+            };
+            decode_page(text.concat().as_bytes(), &page, LEAF_BYTES).is_some()
+        };
+        assert!(decoded([0, CHUNK_BYTES], 1024));
+        assert!(!decoded([0, CHUNK_BYTES], 512));
+        for offsets in [[0, 0], [CHUNK_BYTES, 0], [0, 512], [0, LEAF_BYTES]] {
+            assert!(!decoded(offsets, 1024), "{offsets:?}");
+        }
+    }
+
+    #[test]
+    fn an_id_is_never_a_path() {
+        assert_eq!(id_parts(ID), Some(("db", "19700101T000001Z")));
+        for wrong in ["db", &format!("../{ID}"), &format!("{ID}.1.tmp"), "__"] {
+            assert_eq!(id_parts(wrong), None, "{wrong}");
+        }
+    }
+}

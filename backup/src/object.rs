@@ -1,0 +1,141 @@
+//! An object is a chunk or a page: a gzip file that is named by the SHA-256 of its contents. Pure.
+
+use std::fmt;
+
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+
+/// A chunk covers this many bytes of a disk, from a multiple of it. No object is longer.
+pub(crate) const CHUNK_BYTES: u64 = 1 << 20;
+const CONTENTS_BYTES_MAX: usize = 1 << 20;
+/// A stored object: deflate adds little to what it cannot compress.
+pub(crate) const STORED_BYTES_MAX: usize = 2 * CONTENTS_BYTES_MAX;
+/// Deflate, no name, no time, unknown system (RFC 1952 2.3).
+const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
+/// The fastest level: a backup should wait for the network, not for the processor.
+const DEFLATE_LEVEL: u8 = 1;
+
+/// A SHA-256. Its text is 64 lower-case hexadecimal digits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) struct Hash(pub(crate) [u8; 32]);
+
+impl Hash {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        let hash = digest(&SHA256, bytes);
+        Self(hash.as_ref().try_into().expect("SHA-256 has 32 bytes"))
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        if text.len() != 64 || !is_hex(text) {
+            return None;
+        }
+        let mut hash = [0; 32];
+        for (index, byte) in hash.iter_mut().enumerate() {
+            *byte = u8::from_str_radix(&text[2 * index..][..2], 16).ok()?;
+        }
+        Some(Self(hash))
+    }
+
+    /// Where the object is in a repository.
+    pub(crate) fn key(&self) -> String {
+        format!("{}/{self}", folder(self.0[0]))
+    }
+}
+
+/// The folder of the objects whose hashes start with this byte.
+pub(crate) fn folder(first: u8) -> String {
+    format!("chunks/{first:02x}")
+}
+
+pub(crate) fn is_hex(text: &str) -> bool {
+    (text.bytes()).all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    let digit = |value: u8| char::from(b"0123456789abcdef"[usize::from(value)]);
+    digits.map(digit).collect()
+}
+
+impl fmt::Display for Hash {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&hex(&self.0))
+    }
+}
+
+impl From<Hash> for String {
+    fn from(hash: Hash) -> Self {
+        hash.to_string()
+    }
+}
+
+impl TryFrom<String> for Hash {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        Self::parse(&text).ok_or("not a SHA-256")
+    }
+}
+
+pub(crate) fn is_zero(data: &[u8]) -> bool {
+    // Comparing slices is `memcmp` in every build profile.
+    static ZEROS: [u8; 4096] = [0; 4096];
+    (data.chunks(ZEROS.len())).all(|part| *part == ZEROS[..part.len()])
+}
+
+fn trailer(contents: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(contents.len()).expect("an object has at most 1 MiB");
+    [crc32fast::hash(contents), length]
+        .map(u32::to_le_bytes)
+        .concat()
+}
+
+pub(crate) fn pack(contents: &[u8]) -> Vec<u8> {
+    let deflated = miniz_oxide::deflate::compress_to_vec(contents, DEFLATE_LEVEL);
+    [&GZIP_HEADER[..], &deflated, &trailer(contents)].concat()
+}
+
+/// The contents of the object `hash`, or what is wrong with it.
+pub(crate) fn unpack(stored: &[u8], hash: Hash) -> Result<Vec<u8>, &'static str> {
+    const CHANGED: &str = "is truncated or changed";
+    let rest = stored.strip_prefix(&GZIP_HEADER).ok_or(CHANGED)?;
+    let (deflated, end) = rest.split_last_chunk::<8>().ok_or(CHANGED)?;
+    let inflated = miniz_oxide::inflate::decompress_to_vec_with_limit(deflated, STORED_BYTES_MAX);
+    let contents = inflated.map_err(|_| CHANGED)?;
+    // The hash alone would pass a file that `gzip` refuses.
+    if end[..] != trailer(&contents) {
+        return Err(CHANGED);
+    }
+    match Hash::of(&contents) == hash {
+        true => Ok(contents),
+        false => Err("holds other data than its name says"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_of_format_version_1_stays_readable() {
+        let name = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+        let stored = b"\x1f\x8b\x08\0\0\0\0\0\0\xffKLJ\x06\0\xc2\x41\x24\x35\x03\0\0\0";
+        let hash = Hash::parse(name).unwrap();
+        assert_eq!(unpack(stored, hash).unwrap(), b"abc");
+        assert_eq!(unpack(&pack(b"abc"), hash).unwrap(), b"abc");
+        assert_eq!(hash.key(), format!("chunks/ba/{name}"));
+    }
+
+    #[test]
+    fn every_truncation_and_every_inverted_byte_is_found() {
+        let contents = b"hedgerow ".repeat(40);
+        let (stored, hash) = (pack(&contents), Hash::of(&contents));
+        for index in 0..stored.len() {
+            assert!(unpack(&stored[..index], hash).is_err(), "{index}");
+            let mut changed = stored.clone();
+            changed[index] ^= 0xff;
+            assert!(unpack(&changed, hash).is_err(), "{index}");
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! [`Repository`]: its marker, its objects, and the marks on objects that were found damaged.
+//!
+//! Invariant: an object's contents are returned only if they match its name.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hedgerow_env::Env;
+use serde::{Deserialize, Serialize};
+
+use crate::manifest::{Entry, FORMAT_VERSION, LEAF_BYTES, decode_page};
+use crate::object::{self, CHUNK_BYTES, Hash, STORED_BYTES_MAX, is_hex};
+use crate::store::{self, Store};
+use crate::{BackupError, Result, Target};
+
+const MARKER: &str = "hedgerow-backup.json";
+/// Also bounds a lock, and leaves room for an S3 error in place of either.
+pub(crate) const SMALL_FILE_BYTES_MAX: usize = 64 << 10;
+/// The folder of the marks.
+pub(crate) const DAMAGED: &str = "damaged";
+/// No more marks are written. A backup that finds this many trusts no stored chunk.
+pub(crate) const MARKS_MAX: usize = 100_000;
+
+/// The objects that were found damaged, and have not been stored again since.
+pub(crate) type Marks = BTreeSet<Hash>;
+
+#[derive(Serialize, Deserialize)]
+struct Marker {
+    version: u32,
+    /// 16 hexadecimal digits, which name the repository in holds and snapshots.
+    id: String,
+}
+
+/// The backups at one target. Any number of processes may use it at once.
+pub struct Repository {
+    pub(crate) env: Env,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) location: String,
+}
+
+impl Repository {
+    /// The repository at `target`. Nothing is read yet; the first backup creates it.
+    #[must_use]
+    pub fn new(env: Env, target: &Target) -> Self {
+        Self {
+            store: store::open(&env, target),
+            location: target.to_string(),
+            env,
+        }
+    }
+
+    /// Its directory or its URL.
+    #[must_use]
+    pub fn location(&self) -> &str {
+        &self.location
+    }
+
+    /// Its id; `None` if no backup was ever begun here.
+    pub(crate) async fn id(&self) -> Result<Option<String>> {
+        let at = &self.location;
+        let damaged = |cause| {
+            BackupError::Damaged(format!(
+                "{at}/{MARKER} {cause}; docs/format/backup.md says how to write it again"
+            ))
+        };
+        // In this order, because the marker is written before any backup.
+        let has_backups = !self.store.list(crate::catalog::BACKUPS).await?.is_empty();
+        let Some(file) = self.store.get(MARKER, SMALL_FILE_BYTES_MAX).await? else {
+            return match has_backups {
+                true => Err(damaged("is missing")),
+                false => Ok(None),
+            };
+        };
+        match serde_json::from_slice(&file) {
+            Ok(Marker { version, .. }) if version != FORMAT_VERSION => {
+                Err(BackupError::invalid(format!(
+                    "{at} has format version {version}, and this release knows {FORMAT_VERSION}"
+                )))
+            }
+            Ok(Marker { id, .. }) if id.len() == 16 && is_hex(&id) => Ok(Some(id)),
+            _ => Err(damaged("cannot be read")),
+        }
+    }
+
+    /// Whether a backup was ever begun here.
+    ///
+    /// # Errors
+    /// The store fails, or the repository's marker is damaged or of a later version.
+    pub async fn exists(&self) -> Result<bool> {
+        Ok(self.id().await?.is_some())
+    }
+
+    pub(crate) async fn require(&self) -> Result<()> {
+        let absent = || format!("{} is not a backup repository", self.location);
+        let id = self.id().await?;
+        id.map(drop).ok_or_else(|| BackupError::not_found(absent()))
+    }
+
+    /// Needs the exclusive lock.
+    pub(crate) async fn initialize(&self) -> Result<String> {
+        if let Some(id) = self.id().await? {
+            return Ok(id);
+        }
+        let id = format!("{:016x}", self.env.random("repository-id").bits());
+        let version = FORMAT_VERSION;
+        let marker = Marker { version, id };
+        let line = serde_json::to_string(&marker).expect("it has only string keys") + "\n";
+        self.store.put(MARKER, line.into()).await?;
+        Ok(marker.id)
+    }
+
+    async fn object(&self, kind: &str, entry: &Entry) -> Result<Vec<u8>> {
+        let hash = entry.sha256;
+        let unpacked = match self.store.get(&hash.key(), STORED_BYTES_MAX).await? {
+            Some(stored) => {
+                let unpack = move || object::unpack(&stored, hash);
+                self.env.blocking("backup-unpack", unpack).await
+            }
+            None => Err("is missing"),
+        };
+        unpacked.map_err(|cause| damage(kind, entry, cause))
+    }
+
+    /// The data of a chunk of a disk of `size_bytes`.
+    pub(crate) async fn chunk(&self, chunk: &Entry, size_bytes: u64) -> Result<Bytes> {
+        let data = self.object("chunk", chunk).await?;
+        let expected = size_bytes.saturating_sub(chunk.offset).min(CHUNK_BYTES);
+        match data.len() as u64 == expected && chunk.bytes == expected {
+            true => Ok(data.into()),
+            false => Err(damage("chunk", chunk, "has the wrong length")),
+        }
+    }
+
+    /// The entries of a page that covers `span` bytes of the disk.
+    pub(crate) async fn page(&self, page: &Entry, span: u64) -> Result<Vec<Entry>> {
+        let kind = if span == LEAF_BYTES { "leaf" } else { "index" };
+        let kind = format!("{kind} page");
+        let contents = self.object(&kind, page).await?;
+        decode_page(&contents, page, span).ok_or_else(|| damage(&kind, page, "is malformed"))
+    }
+
+    /// Stores an object, and then removes its mark. Returns the bytes that were sent.
+    pub(crate) async fn put(&self, hash: Hash, contents: Bytes, marks: &Marks) -> Result<u64> {
+        let pack = move || object::pack(&contents);
+        let stored = self.env.blocking("backup-pack", pack).await;
+        let length = stored.len() as u64;
+        self.store.put(&hash.key(), stored.into()).await?;
+        if marks.contains(&hash) {
+            self.unmark(hash).await?;
+        }
+        Ok(length)
+    }
+
+    pub(crate) async fn marks(&self) -> Result<Marks> {
+        let files = self.store.list(DAMAGED).await?.into_iter();
+        Ok(files.filter_map(|file| Hash::parse(&file.name)).collect())
+    }
+
+    pub(crate) async fn mark(&self, hash: Hash) -> Result<()> {
+        let key = format!("{DAMAGED}/{hash}");
+        self.store.put(&key, Bytes::new()).await
+    }
+
+    pub(crate) async fn unmark(&self, hash: Hash) -> Result<()> {
+        self.store.delete(&format!("{DAMAGED}/{hash}")).await
+    }
+
+    /// Passes on the result of reading `entry`, and marks it if it is damaged.
+    pub(crate) async fn marking<T>(&self, entry: &Entry, result: Result<T>) -> Result<T> {
+        if matches!(result, Err(BackupError::Damaged(_))) {
+            // The damage is the news, also in a repository that cannot be written.
+            self.mark(entry.sha256).await.ok();
+        }
+        result
+    }
+}
+
+pub(crate) fn damage(kind: &str, entry: &Entry, cause: &str) -> BackupError {
+    let (key, offset) = (entry.sha256.key(), entry.offset);
+    BackupError::Damaged(format!("the {kind} at offset {offset} ({key}) {cause}"))
+}

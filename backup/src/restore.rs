@@ -1,0 +1,148 @@
+//! Copies a backup into a new disk.
+//!
+//! Invariant: the disk is described as incomplete until every chunk has been checked and written,
+//! and is deleted after a failure.
+
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
+
+use futures_util::{StreamExt as _, stream};
+use hedgerow_admin::{AdminClient, AdminError, Disk, DiskDetails, DiskSpec, Extent};
+use serde::Serialize;
+
+use crate::catalog::Item;
+use crate::manifest::{Entry, INDEX_BYTES, LEAF_BYTES, Manifest, total_bytes};
+use crate::{Backup, BackupError, IN_FLIGHT, Progress, Repository, Result};
+
+/// A backup, and the disk that now holds its data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct RestoredBackup {
+    /// The backup.
+    pub backup: Backup,
+    /// The new disk.
+    pub disk: DiskDetails,
+}
+
+/// `spec`, with what it leaves open taken from the backup. A class comes before the backup, except
+/// for the block size, on which partition tables and file systems depend.
+fn completed(mut spec: DiskSpec, manifest: &Manifest) -> DiskSpec {
+    let policy = &manifest.disk.policy;
+    spec.size_bytes = manifest.size_bytes;
+    spec.block_size.get_or_insert(policy.block_size);
+    if spec.class.is_none() {
+        (spec.replication_factor).get_or_insert(policy.replication_factor);
+        spec.placement.get_or_insert(policy.placement);
+        spec.residence.get_or_insert(policy.residence);
+        spec.compression.get_or_insert(policy.compression);
+    }
+    if spec.description.is_empty() {
+        spec.description.clone_from(&manifest.disk.description);
+    }
+    spec
+}
+
+fn not_restored(id: &str, problem: &str) -> BackupError {
+    BackupError::Damaged(format!("{id} is damaged and was not restored: {problem}"))
+}
+
+impl Repository {
+    /// Restores the backup with the id `which`, or the newest of the disk of that name, into the
+    /// new disk `spec`. Its size, and the policy that `spec` leaves open, are the backup's.
+    ///
+    /// # Errors
+    /// The backup is damaged, the disk cannot be created, or the cluster or the store fails. An
+    /// older backup is never taken in place of a damaged one.
+    pub async fn restore(
+        &self,
+        client: &AdminClient,
+        which: &str,
+        spec: DiskSpec,
+        progress: &Progress,
+    ) -> Result<RestoredBackup> {
+        progress.doing("preparing the restore");
+        // Outside `work`, which is dropped if the lock is lost.
+        let created = OnceLock::new();
+        let work = async {
+            let item = self.choose(which).await?;
+            let problem = item.problem.as_deref().unwrap_or_default();
+            let manifest = item.good().ok_or_else(|| not_restored(&item.id, problem))?;
+            let creating = client.create_incomplete_disk(completed(spec, manifest), "restore");
+            let new = creating.await?;
+            let disk = &created.get_or_init(|| new).disk;
+            progress.doing(format!("restoring {}", item.id));
+            progress.begin(total_bytes(&manifest.pages));
+            match self.fill(client, manifest, disk, progress).await {
+                Err(BackupError::Damaged(problem)) => Err(not_restored(&item.id, &problem)),
+                result => result.map(|()| item.report()),
+            }
+        };
+        let result = self.reading("a restore", progress, Box::pin(work)).await;
+        match (result, created.get()) {
+            (Ok(backup), created) => {
+                let disk = (client.complete_disk(created.expect("it was filled"))).await?;
+                Ok(RestoredBackup { backup, disk })
+            }
+            (Err(error), Some(new)) if client.abandon_disk(new).await.is_err() => {
+                let name = &new.disk.name;
+                let text = format!("; the incomplete disk {name} is left: delete it");
+                Err(match error {
+                    BackupError::Request(AdminError { code, message }) => {
+                        AdminError::new(code, message + &text).into()
+                    }
+                    BackupError::Damaged(message) => BackupError::Damaged(message + &text),
+                    other => BackupError::Store(format!("{other}{text}")),
+                })
+            }
+            (Err(error), _) => Err(error),
+        }
+    }
+
+    async fn choose(&self, which: &str) -> Result<Item> {
+        if which.contains('_') {
+            return self.finished(which).await;
+        }
+        let mut items = self.catalog(Some(which)).await?;
+        items.retain(|item| item.is_finished);
+        let manifests = items.iter().flat_map(|item| &item.manifest);
+        let clusters: BTreeSet<&String> = manifests.map(|known| &known.disk.cluster).collect();
+        if clusters.len() > 1 {
+            return Err(BackupError::invalid(format!(
+                "disks called {which} of {} clusters have backups here: name one by its id",
+                clusters.len()
+            )));
+        }
+        // Within a cluster, the ids of disks and snapshots rise even if its clocks disagree.
+        if items.last().is_some_and(|last| last.manifest.is_some()) {
+            let order = |known: &Manifest| (known.disk.id, known.snapshot.id);
+            items.sort_by_key(|item| item.manifest.as_ref().map(order));
+        }
+        items.pop().ok_or_else(|| self.no_such_backup(which))
+    }
+
+    async fn fill(
+        &self,
+        client: &AdminClient,
+        manifest: &Manifest,
+        disk: &Disk,
+        progress: &Progress,
+    ) -> Result<()> {
+        let read = |chunk: Entry| async move {
+            progress.check()?;
+            let data = self.chunk(&chunk, manifest.size_bytes).await;
+            let (offset, data) = (chunk.offset, self.marking(&chunk, data).await?);
+            progress.advance(chunk.bytes);
+            Ok::<Extent, BackupError>(Extent { offset, data })
+        };
+        for index in &manifest.pages {
+            let leaves = self.page(index, INDEX_BYTES).await;
+            for leaf in self.marking(index, leaves).await? {
+                let chunks = self.page(&leaf, LEAF_BYTES).await;
+                let chunks = stream::iter(self.marking(&leaf, chunks).await?);
+                let extents = chunks.map(read).buffered(IN_FLIGHT).boxed();
+                client.write_extents(disk, extents, drop).await?;
+            }
+        }
+        Ok(())
+    }
+}

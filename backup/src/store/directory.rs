@@ -1,0 +1,141 @@
+//! A [`Store`] in a directory of this machine.
+//!
+//! Invariants: a file gets its name only after fsync; only the owner may read what is created.
+//! Does not: create the directory's parent, so that it never fills a missing mount's place.
+
+#![expect(
+    clippy::disallowed_methods,
+    reason = "a repository is outside the node's pools, and is not simulated"
+)]
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use hedgerow_env::{BoxFuture, Env};
+
+use super::{Listed, Store, TEMPORARY_SUFFIX};
+use crate::{BackupError, Result};
+
+pub(super) struct Directory {
+    env: Env,
+    root: PathBuf,
+}
+
+impl Directory {
+    pub(super) fn new(env: Env, root: PathBuf) -> Self {
+        Self { env, root }
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        verb: &'static str,
+        key: &str,
+        job: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> BoxFuture<'_, Result<T>> {
+        let path = self.root.join(key);
+        Box::pin(self.env.blocking("backup-file", move || {
+            let failed = |error| format!("cannot {verb} {}: {error}", path.display());
+            job(&path).map_err(|error| BackupError::Store(failed(error)))
+        }))
+    }
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    (path.parent()).map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+}
+
+/// Creates `folder`, and those above it up to `root`.
+fn create_folder(folder: &Path, root: &Path) -> io::Result<()> {
+    if folder.is_dir() {
+        return Ok(());
+    }
+    if let Some(parent) = folder.parent().filter(|_| folder != root) {
+        create_folder(parent, root)?;
+    }
+    match DirBuilder::new().mode(0o700).create(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(io::Error::other(format!(
+            "the parent of {} does not exist",
+            folder.display()
+        ))),
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        _ => sync_parent(folder),
+    }
+}
+
+fn write(path: &Path, temporary: &Path, contents: &[u8]) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    let mut file = (options.write(true).create_new(true).mode(0o600)).open(temporary)?;
+    let written = (file.write_all(contents))
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(temporary, path));
+    if written.is_err() {
+        // Otherwise the next collection removes it.
+        fs::remove_file(temporary).ok();
+    }
+    written.and_then(|()| sync_parent(path))
+}
+
+fn read(path: &Path, bytes_max: usize) -> io::Result<Bytes> {
+    let metadata = fs::metadata(path)?;
+    // Opening a FIFO would wait for ever.
+    if !metadata.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    let length = usize::try_from(metadata.len()).unwrap_or(usize::MAX);
+    let mut contents = Vec::with_capacity(length.min(bytes_max));
+    (File::open(path)?.take(bytes_max as u64)).read_to_end(&mut contents)?;
+    Ok(contents.into())
+}
+
+fn list(folder: &Path) -> io::Result<Vec<Listed>> {
+    let mut files = Vec::new();
+    for entry in if_found(fs::read_dir(folder))?.into_iter().flatten() {
+        let entry = entry?;
+        let metadata = if_found(entry.metadata())?.filter(|found| !found.is_dir());
+        if let (Some(metadata), Ok(name)) = (metadata, entry.file_name().into_string()) {
+            let bytes = metadata.len();
+            files.push(Listed { name, bytes });
+        }
+    }
+    Ok(files)
+}
+
+impl Store for Directory {
+    fn get<'a>(&'a self, key: &'a str, bytes_max: usize) -> BoxFuture<'a, Result<Option<Bytes>>> {
+        self.run("read", key, move |path| if_found(read(path, bytes_max)))
+    }
+
+    fn put<'a>(&'a self, key: &'a str, contents: Bytes) -> BoxFuture<'a, Result<()>> {
+        let unique = self.env.random("backup-file").bits();
+        let root = self.root.clone();
+        let temporary = root.join(format!("{key}.{unique:016x}{TEMPORARY_SUFFIX}"));
+        self.run("write", key, move |path| {
+            create_folder(path.parent().unwrap_or(&root), &root)?;
+            write(path, &temporary, &contents)
+        })
+    }
+
+    fn exists<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<bool>> {
+        self.run("read", key, Path::try_exists)
+    }
+
+    fn delete<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<()>> {
+        self.run("delete", key, |path| {
+            if_found(fs::remove_file(path))?.map_or(Ok(()), |()| sync_parent(path))
+        })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Vec<Listed>>> {
+        self.run("list", folder, list)
+    }
+}

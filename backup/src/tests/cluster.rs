@@ -1,0 +1,351 @@
+//! A cluster in memory that answers the requests of a backup and a restore.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use hedgerow_admin::LocalNode;
+use hedgerow_env::{
+    BoxFuture, Env, FamilyId, Generation, TenantId, VirtualDiskId, WallTime, WriterId,
+};
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, ChangedRange, DiskRecord, DiskState, DiskView, Extensions, Policy,
+    Principal, RefusalKind, SnapshotId, SnapshotRecord, SnapshotReply, SnapshotReport,
+    SnapshotRequest, StatusView, decode,
+};
+
+use super::BLOCK;
+
+/// Short, so that chunks straddle pages.
+const PAGE_RANGES: usize = 3;
+const BLOCK_LENGTH: usize = 64 << 10;
+
+/// A disk's size, and the byte that fills each block that is no hole.
+pub(super) type Image = (u64, BTreeMap<u64, u8>);
+
+pub(super) fn policy() -> Policy {
+    Policy {
+        replication_factor: 2,
+        compression: true,
+        ..Policy::default()
+    }
+}
+
+pub(super) struct Disk {
+    pub(super) record: DiskRecord,
+    blocks: BTreeMap<u64, u8>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) id: String,
+    disks: Vec<Disk>,
+    pub(super) snapshots: Vec<(SnapshotRecord, BTreeMap<u64, u8>)>,
+    last_id: u64,
+    /// The offsets of the reads that were answered.
+    pub(super) reads: Vec<u64>,
+    /// Reads from this offset on are refused.
+    pub(super) fail_from: Option<u64>,
+    /// Reads from this offset on take an hour.
+    pub(super) stall_from: Option<u64>,
+}
+
+pub(super) struct Cluster {
+    env: Env,
+    state: Mutex<State>,
+}
+
+impl Cluster {
+    pub(super) fn new(env: Env) -> Self {
+        let state = Mutex::new(State {
+            id: "c1".into(),
+            ..State::default()
+        });
+        Self { env, state }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+}
+
+impl LocalNode for Cluster {
+    fn admin(&self, _: Principal, request: AdminRequest) -> BoxFuture<'static, AdminReply> {
+        let AdminRequest::WithErrorCodes { request } = request else {
+            panic!("no error codes");
+        };
+        let (request, mut state) = (decode(&request).unwrap(), self.state());
+        let is_stalled = matches!(request, AdminRequest::Snapshots(SnapshotRequest::Read { offset, .. })
+            if state.stall_from.is_some_and(|from| offset >= from));
+        let pause = is_stalled.then(|| self.env.sleep(Duration::from_secs(3600)));
+        let reply = state
+            .answer(request)
+            .unwrap_or(AdminReply::RefusedWithCode {
+                kind: RefusalKind::NOT_FOUND,
+                message: "refused".into(),
+            });
+        Box::pin(async move {
+            if let Some(pause) = pause {
+                pause.await;
+            }
+            reply
+        })
+    }
+}
+
+fn view(disk: &Disk) -> AdminReply {
+    let (record, urls) = (disk.record.clone(), Vec::new());
+    AdminReply::Disk(DiskView { record, urls })
+}
+
+impl State {
+    pub(super) fn disk(&mut self, name: &str) -> Option<&mut Disk> {
+        self.disks.iter_mut().find(|disk| disk.record.name == name)
+    }
+
+    pub(super) fn has(&mut self, name: &str) -> bool {
+        self.disk(name).is_some()
+    }
+
+    /// It replaces any disk of that name.
+    pub(super) fn create(&mut self, name: &str, size_bytes: u64) -> &mut Disk {
+        self.last_id += 1;
+        self.disks.retain(|disk| disk.record.name != name);
+        let record = DiskRecord {
+            disk: VirtualDiskId(self.last_id),
+            family: FamilyId(self.last_id),
+            name: name.into(),
+            size_bytes,
+            container_bytes: 1 << 30,
+            policy: policy(),
+            layers: Vec::new(),
+            generation: Generation(1),
+            attachments: Vec::new(),
+            state: DiskState::Ready,
+            tenant: TenantId(0),
+            qos_class: 0,
+            description: "the original".into(),
+        };
+        let blocks = BTreeMap::new();
+        self.disks.push(Disk { record, blocks });
+        self.disks.last_mut().unwrap()
+    }
+
+    /// `None` discards.
+    pub(super) fn fill(&mut self, name: &str, range: Range<u64>, value: Option<u8>) {
+        let blocks = &mut self.disk(name).unwrap().blocks;
+        blocks.retain(|offset, _| !range.contains(offset));
+        if let Some(value) = value {
+            blocks.extend(range.step_by(BLOCK_LENGTH).map(|offset| (offset, value)));
+        }
+    }
+
+    pub(super) fn resize(&mut self, name: &str, size_bytes: u64) {
+        self.fill(name, size_bytes..u64::MAX, None);
+        self.disk(name).unwrap().record.size_bytes = size_bytes;
+    }
+
+    /// Blocks of zeros count as holes.
+    pub(super) fn image(&mut self, name: &str) -> Image {
+        let disk = self.disk(name).unwrap();
+        let mut blocks = disk.blocks.clone();
+        blocks.retain(|_, value| *value != 0);
+        (disk.record.size_bytes, blocks)
+    }
+
+    pub(super) fn take(&mut self, disk: &str, name: &str) -> SnapshotId {
+        self.last_id += 1;
+        let watermark = WriterId(self.last_id);
+        let Disk { record, blocks } = self.disk(disk).unwrap();
+        let id = SnapshotId {
+            disk: record.disk,
+            watermark,
+        };
+        let record = SnapshotRecord {
+            id,
+            name: name.into(),
+            nonce: watermark.0,
+            size_bytes: record.size_bytes,
+            created: WallTime(watermark.0 * 1000),
+            expires: None,
+            is_scheduled: false,
+            description: String::new(),
+            holds: Vec::new(),
+            clones: 0,
+            is_deleted: false,
+            extensions: Extensions::default(),
+        };
+        let blocks = blocks.clone();
+        self.snapshots.push((record, blocks));
+        id
+    }
+
+    /// Each snapshot's name without the digits of one that a backup took, and `*` for a hold.
+    pub(super) fn snapshot_names(&self) -> Vec<String> {
+        let name = |(record, _): &(SnapshotRecord, _)| {
+            record.name.split('-').next().unwrap().to_owned() + &"*".repeat(record.holds.len())
+        };
+        self.snapshots.iter().map(name).collect()
+    }
+
+    fn answer(&mut self, request: AdminRequest) -> Option<AdminReply> {
+        Some(match request {
+            AdminRequest::Status => AdminReply::Status(StatusView {
+                cluster: self.id.clone(),
+                nodes: Vec::new(),
+                disks: 0,
+                under_replicated_bytes: 0,
+                damaged: 0,
+                silent_groups: Vec::new(),
+            }),
+            AdminRequest::ShowDisk { name } | AdminRequest::ReportDisk { name } => {
+                view(self.disk(&name)?)
+            }
+            AdminRequest::CreateDiskWithOptions {
+                name,
+                size_bytes,
+                policy,
+                description,
+                ..
+            } => {
+                let disk = self.create(&name, size_bytes);
+                (disk.record.policy, disk.record.description) = (policy, description);
+                view(disk)
+            }
+            AdminRequest::SetPolicy(set) => {
+                let disk = (self.disks.iter_mut()).find(|disk| disk.record.disk == set.disk)?;
+                disk.record.description = set.change.description?;
+                view(disk)
+            }
+            AdminRequest::DeleteDiskById { disk } => {
+                self.disks.retain(|other| other.record.disk != disk);
+                AdminReply::Done
+            }
+            AdminRequest::Snapshots(request) => {
+                AdminReply::Snapshots(Box::new(self.answer_snapshots(request)?))
+            }
+            other => panic!("{other:?}"),
+        })
+    }
+
+    fn reports(&self, is_wanted: impl Fn(&SnapshotRecord) -> bool) -> Vec<SnapshotReport> {
+        let report = |record: &SnapshotRecord| SnapshotReport {
+            disk: "db".into(),
+            record: record.clone(),
+            exclusive_bytes: None,
+            extensions: Extensions::default(),
+        };
+        let records = self.snapshots.iter().map(|(record, _)| record);
+        records.filter(|one| is_wanted(one)).map(report).collect()
+    }
+
+    fn snapshot(&mut self, id: SnapshotId) -> Option<&mut (SnapshotRecord, BTreeMap<u64, u8>)> {
+        (self.snapshots.iter_mut()).find(|(record, _)| record.id == id)
+    }
+
+    fn answer_snapshots(&mut self, request: SnapshotRequest) -> Option<SnapshotReply> {
+        use SnapshotRequest as R;
+        Some(match request {
+            R::Create { disks, name, .. } => {
+                let id = self.take(&disks[0], &name);
+                SnapshotReply::Snapshots(self.reports(|one| one.id == id))
+            }
+            R::List { disk, .. } => {
+                let disk = self.disk(&disk)?.record.disk;
+                SnapshotReply::Page {
+                    snapshots: self.reports(|one| one.id.disk == disk),
+                    total: 0,
+                    has_more: false,
+                }
+            }
+            R::Show { name, .. } => {
+                SnapshotReply::Snapshots(vec![self.reports(|one| one.name == name).pop()?])
+            }
+            R::Delete { snapshot, force } => {
+                assert!(!force && self.snapshot(snapshot.id)?.0.holds.is_empty());
+                self.snapshots.retain(|(one, _)| one.id != snapshot.id);
+                SnapshotReply::Done
+            }
+            R::Hold {
+                snapshot,
+                hold,
+                is_held,
+            } => {
+                let holds = &mut self.snapshot(snapshot.id)?.0.holds;
+                holds.retain(|other| *other != hold);
+                holds.extend(is_held.then_some(hold));
+                SnapshotReply::Snapshots(self.reports(|one| one.id == snapshot.id))
+            }
+            R::Diff {
+                snapshot,
+                base,
+                offset,
+                ..
+            } => self.diff(snapshot.id, base.map(|base| base.id), offset)?,
+            R::Read {
+                snapshot,
+                offset,
+                length,
+            } => self.read(snapshot.id, offset..offset + u64::from(length))?,
+            R::Write {
+                name, offset, data, ..
+            } => {
+                let disk = self.disk(&name)?;
+                assert!(disk.record.description.starts_with("INCOMPLETE"));
+                assert!(offset + data.len() as u64 <= disk.record.size_bytes);
+                let offsets = (offset..).step_by(BLOCK_LENGTH);
+                for (offset, block) in offsets.zip(data.chunks(BLOCK_LENGTH)) {
+                    assert!(*block == vec![block[0]; BLOCK_LENGTH]);
+                    disk.blocks.insert(offset, block[0]);
+                }
+                SnapshotReply::Done
+            }
+            _ => return None,
+        })
+    }
+
+    fn read(&mut self, snapshot: SnapshotId, range: Range<u64>) -> Option<SnapshotReply> {
+        if self.fail_from.is_some_and(|from| range.start >= from) {
+            return None;
+        }
+        self.reads.push(range.start);
+        let (record, blocks) = self.snapshot(snapshot)?;
+        assert!(range.end <= record.size_bytes && !record.holds.is_empty());
+        let block = |offset| vec![blocks.get(&offset).copied().unwrap_or(0); BLOCK_LENGTH];
+        let blocks: Vec<Vec<u8>> = range.step_by(BLOCK_LENGTH).map(block).collect();
+        Some(SnapshotReply::Data(blocks.concat().into()))
+    }
+
+    fn diff(
+        &mut self,
+        id: SnapshotId,
+        base: Option<SnapshotId>,
+        from: u64,
+    ) -> Option<SnapshotReply> {
+        let (record, new) = self.snapshot(id)?.clone();
+        let old = match base {
+            Some(base) => self.snapshot(base)?.1.clone(),
+            None => BTreeMap::new(),
+        };
+        let offsets: BTreeSet<u64> = new.keys().chain(old.keys()).copied().collect();
+        let mut ranges: Vec<ChangedRange> = Vec::new();
+        for &offset in offsets.range(from..record.size_bytes) {
+            let is_zero = !new.contains_key(&offset);
+            match ranges.last_mut() {
+                _ if new.get(&offset) == old.get(&offset) => {}
+                Some(last) if last.offset + last.length == offset && last.is_zero == is_zero => {
+                    last.length += BLOCK;
+                }
+                _ => ranges.push(ChangedRange {
+                    offset,
+                    length: BLOCK,
+                    is_zero,
+                }),
+            }
+        }
+        let next = ranges.get(PAGE_RANGES).map(|range| range.offset);
+        ranges.truncate(PAGE_RANGES);
+        Some(SnapshotReply::Changes { ranges, next })
+    }
+}

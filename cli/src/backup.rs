@@ -1,0 +1,256 @@
+//! The commands `hedgerow backup ...`.
+//!
+//! Invariant: only `create`, `restore` and `target` connect to a cluster.
+
+mod location;
+mod targets;
+mod text;
+
+use std::pin::pin;
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, Subcommand};
+use hedgerow_admin::AdminClient;
+use hedgerow_backup::{BackupError, ExpiryRule, NewBackup, Progress, Removal, Repository};
+use hedgerow_env::Env;
+use serde::Serialize;
+use serde_json::json;
+
+use self::location::Location;
+use crate::client::{ClientOptions, Session};
+use crate::disk::DiskFlags;
+use crate::out::say;
+use crate::snapshot::Source;
+use crate::{confirm, duration, process, progress, render};
+
+/// After Ctrl-C a job has this long to save its checkpoint, or to delete its incomplete disk.
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// `hedgerow backup ...`
+#[derive(Subcommand, Debug)]
+pub(crate) enum BackupCommand {
+    /// Copy a snapshot to a directory or to S3: in full at first, and then only what changed.
+    /// Repeat the command to resume it
+    Create {
+        /// DISK@SNAPSHOT, or DISK to take a snapshot now
+        #[arg(value_name = "DISK[@SNAPSHOT]")]
+        source: Source,
+        #[command(flatten)]
+        location: Location,
+        /// Read and store every chunk, also those that the target has
+        #[arg(long)]
+        full: bool,
+    },
+    /// List the backups at a target. Needs no cluster
+    List {
+        #[command(flatten)]
+        location: Location,
+        /// Only those of the disk of this name
+        disk: Option<String>,
+    },
+    /// Read backups and check every chunk; fails if one is damaged. Needs no cluster
+    Verify {
+        #[command(flatten)]
+        location: Location,
+        /// The backup's id [default: all]
+        id: Option<String>,
+    },
+    /// Copy a backup into a new disk, in any cluster. The policy that is not given is that of the
+    /// disk that was backed up, whatever default a flag shows
+    Restore(Box<Restore>),
+    /// Delete a backup, and the chunks that no other needs. Needs no cluster
+    Delete {
+        #[command(flatten)]
+        location: Location,
+        /// The backup's id
+        id: String,
+        /// Do not ask for confirmation (only a terminal is asked)
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Delete each disk's old backups, but never its last good one. Needs no cluster
+    Expire(Expire),
+    /// Add, list and remove the named targets that the REST API and the web UI use
+    Target {
+        #[command(subcommand)]
+        command: targets::TargetCommand,
+    },
+}
+
+/// `hedgerow backup restore`
+#[derive(Args, Debug)]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    location: Location,
+    /// The backup's id, or a disk's name for its newest backup
+    #[arg(value_name = "ID|DISK")]
+    backup: String,
+    /// The new disk's name: 1 to 128 lower-case letters, digits, hyphens and dots
+    #[arg(value_name = "NEW")]
+    name: String,
+    #[command(flatten)]
+    flags: DiskFlags,
+}
+
+/// `hedgerow backup expire`
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("keep").required(true).multiple(true)))]
+pub(crate) struct Expire {
+    #[command(flatten)]
+    location: Location,
+    /// Only the backups of the disk of this name
+    disk: Option<String>,
+    /// Keep this many of the newest good backups of each disk
+    #[arg(long, value_name = "N", group = "keep")]
+    keep_last: Option<u32>,
+    /// Keep the backups whose snapshots are younger than this, such as 30d or 6mo
+    #[arg(long, value_name = "TIME", group = "keep", value_parser = duration::parse_long)]
+    keep_within: Option<Duration>,
+    /// Only list what would be deleted
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// One command, with the progress of its job.
+struct Runner {
+    env: Env,
+    options: ClientOptions,
+    progress: Progress,
+}
+
+/// Runs a backup command.
+pub(crate) async fn run(
+    env: Env,
+    options: ClientOptions,
+    command: BackupCommand,
+) -> anyhow::Result<()> {
+    let runner = Runner {
+        env,
+        options,
+        progress: Progress::default(),
+    };
+    match command {
+        BackupCommand::Create {
+            source: Source { disk, snapshot },
+            location,
+            full,
+        } => {
+            let new = NewBackup {
+                disk,
+                snapshot,
+                full,
+            };
+            runner.create(&location, &new).await
+        }
+        BackupCommand::List { location, disk } => runner.list(&location, disk.as_deref()).await,
+        BackupCommand::Verify { location, id } => runner.verify(&location, id.as_deref()).await,
+        BackupCommand::Restore(restore) => runner.restore(*restore).await,
+        BackupCommand::Delete { location, id, yes } => runner.delete(&location, &id, yes).await,
+        BackupCommand::Expire(expire) => runner.expire(expire).await,
+        BackupCommand::Target { command } => {
+            targets::run(&Session::open(runner.env, runner.options)?, command).await
+        }
+    }
+}
+
+/// Keeps the code of a request's error, which decides the exit code.
+fn failure(error: BackupError) -> anyhow::Error {
+    match error {
+        BackupError::Request(error) => error.into(),
+        other => other.into(),
+    }
+}
+
+impl Runner {
+    fn repository(&self, location: &Location) -> anyhow::Result<Repository> {
+        Ok(Repository::new(self.env.clone(), &location.target()?))
+    }
+
+    fn client(&self) -> anyhow::Result<AdminClient> {
+        Ok(Session::open(self.env.clone(), self.options.clone())?.client)
+    }
+
+    /// Awaits `job` and shows its progress. SIGINT and SIGTERM ask it to stop.
+    async fn wait<T>(
+        &self,
+        job: impl Future<Output = Result<T, BackupError>>,
+    ) -> anyhow::Result<T> {
+        let line = || self.progress.view().to_string();
+        let mut job = pin!(progress::shown(&self.env, line, Box::pin(job)));
+        tokio::select! {
+            biased;
+            () = process::stop_signal() => self.progress.interrupt(),
+            result = &mut job => return result.map_err(failure),
+        }
+        let result = self.env.timeout(CLEAN_UP_TIMEOUT, job).await;
+        (result.unwrap_or(Err(BackupError::Interrupted))).map_err(failure)
+    }
+
+    fn print(&self, result: &impl Serialize, text: &str, warnings: &[String]) {
+        match self.options.json {
+            true => say!("{}", render::json(result)),
+            false => say!("{text}{}", render::warnings(warnings)),
+        }
+    }
+
+    async fn create(&self, location: &Location, new: &NewBackup) -> anyhow::Result<()> {
+        let (repository, client) = (self.repository(location)?, self.client()?);
+        let creating = repository.create(&client, new, &self.progress);
+        let created = self.wait(creating).await?;
+        let text = format!("{}: {}", repository.location(), created.summary());
+        self.print(&created, &render::printable(&text), &created.warnings);
+        Ok(())
+    }
+
+    async fn list(&self, location: &Location, disk: Option<&str>) -> anyhow::Result<()> {
+        let repository = self.repository(location)?;
+        let line = || String::from("reading the manifests");
+        let listing = progress::shown(&self.env, line, repository.list(disk));
+        let backups = listing.await.map_err(failure)?;
+        self.print(&json!({ "backups": backups }), &text::table(&backups), &[]);
+        Ok(())
+    }
+
+    async fn verify(&self, location: &Location, id: Option<&str>) -> anyhow::Result<()> {
+        let repository = self.repository(location)?;
+        let verified = self.wait(repository.verify(id, &self.progress)).await?;
+        self.print(&verified, &text::verdicts(&verified), &verified.warnings);
+        verified.verdict().map(drop).map_err(failure)
+    }
+
+    async fn restore(&self, restore: Restore) -> anyhow::Result<()> {
+        let (repository, client) = (self.repository(&restore.location)?, self.client()?);
+        let spec = restore.flags.into_spec(restore.name, 0)?;
+        let restoring = repository.restore(&client, &restore.backup, spec, &self.progress);
+        let restored = self.wait(restoring).await?;
+        self.print(&restored, &text::restored(&restored), &[]);
+        Ok(())
+    }
+
+    async fn delete(&self, location: &Location, id: &str, yes: bool) -> anyhow::Result<()> {
+        let repository = self.repository(location)?;
+        if !yes && confirm::is_interactive() {
+            let consequence = "A deleted backup cannot be restored. Other backups stay whole.";
+            confirm::ask(consequence, &format!("Delete {id}?"))?;
+        }
+        self.print_removal(&self.wait(repository.delete(id, &self.progress)).await?);
+        Ok(())
+    }
+
+    async fn expire(&self, expire: Expire) -> anyhow::Result<()> {
+        let repository = self.repository(&expire.location)?;
+        let rule = ExpiryRule {
+            keep_last: expire.keep_last,
+            keep_within_seconds: expire.keep_within.map(|time| time.as_secs()),
+            disk: expire.disk,
+            dry_run: expire.dry_run,
+        };
+        self.print_removal(&self.wait(repository.expire(&rule, &self.progress)).await?);
+        Ok(())
+    }
+
+    fn print_removal(&self, removal: &Removal) {
+        let lines = [&removal.deleted[..], &[removal.summary()]].concat();
+        self.print(removal, &lines.join("\n"), &removal.warnings);
+    }
+}

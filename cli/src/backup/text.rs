@@ -1,0 +1,64 @@
+//! Backups and verdicts as text for people.
+
+use hedgerow_backup::{Backup, RestoredBackup, Verification};
+use hedgerow_env::ByteCount;
+
+use crate::render::{self, Column, printable};
+
+pub(super) fn table(backups: &[Backup]) -> String {
+    let columns = [
+        Column::Left("ID", 32),
+        Column::Left("STATE", 10),
+        Column::Right("SIZE", 9),
+        Column::Right("DATA", 9),
+        Column::Left("KIND", 11),
+        Column::Left("SNAPSHOT", 8),
+    ];
+    let size = |bytes: Option<u64>| bytes.map_or("-".into(), |bytes| ByteCount(bytes).to_string());
+    let row = |backup: &Backup| {
+        let kind = match (&backup.snapshot, &backup.base) {
+            (None, _) => "-",
+            (Some(_), None) => "full",
+            (Some(_), Some(_)) => "incremental",
+        };
+        [
+            backup.id.clone(),
+            render::word(backup.state),
+            size(backup.size_bytes),
+            size(backup.data_bytes),
+            kind.to_owned(),
+            backup.snapshot.clone().unwrap_or_else(|| "-".into()),
+        ]
+    };
+    let problem = |backup: &Backup| Some(format!("{}: {}", backup.id, backup.problem.as_ref()?));
+    let problems: Vec<String> = backups.iter().filter_map(problem).collect();
+    render::table(columns, backups.iter().map(row)) + &render::warnings(&problems)
+}
+
+pub(super) fn verdicts(verification: &Verification) -> String {
+    let mut lines = Vec::new();
+    for backup in &verification.backups {
+        let state = match backup.damaged_files {
+            0 => "good".to_owned(),
+            count => format!("DAMAGED in {}", render::count(count, "file")),
+        };
+        lines.push(format!("{}: {state}", backup.id));
+        let problems = backup.problems.iter();
+        lines.extend(problems.map(|problem| format!("  {}", printable(problem))));
+    }
+    lines.extend(verification.verdict().ok());
+    lines.join("\n")
+}
+
+/// The disk's URLs come last, as after `disk create`.
+pub(super) fn restored(restored: &RestoredBackup) -> String {
+    let (backup, disk) = (&restored.backup, &restored.disk.disk);
+    let (size, data) = (ByteCount(disk.size_bytes), render::size(backup.data_bytes));
+    let head = format!(
+        "Restored {} as {}: {size}, {data} of data",
+        backup.id, disk.name
+    );
+    let lines = std::iter::once(&head).chain(&disk.urls);
+    let lines: Vec<String> = lines.map(|line| printable(line)).collect();
+    lines.join("\n")
+}
