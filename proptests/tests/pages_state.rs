@@ -18,10 +18,10 @@ use hedgerow_pages::root::RootMachine;
 use hedgerow_pages::shard::ShardMachine;
 use hedgerow_pages::{Machine, MemoryState};
 use hedgerow_protocol::{
-    Commit, CommitExtent, CommitTarget, Digest, GroupMember, GroupRecord, Layout, Location,
-    MemberId, MemberState, Move, NodeRecord, NodeState, PlacementMember, Policy, ProxySession,
-    ROOT_GROUP, Relocate, Residence, Roles, RootBatch, RootCommand, RootOutcome, ShardBatch,
-    ShardCommand, ShardOutcome, ShardRange, StoreRecord, decode, encode,
+    Commit, CommitExtent, CommitTarget, Digest, GroupMember, GroupRecord, HistoryCommand, Layout,
+    Location, MemberId, MemberState, Move, NodeRecord, NodeState, PlacementMember, Policy,
+    ProxySession, ROOT_GROUP, Relocate, Residence, Retention, Roles, RootBatch, RootCommand,
+    RootOutcome, ShardBatch, ShardCommand, ShardOutcome, ShardRange, StoreRecord, decode, encode,
 };
 
 const GOLDEN: &str = include_str!("../golden/pages-state.txt");
@@ -220,6 +220,33 @@ fn shard_story() -> Tables {
     tables
 }
 
+/// A write over what a snapshot sees; only the rows of level 5.
+fn history_story() -> Tables {
+    use MemberState::Active;
+    let mut tables = Tables::default();
+    tables.shard(place(1, &[(1, Active), (2, Active), (3, Active)], &[]));
+    for (generation, writer) in [(Generation(3), WriterId(7)), (Generation(4), WriterId(9))] {
+        tables.shard(ShardCommand::History(HistoryCommand::Fence {
+            container: home(),
+            generation,
+            writers: vec![writer],
+            layer: LayerId(0x1a),
+            retention: Retention {
+                revision: generation.0,
+                keep_below: WriterId(writer.0 - 1),
+                keeps_holes: true,
+            },
+        }));
+        let mut command = commit(1, 0x10, 8, false);
+        if let ShardCommand::Commit(commit) = &mut command {
+            (commit.generation, commit.writer) = (generation, writer);
+        }
+        tables.shard(command);
+    }
+    tables.rows.retain(|(kind, _), _| *kind > 14);
+    tables
+}
+
 fn node(id: u64) -> NodeRecord {
     NodeRecord {
         node: NodeId(id),
@@ -344,6 +371,9 @@ fn every_table_has_rows_of_the_bytes_that_it_always_had() {
     let known = (1..=21).filter(|kind| *kind != 16).collect();
     assert_eq!(kinds(&root), known, "tables of the root");
     text.push_str(&root.lines("root"));
+    let history = history_story();
+    assert_eq!(kinds(&history), [15, 16].into(), "tables of history");
+    text.push_str(&history.lines("shard, history"));
     if std::env::var("HEDGEROW_GOLDEN").as_deref() == Ok("write") {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/pages-state.txt");
         write_file(path, &text);
