@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 
 use crate::admin::endpoint::{AdminEndpoint, AdminState};
 use crate::admin::pools;
+use crate::admin::snapshots::scheduler::Scheduler;
 use crate::bootstrap;
 use crate::config::NodeConfig;
 use crate::config::check::ConfigError;
@@ -231,11 +232,14 @@ impl Node {
 
     fn spawn_refreshers(&self) {
         let inner = &self.0;
+        let (admin_state, root) = (Arc::clone(&inner.admin_state), inner.running.root_finder());
+        let scheduler = Scheduler::new(inner.env.clone(), admin_state, root);
         let fresh = refresh::keep_fresh(
             inner.env.clone(),
             inner.groups.clone(),
             inner.own.node,
             inner.running.root_finder(),
+            scheduler,
         );
         inner.env.spawn("directory", fresh);
         let replicas = refresh::keep_replicas(
@@ -512,6 +516,11 @@ impl Node {
     #[must_use]
     pub fn groups(&self) -> &GroupClient {
         &self.0.groups
+    }
+
+    #[cfg(test)]
+    pub(crate) fn rpc(&self) -> &Rpc {
+        &self.0.rpc
     }
 
     /// Its stores, for oracles and status.

@@ -11,8 +11,9 @@ use hedgerow_env::{Env, NodeId, event};
 use hedgerow_net::{Directory, GroupClient, Peer};
 use hedgerow_pages::GroupReplica;
 use hedgerow_pages::root::query::{cluster_state, table, topology};
-use hedgerow_protocol::{ClusterView, GroupRecord, Liveness, MemberId, NodeReply};
+use hedgerow_protocol::{ClusterView, GroupRecord, LEVEL_SNAPSHOTS, Liveness, MemberId, NodeReply};
 
+use crate::admin::snapshots::scheduler::Scheduler;
 use crate::roles::{RootReplica, Running};
 
 /// How stale the directory may be; nothing's safety depends on it.
@@ -38,8 +39,15 @@ fn parent_of(own: NodeId, view: &ClusterView, root: &GroupRecord) -> Option<Node
     parent.copied().filter(|_| !members.is_empty())
 }
 
-/// Refreshes the directory for as long as the node lives.
-pub(crate) async fn keep_fresh(env: Env, groups: GroupClient, node: NodeId, root: RootReplica) {
+/// Refreshes the directory for as long as the node lives. The `scheduler` sees each state of the
+/// root that is read for this, so that it costs nothing in a cluster without schedules.
+pub(crate) async fn keep_fresh(
+    env: Env,
+    groups: GroupClient,
+    node: NodeId,
+    root: RootReplica,
+    scheduler: Arc<Scheduler>,
+) {
     let mut turn = 0_usize;
     let mut learned = None;
     // With the epoch and indices that it was computed from.
@@ -56,7 +64,8 @@ pub(crate) async fn keep_fresh(env: Env, groups: GroupClient, node: NodeId, root
         // stands still for ever.
         let is_named = own.as_ref().is_some_and(names);
         if let Some(replica) = own {
-            read_own(&directory, &*replica, &mut learned).await;
+            read_own(&directory, &scheduler, &*replica, &mut learned).await;
+            scheduler.start_if_needed();
         }
         let view = directory.view();
         let basis = Some((directory.epoch(), view.topology.index, view.state.index));
@@ -120,6 +129,7 @@ pub(crate) async fn keep_replicas(env: Env, directory: Arc<Directory>, running: 
 /// that stands there is nothing to learn.
 async fn read_own(
     directory: &Arc<Directory>,
+    scheduler: &Arc<Scheduler>,
     replica: &dyn GroupReplica,
     learned: &mut Option<(MemberId, u64)>,
 ) {
@@ -127,7 +137,7 @@ async fn read_own(
     if *learned == Some(standing) {
         return;
     }
-    let learning = Arc::clone(directory);
+    let (learning, scheduler) = (Arc::clone(directory), Arc::clone(scheduler));
     let (told, heard) = tokio::sync::oneshot::channel();
     replica
         .read(Box::new(move |view, _index| {
@@ -137,6 +147,9 @@ async fn read_own(
             else {
                 return;
             };
+            if state.feature_level >= LEVEL_SNAPSHOTS {
+                scheduler.observe(view);
+            }
             learning.learn_table(table);
             learning.learn_state(state);
             learning.learn_topology(topology);

@@ -22,8 +22,6 @@ use hedgerow_protocol::{
 use hedgerow_proxy::{Compactor, Proxy, Volumes};
 
 use crate::admin::AdminService;
-use crate::admin::pki::SignerSlot;
-use crate::admin::resize::Clearing;
 use crate::config::NodeConfig;
 use crate::error::RolesError;
 use crate::gateways::{self, Gateway};
@@ -240,14 +238,7 @@ impl Running {
             .await?;
             self.with(|parts| parts.hblock = Some(hblock));
         }
-        let mut admin = AdminService {
-            env: self.env.clone(),
-            groups: self.groups.clone(),
-            proxy: None,
-            catalog: None,
-            clearing: Clearing::default(),
-            signer: SignerSlot::default(),
-        };
+        let mut admin = AdminService::new(self.env.clone(), self.rpc.clone(), self.groups.clone());
         if config.roles.contains(Roles::PROXY) {
             let proxy = Proxy::start(
                 self.env.clone(),

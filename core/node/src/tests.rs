@@ -13,6 +13,7 @@ mod records;
 mod refusals;
 mod replicas;
 mod resizes;
+mod snapshots;
 mod stage;
 mod tasks;
 mod tenants;

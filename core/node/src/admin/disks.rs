@@ -12,8 +12,8 @@ use hedgerow_protocol::{
     AdminReply, DEFAULT_CONTAINER_BYTES, DiskEntries, DiskEntry, DiskOptions, DiskRecord,
     DiskReport, DiskTenancy, DiskView, NewDisk, NodeRecord, NodeState, Policy, RefusalKind, Roles,
     RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, TAG_DATA_CENTRES,
-    TAG_DISK_REPLICATION, TAG_DISK_TENANCY, TenancyAnswer, TenancyCommand, TenancyQuery, Topology,
-    check_disk_name,
+    TAG_DISK_ANCESTRY, TAG_DISK_REPLICATION, TAG_DISK_TENANCY, TenancyAnswer, TenancyCommand,
+    TenancyQuery, Topology, check_disk_name,
 };
 
 use crate::admin::{
@@ -89,7 +89,12 @@ pub(super) fn report_bytes(report: &DiskReport) -> usize {
     let texts = clients
         .chain(&report.warnings)
         .chain(&report.refused_clients);
-    let fields = [TAG_DATA_CENTRES, TAG_DISK_REPLICATION, TAG_DISK_TENANCY];
+    let fields = [
+        TAG_DATA_CENTRES,
+        TAG_DISK_ANCESTRY,
+        TAG_DISK_REPLICATION,
+        TAG_DISK_TENANCY,
+    ];
     let fields = fields.iter().filter_map(|tag| report.extensions.get(*tag));
     view_bytes(&report.view)
         + texts.map(|text| text.len() + 4).sum::<usize>()
@@ -141,6 +146,27 @@ impl AdminService {
         new: NewDisk,
         tenancy: Option<DiskTenancy>,
     ) -> Result<DiskRecord, AdminError> {
+        let too_few_nodes = match tenancy {
+            Some(_) => AdminError::invalid,
+            // Released clients expect this answer, and wait for nodes to join.
+            None => AdminError::TryAgain,
+        };
+        self.check_new_disk(&new, too_few_nodes).await?;
+        let command = match tenancy.filter(|tenancy| *tenancy != DiskTenancy::default()) {
+            Some(tenancy) => RootCommand::Tenancy(TenancyCommand::CreateDisk {
+                disk: Box::new(new),
+                tenancy: Box::new(tenancy),
+            }),
+            None => create_command(new),
+        };
+        self.disk_command(command).await
+    }
+
+    pub(super) async fn check_new_disk(
+        &self,
+        new: &NewDisk,
+        too_few_nodes: fn(String) -> AdminError,
+    ) -> Result<(), AdminError> {
         check_disk_name(&new.name).map_err(AdminError::invalid)?;
         new.policy.check().map_err(AdminError::invalid)?;
         check_size(new.size_bytes, new.policy.block_size)?;
@@ -150,21 +176,7 @@ impl AdminService {
             return Err(AdminError::invalid(text));
         }
         // From the root: the cached list may lack a node that has just joined.
-        if let Err(text) = check_copies(&self.topology().await?, new.policy.replication_factor) {
-            return Err(match tenancy {
-                Some(_) => AdminError::invalid(text),
-                // Released clients expect this answer, and wait for nodes to join.
-                None => AdminError::TryAgain(text),
-            });
-        }
-        let command = match tenancy.filter(|tenancy| *tenancy != DiskTenancy::default()) {
-            Some(tenancy) => RootCommand::Tenancy(TenancyCommand::CreateDisk {
-                disk: Box::new(new),
-                tenancy: Box::new(tenancy),
-            }),
-            None => create_command(new),
-        };
-        self.disk_command(command).await
+        check_copies(&self.topology().await?, new.policy.replication_factor).map_err(too_few_nodes)
     }
 
     /// Waits until nodes of feature level 1 export a new disk. Later ones look it up on demand.

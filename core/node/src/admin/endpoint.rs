@@ -13,7 +13,10 @@ use hedgerow_env::{
     Authentication, BoxFuture, CertificateSubject, ClientRole, Env, Instant, WallTime, event,
 };
 use hedgerow_net::{Caller, Message, Origin, Refusal, RefusalCode, Service};
-use hedgerow_protocol::{AdminReply, AdminRequest, PkiRequest, Principal, Role, decode, encode};
+use hedgerow_protocol::{
+    AccessReply, AdminReply, AdminRequest, PkiRequest, Principal, Role, SnapshotRequest,
+    TRANSFER_BYTES_MAX, decode, encode,
+};
 use tokio::sync::oneshot;
 
 use crate::admin::AdminService;
@@ -23,8 +26,8 @@ use crate::admin::pki::SignerSlot;
 /// else.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The largest request is a list of 1,024 initiator names. The limit keeps whatever is derived from
-/// a request, such as a command or a reply that quotes it, within the codec's.
+/// Beside the data of a write, the largest request is a list of 1,024 initiator names. The limit keeps
+/// whatever is derived from a request, such as a command or a reply that quotes it, within the codec's.
 const REQUEST_BYTES_MAX: usize = 256 << 10;
 
 /// Where operators ask.
@@ -156,7 +159,7 @@ impl AdminEndpoint {
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
         let admin_state = Arc::clone(&self.0);
         Box::pin(async move {
-            if request.head.len() > REQUEST_BYTES_MAX {
+            if is_too_large(origin.as_ref(), &request.head) {
                 let text = format!("a request has at most {REQUEST_BYTES_MAX} bytes");
                 return Ok(Message::new(
                     encode(&AdminReply::Refused(text)),
@@ -185,10 +188,37 @@ impl AdminEndpoint {
                     .ok();
             });
             let stopping = |_| Refusal::new(RefusalCode::Internal, "the node is stopping");
-            let reply = answered.await.map_err(stopping)?;
+            let mut reply = answered.await.map_err(stopping)?;
+            if let AdminReply::Access(reply) = &mut reply
+                && let AccessReply::Tasks(tasks) = &mut **reply
+            {
+                // An older client could not decode the list.
+                tasks.retain(|task| task.work.since_version() <= caller.version);
+            }
             Ok(Message::new(encode(&reply), Bytes::new()))
         })
     }
+}
+
+/// Only a write may exceed the limit, by its data. A caller without a certificate has none to make,
+/// so its request is not even decoded.
+fn is_too_large(origin: Option<&Origin>, request: &[u8]) -> bool {
+    let excess = request.len().saturating_sub(REQUEST_BYTES_MAX);
+    let is_unauthenticated = matches!(
+        origin.map(|origin| &origin.authentication),
+        Some(Authentication::Anonymous | Authentication::TlsRequired)
+    );
+    if excess == 0 || excess > TRANSFER_BYTES_MAX as usize || is_unauthenticated {
+        return excess > 0;
+    }
+    let unwrapped = match decode(request) {
+        Ok(AdminRequest::WithErrorCodes { request }) => decode(&request),
+        bare => bare,
+    };
+    !matches!(
+        unwrapped,
+        Ok(AdminRequest::Snapshots(SnapshotRequest::Write { data, .. })) if data.len() >= excess
+    )
 }
 
 /// Who makes `request`, by how its connection was authenticated.
@@ -273,6 +303,29 @@ mod tests {
             check(Authentication::Plaintext, &list),
             Some(("anonymous".into(), Role::Admin))
         );
+    }
+
+    #[test]
+    fn only_the_data_of_an_authenticated_write_may_be_large() {
+        let is_refused = |authentication, name_bytes, data_bytes| {
+            let write = AdminRequest::Snapshots(SnapshotRequest::Write {
+                name: "a".repeat(name_bytes),
+                disk: hedgerow_env::VirtualDiskId(1),
+                offset: 0,
+                data: vec![0; data_bytes].into(),
+            });
+            let (address, request) = (String::new(), encode(&write.with_error_codes()));
+            let origin = Origin {
+                authentication,
+                address,
+            };
+            is_too_large(Some(&origin), &request)
+        };
+        assert!(!is_refused(Authentication::Plaintext, 1, 4 << 20));
+        assert!(is_refused(Authentication::Plaintext, 1, 5 << 20));
+        assert!(is_refused(Authentication::Plaintext, 1 << 20, 1 << 20));
+        assert!(is_refused(Authentication::Anonymous, 1, 1 << 20));
+        assert!(is_too_large(None, &vec![0; 1 << 20]));
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub(crate) mod resize;
 mod scope;
 mod scrub;
 mod settings;
+pub(crate) mod snapshots;
 pub(crate) mod split;
 pub(crate) mod status;
 mod tasks;
@@ -31,9 +32,10 @@ mod upgrade;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use hedgerow_env::Env;
-use hedgerow_net::{GroupClient, GroupError, Peer};
+use hedgerow_net::{GroupClient, GroupError, Peer, Rpc};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskRecord, DiskView, Export, Extensions, NodeRecord, NodeReply,
     NodeRequest, NodeState, Principal, RefusalKind, Roles, RootAnswer, RootCommand, RootOutcome,
@@ -56,6 +58,8 @@ const ERROR_BYTES_MAX: usize = 4096;
 pub(crate) struct AdminService {
     /// The node's surroundings.
     pub(crate) env: Env,
+    /// The other nodes.
+    rpc: Rpc,
     /// The groups.
     pub(crate) groups: GroupClient,
     /// This node's proxy, if it has one.
@@ -66,6 +70,9 @@ pub(crate) struct AdminService {
     pub(crate) clearing: Clearing,
     /// Set on a node that has a certificate.
     pub(crate) signer: pki::SignerSlot,
+    write_holders: snapshots::WriteHolders,
+    recent_usage: snapshots::RecentUsage,
+    audited_transfers: access::AuditedTransfers,
 }
 
 /// Why a request was not answered as asked.
@@ -82,6 +89,11 @@ pub(crate) enum AdminError {
 impl AdminError {
     fn invalid(text: impl ToString) -> Self {
         Self::Refused(RefusalKind::INVALID, text.to_string())
+    }
+
+    fn text(&self) -> &str {
+        let (Self::Refused(_, text) | Self::TryAgain(text) | Self::Unknown(text)) = self;
+        text
     }
 }
 
@@ -132,6 +144,22 @@ fn check_extensions(extensions: &Extensions) -> Result<(), AdminError> {
 }
 
 impl AdminService {
+    /// A service without a proxy or a signer.
+    pub(crate) fn new(env: Env, rpc: Rpc, groups: GroupClient) -> Self {
+        Self {
+            env,
+            rpc,
+            groups,
+            proxy: None,
+            catalog: None,
+            clearing: Clearing::default(),
+            signer: pki::SignerSlot::default(),
+            write_holders: snapshots::WriteHolders::default(),
+            recent_usage: snapshots::RecentUsage::default(),
+            audited_transfers: access::AuditedTransfers::default(),
+        }
+    }
+
     /// Answers `request`, if `principal` may make it.
     pub(crate) async fn reply(
         self: &Arc<Self>,
@@ -173,6 +201,13 @@ impl AdminService {
             }
             AdminRequest::Metrics(request) => {
                 AdminReply::Metrics(Box::new(self.answer_metrics(principal, request).await?))
+            }
+            AdminRequest::Snapshots(request) => {
+                let reply = self
+                    .answer_snapshots(principal.tenant(), request)
+                    .boxed()
+                    .await?;
+                AdminReply::Snapshots(Box::new(reply))
             }
             AdminRequest::Backup(request) => {
                 let reply = Box::pin(self.answer_backup(principal, request)).await?;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join_all, join4};
-use futures_util::{StreamExt as _, stream};
+use futures_util::future::{join_all, join5};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hedgerow_env::{NodeId, TenantId, VirtualDiskId};
 use hedgerow_net::GroupError;
 use hedgerow_protocol::{
@@ -17,6 +17,7 @@ use hedgerow_protocol::{
 
 use crate::admin::disks::{check_fits, no_such_disk, report_bytes};
 use crate::admin::scope::owns;
+use crate::admin::snapshots::Measuring;
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, view};
 
 /// For the usage of all disks of one request together. With the requests to the root around it,
@@ -27,6 +28,9 @@ const USAGE_CONCURRENCY_MAX: usize = 8;
 
 const UNREAD_WARNING: &str =
     "access rules and refused clients are unknown: the disk could not be read back";
+
+const UNMEASURED_WARNING: &str =
+    "usage is unknown: a disk with snapshots or a parent takes longer to measure";
 
 /// The open sessions of the cluster.
 #[derive(Default)]
@@ -57,7 +61,7 @@ impl AdminService {
     ) -> Result<AdminReply, AdminError> {
         let mut listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await?;
         listed.entries.retain(|entry| owns(owner, &entry.record));
-        let report = self.reports(listed).await.pop();
+        let report = self.reports_measuring(listed, Measuring::Fully).await.pop();
         report
             .map(|report| AdminReply::DiskReport(Box::new(report)))
             .ok_or_else(|| no_such_disk(name))
@@ -73,6 +77,17 @@ impl AdminService {
         &self,
         record: DiskRecord,
         protected: bool,
+    ) -> DiskReport {
+        self.report_measuring(record, protected, Measuring::Briefly)
+            .await
+    }
+
+    /// As [`AdminService::report_of_changed`], with more or less time for the mapped bytes.
+    pub(super) async fn report_measuring(
+        &self,
+        record: DiskRecord,
+        protected: bool,
+        measuring: Measuring,
     ) -> DiskReport {
         let listed = self.groups.disk_entries(Some(&record.name), GROUP_TIMEOUT);
         let mut listed = listed.await.unwrap_or(DiskEntries {
@@ -95,7 +110,7 @@ impl AdminService {
         if listed.feature_level < LEVEL_DISK_OPTIONS {
             warnings.push(LEVEL_1_WARNING.to_owned());
         }
-        let mut report = self.reports(listed).await.remove(0);
+        let mut report = self.reports_measuring(listed, measuring).await.remove(0);
         report.warnings.extend(warnings);
         report
     }
@@ -109,6 +124,14 @@ impl AdminService {
 
     /// One report for each entry.
     pub(super) async fn reports(&self, listed: DiskEntries) -> Vec<DiskReport> {
+        self.reports_measuring(listed, Measuring::Briefly).await
+    }
+
+    async fn reports_measuring(
+        &self,
+        listed: DiskEntries,
+        measuring: Measuring,
+    ) -> Vec<DiskReport> {
         if listed.entries.is_empty() {
             return Vec::new();
         }
@@ -116,11 +139,12 @@ impl AdminService {
         let (topology, entries) = (self.known_topology().await, listed.entries);
         let records = entries.iter().map(|entry| entry.record.clone()).collect();
         let cluster = self.groups.directory().view();
-        let (usages, sessions, exports, copies) = join4(
+        let (usages, sessions, exports, copies, mapped) = join5(
             self.usages(records),
             self.sessions(&topology),
             self.ask_exports(&wanted),
             self.copies(&cluster),
+            self.mapped_bytes(&entries, measuring).boxed(),
         )
         .await;
         let report = |(entry, usage): (DiskEntry, Result<DiskUsage, GroupError>)| {
@@ -132,10 +156,15 @@ impl AdminService {
             let mut extensions = Extensions::default();
             entry.options.report_data_centres(&mut extensions);
             entry.report_tenancy(&mut extensions);
+            entry.ancestry().attach_to(&mut extensions);
+            let mapped = mapped.get(&entry.record.disk).copied();
+            if mapped == Some(None) && usage.is_ok() && measuring != Measuring::Skip {
+                warnings.push(UNMEASURED_WARNING.to_owned());
+            }
             DiskReport {
                 protected: entry.options.protected,
                 revision: entry.revision,
-                used_bytes: usage.as_ref().ok().map(|usage| usage.used_bytes),
+                used_bytes: mapped.unwrap_or(usage.as_ref().ok().map(|usage| usage.used_bytes)),
                 stored_bytes: usage.as_ref().ok().map(|usage| usage.stored_bytes),
                 attached_to: attachments
                     .map(|held| name_of(&topology, held.session.node))

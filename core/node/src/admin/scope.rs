@@ -3,15 +3,18 @@
 //! Invariants: a request that is not listed here is forbidden to a tenant; another's disk or tenant
 //! is *not found*; a change is conditional in the root on the owner, or on a revision that a change
 //! of owner raises, so it cannot reach a disk that has changed hands meanwhile.
-//! Does not: confine requests on tokens, tasks and metrics. Their handlers do.
+//! Does not: confine requests on tokens, tasks, metrics and snapshots. Their handlers do.
 
+use std::slice;
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskEntry, DiskRecord, DiskReport, DiskTenancy, NewDisk, Principal,
-    RefusalKind, RootRefusal, SetPolicy, TenancyReply, TenancyRequest, check_data_centre_names,
+    RefusalKind, RootRefusal, SetPolicy, SnapshotReply, TenancyReply, TenancyRequest,
+    check_data_centre_names,
 };
 
 use super::disks::{check_size, new_disk, no_such_disk};
@@ -39,18 +42,22 @@ fn hide_refused_clients(report: &mut DiskReport) {
     }
 }
 
-fn redacted(mut reply: AdminReply) -> AdminReply {
-    match &mut reply {
-        AdminReply::DiskReport(report) => hide_refused_clients(report),
-        AdminReply::DiskReports(reports) => reports.iter_mut().for_each(hide_refused_clients),
+/// The reports on disks in a reply.
+fn reports_in(reply: &mut AdminReply) -> &mut [DiskReport] {
+    match reply {
+        AdminReply::DiskReport(report) => slice::from_mut(report),
+        AdminReply::DiskReports(reports) => reports,
         AdminReply::Tenancy(reply) => match &mut **reply {
-            TenancyReply::Disk(report) => hide_refused_clients(report),
-            TenancyReply::Page { disks, .. } => disks.iter_mut().for_each(hide_refused_clients),
-            _ => {}
+            TenancyReply::Disk(report) => slice::from_mut(report),
+            TenancyReply::Page { disks, .. } => disks,
+            _ => &mut [],
         },
-        _ => {}
+        AdminReply::Snapshots(reply) => match &mut **reply {
+            SnapshotReply::Disk(report) => slice::from_mut(report),
+            _ => &mut [],
+        },
+        _ => &mut [],
     }
-    reply
 }
 
 /// The disk that a creation from before protocol version 6 asks for.
@@ -110,8 +117,8 @@ impl AdminService {
         if tenant == TenantId(0) {
             return Err(forbidden());
         }
-        let reply = match request {
-            AdminRequest::Access(_) | AdminRequest::Metrics(_) => {
+        let mut reply = match request {
+            AdminRequest::Access(_) | AdminRequest::Metrics(_) | AdminRequest::Snapshots(_) => {
                 self.dispatch(principal, request).await?
             }
             AdminRequest::Tenancy(request) => {
@@ -133,7 +140,10 @@ impl AdminService {
             }
             older => self.answer_own_disks(tenant, older).await?,
         };
-        Ok(redacted(reply))
+        let reports = reports_in(&mut reply);
+        reports.iter_mut().for_each(hide_refused_clients);
+        self.hide_others_parents(tenant, reports).boxed().await;
+        Ok(reply)
     }
 
     async fn answer_own_tenancy(

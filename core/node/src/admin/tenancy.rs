@@ -5,6 +5,7 @@
 //! Does not: confine a tenant to its own disks (`scope` does), or check a quota (the root does).
 
 mod classes;
+mod clones;
 mod disks;
 mod locate;
 mod settings;

@@ -94,14 +94,8 @@ impl Machine {
 
     /// A service of its own on this node's groups.
     pub(super) fn service(&self) -> AdminService {
-        AdminService {
-            env: self.node.env().clone(),
-            groups: self.node.groups().clone(),
-            proxy: None,
-            catalog: None,
-            clearing: Default::default(),
-            signer: Default::default(),
-        }
+        let (env, groups) = (self.node.env().clone(), self.node.groups().clone());
+        AdminService::new(env, self.node.rpc().clone(), groups)
     }
 }
 

@@ -7,21 +7,13 @@ use hedgerow_protocol::{AdminReply, AdminRequest, RootOutcome, RootRefusal};
 use super::record;
 use super::stage::{Stage, demo};
 use crate::admin::AdminService;
-use crate::admin::pki::SignerSlot;
-use crate::admin::resize::Clearing;
 
 /// What an operator is told when the root answers the resize with `outcome`.
 async fn told(stage: &Stage, request: AdminRequest, outcome: RootOutcome) -> AdminReply {
     stage.with(|state| state.resized = Some(outcome));
-    let admin = Arc::new(AdminService {
-        env: stage.env.clone(),
-        groups: stage.groups.clone(),
-        proxy: Some(stage.proxy.clone()),
-        catalog: None,
-        clearing: Clearing::default(),
-        signer: SignerSlot::default(),
-    });
-    admin
+    let mut admin = AdminService::new(stage.env.clone(), stage.rpc.clone(), stage.groups.clone());
+    admin.proxy = Some(stage.proxy.clone());
+    Arc::new(admin)
         .reply(&hedgerow_protocol::Principal::local(), request)
         .await
 }

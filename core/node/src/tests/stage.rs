@@ -239,6 +239,7 @@ fn table() -> ShardTable {
 
 pub(super) struct Stage {
     pub(super) env: Env,
+    pub(super) rpc: Rpc,
     pub(super) groups: GroupClient,
     pub(super) proxy: Proxy,
     played: Arc<Played>,
@@ -256,9 +257,10 @@ impl Stage {
         directory.learn_table(table());
         let groups = GroupClient::new(env.clone(), rpc.clone(), directory);
         let config = ProxyConfig::default();
-        let proxy = Proxy::start(env.clone(), rpc, groups.clone(), NODE, config);
+        let proxy = Proxy::start(env.clone(), rpc.clone(), groups.clone(), NODE, config);
         Self {
             env,
+            rpc,
             groups,
             proxy,
             played,

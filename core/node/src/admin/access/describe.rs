@@ -5,8 +5,9 @@
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
-    AccessRequest, AdminRequest, BackupAction, BackupRequest, PkiRequest, PlacementRule, Policy,
-    PolicyChange, Residence, ScrubAction, Settings, TenancyRequest, TokenGrant,
+    AccessRequest, AdminRequest, BackupAction, BackupRequest, NewClone, PkiRequest, PlacementRule,
+    Policy, PolicyChange, Residence, ScrubAction, Settings, SnapshotRef, SnapshotRequest,
+    TenancyRequest, TokenGrant,
 };
 
 use super::roles;
@@ -116,7 +117,7 @@ fn creation(name: &str, size_bytes: u64, policy: &Policy) -> Description {
         .flag("compression", policy.compression)
 }
 
-/// `None` for a read, and for the bookkeeping of idempotency keys and webhook deliveries.
+/// `None` for a read of metadata, and for the bookkeeping of idempotency keys and webhook deliveries.
 #[rustfmt::skip] // One arm a line or two reads as a table.
 pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
     use AdminRequest as R;
@@ -161,7 +162,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::Access(request) => return describe_access(request),
         R::Tenancy(request) => return describe_tenancy(request),
         R::Pki(request) => return describe_pki(request),
-        R::Snapshots(_) => unimplemented!("STUB admin"),
+        R::Snapshots(request) => return describe_snapshots(request),
         R::Backup(request) => return describe_backup(request),
         R::Alerts(request) =>
             return request.describe().map(|(action, url)| Description::named(action, url)),
@@ -210,6 +211,56 @@ fn describe_tenancy(request: &TenancyRequest) -> Option<Description> {
     };
     let add = |description: Description, (key, value): (String, _)| description.with(&key, value);
     Some((parameters.into_iter()).fold(Description::new(action, target), add))
+}
+
+#[rustfmt::skip] // One arm a line or two reads as a table.
+fn describe_snapshots(request: &SnapshotRequest) -> Option<Description> {
+    use SnapshotRequest as R;
+    let on_disk = |action, disk: &VirtualDiskId| Description::new(action, Target::Disk(*disk));
+    // The id decides which snapshot is meant, whatever label comes with it.
+    let on_snapshot = |action, snapshot: &SnapshotRef| on_disk(action, &snapshot.id.disk)
+        .with("watermark", snapshot.id.watermark.0)
+        .with("snapshot", &snapshot.label);
+    Some(match request {
+        R::Create { disks, name, keep_ms, .. } =>
+            Description::named("snapshot.create", disks.join(","))
+                .with("name", name)
+                .given("keep_ms", *keep_ms),
+        R::Delete { snapshot, force } =>
+            on_snapshot("snapshot.delete", snapshot).flag("force", *force),
+        R::Hold { snapshot, hold, is_held: true } =>
+            on_snapshot("snapshot.hold", snapshot).with("hold", hold),
+        R::Hold { snapshot, hold, is_held: false } =>
+            on_snapshot("snapshot.release", snapshot).with("hold", hold),
+        R::Revert { snapshot, .. } => on_snapshot("snapshot.revert", snapshot),
+        R::Read { snapshot, .. } => on_snapshot("snapshot.read", snapshot),
+        R::Clone(clone) => describe_clone(clone),
+        R::Flatten { disk, .. } => on_disk("disk.flatten", disk),
+        R::SetSchedule { disk, schedule, .. } => on_disk("disk.schedule", disk)
+            .limit("every_ms", schedule.map(|schedule| schedule.every_ms))
+            .given("keep_ms", schedule.map(|schedule| schedule.keep_ms)),
+        R::Write { disk, .. } => on_disk("disk.write", disk),
+        R::List { .. } | R::Show { .. } | R::Space { .. } | R::Family { .. } | R::Diff { .. } =>
+            return None,
+    })
+}
+
+fn describe_clone(clone: &NewClone) -> Description {
+    let description = Description::named("disk.clone", &clone.name)
+        .with("parent", &clone.disk)
+        .given("snapshot", clone.snapshot.as_ref())
+        .given("size_bytes", clone.size_bytes)
+        .flag("read_only", clone.is_read_only);
+    // Its settings read as those of any disk do, without their secrets.
+    let (_, _, settings) = TenancyRequest::ChangeDisk {
+        name: String::new(),
+        disk: VirtualDiskId(0),
+        revision: 0,
+        edit: clone.edit.clone().into(),
+    }
+    .describe();
+    let add = |description: Description, (key, value): (String, _)| description.with(&key, value);
+    settings.into_iter().fold(description, add)
 }
 
 fn describe_backup(request: &BackupRequest) -> Option<Description> {

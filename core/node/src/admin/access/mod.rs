@@ -3,7 +3,8 @@
 //!
 //! Invariants: a request that the role does not allow reaches no handler; from feature level 4 on,
 //! a change is attempted only after the root has stored its audit entry. The one exception is a
-//! join, whose caller is not authenticated until it has succeeded.
+//! join, whose caller is not authenticated until it has succeeded. The reads and writes of one
+//! transfer share an entry.
 //! Does not: confine a tenant to its own disks (`scope` does).
 
 mod audit;
@@ -11,14 +12,17 @@ mod describe;
 mod idempotency;
 mod roles;
 mod tokens;
+mod transfers;
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use hedgerow_protocol::{
     AccessReply, AccessRequest, AdminReply, AdminRequest, DiskEntry, PkiRequest, Principal,
 };
 
 use self::describe::{Target, describe};
+pub(super) use self::transfers::AuditedTransfers;
 use super::{AdminError, AdminService, GROUP_TIMEOUT, naming};
 
 impl AdminService {
@@ -33,6 +37,10 @@ impl AdminService {
             allowed?;
             return self.answer_tracked(principal, request, None).await;
         };
+        if let Some(disk) = transfers::transferred_disk(&request) {
+            let transfer = self.answer_transfer(principal, request, (disk, description), allowed);
+            return transfer.boxed().await;
+        }
         let (target, disk) = self.resolve(principal, &description.target).await;
         let mut entry = self.audit_entry(principal, description, &target);
         if let Err(error) = allowed {

@@ -5,7 +5,7 @@
 
 use hedgerow_protocol::{
     AccessRequest, AdminRequest, AlertsRequest, BackupRequest, MetricsRequest, PkiRequest,
-    Principal, RefusalKind, Role, ScrubAction, TenancyRequest,
+    Principal, RefusalKind, Role, ScrubAction, SnapshotRequest, TenancyRequest,
 };
 
 use crate::admin::AdminError;
@@ -97,7 +97,7 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Finalise { .. } | R::SetSettings { .. } | R::WithErrorCodes { .. } => Allowed::Admins,
         R::Access(request) => allowed_access(request),
         R::Tenancy(request) => allowed_tenancy(request),
-        R::Snapshots(_) => unimplemented!("STUB admin"),
+        R::Snapshots(request) => allowed_snapshots(request),
         R::Pki(request) => allowed_pki(request),
         R::Metrics(MetricsRequest::Rates { .. } | MetricsRequest::SlowRequests { .. }) => {
             Allowed::Everyone
@@ -141,6 +141,25 @@ fn allowed_tenancy(request: &TenancyRequest) -> Allowed {
     }
 }
 
+fn allowed_snapshots(request: &SnapshotRequest) -> Allowed {
+    use SnapshotRequest as R;
+    match request {
+        // A diff tells where data is, as a disk's usage tells how much.
+        R::List { .. } | R::Show { .. } | R::Space { .. } | R::Family { .. } | R::Diff { .. } => {
+            Allowed::Everyone
+        }
+        R::Create { .. }
+        | R::Delete { .. }
+        | R::Hold { .. }
+        | R::Revert { .. }
+        | R::Clone(_)
+        | R::Flatten { .. }
+        | R::SetSchedule { .. }
+        | R::Read { .. }
+        | R::Write { .. } => Allowed::OperatorsAndTenants,
+    }
+}
+
 fn allowed_backup(request: &BackupRequest) -> Allowed {
     use BackupRequest as R;
     match request {
@@ -170,10 +189,11 @@ fn allowed_pki(request: &PkiRequest) -> Allowed {
 
 #[cfg(test)]
 mod tests {
-    use hedgerow_env::{TenantId, VirtualDiskId};
-    use hedgerow_protocol::{AuditQuery, Settings, Sha256Hash, TaskQuery};
+    use hedgerow_env::{TenantId, VirtualDiskId, WriterId};
+    use hedgerow_protocol::{AuditQuery, Settings, Sha256Hash, SnapshotId, SnapshotRef, TaskQuery};
 
     use super::AdminRequest as R;
+    use super::SnapshotRequest as S;
     use super::*;
     use crate::admin::access::describe::describe;
 
@@ -181,7 +201,15 @@ mod tests {
     #[rustfmt::skip]
     fn table() -> Vec<(&'static str, AdminRequest)> {
         let (name, disk) = (|| "a".to_owned(), VirtualDiskId(1));
+        let id = SnapshotId { disk, watermark: WriterId(1) };
+        let snapshot = || SnapshotRef { id, label: "a@s".into() };
         vec![
+            ("aovt", R::Snapshots(S::Space { disk: name() })),
+            ("aovt", R::Snapshots(S::Diff { snapshot: snapshot(), base: None, offset: 0, limit: 1 })),
+            ("ao t", R::Snapshots(S::Read { snapshot: snapshot(), offset: 0, length: 512 })),
+            ("ao t", R::Snapshots(S::Write { name: name(), disk, offset: 0, data: "".into() })),
+            ("ao t", R::Snapshots(S::Delete { snapshot: snapshot(), force: false })),
+            ("ao t", R::Snapshots(S::Flatten { name: name(), disk })),
             ("aovt", R::ReportDisks),
             ("aovt", R::Tenancy(TenancyRequest::ListClasses)),
             ("aovt", R::Access(AccessRequest::Audit(AuditQuery::default()))),
@@ -235,10 +263,12 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_audited_and_reads_are_not() {
+    fn changes_and_reads_of_data_are_audited_and_other_reads_are_not() {
         for (_, request) in table() {
             let is_audited = describe(&request).is_some();
-            assert_eq!(is_audited, !request.is_read_only(), "{request:?}");
+            let reads_data = matches!(request, R::Snapshots(S::Read { .. }));
+            let expected = !request.is_read_only() || reads_data;
+            assert_eq!(is_audited, expected, "{request:?}");
         }
     }
 }

@@ -6,8 +6,10 @@
 
 mod jobs;
 mod progress;
+mod snapshots;
 mod tracking;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
@@ -176,7 +178,8 @@ impl AdminService {
                 Some(_) => progress::policy_change(disk, self.survey(survey).await?.1),
                 None => Observed::new(TaskPhase::Cancelled, "the disk was deleted"),
             },
-            TaskWork::Flatten { .. } | TaskWork::Revert { .. } => unimplemented!("STUB admin"),
+            TaskWork::Flatten { disk } => self.observe_flatten(disk).boxed().await?,
+            TaskWork::Revert { disk, .. } => self.observe_revert(disk).await?,
         })
     }
 

@@ -5,8 +5,8 @@
 use hedgerow_env::{ByteCount, GroupId, NodeId, VirtualDiskId, WallTime};
 use hedgerow_pages::root::absence::{listed, stores_of};
 use hedgerow_protocol::{
-    ClusterView, DiskRecord, NodeScrub, NodeState, ReplicationReport, ScrubAnswer, SplitView,
-    TaskPhase, TaskRecord,
+    ClusterView, DiskAncestry, DiskRecord, Flattening, NodeScrub, NodeState, ReplicationReport,
+    ScrubAnswer, SplitView, TaskPhase, TaskRecord,
 };
 
 /// A node that clears a disk attaches it well within this time.
@@ -184,6 +184,26 @@ pub(super) fn policy_change(disk: VirtualDiskId, copies: Option<&ReplicationRepo
         None => Observed::new(TaskPhase::Succeeded, "the copies meet the policy"),
     };
     observed.with(Amount::Left(left))
+}
+
+/// `inherited_bytes` is `None` if they were not measured.
+pub(super) fn flatten(ancestry: &DiskAncestry, inherited_bytes: Option<u64>) -> Observed {
+    let (phase, message) = match (ancestry.flattening, &ancestry.parent) {
+        (Flattening::Running, _) => (TaskPhase::Running, "copying inherited data"),
+        (Flattening::Done, _) | (_, None) => (TaskPhase::Succeeded, "the disk has all its data"),
+        (Flattening::NotAsked, Some(_)) => (TaskPhase::Cancelled, "the disk was reverted"),
+    };
+    Observed::new(phase, message).with(inherited_bytes.map_or(Amount::Unknown, Amount::Left))
+}
+
+/// `shards_left` is `None` if the root did not say.
+pub(super) fn revert(is_reverting: bool, shards_left: Option<u64>, shards: u64) -> Observed {
+    let (phase, left, message) = match is_reverting {
+        true => (TaskPhase::Running, shards_left, "reverting each shard"),
+        false => (TaskPhase::Succeeded, Some(0), "the disk is reverted"),
+    };
+    let done = shards.saturating_sub(left.unwrap_or(shards));
+    Observed::new(phase, message).with(Amount::DoneOf(done, shards))
 }
 
 #[cfg(test)]

@@ -9,9 +9,10 @@ use std::time::Duration;
 use hedgerow_env::{VirtualDiskId, event};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskEntry, PlacementRule, Principal, RefusalKind, Residence,
-    ScrubAction, TaskPhase, TaskWork, TenancyRequest,
+    ScrubAction, SnapshotRequest, TaskPhase, TaskWork, TenancyRequest,
 };
 
+use super::disk_of;
 use super::progress::{self, Observed};
 use crate::admin::{AdminError, AdminService, naming};
 
@@ -41,6 +42,11 @@ enum Effect {
     ChangeDisk {
         before: Box<DiskEntry>,
     },
+    /// A flatten or a revert of the disk of this name.
+    Snapshots {
+        work: TaskWork,
+        disk: String,
+    },
 }
 
 impl Effect {
@@ -69,6 +75,22 @@ impl Effect {
             R::SetPolicy(_) | R::Tenancy(TenancyRequest::ChangeDisk { .. }) => Self::ChangeDisk {
                 before: Box::new(disk?),
             },
+            R::Snapshots(request) => {
+                let work = match *request {
+                    SnapshotRequest::Flatten { disk, .. } => TaskWork::Flatten { disk },
+                    SnapshotRequest::Revert {
+                        nonce,
+                        ref snapshot,
+                        ..
+                    } => TaskWork::Revert {
+                        disk: snapshot.id.disk,
+                        nonce,
+                    },
+                    _ => return None,
+                };
+                let disk = disk?.record.name;
+                Self::Snapshots { work, disk }
+            }
             _ => return None,
         })
     }
@@ -82,6 +104,10 @@ impl Effect {
                 let disk = before.record.disk;
                 work == TaskWork::PolicyChange { disk }
             }
+            Self::Snapshots { work: begun, .. } => {
+                matches!(work, TaskWork::Flatten { .. } | TaskWork::Revert { .. })
+                    && disk_of(work) == disk_of(*begun)
+            }
             Self::Drain { .. } | Self::FollowScrub { .. } | Self::Split | Self::Shrink { .. } => {
                 false
             }
@@ -91,7 +117,10 @@ impl Effect {
     fn may_supersede(&self) -> bool {
         matches!(
             self,
-            Self::EndDrain | Self::StartScrub { .. } | Self::ChangeDisk { .. }
+            Self::EndDrain
+                | Self::StartScrub { .. }
+                | Self::ChangeDisk { .. }
+                | Self::Snapshots { .. }
         )
     }
 }
@@ -140,11 +169,7 @@ impl AdminService {
         let cause = match self.env.timeout(TRACKING_TIMEOUT, Box::pin(work)).await {
             // Below feature level 4 there are no tasks.
             Ok(Ok(()) | Err(AdminError::Refused(RefusalKind::NEEDS_UPGRADE, _))) => return,
-            Ok(Err(
-                AdminError::Refused(_, text)
-                | AdminError::TryAgain(text)
-                | AdminError::Unknown(text),
-            )) => text,
+            Ok(Err(error)) => error.text().to_owned(),
             Err(_) => "timed out".to_owned(),
         };
         event!(
@@ -205,6 +230,9 @@ impl AdminService {
                 return self
                     .track_shrink(principal, &before, size_bytes, reply)
                     .await;
+            }
+            (Effect::Snapshots { work, disk }, _) => {
+                return self.track_snapshot_work(principal, work, disk).await;
             }
             (Effect::ChangeDisk { before }, _) => {
                 let disk = before.record.disk;

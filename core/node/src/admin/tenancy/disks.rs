@@ -112,7 +112,10 @@ impl AdminService {
         Ok(self.report_of_changed(record, protected).await)
     }
 
-    async fn class_of(&self, edit: &DiskEdit) -> Result<Option<ClassRecord>, AdminError> {
+    pub(super) async fn class_of(
+        &self,
+        edit: &DiskEdit,
+    ) -> Result<Option<ClassRecord>, AdminError> {
         match &edit.class {
             Edit::Set(name) => self.class_named(name).await.map(Some).map_err(as_invalid),
             Edit::Keep | Edit::Clear => Ok(None),
@@ -120,7 +123,7 @@ impl AdminService {
     }
 
     /// The owner after `edit` of a disk that `present` owns.
-    async fn tenant_of(
+    pub(super) async fn tenant_of(
         &self,
         edit: &DiskEdit,
         present: TenantId,

@@ -15,6 +15,22 @@ pub(super) fn new_policy(edit: &DiskEdit, class: Option<&ClassRecord>) -> Policy
     edit.policy.applied_to(base)
 }
 
+/// The policy of a clone of a disk that has `parent`. A class does not change its block size.
+pub(super) fn clone_policy(
+    edit: &DiskEdit,
+    class: Option<&ClassRecord>,
+    parent: &Policy,
+) -> Result<Policy, AdminError> {
+    let block_size = parent.block_size;
+    if (edit.policy.block_size).is_some_and(|given| given != block_size) {
+        return Err(AdminError::invalid(format!(
+            "a clone has the block size of its parent, {block_size} bytes"
+        )));
+    }
+    let base = class.map_or(parent, |class| &class.policy).clone();
+    Ok(edit.policy.applied_to(Policy { block_size, ..base }))
+}
+
 /// A residence is only a preference, so a new disk may not get what its class promises.
 pub(super) fn residence_warning(
     class: &ClassRecord,

@@ -1,0 +1,199 @@
+//! The changes that are one command to the root: delete, hold, revert, flatten and schedules.
+//!
+//! Invariant: the root checks the owner as part of the command.
+
+use std::time::Duration;
+
+use hedgerow_env::{Generation, TenantId, VirtualDiskId};
+use hedgerow_protocol::{
+    DiskEntry, DiskRecord, RefusalKind, RootCommand, Schedule, SnapshotCommand, SnapshotId,
+    SnapshotRef, SnapshotReply, check_snapshot_name,
+};
+
+use super::{Measuring, no_such_snapshot, report};
+use crate::admin::disks::no_such_disk;
+use crate::admin::{AdminError, AdminService};
+
+/// A node releases a disk within three seconds of its last session.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Pause between looks at whether it has.
+const RELEASE_PAUSE: Duration = Duration::from_millis(100);
+/// A reply waits this long for the end of a revert; its task follows the rest.
+const REVERT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause between looks at whether it has ended.
+const REVERT_PAUSE: Duration = Duration::from_millis(50);
+
+fn in_use(name: &str, how: &str) -> AdminError {
+    let text = format!("disk {name} is {how}: disconnect its hosts before it is reverted");
+    AdminError::Refused(RefusalKind::IN_USE, text)
+}
+
+/// The generation that `disk` has once it is detached, unless something else has happened to it
+/// since the requester saw `seen`. A release raises the generation by one; an attach and a release,
+/// or a revert, raise it by more.
+fn generation_when_detached(disk: &DiskRecord, seen: Generation) -> Option<Generation> {
+    let detached = Generation(disk.generation.0 + u64::from(!disk.attachments.is_empty()));
+    (seen == disk.generation || seen.0 == detached.0 - 1).then_some(detached)
+}
+
+impl AdminService {
+    pub(super) async fn delete_snapshot(
+        &self,
+        owner: Option<TenantId>,
+        id: SnapshotId,
+        force: bool,
+    ) -> Result<(), AdminError> {
+        let command = SnapshotCommand::Delete { id, owner, force };
+        self.snapshot_command(command).await.map(drop)
+    }
+
+    pub(super) async fn hold_snapshot(
+        &self,
+        owner: Option<TenantId>,
+        snapshot: &SnapshotRef,
+        hold: String,
+        is_held: bool,
+    ) -> Result<SnapshotReply, AdminError> {
+        check_snapshot_name("hold", &hold).map_err(AdminError::invalid)?;
+        let disk = self.snapshot_source(owner, snapshot).await?.disk;
+        let command = SnapshotCommand::Hold {
+            id: snapshot.id,
+            owner,
+            hold,
+            is_held,
+        };
+        let records = self.snapshot_command(command).await?.into_iter();
+        let reports = records.map(|record| report(&disk.name, record));
+        Ok(SnapshotReply::Snapshots(reports.collect()))
+    }
+
+    pub(super) async fn revert(
+        &self,
+        owner: Option<TenantId>,
+        nonce: u64,
+        snapshot: &SnapshotRef,
+        seen: Generation,
+    ) -> Result<SnapshotReply, AdminError> {
+        let entry = match self.entry_for(owner, snapshot.id.disk).await {
+            Err(AdminError::Refused(..)) => return Err(no_such_snapshot(&snapshot.label)),
+            other => other?,
+        };
+        // Under another generation this is a retry or is refused, and the root knows which.
+        let detached = generation_when_detached(&entry.record, seen);
+        if detached.is_some() {
+            self.await_release(&entry.record).await?;
+        }
+        let command = RootCommand::Snapshots(SnapshotCommand::Revert {
+            id: snapshot.id,
+            owner,
+            generation: detached.unwrap_or(seen),
+            nonce,
+        });
+        let record = self.disk_command(command).await?;
+        // The revert has begun, so a failure to see its end is not one of the request.
+        let reverted = self.await_reverted(record.disk);
+        self.env.timeout(REVERT_TIMEOUT, reverted).await.ok();
+        Ok(self.reply_changed(record, &entry).await)
+    }
+
+    /// Waits until the attachment that `disk` shows has ended, if no host uses the disk.
+    async fn await_release(&self, disk: &DiskRecord) -> Result<(), AdminError> {
+        let give_up = self.env.now() + RELEASE_TIMEOUT;
+        // A host that has logged in has not attached the disk before its first command.
+        if let Some(client) = self.clients_of(disk.disk).await.first() {
+            return Err(in_use(&disk.name, &format!("in use by {client}")));
+        }
+        if disk.attachments.is_empty() {
+            return Ok(());
+        }
+        self.release_at(&self.holder_of(disk).await?).await;
+        while self.entry(disk.disk).await?.record.generation == disk.generation {
+            if self.env.now() >= give_up {
+                return Err(in_use(&disk.name, "attached"));
+            }
+            self.env.sleep(RELEASE_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    async fn await_reverted(&self, disk: VirtualDiskId) {
+        while (self.entry(disk).await).is_ok_and(|entry| entry.ancestry().is_reverting) {
+            self.env.sleep(REVERT_PAUSE).await;
+        }
+    }
+
+    pub(super) async fn begin_flatten(
+        &self,
+        owner: Option<TenantId>,
+        (name, disk): (&str, VirtualDiskId),
+    ) -> Result<SnapshotReply, AdminError> {
+        let entry = self.entry_called(owner, (name, disk)).await?;
+        let command = RootCommand::Snapshots(SnapshotCommand::Flatten { disk, owner });
+        let record = self.disk_command(command).await?;
+        Ok(self.reply_changed(record, &entry).await)
+    }
+
+    pub(super) async fn set_schedule(
+        &self,
+        owner: Option<TenantId>,
+        (name, disk): (&str, VirtualDiskId),
+        revision: u64,
+        schedule: Option<Schedule>,
+    ) -> Result<SnapshotReply, AdminError> {
+        (schedule.iter().try_for_each(Schedule::check)).map_err(AdminError::invalid)?;
+        let entry = self.entry_called(owner, (name, disk)).await?;
+        let command = RootCommand::Snapshots(SnapshotCommand::SetSchedule {
+            disk,
+            owner,
+            revision,
+            schedule,
+        });
+        let record = self.disk_command(command).await?;
+        Ok(self.reply_changed(record, &entry).await)
+    }
+
+    /// The disk of this id, if it has this name and is `owner`'s.
+    pub(super) async fn entry_called(
+        &self,
+        owner: Option<TenantId>,
+        (name, disk): (&str, VirtualDiskId),
+    ) -> Result<DiskEntry, AdminError> {
+        match self.entry_for(owner, disk).await {
+            Ok(entry) if entry.record.name == name => Ok(entry),
+            Ok(_) | Err(AdminError::Refused(..)) => Err(no_such_disk(name)),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn reply_changed(&self, record: DiskRecord, before: &DiskEntry) -> SnapshotReply {
+        let report = self.report_measuring(record, before.options.protected, Measuring::Briefly);
+        SnapshotReply::Disk(Box::new(report.await))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::{NodeId, WriterId};
+    use hedgerow_protocol::{Attachment, ProxySession};
+
+    use super::*;
+
+    #[test]
+    fn a_revert_outlasts_the_release_of_the_attachment_that_was_seen_and_nothing_else() {
+        let mut disk = crate::tests::record(1, "a");
+        disk.generation = Generation(5);
+        let check = |disk: &DiskRecord| {
+            [3, 4, 5, 6].map(|seen| Some(generation_when_detached(disk, Generation(seen))?.0))
+        };
+        assert_eq!(check(&disk), [None, Some(5), Some(5), None]);
+        disk.attachments.push(Attachment {
+            session: ProxySession {
+                node: NodeId(1),
+                incarnation: 1,
+            },
+            nonce: 1,
+            writer: WriterId(1),
+        });
+        assert_eq!(check(&disk), [None, None, Some(6), None]);
+    }
+}

@@ -1,0 +1,233 @@
+//! Takes snapshots: pauses each disk at its holder, has the root grant the watermark, and resumes.
+//!
+//! Invariants: nothing is paused for a request that is known to be refused or done; every pause is
+//! followed by a resume, also when the caller has gone; after one proposal with an unknown outcome
+//! the request ends as done or as unknown.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join, try_join_all};
+use hedgerow_env::{Generation, TenantId, VirtualDiskId, WallTime};
+use hedgerow_pages::root::DESCRIPTION_BYTES_MAX;
+use hedgerow_protocol::{
+    DiskRecord, GROUP_DISKS_MAX, HolderAction, HolderReply, LEASE_WAIT_MS, NewSnapshots,
+    PAUSE_MS_MAX, RefusalKind, RootCommand, RootOutcome, SnapshotCommand, SnapshotOutcome,
+    SnapshotRecord, SnapshotReport, check_snapshot_name,
+};
+
+use super::holders::Holder;
+use super::report;
+use crate::admin::disks::no_such_disk;
+use crate::admin::{AdminError, AdminService, unexpected};
+
+/// No attempt begins after this long. A dead holder's lease has ended by then, and its floor has
+/// reached the shards; the last attempt still ends within the client's time-out of 20 s.
+const RETRY_WINDOW: Duration = Duration::from_millis(LEASE_WAIT_MS + 6_000);
+/// For an attach and the fences. Short enough for two attempts after a holder has hung.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A pause ends by itself after this long, so a later answer to it or to its resume is of no use.
+const PAUSE_TIMEOUT: Duration = Duration::from_millis(PAUSE_MS_MAX);
+/// The first backoff: about as long as another coordinator's pause.
+const BACKOFF_FIRST_MS: u64 = 20;
+/// The backoff doubles up to this.
+const BACKOFF_MS_MAX: u64 = 640;
+
+/// Snapshots of some disks at one instant.
+#[derive(Debug, Clone)]
+pub(super) struct Wanted {
+    pub(super) nonce: u64,
+    /// Each disk's name, and its id once that is known: a successor of that name is not found.
+    pub(super) disks: Vec<(String, Option<VirtualDiskId>)>,
+    pub(super) name: String,
+    pub(super) owner: Option<TenantId>,
+    pub(super) keep_ms: Option<u64>,
+    pub(super) is_scheduled: bool,
+    pub(super) description: String,
+}
+
+impl Wanted {
+    /// The root checks this too, but only after the disks were paused.
+    fn check(&self) -> Result<(), String> {
+        check_snapshot_name("snapshot", &self.name)?;
+        if !(1..=GROUP_DISKS_MAX).contains(&self.disks.len()) {
+            return Err(format!("a snapshot is of 1 to {GROUP_DISKS_MAX} disks"));
+        }
+        let mut seen = BTreeSet::new();
+        if let Some((name, _)) = self.disks.iter().find(|(name, _)| !seen.insert(name)) {
+            return Err(format!("disk {name:?} is named twice"));
+        }
+        if self.description.len() > DESCRIPTION_BYTES_MAX {
+            return Err(format!(
+                "the description is longer than {DESCRIPTION_BYTES_MAX} bytes"
+            ));
+        }
+        if self.keep_ms == Some(0) {
+            return Err("the time to keep a snapshot must be more than 0".into());
+        }
+        Ok(())
+    }
+
+    fn command(&self, disks: Vec<(VirtualDiskId, Generation)>, now: WallTime) -> RootCommand {
+        RootCommand::Snapshots(SnapshotCommand::Create(Box::new(NewSnapshots {
+            nonce: self.nonce,
+            name: self.name.clone(),
+            disks,
+            owner: self.owner,
+            created: now,
+            expires: (self.keep_ms).map(|keep_ms| WallTime(now.0.saturating_add(keep_ms))),
+            is_scheduled: self.is_scheduled,
+            description: self.description.clone(),
+        })))
+    }
+
+    /// In the order of the request.
+    fn reports(&self, records: &[SnapshotRecord]) -> Vec<SnapshotReport> {
+        let of_disk = |(name, disk): &(String, Option<VirtualDiskId>)| {
+            let record = records.iter().find(|one| Some(one.id.disk) == *disk)?;
+            Some(report(name, record.clone()))
+        };
+        self.disks.iter().filter_map(of_disk).collect()
+    }
+}
+
+/// What a reply other than the expected one means for the attempt.
+fn failure(holder: &Holder, reply: HolderReply) -> AdminError {
+    let cause = match reply {
+        HolderReply::Gone => return no_such_disk(&holder.name),
+        HolderReply::Refused(text) => return AdminError::Refused(RefusalKind::OTHER, text),
+        // No snapshot is proposed after either, so the request's outcome is known.
+        HolderReply::TryAgain(text) | HolderReply::Unknown(text) => text,
+        HolderReply::HeldBy(_) => "it is moving to another node".into(),
+        _ => "unexpected answer of its holder".into(),
+    };
+    AdminError::TryAgain(format!("disk {} could not be paused: {cause}", holder.name))
+}
+
+impl AdminService {
+    /// Takes the snapshots, or returns those that an earlier request with this nonce took.
+    pub(super) async fn take_snapshots(
+        self: &Arc<Self>,
+        mut wanted: Wanted,
+    ) -> Result<Vec<SnapshotReport>, AdminError> {
+        wanted.check().map_err(AdminError::invalid)?;
+        let give_up = self.env.now() + RETRY_WINDOW;
+        let (mut backoff_ms, mut unknown) = (BACKOFF_FIRST_MS, None);
+        let error = loop {
+            let error = match self.attempt_snapshots(&mut wanted).await {
+                Ok(records) => return Ok(wanted.reports(&records)),
+                Err(error) => error,
+            };
+            match &error {
+                AdminError::Refused(..) => break error,
+                AdminError::Unknown(text) => unknown = Some(text.clone()),
+                AdminError::TryAgain(_) => {}
+            }
+            // Groups that overlap each hold a pause that the other needs; the jitter parts them.
+            let wait_ms = 1 + self.env.random("snapshot-backoff").below(backoff_ms);
+            let retry_at = self.env.now() + Duration::from_millis(wait_ms);
+            if retry_at >= give_up {
+                break error;
+            }
+            self.env.sleep_until(retry_at).await;
+            backoff_ms = (backoff_ms * 2).min(BACKOFF_MS_MAX);
+        };
+        Err(unknown.map_or(error, AdminError::Unknown))
+    }
+
+    async fn attempt_snapshots(
+        self: &Arc<Self>,
+        wanted: &mut Wanted,
+    ) -> Result<Vec<SnapshotRecord>, AdminError> {
+        let looks = (wanted.disks.iter()).map(|disk| self.look_before_snapshot(wanted, disk));
+        let (disks, existing): (Vec<_>, Vec<_>) = try_join_all(looks).await?.into_iter().unzip();
+        for ((_, id), record) in wanted.disks.iter_mut().zip(&disks) {
+            *id = Some(record.disk);
+        }
+        let existing = existing.into_iter().flatten();
+        let (own, others): (Vec<_>, Vec<_>) = existing.partition(|one| one.nonce == wanted.nonce);
+        // The root must hear of a scheduled one all the same, or its interval would stay due.
+        if own.len() == disks.len() && !wanted.is_scheduled {
+            return Ok(own);
+        }
+        if let Some(taken) = wanted.reports(&others).first() {
+            let text = format!("snapshot {}@{} exists", taken.disk, wanted.name);
+            return Err(AdminError::Refused(RefusalKind::EXISTS, text));
+        }
+        let holders = try_join_all(disks.iter().map(|disk| self.holder_of(disk))).await?;
+        let (this, wanted) = (Arc::clone(self), wanted.clone());
+        let coordinate = async move { this.coordinate(&wanted, holders).await };
+        self.env.to_the_end("snapshot", coordinate).await
+    }
+
+    /// The disk, and its snapshot of the wanted name.
+    async fn look_before_snapshot(
+        &self,
+        wanted: &Wanted,
+        (name, id): &(String, Option<VirtualDiskId>),
+    ) -> Result<(DiskRecord, Option<SnapshotRecord>), AdminError> {
+        let (disk, snapshot) = try_join(
+            self.find_for(wanted.owner, name),
+            self.snapshot_named(wanted.owner, name, &wanted.name),
+        )
+        .await?;
+        if id.is_some_and(|id| id != disk.disk) {
+            return Err(no_such_disk(name));
+        }
+        let snapshot = snapshot.filter(|snapshot| snapshot.id.disk == disk.disk);
+        Ok((disk, snapshot))
+    }
+
+    /// Must not be dropped half-way: the disks would stay paused until their holders give up.
+    async fn coordinate(
+        &self,
+        wanted: &Wanted,
+        mut holders: Vec<Holder>,
+    ) -> Result<Vec<SnapshotRecord>, AdminError> {
+        let prepared = join_all(holders.iter_mut().map(|holder| self.prepare(holder))).await;
+        if prepared.iter().any(Result::is_err) {
+            let ready = holders.iter().zip(&prepared).filter(|(_, one)| one.is_ok());
+            join_all(ready.map(|(holder, _)| self.release_at(holder))).await;
+        }
+        prepared.into_iter().collect::<Result<(), _>>()?;
+        let nonce = self.env.random("pause-nonce").bits();
+        let paused = join_all(holders.iter().map(|holder| self.pause(holder, nonce))).await;
+        let outcome = match paused.into_iter().collect() {
+            Ok(disks) => self.command(wanted.command(disks, self.env.wall())).await,
+            Err(error) => Err(error),
+        };
+        let resume =
+            |holder| self.ask_holder(holder, HolderAction::Resume { nonce }, PAUSE_TIMEOUT);
+        join_all(holders.iter().map(resume)).await;
+        match outcome? {
+            RootOutcome::Snapshots(SnapshotOutcome::Snapshots(records)) => Ok(records),
+            RootOutcome::Snapshots(SnapshotOutcome::NotQuiescent) => Err(AdminError::TryAgain(
+                "a disk was attached anew, or an earlier writer is not fenced in every shard yet"
+                    .into(),
+            )),
+            RootOutcome::Refused(refusal) => Err(refusal.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn prepare(&self, holder: &mut Holder) -> Result<(), AdminError> {
+        let reply = self.follow_holder(holder, HolderAction::Prepare, PREPARE_TIMEOUT);
+        match reply.await {
+            HolderReply::Done => Ok(()),
+            reply => Err(failure(holder, reply)),
+        }
+    }
+
+    async fn pause(
+        &self,
+        holder: &Holder,
+        nonce: u64,
+    ) -> Result<(VirtualDiskId, Generation), AdminError> {
+        let reply = self.ask_holder(holder, HolderAction::Pause { nonce }, PAUSE_TIMEOUT);
+        match reply.await {
+            HolderReply::Paused(generation) => Ok((holder.disk, generation)),
+            reply => Err(failure(holder, reply)),
+        }
+    }
+}

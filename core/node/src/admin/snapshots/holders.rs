@@ -1,0 +1,125 @@
+//! Finds and asks the proxy that holds a disk, or that is to attach it.
+//!
+//! Invariant: a request that may have reached a proxy and has no answer is `Unknown`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hedgerow_env::{NodeId, VirtualDiskId};
+use hedgerow_net::{CallError, CallOptions, Message, Peer, RefusalCode, ServiceId};
+use hedgerow_protocol::{
+    DiskRecord, HolderAction, HolderReply, HolderRequest, Liveness, NodeReply, NodeRequest, Roles,
+    SERVICE_NODE, decode, encode,
+};
+
+use crate::admin::{AdminError, AdminService};
+
+/// A disk that changes hands more often than this during one request is looked up anew.
+const REDIRECTS_MAX: usize = 3;
+/// A release is one command to the root. A disk is released soon even if the request is lost.
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A disk, and the node that is taken to hold it.
+#[derive(Debug, Clone)]
+pub(super) struct Holder {
+    pub(super) disk: VirtualDiskId,
+    pub(super) name: String,
+    pub(super) node: NodeId,
+}
+
+impl AdminService {
+    /// The node that has `record` attached; else this one, or any that is up, if it has a proxy.
+    pub(super) async fn holder_of(&self, record: &DiskRecord) -> Result<Holder, AdminError> {
+        let node = match (record.attachments.first(), &self.proxy) {
+            (Some(attachment), _) => attachment.session.node,
+            (None, Some(proxy)) => proxy.session().node,
+            (None, None) => self.any_proxy().await?,
+        };
+        let (disk, name) = (record.disk, record.name.clone());
+        Ok(Holder { disk, name, node })
+    }
+
+    /// At random, so that a retry does not wait for a node that has just died.
+    async fn any_proxy(&self) -> Result<NodeId, AdminError> {
+        let (topology, view) = (self.known_topology().await, self.groups.directory().view());
+        let proxies = (topology.nodes.iter()).filter(|node| node.roles.contains(Roles::PROXY));
+        let up = proxies.filter(|node| view.liveness_of(node) == Liveness::Up);
+        let up: Vec<NodeId> = up.map(|node| node.node).collect();
+        if up.is_empty() {
+            let text = "this needs a node with the role proxy, and none is up";
+            return Err(AdminError::TryAgain(text.into()));
+        }
+        Ok(up[self.env.random("snapshot-proxy").index(up.len())])
+    }
+
+    /// As [`Self::ask_holder`], but follows `HeldBy`. `holder` is left at the node asked last.
+    pub(super) async fn follow_holder(
+        &self,
+        holder: &mut Holder,
+        action: HolderAction,
+        timeout: Duration,
+    ) -> HolderReply {
+        let deadline = self.env.now() + timeout;
+        for _ in 0..=REDIRECTS_MAX {
+            let left = deadline.since(self.env.now());
+            match self.ask_holder(holder, action.clone(), left).await {
+                HolderReply::HeldBy(node) if node != holder.node => holder.node = node,
+                reply => return reply,
+            }
+        }
+        HolderReply::HeldBy(holder.node)
+    }
+
+    pub(super) async fn ask_holder(
+        &self,
+        holder: &Holder,
+        action: HolderAction,
+        timeout: Duration,
+    ) -> HolderReply {
+        let Some(address) = self.address_of(holder.node).await else {
+            return HolderReply::TryAgain(format!("its holder, {}, is not known", holder.node));
+        };
+        // A pause must not queue behind bulk data, nor a heartbeat behind an import.
+        let options = match action {
+            HolderAction::Write { .. } => CallOptions::within(timeout),
+            _ => CallOptions::urgent(timeout),
+        };
+        let (disk, name) = (holder.disk, holder.name.clone());
+        let request = NodeRequest::Holder(HolderRequest { disk, name, action });
+        let options = CallOptions {
+            least_version: request.since_version(),
+            ..options
+        };
+        let (peer, service) = (Peer::new(address, holder.node), ServiceId(SERVICE_NODE));
+        let message = Message::new(encode(&request), Bytes::new());
+        match self.rpc.call_with(&peer, service, message, options).await {
+            Ok(reply) => match decode(&reply.head) {
+                Ok(NodeReply::Holder(reply)) => reply,
+                Ok(NodeReply::Refused(text)) => HolderReply::TryAgain(text),
+                _ => HolderReply::Unknown("unexpected answer of its holder".into()),
+            },
+            Err(CallError::Refused(refusal)) if refusal.code == RefusalCode::Internal => {
+                HolderReply::Unknown(format!("its holder failed: {refusal}"))
+            }
+            Err(error @ CallError::Unknown { .. }) => {
+                HolderReply::Unknown(format!("its holder does not answer: {error}"))
+            }
+            Err(error) => HolderReply::TryAgain(format!("its holder does not answer: {error}")),
+        }
+    }
+
+    /// Has a disk released now that was attached only for requests such as these.
+    pub(super) async fn release_at(&self, holder: &Holder) {
+        self.ask_holder(holder, HolderAction::Release, RELEASE_TIMEOUT)
+            .await;
+    }
+
+    /// The cached list lacks a node that has just joined.
+    async fn address_of(&self, node: NodeId) -> Option<String> {
+        if let Some(address) = self.groups.directory().address_of(node) {
+            return Some(address);
+        }
+        let mut nodes = self.topology().await.ok()?.nodes.into_iter();
+        Some(nodes.find(|record| record.node == node)?.address)
+    }
+}

@@ -1,0 +1,153 @@
+//! Reads snapshots and writes disks, for exports, imports, backups and restores.
+//!
+//! Invariant: a tenant's ownership is read from the root for every call, since a disk may change
+//! hands. An operator's write needs the root only to find the holder.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use hedgerow_env::{NodeId, TenantId, VirtualDiskId};
+use hedgerow_protocol::{
+    DiskRecord, HolderAction, HolderReply, RefusalKind, SnapshotRef, SnapshotReply,
+    TRANSFER_BYTES_MAX,
+};
+use hedgerow_proxy::{SnapshotReadError, SnapshotReader};
+
+use super::holders::Holder;
+use super::no_such_snapshot;
+use crate::admin::disks::no_such_disk;
+use crate::admin::{AdminError, AdminService};
+
+/// For the data of one call; below the client's time-out of 20 s.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(14);
+/// A write that was not begun is retried for this long, which outlasts a dead holder's lease.
+const RETRY_WINDOW: Duration = Duration::from_secs(8);
+/// Pause between those attempts.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// More disks than are imported through one node at a time.
+const HOLDERS_MAX: usize = 256;
+
+/// The node that took the last write to each disk. A holder checks every request, so a stale entry
+/// only costs a redirect.
+#[derive(Debug, Default)]
+pub(crate) struct WriteHolders(Mutex<BTreeMap<VirtualDiskId, NodeId>>);
+
+impl WriteHolders {
+    fn disks(&self) -> MutexGuard<'_, BTreeMap<VirtualDiskId, NodeId>> {
+        self.0.lock().expect("no panic under this lock")
+    }
+
+    fn remember(&self, holder: &Holder) {
+        let mut disks = self.disks();
+        disks.insert(holder.disk, holder.node);
+        if disks.len() > HOLDERS_MAX {
+            disks.pop_first();
+        }
+    }
+}
+
+fn check_length(length: usize) -> Result<(), AdminError> {
+    if length > TRANSFER_BYTES_MAX as usize {
+        let text = format!("length {length}: at most {TRANSFER_BYTES_MAX} bytes at a time");
+        return Err(AdminError::invalid(text));
+    }
+    Ok(())
+}
+
+fn check_within(disk: &DiskRecord, offset: u64, length: u64) -> Result<(), AdminError> {
+    let (block_size, size_bytes) = (u64::from(disk.policy.block_size), disk.size_bytes);
+    let is_aligned = offset.is_multiple_of(block_size) && length.is_multiple_of(block_size);
+    if !is_aligned || offset.saturating_add(length) > size_bytes {
+        return Err(AdminError::invalid(format!(
+            "{length} bytes at {offset}: write whole blocks of {block_size} bytes within the \
+             {size_bytes} bytes of disk {}",
+            disk.name
+        )));
+    }
+    Ok(())
+}
+
+impl AdminService {
+    pub(super) async fn read_snapshot(
+        &self,
+        owner: Option<TenantId>,
+        snapshot: &SnapshotRef,
+        offset: u64,
+        length: u32,
+    ) -> Result<SnapshotReply, AdminError> {
+        check_length(length as usize)?;
+        let source = self.snapshot_source(owner, snapshot).await?;
+        let (env, rpc, groups) = (self.env.clone(), self.rpc.clone(), self.groups.clone());
+        let reader = SnapshotReader::new(env, rpc, groups, source);
+        let read = reader.read(offset, length.into()).boxed();
+        let failed = |text| format!("{:?} could not be read at {offset}: {text}", snapshot.label);
+        match self.env.timeout(TRANSFER_TIMEOUT, read).await {
+            Ok(Ok(data)) => Ok(SnapshotReply::Data(data)),
+            Ok(Err(SnapshotReadError::Invalid(text))) => Err(AdminError::invalid(text)),
+            Ok(Err(SnapshotReadError::Deleted)) => Err(no_such_snapshot(&snapshot.label)),
+            Ok(Err(SnapshotReadError::Damaged(text))) => {
+                Err(AdminError::Refused(RefusalKind::OTHER, failed(text)))
+            }
+            Ok(Err(SnapshotReadError::Unavailable(text))) => {
+                Err(AdminError::TryAgain(failed(text)))
+            }
+            Err(_) => Err(AdminError::TryAgain(failed("timed out".into()))),
+        }
+    }
+
+    pub(super) async fn write_disk(
+        &self,
+        owner: Option<TenantId>,
+        (name, disk): (&str, VirtualDiskId),
+        offset: u64,
+        data: Bytes,
+    ) -> Result<SnapshotReply, AdminError> {
+        check_length(data.len())?;
+        let (began, length) = (self.env.now(), data.len() as u64);
+        let action = HolderAction::Write { offset, data };
+        let known = self.write_holders.disks().get(&disk).copied();
+        let mut known = known.filter(|_| owner.is_none()).map(|node| Holder {
+            disk,
+            name: name.to_owned(),
+            node,
+        });
+        loop {
+            let is_checked = known.is_none();
+            let mut holder = match known.take() {
+                Some(holder) => holder,
+                None => {
+                    let record = self.entry_called(owner, (name, disk)).await?.record;
+                    check_within(&record, offset, length)?;
+                    self.holder_of(&record).await?
+                }
+            };
+            let left = (began + TRANSFER_TIMEOUT).since(self.env.now());
+            let reply = self.follow_holder(&mut holder, action.clone(), left).await;
+            if reply == HolderReply::Done {
+                self.write_holders.remember(&holder);
+                return Ok(SnapshotReply::Done);
+            }
+            self.write_holders.disks().remove(&disk);
+            let failed = |text| format!("the write to disk {name} at {offset}: {text}");
+            let cause = match reply {
+                // The disk's record tells a wrong request from a full cluster.
+                HolderReply::Refused(_) if !is_checked => continue,
+                HolderReply::Refused(text) => {
+                    return Err(AdminError::Refused(RefusalKind::OTHER, failed(text)));
+                }
+                HolderReply::Gone => return Err(no_such_disk(name)),
+                HolderReply::TryAgain(text) => text,
+                HolderReply::HeldBy(_) => "the disk is moving to another node".into(),
+                HolderReply::Unknown(text) => return Err(AdminError::Unknown(failed(text))),
+                _ => return Err(AdminError::Unknown(failed("unexpected answer".into()))),
+            };
+            if self.env.now().since(began) >= RETRY_WINDOW {
+                return Err(AdminError::TryAgain(failed(cause)));
+            }
+            self.env.sleep(RETRY_PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The settings of a new clone: its parent's, as far as the request gives no others.
+//!
+//! Invariant: a clone passes the checks of any new disk, and a tenant's clone is the tenant's.
+
+use hedgerow_env::TenantId;
+use hedgerow_protocol::{
+    DiskEntry, DiskTenancy, NewClone, NewDisk, TAG_READ_ONLY, check_data_centre_names,
+};
+
+use super::settings;
+use crate::admin::disks::new_disk;
+use crate::admin::{AdminError, AdminService, check_extensions};
+
+impl AdminService {
+    /// The disk that `request` asks for, checked as far as a node can.
+    pub(in crate::admin) async fn plan_clone(
+        &self,
+        owner: Option<TenantId>,
+        request: &NewClone,
+        parent: &DiskEntry,
+        size_bytes: u64,
+    ) -> Result<(NewDisk, DiskTenancy), AdminError> {
+        let (edit, record) = (&request.edit, &parent.record);
+        check_extensions(&edit.extensions)?;
+        let class = self.class_of(edit).await?;
+        let rules = parent.access_rules().map_err(AdminError::invalid)?;
+        let tenancy = DiskTenancy {
+            tenant: self.tenant_of(edit, record.tenant, owner).await?,
+            class: edit.class.applied_to(parent.labels().class),
+            rules: settings::rules(edit, class.as_ref(), rules, owner.is_some())?,
+        };
+        let policy = settings::clone_policy(edit, class.as_ref(), &record.policy)?;
+        let data_centres = match &edit.data_centres {
+            Some(names) => names.clone(),
+            // As in a change of policy: another placement rule needs other data centres.
+            None if policy.placement != record.policy.placement => Vec::new(),
+            None => parent.options.data_centres(),
+        };
+        let (name, description) = (request.name.clone(), edit.description.clone());
+        let description = description.unwrap_or_default();
+        let mut new = new_disk(request.nonce, name, size_bytes, policy, description);
+        new.container_bytes = record.container_bytes;
+        new.options.protected = edit.protected.unwrap_or(false);
+        if !data_centres.is_empty() {
+            check_data_centre_names(&data_centres).map_err(AdminError::invalid)?;
+            new.options.set_data_centres(&data_centres);
+        }
+        if request.is_read_only {
+            new.options.extensions.set(TAG_READ_ONLY, Vec::new());
+        }
+        self.check_new_disk(&new, AdminError::invalid).await?;
+        Ok((new, tenancy))
+    }
+}

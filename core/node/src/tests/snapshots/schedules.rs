@@ -1,0 +1,61 @@
+//! Scheduled snapshots and their expiry.
+
+use std::time::Duration;
+
+use hedgerow_admin::{AdminClient, AdminError, DiskDetails, ErrorCode};
+use hedgerow_protocol::ROOT_GROUP;
+use serde_json::{Value, json};
+
+use super::{code, create, form, names};
+use crate::tests::cluster::{Cluster, Machine};
+
+async fn schedule(client: &AdminClient, json: Value) -> Result<DiskDetails, AdminError> {
+    let seen = client.show_disk("a").await?;
+    client.set_schedule(&seen, form(json)).await
+}
+
+fn leads_root(machine: &Machine) -> bool {
+    let mut replicas = machine.node.replicas().into_iter();
+    replicas.any(|replica| replica.group() == ROOT_GROUP && replica.leadership().is_leader)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_takes_one_snapshot_an_interval_through_an_election_and_expires_them() {
+    let (cluster, mut machines) = Cluster::of_three().await;
+    machines.sort_by_key(leads_root);
+    let (admin, leader) = (machines[0].admin(), &machines[2]);
+    // The clock began at 0 when the cluster did, 90 s ago.
+    let until = async |seconds: u64| {
+        let left_ms = seconds * 1000 - leader.node.env().wall().0;
+        cluster.env.sleep(Duration::from_millis(left_ms)).await;
+    };
+    let auto = |times: &[&str]| -> Vec<String> {
+        let name = |time| format!("auto-19700101T00{time}Z");
+        times.iter().map(name).collect()
+    };
+    create(&admin, "a").await;
+    let too_short = json!({"every_seconds": 20, "keep_seconds": 1});
+    assert_eq!(code(schedule(&admin, too_short).await), ErrorCode::Invalid);
+    let set = schedule(&admin, json!({"every_seconds": 20, "keep_seconds": 50})).await;
+    assert_eq!(set.unwrap().schedule.unwrap().every_seconds, 20);
+    until(110).await;
+    assert_eq!(names(&admin, "a").await, auto(&["0120", "0140"]));
+    let held = admin.find_snapshot("a", &auto(&["0120"])[0]).await.unwrap();
+    admin.set_hold(&held, "audit", true).await.unwrap();
+
+    leader.process.kill();
+    until(165).await;
+    let expected = auto(&["0120", "0200", "0220", "0240"]);
+    assert_eq!(names(&admin, "a").await, expected);
+
+    schedule(&admin, Value::Null).await.unwrap();
+    admin.set_hold(&held, "audit", false).await.unwrap();
+    let brief = form(json!({"name": "brief", "keep_seconds": 5}));
+    admin.create_snapshot("a", brief, None).await.unwrap();
+    until(220).await;
+    assert_eq!(
+        names(&admin, "a").await,
+        auto(&["0240"]),
+        "the newest stays"
+    );
+}
