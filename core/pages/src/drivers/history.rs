@@ -1,5 +1,5 @@
-//! The duties of the root's leader for snapshots: prunes and reverts in the shards, and the sweep of
-//! deleted disks' snapshots.
+//! The duties of the root's leader for snapshots: prunes and reverts in the shards, and the sweep
+//! of deleted disks' snapshots.
 //!
 //! Invariants: each [`Lane`] is a task that exists only while it has work, so an idle cluster pays
 //! nothing and a shard that does not answer holds up no other; the disks of a lane take turns; a
@@ -175,7 +175,7 @@ impl Drivers {
     /// Walks round the jobs of a shard's lane until there are none.
     async fn push(&self, lane: Lane, group: GroupId) {
         const START: VirtualDiskId = VirtualDiskId(0);
-        // Cursors from the last lap and from this one, so that those of deleted disks are forgotten.
+        // Cursors of the last lap and of this one, so that those of deleted disks are forgotten.
         let (mut former, mut cursors) = (BTreeMap::new(), BTreeMap::new());
         let mut after = START;
         loop {

@@ -98,6 +98,7 @@ impl Kind for ShardKind {
         let more = match command {
             ShardCommand::Commit(commit) => 40 * commit.extents.len(),
             ShardCommand::Relocate(relocate) => 100 * relocate.moves.len(),
+            ShardCommand::History(HistoryCommand::Prune(prune)) => 20 * prune.gaps.len(),
             ShardCommand::History(HistoryCommand::Relocate(rows)) => {
                 110 * rows.relocate.moves.len()
             }

@@ -1,7 +1,7 @@
 //! `Clone`, `Flatten` and `Flattened`, and the chains of views that disks read through.
 //!
-//! Invariants: a snapshot reads through its disk's parent exactly if the disk did when it was taken,
-//! so its chain never changes; no chain is longer than [`CHAIN_LAYERS_MAX`].
+//! Invariants: a snapshot reads through its disk's parent exactly if the disk did when it was
+//! taken, so its chain never changes; no chain is longer than [`CHAIN_LAYERS_MAX`].
 
 use hedgerow_env::{TenantId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{

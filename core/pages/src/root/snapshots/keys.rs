@@ -19,7 +19,7 @@
 //! | 74 schedule | disk | [`super::rows::Timer`] |
 //! | 75 flatten | disk | nothing: it is being flattened |
 //! | 76 retained | disk | nothing: it is deleted, and kept for its clones |
-//! | 77 sweep | disk | the watermark from which a deleted disk's snapshots are still to be removed |
+//! | 77 sweep | disk | the watermark from which a deleted disk's snapshots are to be removed |
 
 use hedgerow_env::{FamilyId, VirtualDiskId, WallTime, WriterId};
 use hedgerow_protocol::SnapshotId;

@@ -1,9 +1,9 @@
 //! From deleted snapshots and disks to prunes and drops, and the release of parents.
 //!
-//! Invariants: a disk has one prune at a time, and each has a revision of its own; a gap lies between
-//! snapshots that existed when its prune began; a clone's link goes only when no shard has a row of
-//! it that refers to an ancestor. A release therefore moves up a family by one disk for each
-//! command: the parent's own link waits for the prune or drop that the release began.
+//! Invariants: a disk has one prune at a time, and each has a revision of its own; a gap lies
+//! between snapshots that existed when its prune began; a clone's link goes only when no shard has
+//! a row of it that refers to an ancestor. A release therefore moves up a family by one disk for
+//! each command: the parent's own link waits for the prune or drop that the release began.
 
 use hedgerow_env::{GroupId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
@@ -45,7 +45,7 @@ fn erase(state: &mut dyn Update, snapshot: &SnapshotRecord) -> Result<(), StateE
     state.delete(&keys::of_snapshot(keys::SNAPSHOT, snapshot.id))
 }
 
-/// Does whatever has become possible for a disk: its drop, its next prune, or the release of its link.
+/// Begins a disk's drop or its next prune, or releases its link, if that has become possible.
 pub(super) fn advance(state: &mut dyn Update, index: u64, disk: VirtualDiskId) -> Result<(), Stop> {
     let Some(record) = tables::disk(state, disk)? else {
         return Ok(());

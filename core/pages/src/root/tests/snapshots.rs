@@ -68,7 +68,7 @@ fn hold(id: SnapshotId, hold: &str, is_held: bool) -> RootCommand {
     })
 }
 
-/// Clones `id` as `name`, after `edit` has changed the new disk, its owner, and whether it consumes `id`.
+/// Clones `id` as `name`; `edit` changes the new disk, its owner, and whether it consumes `id`.
 fn clone_with(
     id: SnapshotId,
     name: &str,

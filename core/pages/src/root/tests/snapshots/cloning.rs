@@ -1,6 +1,6 @@
 //! Clones, their chains, and flattening.
 
-use hedgerow_protocol::{CHAIN_LAYERS_MAX, PolicyChange, SetPolicy, TAG_READ_ONLY};
+use hedgerow_protocol::{CHAIN_LAYERS_MAX, PlacementRule, PolicyChange, SetPolicy, TAG_READ_ONLY};
 
 use super::*;
 
@@ -117,6 +117,7 @@ fn only_a_clone_is_read_only_and_it_stays_so() {
         root.run(joining(record));
     }
     let change = PolicyChange {
+        placement: Some(PlacementRule::RackAware),
         data_centres: Some(vec!["east".into()]),
         ..PolicyChange::default()
     };
