@@ -11,8 +11,8 @@ use crate::BackupState::{Complete, Damaged};
 const HARMS: [fn(&Path, &Path); 5] = [
     |file, _| {
         let mut bytes = fs::read(file).unwrap();
-        let middle = bytes.len() / 2;
-        bytes[middle] ^= 0x55;
+        // In the middle of a run of one byte, deflate has other ways to say the same.
+        bytes[10] ^= 0x55;
         fs::write(file, bytes).unwrap();
     },
     |file, _| fs::write(file, &fs::read(file).unwrap()[..20]).unwrap(),
