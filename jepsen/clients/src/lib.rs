@@ -9,6 +9,7 @@ mod disks;
 mod formation;
 mod iscsi;
 mod operator;
+mod snapshots;
 
 use std::sync::Arc;
 
@@ -23,8 +24,9 @@ use formation::Formation;
 pub use operator::Operator;
 
 use iscsi::{BlockClient, BlockClients, Portals, WrongAnswers};
+use snapshots::{SnapshotClient, SnapshotClients};
 
-/// The disk of the workload `block`.
+/// The disk of the workloads `block` and `snapshot`.
 pub const DISK: &str = "jepsen";
 
 /// Copies of each block, where there are nodes for them.
@@ -45,6 +47,8 @@ pub enum Clients {
     Block(BlockClients),
     /// Of the workload `disk-lifecycle`.
     Disks(DiskClients),
+    /// Of the workload `snapshot`.
+    Snapshots(BlockClients, SnapshotClients),
 }
 
 impl Clients {
@@ -72,19 +76,24 @@ impl Clients {
         };
         formation.wait(nodes).await?;
         match workload {
-            WorkloadPlan::Block(block) => {
+            WorkloadPlan::Block(block) | WorkloadPlan::Snapshot(block) => {
                 formation
                     .create_disk(DISK, block, replication_factor)
                     .await?;
                 let portals = ends.iter().map(|end| end.portal.clone()).collect();
-                Ok(Self::Block(BlockClients {
+                let blocks = BlockClients {
                     env: env.clone(),
                     portals: Portals::new(portals),
                     target_name: Arc::from(target_name(DISK).expect("a plain name")),
                     block_size: block.block_size,
                     plan: Arc::new(block.clone()),
                     wrong_answers: WrongAnswers::default(),
-                }))
+                };
+                if matches!(workload, WorkloadPlan::Block(_)) {
+                    return Ok(Self::Block(blocks));
+                }
+                let snapshots = SnapshotClients::new(env, rpc, ends, block.block_size);
+                Ok(Self::Snapshots(blocks, snapshots))
             }
             WorkloadPlan::DiskLifecycle(_) => Ok(Self::Disks(DiskClients {
                 env: env.clone(),
@@ -93,7 +102,8 @@ impl Clients {
                 replication_factor,
             })),
             WorkloadPlan::CasRegister(_) => Err(TargetError(
-                "the cluster has no registers: use --workload block or disk-lifecycle".to_owned(),
+                "the cluster has no registers: use --workload block, snapshot or disk-lifecycle"
+                    .to_owned(),
             )),
         }
     }
@@ -102,7 +112,7 @@ impl Clients {
     #[must_use]
     pub fn wrong_answers(&self) -> Vec<Incident> {
         let known = match self {
-            Self::Block(shared) => shared.wrong_answers.known(),
+            Self::Block(shared) | Self::Snapshots(shared, _) => shared.wrong_answers.known(),
             Self::Disks(_) => Vec::new(),
         };
         let incident = |text| Incident {
@@ -117,7 +127,9 @@ impl Clients {
     #[must_use]
     pub fn used_node(&self) -> Option<u16> {
         match self {
-            Self::Block(shared) => u16::try_from(shared.portals.chosen()).ok(),
+            Self::Block(shared) | Self::Snapshots(shared, _) => {
+                u16::try_from(shared.portals.chosen()).ok()
+            }
             Self::Disks(_) => None,
         }
     }
@@ -128,6 +140,10 @@ impl Clients {
         match self {
             Self::Block(shared) => Box::new(BlockClient::new(shared.clone(), process)),
             Self::Disks(shared) => Box::new(DiskClient::new(shared.clone(), process)),
+            Self::Snapshots(blocks, shared) => {
+                let blocks = BlockClient::new(blocks.clone(), process);
+                Box::new(SnapshotClient::new(shared.clone(), blocks, process))
+            }
         }
     }
 }

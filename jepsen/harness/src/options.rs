@@ -138,6 +138,7 @@ pub(crate) enum WorkloadName {
     Block,
     CasRegister,
     DiskLifecycle,
+    Snapshot,
 }
 
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,9 @@
 use anyhow::{Context as _, bail};
 use hedgerow_env::Random;
 use hedgerow_jepsen::report;
-use hedgerow_jepsen::run::workload::{BlockPlan, LifecyclePlan, RegisterPlan, WorkloadPlan};
+use hedgerow_jepsen::run::workload::{
+    BlockPlan, LifecyclePlan, RegisterPlan, SNAPSHOT_REQUEST_BLOCKS, WorkloadPlan,
+};
 use hedgerow_jepsen::run::{ClientPlan, TestPlan, kinds_named};
 
 use crate::Host;
@@ -64,7 +66,7 @@ fn workload(options: &Options, random: &mut Random) -> WorkloadPlan {
     let reads_percent = options.reads.unwrap_or(READS_PERCENT);
     let skew = options.skew.unwrap_or(SKEW);
     match options.workload {
-        WorkloadName::Block => {
+        WorkloadName::Block | WorkloadName::Snapshot => {
             let mut block = BlockPlan::draw(random, options.block_size, skew);
             if let (Some(blocks), Some(last)) = (options.blocks, block.hot.last_mut()) {
                 last.count = blocks;
@@ -72,7 +74,11 @@ fn workload(options: &Options, random: &mut Random) -> WorkloadPlan {
             block.stray_one_in = options.stray_one_in;
             block.strays_read = options.strays_read;
             block.reads_percent = reads_percent;
-            WorkloadPlan::Block(block)
+            if matches!(options.workload, WorkloadName::Block) {
+                return WorkloadPlan::Block(block);
+            }
+            block.largest = SNAPSHOT_REQUEST_BLOCKS;
+            WorkloadPlan::Snapshot(block)
         }
         WorkloadName::CasRegister => WorkloadPlan::CasRegister(RegisterPlan {
             keys: options.keys.unwrap_or(KEYS),
@@ -99,6 +105,7 @@ fn check_workload(options: &Options) -> anyhow::Result<()> {
     let about_keys = [("--keys", options.keys.is_some())];
     let (foreign, workload) = match options.workload {
         WorkloadName::Block => (about_keys.to_vec(), "block"),
+        WorkloadName::Snapshot => (about_keys.to_vec(), "snapshot"),
         WorkloadName::CasRegister => (about_blocks.to_vec(), "cas-register"),
         WorkloadName::DiskLifecycle => {
             let foreign = [&about_blocks[..], &about_choice[..]];

@@ -77,7 +77,7 @@ fn check_possible(host: &dyn Host, options: &Options, plan: &TestPlan) -> anyhow
 /// Whether Hedgerow has what the workload is about.
 fn has_workload(plan: &TestPlan) -> anyhow::Result<()> {
     if matches!(plan.workload, WorkloadPlan::CasRegister(_)) {
-        bail!("the cluster has no registers: use --workload block or disk-lifecycle");
+        bail!("the cluster has no registers: use --workload block, snapshot or disk-lifecycle");
     }
     Ok(())
 }

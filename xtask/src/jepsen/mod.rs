@@ -46,7 +46,7 @@ const fn quick(name: &'static str, size: (u32, u32), arguments: &'static [&'stat
     }
 }
 
-/// About 15 minutes in all, about 5 of them quick. Seeds are fixed, so that the same faults strike
+/// About 16 minutes in all, about 5 of them quick. Seeds are fixed, so that the same faults strike
 /// at the same times every night; what the processes make of it differs.
 const TESTS: &[Test] = &[
     quick(
@@ -71,6 +71,18 @@ const TESTS: &[Test] = &[
             "kill,halves",
             "--seed",
             "103",
+        ],
+    ),
+    quick(
+        "snapshots of a disk in use",
+        (12, 3),
+        &[
+            "--workload",
+            "snapshot",
+            "--nemesis",
+            "restart",
+            "--seed",
+            "109",
         ],
     ),
     test(
@@ -233,7 +245,7 @@ mod tests {
             let tests = TESTS.iter().filter(|test| wanted(test));
             tests.map(|test| test.seconds + OVERHEAD_SECONDS).sum()
         };
-        assert!(length(&|_| true) <= 15 * 60);
+        assert!(length(&|_| true) <= 16 * 60);
         assert!(length(&|test| test.quick) <= 5 * 60);
     }
 }

@@ -6,6 +6,7 @@
 pub mod block;
 mod lifecycle;
 mod registers;
+mod snapshot;
 
 use hedgerow_env::Random;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,7 @@ use crate::history::Value;
 pub use block::BlockPlan;
 pub use lifecycle::{DiskRequest, LifecyclePlan};
 pub use registers::RegisterPlan;
+pub use snapshot::{SNAPSHOT_REQUEST_BLOCKS, SNAPSHOTS_KEPT, SnapshotOperation};
 
 /// What clients do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +31,8 @@ pub enum WorkloadPlan {
     CasRegister(RegisterPlan),
     /// Disks are created, resized, listed and deleted.
     DiskLifecycle(LifecyclePlan),
+    /// Requests to a block device, which is snapshotted meanwhile; the snapshots are read.
+    Snapshot(BlockPlan),
 }
 
 /// Hands out a test's operations.
@@ -51,6 +55,7 @@ impl WorkloadPlan {
             Self::Block(_) => "block",
             Self::CasRegister(_) => "cas-register",
             Self::DiskLifecycle(_) => "disk-lifecycle",
+            Self::Snapshot(_) => "snapshot",
         }
     }
 
@@ -59,6 +64,7 @@ impl WorkloadPlan {
     pub fn model(&self) -> (Model, Option<Value>) {
         match self {
             Self::Block(_) => (Model::Block, None),
+            Self::Snapshot(_) => (Model::Snapshot, None),
             Self::CasRegister(_) | Self::DiskLifecycle(_) => (Model::CasRegister, None),
         }
     }
@@ -69,7 +75,7 @@ impl WorkloadPlan {
     /// What is out of bounds.
     pub fn check(&self) -> Result<(), PlanError> {
         match self {
-            Self::Block(plan) => plan.check(),
+            Self::Block(plan) | Self::Snapshot(plan) => plan.check(),
             Self::CasRegister(plan) => plan.check(),
             Self::DiskLifecycle(plan) => plan.check(),
         }
@@ -82,6 +88,7 @@ impl WorkloadPlan {
             Self::Block(plan) => plan.takes(operation),
             Self::CasRegister(plan) => plan.takes(operation),
             Self::DiskLifecycle(plan) => plan.takes(operation),
+            Self::Snapshot(plan) => snapshot::takes(plan, operation),
         }
     }
 
@@ -92,6 +99,7 @@ impl WorkloadPlan {
             Self::Block(plan) => Box::new(block::BlockGenerator::new(plan.clone())),
             Self::CasRegister(plan) => Box::new(registers::Registers::new(*plan)),
             Self::DiskLifecycle(plan) => Box::new(lifecycle::Lifecycle::new(*plan)),
+            Self::Snapshot(plan) => Box::new(snapshot::SnapshotGenerator::new(plan)),
         }
     }
 }
