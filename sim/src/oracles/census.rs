@@ -11,12 +11,13 @@ use std::time::Duration;
 use hedgerow_env::{GroupId, NodeId, StoreId, VirtualDiskId};
 use hedgerow_node::Node;
 use hedgerow_pages::shard::inspect::{self, Held, Placed};
-use hedgerow_pages::{GroupReplica, Leadership};
+use hedgerow_pages::{GroupReplica, Leadership, View};
 use hedgerow_protocol::{
     ClusterView, DiskState, Location, Policy, ROOT_GROUP, Residence, Roles, RootAnswer, RootQuery,
     ShardTable,
 };
 
+use super::history;
 use super::openings::leads;
 use super::replicas::records;
 use super::sites::Sites;
@@ -55,7 +56,7 @@ pub(crate) struct Census {
     pub(crate) hosts: Vec<Host>,
     pub(crate) view: ClusterView,
     pub(crate) table: ShardTable,
-    /// The disks that are not being deleted.
+    /// The disks that are not being deleted, and those that clones keep.
     pub(crate) disks: BTreeMap<VirtualDiskId, Wanted>,
     /// Their placed containers.
     pub(crate) containers: Vec<Placed>,
@@ -103,6 +104,7 @@ impl Census {
         let entries = disks.entries.into_iter();
         let disks = entries
             .filter(|entry| entry.record.state != DiskState::Deleting)
+            .chain(history::retained(cluster).await.ok()?)
             .map(|entry| {
                 let wanted = Wanted {
                     sites: Sites(entry.options.data_centres()),
@@ -176,7 +178,7 @@ fn host(cluster: &Cluster, index: NodeIndex, node: &Node) -> Host {
 }
 
 /// The replica that a majority confirms as the leader, and its node.
-async fn leader(
+pub(super) async fn leader(
     cluster: &Cluster,
     group: GroupId,
 ) -> Result<(Node, Arc<dyn GroupReplica>), String> {
@@ -197,13 +199,24 @@ async fn read_shard(
     cluster: &Cluster,
     replica: &dyn GroupReplica,
 ) -> Option<(Vec<Placed>, Vec<Held>)> {
+    read_replica(cluster, replica, |view| {
+        let blobs = inspect::contents(view).map(|contents| contents.blobs);
+        inspect::placements(view).ok().zip(blobs.ok())
+    })
+    .await
+}
+
+/// What `look` finds in a replica's state.
+pub(super) async fn read_replica<T: Send + 'static>(
+    cluster: &Cluster,
+    replica: &dyn GroupReplica,
+    look: fn(&dyn View) -> Option<T>,
+) -> Option<T> {
     let found = Arc::new(Mutex::new(None));
     let filling = Arc::clone(&found);
     let read = replica.read(Box::new(move |view, _| {
         let Ok(view) = view else { return };
-        let blobs = inspect::contents(view).map(|contents| contents.blobs);
-        let both = inspect::placements(view).ok().zip(blobs.ok());
-        *filling.lock().expect("no panic under this lock") = both;
+        *filling.lock().expect("no panic under this lock") = look(view);
     }));
     // A replica that is stopped meanwhile never answers.
     let limit = std::pin::pin!(cluster.world().sleep(ASK_TIMEOUT));

@@ -75,7 +75,7 @@ async fn check_all(
         for container in map::containers(disk) {
             let named = map::named(cluster, disk, container, ORACLE).await?;
             let members = || named.placements.values().flat_map(|one| &one.members);
-            if let Err(failure) = check_container(cluster, disk, &named, &losses).await {
+            if let Err(failure) = check_container(cluster, disks, &named, &losses).await {
                 let again = map::named(cluster, disk, container, ORACLE).await?;
                 let is_moving = again.placements != named.placements
                     || members().any(|member| member.state != MemberState::Active);
@@ -112,7 +112,7 @@ pub async fn lacking_elsewhere(
 
 async fn check_container(
     cluster: &Cluster,
-    disk: &DiskRecord,
+    disks: &[DiskRecord],
     named: &Named,
     losses: &Losses,
 ) -> Result<(), Failure> {
@@ -120,6 +120,11 @@ async fn check_container(
         no_writable_member_lacks(cluster, view, losses)?;
     }
     for (container, placement) in &named.placements {
+        // A reverted clone refers to its ancestors' blobs, which follow the ancestors' policies.
+        let Some(disk) = disks.iter().find(|disk| disk.disk == container.disk) else {
+            let text = format!("{container} is referred to, and its disk is gone");
+            return Err(Failure::correctness(ORACLE, text));
+        };
         check_policy(cluster, disk, *container, placement).await?;
     }
     for (blob, units) in &named.blobs {

@@ -1,15 +1,18 @@
-//! What the shards say of a disk: every container's map, asked of them as a proxy asks.
+//! What the shards say of a disk: every container's map, asked of them as a proxy asks, and as the
+//! readers of its snapshots do.
 //!
 //! Does not: judge anything, or look into a store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hedgerow_env::{BlobName, ContainerId, ContainerIndex};
+use hedgerow_env::{BlobName, ContainerId, ContainerIndex, WriterId};
 use hedgerow_protocol::{
-    DiskRecord, MapTarget, MapView, Placement, ShardRefusal, ShardReply, ShardRequest,
+    DiskRecord, DiskState, HistoryAnswer, HistoryQuery, LayerView, MapTarget, MapView, Placement,
+    ShardRefusal, ShardReply, ShardRequest,
 };
 
+use super::history;
 use crate::scenario::{Cluster, Failure};
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,7 +51,7 @@ pub(super) fn containers(disk: &DiskRecord) -> impl Iterator<Item = ContainerId>
     })
 }
 
-/// Everything that the map of one container names.
+/// Everything that one container names, now or in a snapshot.
 ///
 /// # Errors
 /// Its shard does not answer: `oracle` could not judge.
@@ -59,36 +62,74 @@ pub(super) async fn named(
     oracle: &'static str,
 ) -> Result<Named, Failure> {
     let blocks = u32::try_from(disk.container_bytes / 512).expect("a small container");
+    let snapshots = history::snapshots(cluster, disk.disk).await?;
+    // Of a retained disk only the snapshots count.
+    let live = (disk.state == DiskState::Ready).then_some(None);
+    let watermarks = snapshots.iter().map(|one| Some(one.id.watermark));
     let mut named = Named::default();
-    let mut at = 0;
-    while at < blocks {
-        let request = ShardRequest::Lookup {
+    for watermark in live.into_iter().chain(watermarks) {
+        for at in (0..blocks).step_by(PAGE_BLOCKS as usize) {
+            let request = lookup(
+                disk,
+                container,
+                watermark,
+                (at, PAGE_BLOCKS.min(blocks - at)),
+            );
+            match ask(cluster, container, request).await {
+                Some(
+                    ShardReply::View(view) | ShardReply::History(HistoryAnswer::View { view, .. }),
+                ) => named.add(view),
+                _ => {
+                    let text = format!("{container}: its shard does not answer");
+                    return Err(Failure::liveness(oracle, text));
+                }
+            }
+        }
+    }
+    Ok(named)
+}
+
+/// A look-up in the disk's own layer. What it inherits is named by its parent's snapshot.
+fn lookup(
+    disk: &DiskRecord,
+    container: ContainerId,
+    watermark: Option<WriterId>,
+    (first_block, blocks): (u32, u32),
+) -> ShardRequest {
+    if watermark.is_none() {
+        return ShardRequest::Lookup {
             container,
             layers: disk.layers.clone(),
-            first_block: at,
-            blocks: PAGE_BLOCKS.min(blocks - at),
+            first_block,
+            blocks,
         };
-        let Some(ShardReply::View(view)) = ask(cluster, container, request).await else {
-            let text = format!("{container}: its shard does not answer");
-            return Err(Failure::liveness(oracle, text));
-        };
+    }
+    let own = LayerView {
+        disk: disk.disk,
+        layer: disk.layers[0],
+        watermark,
+    };
+    ShardRequest::History(HistoryQuery::Lookup {
+        container,
+        chain: vec![own],
+        first_block,
+        blocks,
+    })
+}
+
+impl Named {
+    fn add(&mut self, view: MapView) {
         for extent in &view.extents {
             if let MapTarget::Data {
                 blob, unit, digest, ..
             } = extent.target
             {
-                named
-                    .blobs
-                    .entry(blob)
-                    .or_default()
-                    .insert((unit, digest.0));
+                self.blobs.entry(blob).or_default().insert((unit, digest.0));
             }
         }
-        named.placements.extend(view.placements.iter().cloned());
-        named.views.push(view);
-        at += PAGE_BLOCKS;
+        self.placements.extend(view.placements.iter().cloned());
+        self.views.push(view);
     }
-    Ok(named)
 }
 
 /// Asks the shard of `container` through any node that knows it, and again for a while: what a node

@@ -11,6 +11,8 @@ pub(crate) mod drains;
 pub mod durability_audit;
 pub mod electorates;
 pub mod garbage;
+pub(crate) mod history;
+pub(crate) mod images;
 pub mod invariants;
 pub mod leaders;
 pub mod leases;

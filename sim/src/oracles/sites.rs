@@ -3,8 +3,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hedgerow_pages::View;
 use hedgerow_pages::root::query;
-use hedgerow_protocol::{ROOT_GROUP, RootAnswer, RootQuery};
+use hedgerow_protocol::{
+    DiskEntry, ROOT_GROUP, RootAnswer, RootQuery, SnapshotAnswer, SnapshotQuery,
+};
 
 use crate::scenario::Cluster;
 
@@ -24,18 +27,15 @@ impl Sites {
         replicas.sort_by_key(|replica| replica.applied_index());
         while let Some(replica) = replicas.pop() {
             let found = Arc::new(Mutex::new(None));
-            let (filling, name) = (Arc::clone(&found), Some(disk.to_owned()));
+            let (filling, name) = (Arc::clone(&found), disk.to_owned());
             let read = replica.read(Box::new(move |view, _| {
                 let Ok(view) = view else { return };
-                let answer = query::answer(view, &RootQuery::Entries { name });
-                *filling.lock().expect("no panic under this lock") = answer.ok();
+                *filling.lock().expect("no panic under this lock") = entry(view, name);
             }));
             let limit = std::pin::pin!(cluster.world().sleep(READ_TIMEOUT));
             drop(futures_util::future::select(read, limit).await);
             let answer = found.lock().expect("no panic under this lock").take();
-            if let Some(RootAnswer::Entries(disks)) = answer
-                && let Some(entry) = disks.entries.first()
-            {
+            if let Some(entry) = answer {
                 return Self(entry.options.data_centres());
             }
         }
@@ -46,4 +46,20 @@ impl Sites {
     pub(crate) fn admit(&self, data_centre: &str) -> bool {
         self.0.is_empty() || self.0.iter().any(|named| named == data_centre)
     }
+}
+
+/// The disk of this name, or else a retained one.
+fn entry(view: &dyn View, name: String) -> Option<DiskEntry> {
+    let listed = RootQuery::Entries {
+        name: Some(name.clone()),
+    };
+    let queries = [listed, RootQuery::Snapshots(SnapshotQuery::Retained)];
+    queries
+        .iter()
+        .find_map(|asked| match query::answer(view, asked) {
+            Ok(
+                RootAnswer::Entries(disks) | RootAnswer::Snapshots(SnapshotAnswer::Entries(disks)),
+            ) => (disks.entries.into_iter()).find(|entry| entry.record.name == name),
+            _ => None,
+        })
 }

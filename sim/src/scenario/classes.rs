@@ -110,6 +110,8 @@ classes! {
     Maintenance = "maintenance",
     /// Tenants use their quotas, tokens are revoked, and the disk gets masks and QoS limits.
     Management = "management",
+    /// Disks are snapshotted, cloned, flattened, reverted and deleted under load.
+    Snapshots = "snapshots",
 }
 
 impl Class {
@@ -153,6 +155,7 @@ impl Class {
                 | Self::PolicyChanges
                 | Self::Maintenance
                 | Self::Management
+                | Self::Snapshots
         )
     }
 }

@@ -341,7 +341,11 @@ impl Agents {
 
     /// As [`Agents::finish`], of an operation that does not show whether the first disk is served.
     pub(super) fn finish_aside(&self, id: OpId, outcome: Outcome) {
-        let time = self.world.now_ns();
+        self.finish_at(id, self.world.now_ns(), outcome);
+    }
+
+    /// As [`Agents::finish_aside`], of an operation that ended at `time` and whose result is known only now.
+    pub(super) fn finish_at(&self, id: OpId, time: u64, outcome: Outcome) {
         let ended = self.noted().finish(id, time, outcome);
         ended.expect("an operation ends once, in time");
     }

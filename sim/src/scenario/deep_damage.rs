@@ -316,6 +316,7 @@ impl Draw<'_> {
             | Class::PolicyChanges
             | Class::Maintenance
             | Class::Management
+            | Class::Snapshots
             | Class::RollingUpgrade => {
                 assert!(!class.is_damage(), "only damage is drawn here");
             }

@@ -63,6 +63,7 @@ mod script;
 mod service_watch;
 mod several_disks;
 mod shape;
+mod snapshots;
 mod specialists;
 mod splits;
 pub mod survival;

@@ -16,6 +16,7 @@ use hedgerow_protocol::{
     RootOutcome, RootQuery,
 };
 
+use crate::oracles::history;
 use crate::world::{Crash, FaultAction, NodeIndex, World};
 
 use super::changes::PolicyEdit;
@@ -467,7 +468,7 @@ impl Operators {
     }
 }
 
-/// Every disk that is there, as the root has it.
+/// Every disk that holds data, as the root has it; see [`history::with_retained`].
 ///
 /// # Errors
 /// Nobody answers within the bound of service.
@@ -479,7 +480,7 @@ pub(crate) async fn disks(world: &World, cluster: &Cluster) -> Result<Vec<DiskRe
             let asking = async move { groups.root_query(RootQuery::Disks, ASK_TIMEOUT).await.ok() };
             let answer = on_node(world, &node, asking).await.flatten();
             if let Some(RootAnswer::Disks(records)) = answer {
-                return Ok(records);
+                return history::with_retained(cluster, records).await;
             }
         }
         world.sleep(LOOK_PAUSE).await;

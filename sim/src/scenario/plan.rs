@@ -23,6 +23,7 @@ use super::operators::{self, OperatorAction};
 use super::outage::{self, Outage};
 use super::residences::{self, Flash};
 use super::shape::{self, Shape, Tunables};
+use super::snapshots;
 use super::specialists::{self, Specialist};
 use super::splits::{self, Split};
 use super::upgrades::{self, Release};
@@ -204,6 +205,9 @@ pub struct Plan {
     /// Whether tenants and an administrator work beside the clients.
     #[serde(default)]
     pub management: bool,
+    /// Whether operators take snapshots and make clones beside the clients.
+    #[serde(default)]
+    pub snapshots: bool,
 }
 
 fn one() -> u16 {
@@ -259,6 +263,7 @@ impl Plan {
             nbd: false,
             losses: Vec::new(),
             management: false,
+            snapshots: false,
         }
     }
 
@@ -450,6 +455,7 @@ impl Plan {
             changes::draw_policies(&mut stream(seed, 163), self, wanted);
             changes::draw_maintenance(&mut stream(seed, 164), self, wanted);
             management::draw(&mut stream(seed, 171), self, wanted);
+            snapshots::draw(&mut stream(seed, 181), self, wanted);
         }
     }
 

@@ -40,6 +40,7 @@ use super::restoration;
 use super::scattered_rot::ScatteredRot;
 use super::script::{SERVICE_SUCCESSES, Script};
 use super::service_watch::ServiceWatch;
+use super::snapshots::Snapshots;
 use super::splits::Splitter;
 use super::survival;
 
@@ -323,6 +324,7 @@ async fn phases(
     let operators = Operators::start(world, plan, cluster, agents);
     let repairs = Repairs::start(cluster, agents);
     let management = Management::start(cluster);
+    let snapshots = Snapshots::start(cluster, agents);
     healing::watch(cluster);
     journal.begins(world, FAULTS);
     let rarely = plan
@@ -342,6 +344,7 @@ async fn phases(
     serve(world, cluster, agents, journal, service, None).await?;
     operators.finish().await?;
     management.finish().await?;
+    snapshots.finish().await?;
     come_to_rest(world, cluster, agents, &repairs).await?;
     while let Some(loss) = repairs.next() {
         journal.begins(world, "permanent loss");
@@ -360,6 +363,7 @@ async fn phases(
     }
     journal.begins(world, "judged");
     judge(world, script, cluster, agents, seen).await?;
+    snapshots.judge().await?;
     use_anew(world, cluster, plan, &operators).await?;
     let Some(image) = image.filter(|image| cluster.can_do_without(image.node)) else {
         return Ok(());

@@ -182,6 +182,8 @@ pub enum Feature {
     Nbd,
     /// No tenants, tokens or access rules.
     Management,
+    /// No snapshots or clones.
+    Snapshots,
     /// So many permanent losses at most.
     Losses(usize),
 }
@@ -290,6 +292,7 @@ impl Feature {
             Self::LargeIo => plan.large_io = false,
             Self::Nbd => plan.nbd = false,
             Self::Management => plan.management = false,
+            Self::Snapshots => plan.snapshots = false,
             Self::Flash => {
                 plan.flash = Flash::Nowhere;
                 for policy in plan.policies_mut() {

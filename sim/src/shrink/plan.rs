@@ -382,6 +382,7 @@ fn features(script: &Script) -> Vec<Edit> {
         Feature::LargeIo,
         Feature::Nbd,
         Feature::Management,
+        Feature::Snapshots,
         Feature::Containers(1),
         Feature::Containers(2),
         Feature::Drift,

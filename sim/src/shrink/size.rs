@@ -41,6 +41,7 @@ impl Size {
             plan.restoration.is_some(),
             plan.last_disk.is_some(),
             plan.management,
+            plan.snapshots,
         ];
         let operators = plan.operators.len() + plan.splits.len() + plan.additions.len();
         let service = usize::try_from(script.service).unwrap_or(usize::MAX);

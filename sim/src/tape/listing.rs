@@ -188,6 +188,11 @@ fn shape(plan: &Plan) -> String {
         } else {
             ""
         }
+        + if plan.snapshots {
+            "operators take snapshots and make clones\n"
+        } else {
+            ""
+        }
         + plan.flash.text()
         + &plan
             .specialists

@@ -69,6 +69,7 @@ impl SimCluster {
             racks: plan.racks,
             data_centres: 2,
             shards: SHARDS,
+            snapshots: matches!(plan.workload, WorkloadPlan::Snapshot(_)),
             ..Plan::plain()
         };
         Self {
@@ -247,7 +248,10 @@ impl SimCluster {
 
     /// The record of the workload's disk, if it has one.
     async fn disk(&self) -> Option<DiskRecord> {
-        if !matches!(self.plan.workload, WorkloadPlan::Block(_)) {
+        if !matches!(
+            self.plan.workload,
+            WorkloadPlan::Block(_) | WorkloadPlan::Snapshot(_)
+        ) {
             return None;
         }
         let request = AdminRequest::ShowDisk { name: DISK.into() };

@@ -55,6 +55,19 @@ fn a_simulated_test_leaves_what_a_test_of_processes_leaves_and_is_the_same_again
 }
 
 #[test]
+fn snapshots_are_taken_and_read_under_faults() {
+    let mut plan = plan(4, "kill,isolate", 25);
+    let WorkloadPlan::Block(mut block) = plan.workload else {
+        panic!("a plan of blocks");
+    };
+    block.largest = hedgerow_jepsen::run::workload::SNAPSHOT_REQUEST_BLOCKS;
+    plan.workload = WorkloadPlan::Snapshot(block);
+    let results = run_test(&plan, false).results.unwrap();
+    assert_eq!(results.verdict, VerdictName::Valid, "{}", results.reason);
+    assert!(results.coverage.succeeded["read-snapshot"] > 20);
+}
+
+#[test]
 fn a_blank_node_joins_and_another_is_drained_under_load() {
     let plan = plan_of(5, 4, "join,drain", 60);
     assert!(plan.spares > 0);

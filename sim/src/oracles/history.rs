@@ -1,0 +1,172 @@
+//! At rest the cluster keeps exactly what snapshots and clones need.
+//!
+//! Every blob's count of live blocks is what map and history rows refer to; every history row is
+//! seen by a snapshot; a deleted snapshot has a clone, and a retained disk a snapshot. That the
+//! stores hold exactly the blobs that some view names is what `blobs` and `copies` ask.
+//!
+//! Also lists snapshots and retained disks for the other oracles. Runs without snapshots ask nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hedgerow_env::{VirtualDiskId, WriterId};
+use hedgerow_pages::shard::inspect;
+use hedgerow_protocol::{
+    DiskEntry, DiskRecord, DiskState, RootAnswer, RootQuery, SNAPSHOT_PAGE_MAX, SnapshotAnswer,
+    SnapshotId, SnapshotQuery, SnapshotRecord,
+};
+
+use super::census::{ASK_TIMEOUT, Census, leader, read_replica};
+use super::new_disk::eventually;
+use crate::scenario::{Cluster, Failure, disks};
+
+const ORACLE: &str = "history";
+/// How often every node is asked, and how long after one another.
+const ROUNDS: usize = 10;
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+
+/// Waits until nothing else is kept.
+///
+/// # Errors
+/// Something still is after a minute.
+pub(crate) async fn check(cluster: &Cluster) -> Result<(), Failure> {
+    eventually(cluster.world(), ORACLE, async || look(cluster).await).await
+}
+
+async fn look(cluster: &Cluster) -> Result<(), String> {
+    let text = |failure: Failure| failure.text;
+    let (mut kept, mut layers) = (BTreeMap::new(), BTreeMap::new());
+    let mut clones = BTreeMap::<SnapshotId, u32>::new();
+    for disk in disks(cluster.world(), cluster).await.map_err(text)? {
+        let snapshots = snapshots(cluster, disk.disk).await.map_err(text)?;
+        if disk.state != DiskState::Ready && snapshots.is_empty() {
+            return Err(format!("{} is retained without a snapshot", disk.name));
+        }
+        if let Some(parent) = parent(cluster, disk.disk).await.map_err(text)? {
+            *clones.entry(parent).or_default() += 1;
+        }
+        layers.insert((disk.family, disk.layers[0]), disk.disk);
+        kept.extend(snapshots.into_iter().map(|record| (record.id, record)));
+    }
+    if let Some(parent) = clones.keys().find(|parent| !kept.contains_key(parent)) {
+        return Err(format!("{parent:?} has a clone and is gone"));
+    }
+    for (id, record) in &kept {
+        let clones = clones.get(id).copied().unwrap_or_default();
+        if record.clones != clones || (record.is_deleted && clones == 0) {
+            return Err(format!("{record:?} has {clones} clones"));
+        }
+    }
+    for shard in Census::take(cluster).await?.table.distinct() {
+        let (_, replica) = leader(cluster, shard.group).await?;
+        let read = read_replica(cluster, &*replica, |view| {
+            inspect::audit(view).ok().zip(inspect::history(view).ok())
+        });
+        let (faults, rows) = read.await.ok_or("a shard's leader cannot be read")?;
+        if let Some(fault) = faults.first() {
+            return Err(format!("{}: {fault}", shard.group));
+        }
+        let is_seen = |row: &&inspect::Kept| {
+            let disk = layers.get(&(row.family, row.layer));
+            let own = kept.keys().filter(|id| Some(&id.disk) == disk);
+            own.map(|id| id.watermark)
+                .any(|watermark| row.writer < watermark && watermark <= row.overwriter)
+        };
+        if let Some(row) = rows.iter().find(|row| !is_seen(row)) {
+            return Err(format!("no snapshot sees {row:?}"));
+        }
+    }
+    Ok(())
+}
+
+async fn parent(cluster: &Cluster, disk: VirtualDiskId) -> Result<Option<SnapshotId>, Failure> {
+    let family = entries(cluster, SnapshotQuery::Family(disk)).await?;
+    let own = family.iter().find(|entry| entry.record.disk == disk);
+    Ok(own
+        .and_then(|entry| entry.ancestry().parent)
+        .map(|link| link.id))
+}
+
+/// The snapshots of a disk, including deleted ones that clones keep.
+pub(crate) async fn snapshots(
+    cluster: &Cluster,
+    disk: VirtualDiskId,
+) -> Result<Vec<SnapshotRecord>, Failure> {
+    if !cluster.plan().snapshots {
+        return Ok(Vec::new());
+    }
+    let mut all: Vec<SnapshotRecord> = Vec::new();
+    loop {
+        let query = SnapshotQuery::Page {
+            disk,
+            after: all.last().map_or(WriterId(0), |last| last.id.watermark),
+            limit: SNAPSHOT_PAGE_MAX,
+            with_deleted: true,
+        };
+        let answer = ask_root(cluster, query).await?;
+        let SnapshotAnswer::Page {
+            snapshots,
+            has_more,
+        } = answer
+        else {
+            panic!("the answer to a request for snapshots: {answer:?}");
+        };
+        all.extend(snapshots);
+        if !has_more {
+            return Ok(all);
+        }
+    }
+}
+
+/// `listed` and the retained disks, each as large as its largest snapshot: all that holds data.
+pub(crate) async fn with_retained(
+    cluster: &Cluster,
+    mut listed: Vec<DiskRecord>,
+) -> Result<Vec<DiskRecord>, Failure> {
+    for DiskEntry { record, .. } in retained(cluster).await? {
+        listed.retain(|other| other.disk != record.disk);
+        let state = DiskState::Deleting;
+        listed.push(DiskRecord { state, ..record });
+    }
+    for disk in &mut listed {
+        let snapshots = snapshots(cluster, disk.disk).await?;
+        let sizes = snapshots.iter().map(|snapshot| snapshot.size_bytes);
+        disk.size_bytes = sizes.fold(disk.size_bytes, u64::max);
+    }
+    Ok(listed)
+}
+
+/// Deleted disks that clones keep.
+pub(crate) async fn retained(cluster: &Cluster) -> Result<Vec<DiskEntry>, Failure> {
+    match cluster.plan().snapshots {
+        true => entries(cluster, SnapshotQuery::Retained).await,
+        false => Ok(Vec::new()),
+    }
+}
+
+async fn entries(cluster: &Cluster, query: SnapshotQuery) -> Result<Vec<DiskEntry>, Failure> {
+    match ask_root(cluster, query).await? {
+        SnapshotAnswer::Entries(disks) => Ok(disks.entries),
+        other => panic!("the answer to a request for disks: {other:?}"),
+    }
+}
+
+/// Asks the root through one node after the other.
+pub(crate) async fn ask_root(
+    cluster: &Cluster,
+    query: SnapshotQuery,
+) -> Result<SnapshotAnswer, Failure> {
+    for _ in 0..ROUNDS {
+        for (_, node) in cluster.nodes() {
+            let (groups, query) = (node.groups().clone(), RootQuery::Snapshots(query.clone()));
+            let asking = async move { groups.root_query(query, ASK_TIMEOUT).await };
+            let answer = crate::scenario::on_node(cluster.world(), &node, asking).await;
+            if let Some(Ok(RootAnswer::Snapshots(answer))) = answer {
+                return Ok(answer);
+            }
+        }
+        cluster.world().sleep(ROUND_PAUSE).await;
+    }
+    let text = format!("the root does not answer {query:?}");
+    Err(Failure::liveness(ORACLE, text))
+}

@@ -1,0 +1,198 @@
+//! The workload after the faults: it comes to rest, is read once more, and may be deleted.
+//!
+//! Oracle `snapshot-service`: on the healed cluster a schedule takes snapshots, a group of all disks
+//! can be snapshotted and cloned, prunes, reverts and flattening end, and everything can be read.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use hedgerow_protocol::{DiskRecord, DiskState, SnapshotAnswer, SnapshotQuery};
+
+use super::workload::{Disk, PREFIX, Workload, reference};
+use super::{clients, first_disk, layout, operator, readers};
+use crate::oracles::{blobs, history, linearizability};
+use crate::scenario::attendance::Attendance;
+use crate::scenario::failure::Failure;
+use crate::scenario::healing::attend;
+use crate::scenario::operating::disks;
+use crate::scenario::run::nanoseconds;
+
+/// For each step. An actor's last request may take a minute, and flattening backs off after the faults.
+const TIMEOUT: Duration = Duration::from_secs(150);
+const LOOK_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) async fn finish(workload: &Workload, have_stopped: &AtomicBool) -> Result<(), Failure> {
+    let stopped = async || demand(have_stopped.load(Ordering::Relaxed), "an actor is busy");
+    until(workload, stopped).await?;
+    until(workload, async || end_schedules(workload).await).await?;
+    let mut random = workload.random("snapshot ending", 0);
+    until(workload, async || {
+        if known_disks(workload).is_empty() {
+            operator::create_disk(workload, &mut random).await;
+        }
+        let made = operator::snapshot(workload, known_disks(workload), &mut random).await;
+        demand(made.is_some(), "no snapshot is taken")
+    })
+    .await?;
+    until(workload, async || {
+        let made = operator::clone(workload, &mut random).await;
+        demand(made.is_some(), "no clone is made")
+    })
+    .await?;
+    until(workload, async || settle(workload).await).await?;
+    let counts = workload.with(|state| format!("snapshot workload: {:?}", state.counts));
+    workload.console.note(counts);
+    Ok(())
+}
+
+pub(super) async fn judge(workload: &Workload) -> Result<(), Failure> {
+    let (cluster, world) = (&workload.cluster, workload.cluster.world());
+    history::check(cluster).await?;
+    until(workload, async || read_all(workload).await).await?;
+    // Snapshots of the first disk that were read for the first time are in its history now.
+    linearizability::check(&workload.agents.history())?;
+    let mut random = workload.random("snapshot ending", 1);
+    let deletes_all = random.chance(1, 2);
+    while deletes_all && let Some(disk) = workload.any_disk(&mut random) {
+        workload.delete_disk(disk.id).await;
+        // What is left must not have lost anything with it.
+        if random.chance(1, 3) {
+            until(workload, async || settle(workload).await).await?;
+            until(workload, async || read_all(workload).await).await?;
+        }
+    }
+    if deletes_all {
+        workload.with(|state| state.of_first_disk.clear());
+    }
+    until(workload, async || settle(workload).await).await?;
+    if !deletes_all {
+        return Ok(());
+    }
+    // Without disks there is no clone, so this demands that no snapshot, row or retained disk is left.
+    history::check(cluster).await?;
+    // Stores that rarely sweep are told only of what was committed.
+    let sweeps_rarely = (cluster.plan().tunables).is_some_and(|tunables| tunables.sweeps_rarely());
+    let told = sweeps_rarely.then(Default::default);
+    blobs::check(world, cluster, &disks(world, cluster).await?, told.as_ref()).await
+}
+
+fn demand(holds: bool, otherwise: &str) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(|| otherwise.to_owned())
+}
+
+/// Repeats `attempt` until it succeeds, while nodes that stop are started again.
+async fn until(
+    workload: &Workload,
+    mut attempt: impl AsyncFnMut() -> Result<(), String>,
+) -> Result<(), Failure> {
+    let (cluster, world) = (&workload.cluster, workload.cluster.world());
+    let give_up_ns = world.now_ns() + nanoseconds(TIMEOUT);
+    let mut attendance = Attendance::default();
+    loop {
+        let result = attempt().await;
+        attend(cluster, &mut attendance).await?;
+        match result {
+            Ok(()) => return Ok(()),
+            Err(lack) if world.now_ns() >= give_up_ns => {
+                let text = format!("after {TIMEOUT:?} {lack}; {}", workload.console.last());
+                return Err(Failure::liveness("snapshot-service", text));
+            }
+            Err(_) => world.sleep(LOOK_PAUSE).await,
+        }
+    }
+}
+
+fn known_disks(workload: &Workload) -> Vec<Disk> {
+    workload.with(|state| state.disks.values().cloned().collect())
+}
+
+/// Ends each schedule once it has taken a snapshot.
+async fn end_schedules(workload: &Workload) -> Result<(), String> {
+    workload.with(|state| state.snapshots.retain(|_, one| !one.record.is_scheduled));
+    for disk in known_disks(workload) {
+        let report = workload.show(&disk).await.ok_or("a disk is not shown")?;
+        workload.update(disk.id, |disk| {
+            disk.size_bytes = report.view.record.size_bytes
+        });
+        if report.ancestry().schedule.is_some() {
+            let snapshots = history::snapshots(&workload.cluster, disk.id).await;
+            let snapshots = snapshots.map_err(|failure| failure.text)?;
+            let has_taken = snapshots.iter().any(|record| record.is_scheduled);
+            demand(has_taken, "a schedule has taken no snapshot")?;
+        }
+        // Also where none is shown: the higher revision refuses a delayed request for one.
+        if disk.scheduled_since.is_some() {
+            let ended = operator::set_schedule(workload, &disk, None).await;
+            demand(ended.is_some(), "a schedule is not ended")?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes what the workload does not know and releases the rest; succeeds once no work is left.
+async fn settle(workload: &Workload) -> Result<(), String> {
+    let (cluster, text) = (&workload.cluster, |failure: Failure| failure.text);
+    for disk in known_disks(workload) {
+        clients::release(workload, &disk).await;
+    }
+    let mut result = Ok(());
+    for record in disks(cluster.world(), cluster).await.map_err(text)? {
+        if record.state == DiskState::Ready {
+            result = result.and(tidy(workload, &record).await);
+        }
+    }
+    result?;
+    match history::ask_root(cluster, SnapshotQuery::Flattens).await {
+        Ok(SnapshotAnswer::Flattens(clones)) if clones.is_empty() => {}
+        other => return Err(format!("flattening has not ended: {other:?}")),
+    }
+    match history::ask_root(cluster, SnapshotQuery::ShardWork).await {
+        Ok(SnapshotAnswer::ShardWork { prunes, reverts })
+            if prunes.is_empty() && reverts.is_empty() =>
+        {
+            Ok(())
+        }
+        other => Err(format!("shards have not finished: {other:?}")),
+    }
+}
+
+/// Succeeds if the disk needed nothing.
+async fn tidy(workload: &Workload, record: &DiskRecord) -> Result<(), String> {
+    let name = &record.name;
+    if name.starts_with(PREFIX) {
+        if !workload.with(|state| state.disks.contains_key(&record.disk)) {
+            workload.delete_disk(record.disk).await;
+            return Err(format!("{name} is not deleted"));
+        }
+        demand(record.attachments.is_empty(), "a disk is not released")?;
+    }
+    let snapshots = history::snapshots(&workload.cluster, record.disk).await;
+    let mut result = Ok(());
+    for snapshot in snapshots.map_err(|failure| failure.text)? {
+        if !snapshot.is_deleted && !workload.with(|state| state.must_exist(snapshot.id)) {
+            workload.delete(reference(name, &snapshot)).await;
+            result = Err(format!("{name}@{} is not deleted", snapshot.name));
+        }
+    }
+    result
+}
+
+async fn read_all(workload: &Workload) -> Result<(), String> {
+    let (snapshots, of_first_disk) =
+        workload.with(|state| (state.snapshots.clone(), state.of_first_disk.clone()));
+    for snapshot in snapshots.values() {
+        let read = readers::read_all(workload, snapshot).await;
+        demand(read.is_some(), "a snapshot cannot be read")?;
+    }
+    for snapshot in of_first_disk.values() {
+        let was_read = first_disk::read(workload, snapshot).await;
+        demand(was_read, "a snapshot of the first disk cannot be read")?;
+    }
+    for disk in known_disks(workload) {
+        for window in layout::windows(disk.size_bytes) {
+            let was_read = clients::read(workload, &disk, window).await;
+            demand(was_read, "a disk cannot be read")?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,328 @@
+//! Operators snapshot, clone, flatten, revert, resize and delete the workload's disks.
+//!
+//! Invariant: no clone has fewer copies than the first disk needs to survive the run's faults.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::future::join;
+use hedgerow_env::{Random, WriterId};
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, DiskEdit, Extensions, NewClone, PlacementRule, Policy, RootCommand,
+    RootOutcome, SNAPSHOT_PAGE_MAX, Schedule, SnapshotReply, SnapshotRequest,
+};
+
+use super::workload::{Answer, Disk, PREFIX, Snapshot, Workload, any};
+use super::{clients, layout, readers};
+use crate::oracles::images::{ALL_BLOCKS, Content};
+use crate::scenario::run::ask;
+
+const PAUSE_MS_MAX: u64 = 900;
+/// Few disks and snapshots, so that each is written and read often.
+const DISKS_MIN: usize = 2;
+const DISKS_MAX: usize = 5;
+const SNAPSHOTS_MAX: usize = 10;
+/// Writes that race with one snapshot, and reads that race with one deletion.
+const RACING_OPERATIONS: u32 = 8;
+/// Short enough for snapshots to be taken and to expire within a run.
+const SCHEDULE: Schedule = Schedule {
+    every_ms: 4_000,
+    keep_ms: 6_000,
+};
+
+pub(super) async fn work(workload: &Workload, number: u64) {
+    let mut random = workload.random("snapshot operator", number);
+    while workload.next_step(&mut random, PAUSE_MS_MAX).await {
+        step(workload, &mut random).await;
+    }
+}
+
+async fn step(workload: &Workload, random: &mut Random) -> Option<()> {
+    let (disks, snapshots) = workload.with(|state| (state.disks.len(), state.snapshots.len()));
+    if disks < DISKS_MIN {
+        return create_disk(workload, random).await;
+    }
+    match random.below(32) {
+        0..12 if snapshots < SNAPSHOTS_MAX => {
+            let chosen = (0..=random.below(3)).filter_map(|_| workload.any_disk(random));
+            snapshot(workload, chosen.collect(), random).await
+        }
+        0..16 => delete_snapshot(workload, random).await,
+        16..22 if disks < DISKS_MAX => clone(workload, random).await,
+        16..24 => {
+            let disk = workload.any_disk(random)?;
+            workload.delete_disk(disk.id).await;
+            Some(())
+        }
+        24 | 25 => flatten(workload, random).await,
+        26..29 => revert(workload, random).await,
+        29 | 30 => resize(workload, random).await,
+        _ => schedule(workload, random).await,
+    }
+}
+
+fn any_policy(workload: &Workload, random: &mut Random) -> Policy {
+    let first = workload.cluster.plan().policy.replication_factor;
+    let rules = [
+        PlacementRule::Agnostic,
+        PlacementRule::RackAware,
+        PlacementRule::DataCentreAware,
+    ];
+    Policy {
+        replication_factor: [first.min(2), first.clamp(2, 3)][usize::from(random.chance(3, 4))],
+        placement: rules[random.index(rules.len())],
+        block_size: [512, 4096][random.index(2)],
+        compression: random.chance(1, 3),
+        ..Policy::default()
+    }
+}
+
+/// Asks the root itself, since operators cannot choose the size of containers.
+pub(super) async fn create_disk(workload: &Workload, random: &mut Random) -> Option<()> {
+    let command = RootCommand::CreateDisk {
+        nonce: workload.nonce(),
+        name: format!("{PREFIX}{}", workload.number()),
+        size_bytes: layout::size_bytes(layout::FIRST_BLOCKS),
+        container_bytes: layout::CONTAINER_BYTES,
+        policy: any_policy(workload, random),
+        description: String::new(),
+    };
+    let node = workload.console.any_node()?;
+    let RootOutcome::Disk(record) = ask(workload.cluster.world(), &node, command).await? else {
+        return None;
+    };
+    let disk = workload.with(|state| {
+        let key = state.model.add_disk(Content::Tag(0));
+        state.add_disk(&record, key, false);
+        state.disks[&record.disk].clone()
+    });
+    let window = layout::any_window(random, disk.size_bytes);
+    clients::change(workload, &disk, window, workload.number()).await;
+    Some(())
+}
+
+/// Snapshots `disks` while a chain of dependent writes goes from one of them to the next.
+pub(super) async fn snapshot(
+    workload: &Workload,
+    mut disks: Vec<Disk>,
+    random: &mut Random,
+) -> Option<()> {
+    disks.sort_by_key(|disk| disk.id);
+    disks.dedup_by_key(|disk| disk.id);
+    let writes = u32::from(random.chance(2, 3)) * RACING_OPERATIONS;
+    let is_answered = AtomicBool::new(disks.is_empty());
+    let creating = async {
+        disks.first()?;
+        let asked = workload.tick();
+        let names = disks.iter().map(|disk| disk.name.clone()).collect();
+        let made = workload.create(names).await;
+        is_answered.store(true, Ordering::Relaxed);
+        let (made, keys) = (made?, disks.iter().map(|disk| disk.key).collect::<Vec<_>>());
+        assert_eq!(made.len(), disks.len(), "a snapshot of each disk");
+        workload.with(|state| {
+            for (disk, image) in disks.iter().zip(state.model.add_images(&keys, asked)) {
+                if let Some(record) = made.iter().find(|record| record.id.disk == disk.id) {
+                    state.add_snapshot(record.clone(), image);
+                }
+            }
+        });
+        workload.count(["snapshot", "snapshot-group"][usize::from(disks.len() > 1)]);
+        Some(())
+    };
+    let writing = async {
+        for (_, disk) in (0..writes).zip(disks.iter().cycle()) {
+            if !is_answered.load(Ordering::Relaxed) {
+                clients::write_one(workload, disk, random).await;
+            }
+        }
+    };
+    join(creating, writing).await.0
+}
+
+/// Deletes a snapshot while it is read.
+async fn delete_snapshot(workload: &Workload, random: &mut Random) -> Option<()> {
+    let snapshot = workload.any_snapshot(random)?;
+    let reading = async {
+        for _ in 0..RACING_OPERATIONS {
+            let window = layout::any_window(random, snapshot.record.size_bytes);
+            readers::read(workload, &snapshot, window).await?;
+        }
+        Some(())
+    };
+    join(reading, workload.delete(snapshot.reference())).await.0
+}
+
+/// Clones a snapshot or a live disk; some clones are larger, and some have another policy.
+pub(super) async fn clone(workload: &Workload, random: &mut Random) -> Option<()> {
+    let snapshot = workload
+        .any_snapshot(random)
+        .filter(|_| random.chance(2, 3));
+    let parent = match &snapshot {
+        Some(one) => workload.with(|state| state.disks.get(&one.record.id.disk).cloned()),
+        None => workload.any_disk(random),
+    }?;
+    let mut edit = DiskEdit::default();
+    if random.chance(2, 3) {
+        let policy = any_policy(workload, random);
+        edit.policy.replication_factor = Some(policy.replication_factor);
+        edit.policy.placement = Some(policy.placement);
+        edit.policy.compression = Some(policy.compression);
+    }
+    let request = SnapshotRequest::Clone(Box::new(NewClone {
+        nonce: workload.nonce(),
+        disk: parent.name.clone(),
+        snapshot: snapshot.as_ref().map(|one| one.record.name.clone()),
+        name: format!("{PREFIX}{}", workload.number()),
+        size_bytes: (random.chance(1, 4)).then(|| layout::size_bytes(layout::BLOCKS_MAX)),
+        is_read_only: false,
+        edit,
+        extensions: Extensions::default(),
+    }));
+    let asked = workload.tick();
+    let reply = workload.request(request).await.done()?;
+    let SnapshotReply::Disk(report) = reply else {
+        panic!("the answer to a clone's creation: {reply:?}");
+    };
+    // A delayed request may have made another snapshot or disk of that name.
+    let link = report.ancestry().parent.expect("a new clone has a parent");
+    let image = match snapshot {
+        Some(one) => (link.id == one.record.id).then_some(one.image),
+        None => (link.id.disk == parent.id)
+            .then(|| workload.with(|state| state.model.add_images(&[parent.key], asked)[0])),
+    }?;
+    workload.with(|state| {
+        let key = state.model.add_disk(Content::Image(image));
+        state.add_disk(&report.view.record, key, true);
+    });
+    workload.count(["clone", "clone-of-clone"][usize::from(parent.is_clone)]);
+    Some(())
+}
+
+async fn flatten(workload: &Workload, random: &mut Random) -> Option<()> {
+    let is_clone = |disk: &&Disk| disk.is_clone;
+    let clone = workload.with(|state| any(random, state.disks.values().filter(is_clone)))?;
+    let (name, disk) = (clone.name, clone.id);
+    let request = SnapshotRequest::Flatten { name, disk };
+    workload.request(request).await.done()?;
+    workload.count("flatten");
+    Some(())
+}
+
+async fn revert(workload: &Workload, random: &mut Random) -> Option<()> {
+    let snapshot = workload.any_snapshot(random)?;
+    let disk = workload.with(|state| state.disks.get(&snapshot.record.id.disk).cloned());
+    let disk = disk.filter(|disk| !disk.is_busy)?;
+    workload.update(disk.id, |disk| disk.is_busy = true);
+    let reverted = revert_to(workload, &disk, &snapshot).await;
+    workload.update(disk.id, |disk| disk.is_busy = false);
+    reverted
+}
+
+async fn revert_to(workload: &Workload, disk: &Disk, snapshot: &Snapshot) -> Option<()> {
+    clients::release(workload, disk).await;
+    let request = SnapshotRequest::Revert {
+        nonce: workload.nonce(),
+        snapshot: snapshot.reference(),
+        generation: workload.show(disk).await?.view.record.generation,
+    };
+    let content = Content::Image(snapshot.image);
+    let change = workload.with(|state| state.model.begin(disk.key, ALL_BLOCKS, content));
+    let mut report = match workload.request(request).await {
+        Answer::Done(SnapshotReply::Disk(report)) => *report,
+        Answer::Done(other) => panic!("the answer to a revert: {other:?}"),
+        Answer::Refused(_) => {
+            workload.with(|state| state.model.withdraw(change));
+            return None;
+        }
+        Answer::Unknown => return None,
+    };
+    // Nobody can attach or snapshot the disk until every shard has finished.
+    workload.with(|state| state.model.acknowledge(change));
+    while report.ancestry().is_reverting {
+        workload.pause().await;
+        report = workload.show(disk).await?;
+    }
+    workload.update(disk.id, |disk| {
+        disk.size_bytes = report.view.record.size_bytes
+    });
+    workload.count("revert");
+    Some(())
+}
+
+/// Goes on until it is done: a disk whose cut is pending cannot be snapshotted.
+async fn resize(workload: &Workload, random: &mut Random) -> Option<()> {
+    let disk = workload.any_disk(random)?;
+    let blocks = layout::BLOCKS_MAX - random.below(layout::BLOCKS_MAX - 4);
+    let size_bytes = layout::size_bytes(blocks);
+    workload.update(disk.id, |disk| disk.is_busy = true);
+    let cut = workload.with(|state| {
+        state
+            .model
+            .begin(disk.key, blocks..u64::MAX, Content::Tag(0))
+    });
+    loop {
+        clients::release(workload, &disk).await;
+        if let Some(seen) = workload.show(&disk).await {
+            let request = AdminRequest::ResizeSeenDisk {
+                disk: disk.id,
+                from_bytes: seen.view.record.size_bytes,
+                generation: seen.view.record.generation,
+                size_bytes,
+            };
+            if let Answer::Done(AdminReply::Disk(_)) = workload.ask(&request).await {
+                break;
+            }
+        }
+        workload.pause().await;
+    }
+    workload.with(|state| state.model.acknowledge(cut));
+    workload.update(disk.id, |disk| {
+        (disk.size_bytes, disk.is_busy) = (size_bytes, false)
+    });
+    workload.count("resize");
+    Some(())
+}
+
+/// Gives one disk a schedule, and from then on uses the snapshots that it takes.
+async fn schedule(workload: &Workload, random: &mut Random) -> Option<()> {
+    let is_scheduled = |disk: &&Disk| disk.scheduled_since.is_some();
+    let scheduled = workload.with(|state| state.disks.values().find(is_scheduled).cloned());
+    let disk = scheduled.or_else(|| workload.any_disk(random))?;
+    let since = disk.scheduled_since.unwrap_or_else(|| workload.tick());
+    workload.update(disk.id, |disk| disk.scheduled_since = Some(since));
+    set_schedule(workload, &disk, Some(SCHEDULE)).await?;
+    workload.count("schedule");
+    let request = SnapshotRequest::List {
+        disk: disk.name.clone(),
+        after: WriterId(0),
+        limit: SNAPSHOT_PAGE_MAX,
+        with_space: true,
+    };
+    let reply = workload.request(request).await.done()?;
+    let SnapshotReply::Page { snapshots, .. } = reply else {
+        panic!("the answer to a request for snapshots: {reply:?}");
+    };
+    let records = snapshots.into_iter().map(|report| report.record);
+    workload.with(|state| {
+        for record in records.filter(|record| record.is_scheduled && record.id.disk == disk.id) {
+            if !state.snapshots.contains_key(&record.id) {
+                let image = state.model.add_images(&[disk.key], since)[0];
+                state.add_snapshot(record, image);
+            }
+        }
+    });
+    Some(())
+}
+
+pub(super) async fn set_schedule(
+    workload: &Workload,
+    disk: &Disk,
+    schedule: Option<Schedule>,
+) -> Option<()> {
+    let request = SnapshotRequest::SetSchedule {
+        name: disk.name.clone(),
+        disk: disk.id,
+        revision: workload.show(disk).await?.revision,
+        schedule,
+    };
+    workload.request(request).await.done().map(drop)
+}

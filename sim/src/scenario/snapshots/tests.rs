@@ -1,0 +1,65 @@
+//! Tests of the class: how often it is drawn, that every step takes place, and the check of diffs.
+
+use std::time::Duration;
+
+use hedgerow_protocol::ChangedRange;
+
+use super::{layout, readers};
+use crate::scenario::{Class, Plan, run_plan};
+use crate::world::Recording;
+
+#[test]
+fn about_one_seed_in_five_has_snapshots_and_any_can() {
+    let drawn = (0..500).filter(|seed| Plan::draw(*seed).snapshots).count();
+    assert!((75..=125).contains(&drawn), "{drawn}");
+    assert!((0..50).all(|seed| Plan::draw_with(seed, &[Class::Snapshots]).snapshots));
+}
+
+#[test]
+fn without_faults_every_kind_of_step_succeeds() {
+    let plan = Plan {
+        seed: 1,
+        nodes: 3,
+        shards: 2,
+        pause: Duration::from_millis(500),
+        safety: Duration::from_secs(45),
+        snapshots: true,
+        ..Plan::plain()
+    };
+    let report = run_plan(&plan, Recording::Logs, false);
+    assert_eq!(report.verdict, Ok(()));
+    let mut lines = report.recorded.iter().map(|event| &event.text);
+    let counts = lines
+        .find(|text| text.contains("snapshot workload"))
+        .unwrap();
+    let steps = "snapshot snapshot-group snapshot-first-disk clone clone-of-clone write import \
+                 read read-snapshot diff flatten revert resize schedule delete-snapshot delete-disk";
+    for step in steps.split(' ') {
+        assert!(counts.contains(&format!("{step:?}")), "{step}: {counts}");
+    }
+}
+
+#[test]
+fn a_diff_may_list_too_much_but_not_too_little() {
+    let range = |block, is_zero| ChangedRange {
+        offset: layout::offset(block),
+        length: layout::BLOCK_BYTES,
+        is_zero,
+    };
+    let is_right =
+        |ranges: &[ChangedRange]| readers::judge_diff(ranges, &[1, 2], &[1, 0, 3]).is_ok();
+    assert!(is_right(&[range(1, true), range(2, false)]));
+    assert!(is_right(&[
+        range(0, false),
+        range(1, false),
+        range(2, false)
+    ]));
+    assert!(!is_right(&[range(1, true)]));
+    assert!(!is_right(&[range(1, true), range(2, true)]));
+    assert!(!is_right(&[range(2, false), range(1, true)]));
+    assert!(!is_right(&[
+        range(1, true),
+        range(2, false),
+        range(3, true)
+    ]));
+}
