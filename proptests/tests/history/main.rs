@@ -1,11 +1,11 @@
 //! The shards' history against a model in which every snapshot and clone is a full copy.
 //!
 //! An honest root takes snapshots, clones them, reverts to them, and deletes snapshots and disks in
-//! any order. Its prunes arrive late and out of order, steps of prunes and reverts come again at any
-//! later time, and at some point the shard is split. After each operation every view reads as the
-//! model's copy and the audit finds nothing. At the end the disks are deleted one by one: once its
-//! prunes are done, every history row is seen by a snapshot, and diffs and space are exact. After the
-//! last, nothing is left.
+//! any order. Its prunes arrive late and out of order, steps of prunes and reverts come again at
+//! any later time, and at some point the shard is split. After each operation every view reads as
+//! the model's copy and the audit finds nothing. At the end the disks are deleted one by one: once
+//! its prunes are done, every history row is seen by a snapshot, and diffs and space are exact.
+//! After the last, nothing is left.
 
 mod checks;
 mod model;

@@ -1,8 +1,8 @@
 //! DROP: a deleted disk leaves, in bounded steps.
 //!
-//! Order of a container: the map entries and history rows of the disk's layers, then what is kept of
-//! its writers, then its members are retired and the container is gone. The floor stays for ever:
-//! it refuses late commands and answers for blobs that an HBlock finds later.
+//! Order of a container: the map entries and history rows of the disk's layers, then what is kept
+//! of its writers, then its members are retired and the container is gone. The floor stays for
+//! ever: it refuses late commands and answers for blobs that an HBlock finds later.
 //! A container whose blobs another disk's layers still name keeps them and its members.
 
 use hedgerow_env::mutants::{Mutant, active};

@@ -261,8 +261,8 @@ pub(super) fn raise_floor(
     Ok(())
 }
 
-/// Gives an existing container its own fence without writers, at the generation of its disk's floor.
-/// A compactor can follow under that generation, and a client under a later one.
+/// Gives an existing container its own fence without writers, at the generation of its disk's
+/// floor. A compactor can follow under that generation, and a client under a later one.
 pub(super) fn close(
     apply: &mut Apply<'_>,
     container: ContainerId,

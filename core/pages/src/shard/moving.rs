@@ -1,8 +1,8 @@
 //! What moves in a split: whose each row is, and pages of those that move.
 //!
 //! Invariants: a row belongs to one container, or is kept for every shard (floors, retentions,
-//! stores, the feature level) and copied; a page answers rows as they stand, looks at a bounded number
-//! of them, and says where the next goes on.
+//! stores, the feature level) and copied; a page answers rows as they stand, looks at a bounded
+//! number of them, and says where the next goes on.
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, GroupId, StoreId, VirtualDiskId};

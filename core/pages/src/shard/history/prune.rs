@@ -1,8 +1,8 @@
 //! PRUNE: removes the rows that only deleted snapshots saw.
 //!
-//! Invariants: the retention is lowered, and a deleted disk fenced, before the first row is read, so
-//! no such row appears behind the cursor; no snapshot is ever taken within a gap, so a repeated or
-//! delayed step removes nothing that one sees.
+//! Invariants: the retention is lowered, and a deleted disk fenced, before the first row is read,
+//! so no such row appears behind the cursor; no snapshot is ever taken within a gap, so a repeated
+//! or delayed step removes nothing that one sees.
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, WriterId};

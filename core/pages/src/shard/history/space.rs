@@ -14,8 +14,8 @@ use super::row::{self, DATA_CLASS, HistoryRow, SPANS};
 use crate::shard::map::{Entry, LayerAt};
 use crate::{StateError, View};
 
-/// Rows of the map, and of the history, in one page: a few milliseconds in which the replica applies
-/// nothing. A page is longer where one unit's length of blocks has more versions than this.
+/// Rows of the map, and of the history, in one page: a few milliseconds in which the replica
+/// applies nothing. A page is longer where one unit's length of blocks has more versions than this.
 const SPACE_PAGE_ROWS: usize = 4096;
 
 /// Stands for the overwriter of what the disk still has.

@@ -76,13 +76,15 @@ impl<P: Within> Cursor<P> {
 pub(super) const FINISHED: ShardOutcome =
     ShardOutcome::History(HistoryOutcome::Step { next: None });
 
-/// Makes one step. `visit` works on a container from a position on, and returns where it stopped,
-/// or `None` when it has finished that container.
+/// Where the work on a container stopped; `None` when it is finished.
+type Stopped<P> = Result<Option<P>, StateError>;
+
+/// Makes one step. `visit` works on a container from a position on.
 pub(super) fn step<P: Within>(
     apply: &mut Apply<'_>,
     (family, disk): (FamilyId, VirtualDiskId),
     mut cursor: Cursor<P>,
-    mut visit: impl FnMut(&mut Apply<'_>, ContainerId, P, &mut Budget) -> Result<Option<P>, StateError>,
+    mut visit: impl FnMut(&mut Apply<'_>, ContainerId, P, &mut Budget) -> Stopped<P>,
 ) -> Result<ShardOutcome, StateError> {
     apply.write_back()?;
     let mut budget = Budget(STEP_WORK);

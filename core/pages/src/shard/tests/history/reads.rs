@@ -11,7 +11,8 @@ use crate::shard::keys;
 use crate::{Pair, StateError, View};
 
 impl Shard {
-    /// Changed ranges as first block, length and whether they are zeros; and the pages that it took.
+    /// Changed ranges as first block, length and whether they are zeros; and the pages that it
+    /// took.
     fn diff(&self, base: &[LayerView], chain: &[LayerView]) -> (Vec<(u32, u32, bool)>, u32) {
         let (mut ranges, mut pages, mut from) = (Vec::new(), 0, Some(0));
         while let Some(first_block) = from {
