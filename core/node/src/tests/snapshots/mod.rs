@@ -3,6 +3,7 @@
 mod access;
 mod clones;
 mod contents;
+mod flattening;
 mod schedules;
 mod taking;
 
