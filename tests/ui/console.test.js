@@ -18,6 +18,9 @@ const PAGES = [
   ["", "Dashboard"],
   ["disks", "Disks"],
   [`disks/${DISK}`, DISK],
+  [`disks/${DISK}?tab=snapshots`, DISK],
+  [`disks/${DISK}?tab=clones`, DISK],
+  ["backups", "Backups"],
   ["classes", "Classes of service"],
   ["nodes", "Nodes"],
   ["proxies", "Proxies"],
@@ -149,6 +152,29 @@ step("writes to the URL on the disk's page show in its chart", async () => {
   }
 });
 
+step("a clone of a snapshot shows in the tree, also below a deleted parent", async () => {
+  await button("Snapshot").click();
+  await dialog.getByLabel("Name", { exact: true }).fill("Before:1");
+  await dialog.getByLabel("Description").fill(DESCRIPTION);
+  await keyboard.press("Enter");
+  await page.getByRole("table", { name: "Snapshots" }).getByText(DESCRIPTION).waitFor();
+  for (const [opener, name] of [
+    ["Clone Before:1", "child"],
+    ["Clone", "grandchild"],
+  ]) {
+    await button(opener).click();
+    await dialog.getByLabel("Name", { exact: true }).fill(name);
+    await keyboard.press("Enter");
+    await loaded(page, name);
+  }
+  assert.ok((await api("DELETE", "/disks/child?force=true")).ok);
+  await page.getByRole("link", { name: "Clones" }).click();
+  const tree = page.getByRole("group", { name: "Tree of clones" });
+  await tree.locator("li li li").getByText("grandchild", { exact: true }).waitFor();
+  await tree.locator("li li .deleted").getByText(`From ${DISK}@Before:1`).waitFor();
+  assert.deepEqual(await tree.getByRole("link").allInnerTexts(), [DISK]);
+});
+
 step("no page or dialog is wider than a phone", async () => {
   await page.setViewportSize({ width: 360, height: 740 });
   for (const [route, heading] of PAGES) {
@@ -195,6 +221,7 @@ step("a tenant sees only its own disks, and is signed out once its token is revo
   await loaded(page, "Disks");
   assert.deepEqual(await page.getByRole("table").getByRole("link").allInnerTexts(), ["acme-1"]);
   assert.equal(await page.getByRole("link", { name: "Nodes" }).count(), 0);
+  assert.equal(await page.getByRole("link", { name: "Backups" }).count(), 0);
   await visit("", "Dashboard");
   await visit("disks/acme-1", "acme-1");
   assert.deepEqual(problems, []);

@@ -5,9 +5,11 @@ import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { SIZE_UNITS, quantity, valueOf } from "../../api/ui/components/quantity.js";
 import { accessChange, accessValues } from "../../api/ui/dialogs/access-fields.js";
+import { scheduleOf, scheduleValues } from "../../api/ui/dialogs/schedule-fields.js";
 import { path } from "../../api/ui/lib/api.js";
 import { bytes, latency } from "../../api/ui/lib/format.js";
 import { hostCommands } from "../../api/ui/lib/host-commands.js";
+import { dataRanges, foreignFormat } from "../../api/ui/lib/images.js";
 
 const OPEN = { initiators: [], ip_ranges: [], chap_user: null, mutual_chap_user: null };
 
@@ -37,6 +39,30 @@ test("a size survives its field, and a fraction is rounded up to a block", () =>
     assert.equal(valueOf(quantity(size, SIZE_UNITS), 512), size);
   }
   assert.equal(valueOf({ amount: "1.1", unit: "MiB", units: SIZE_UNITS }, 4096), 282 * 4096);
+});
+
+test("a schedule survives its fields", () => {
+  const fortnight = { every_seconds: 86_400, keep_seconds: 14 * 86_400 };
+  assert.equal(scheduleValues(fortnight).backup, "2w");
+  for (const schedule of [null, fortnight, { every_seconds: 90, keep_seconds: 14 * 86_400 }]) {
+    assert.deepEqual(scheduleOf(scheduleValues(schedule)), schedule);
+  }
+});
+
+test("an import skips only zeros", () => {
+  const unit = 64 * 1024;
+  const piece = new Uint8Array(4 * unit + 512);
+  assert.deepEqual(dataRanges(piece), []);
+  for (const at of [unit, 3 * unit - 1, piece.length - 1]) piece[at] = 1;
+  assert.deepEqual(dataRanges(piece), [
+    [unit, 3 * unit],
+    [4 * unit, piece.length],
+  ]);
+});
+
+test("an import tells a qcow2 file from a raw image", async () => {
+  assert.equal(await foreignFormat(new Blob(["QFI", Uint8Array.of(0xfb, 0)])), "qcow2");
+  assert.equal(await foreignFormat(new Blob(["QFI"])), undefined);
 });
 
 test("a name cannot add to a path", () => {

@@ -15,6 +15,7 @@ import { Icon } from "./icon.js";
 import { Badge, Button, Card, Page } from "./layout.js";
 import { Empty, Failure } from "./states.js";
 import { Toasts } from "./toasts.js";
+import { Transfers } from "./transfers.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Section } from "../pages/index.js" */
@@ -39,7 +40,7 @@ export function Shell({ identity }) {
       <${CurrentPage} key="${section}/${item}" section=${section} item=${item} />
     </main>
     <${DialogHost} />
-    <${Toasts} />
+    <${Toasts}><${Transfers} /><//>
   </div>`;
 }
 

@@ -46,7 +46,8 @@ export async function report(change, success) {
   reloadAll();
 }
 
-export function Toasts() {
+/** @param {{ children?: import("../lib/html.js").View }} props shown below the messages */
+export function Toasts({ children }) {
   return html`<div class="toasts" role="status">
     ${useStore(toasts).map(
       ({ id, tone, text }) => html`<div key=${id} class="toast ${tone}">
@@ -55,5 +56,6 @@ export function Toasts() {
         <${Button} kind="quiet small" icon="close" label="Dismiss" onClick=${() => dismiss(id)} />
       </div>`,
     )}
+    ${children}
   </div>`;
 }

@@ -3,14 +3,17 @@
 import { useId } from "../vendor/preact-hooks.js";
 import { Checkbox, Checkboxes, Disclosure, SelectField, TextField } from "../components/fields.js";
 import { useList } from "../components/pager.js";
+import { changes } from "../lib/changes.js";
 import { html } from "../lib/html.js";
 import { policySummary, qosSummary } from "../lib/labels.js";
 import { may } from "../lib/session.js";
-import { AccessFields, accessSummary, accessValues } from "./access-fields.js";
+import { AccessFields, accessChange, accessSummary, accessValues } from "./access-fields.js";
 import { PolicyFields, QosFields, policyOf, policyValues, qosOf } from "./policy-fields.js";
+import { scheduleOf, scheduleValues } from "./schedule-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Form } from "../components/fields.js" */
+/** @import { View } from "../lib/html.js" */
 /** @typedef {ReturnType<typeof diskValues>} DiskValues */
 
 /** With more classes than this, a list takes the place of the cards. */
@@ -28,14 +31,15 @@ export function diskValues(disk) {
     isProtected: disk?.protected ?? false,
     ...policyValues(disk),
     ...accessValues(disk?.access),
+    ...scheduleValues(disk?.schedule),
   };
 }
 
 /**
- * The settings as the API names them, without access rules and QoS limits.
+ * The settings as the API names them, without access rules, QoS limits and schedule.
  * @param {DiskValues} values
  */
-export function settingsOf(values) {
+function settingsOf(values) {
   return {
     description: values.description,
     tenant: values.tenant || null,
@@ -44,6 +48,40 @@ export function settingsOf(values) {
     protected: values.isProtected,
     ...policyOf(values),
   };
+}
+
+/**
+ * @param {string} name
+ * @param {number} size
+ * @param {DiskValues} values
+ * @returns {Api.DiskSpec}
+ */
+export function diskSpec(name, size, values) {
+  return {
+    name,
+    size_bytes: size,
+    ...settingsOf(values),
+    access: accessChange(diskValues(), values),
+    qos: qosOf(values),
+    schedule: scheduleOf(values) ?? undefined,
+  };
+}
+
+/**
+ * What the user changed, without the schedule.
+ * @param {DiskValues} before
+ * @param {DiskValues} after
+ */
+export function diskChange(before, after) {
+  const change = {
+    ...changes(settingsOf(before), settingsOf(after)),
+    access: accessChange(before, after),
+    qos: changes(qosOf(before), qosOf(after)),
+  };
+  // Another placement would discard the data centres, and a class would replace the limits.
+  if (change.placement) change.data_centres = after.sites;
+  if (change.class) change.qos = qosOf(after);
+  return change;
 }
 
 /** @param {{ classes: Api.Class[], value: string, onValue: (name: string) => void }} props */
@@ -103,8 +141,8 @@ function Sites({ form: { values, bind } }) {
   );
 }
 
-/** @param {{ form: Form<DiskValues>, disk?: Api.DiskDetails }} props */
-export function DiskFields({ form, disk }) {
+/** @param {{ form: Form<DiskValues>, disk?: Api.DiskDetails, children?: View }} props */
+export function DiskFields({ form, disk, children }) {
   const { values, bind, set } = form;
   /** @type {Api.Class[]} */
   const classes = useList("/classes").data?.items ?? [];
@@ -131,6 +169,7 @@ export function DiskFields({ form, disk }) {
       <${Checkbox} label="Protect against deleting and shrinking" ...${bind("isProtected")} />
     <//>
     ${values.placement !== "agnostic" && html`<${Sites} form=${form} />`}
+    ${children}
     <div class="stack tight">
       <${Disclosure} title="Access" summary=${accessSummary(values)}>
         <${AccessFields} form=${form} stored=${disk?.access} />

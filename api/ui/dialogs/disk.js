@@ -7,12 +7,11 @@ import { Notice } from "../components/layout.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { hasCode, path, send, withQuery } from "../lib/api.js";
 import { changes, isUnchanged } from "../lib/changes.js";
-import { bytes } from "../lib/format.js";
+import { bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link, navigate } from "../lib/router.js";
-import { accessChange } from "./access-fields.js";
-import { DiskFields, diskValues, settingsOf } from "./disk-fields.js";
-import { qosOf } from "./policy-fields.js";
+import { DiskFields, diskChange, diskSpec, diskValues } from "./disk-fields.js";
+import { ScheduleFields, scheduleOf } from "./schedule-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
 
@@ -27,15 +26,7 @@ export function CreateDisk() {
   const { values, bind } = form;
   const size = valueOf(values.size, Number(values.blockSize)) ?? 0;
   const create = async () => {
-    /** @type {Api.DiskSpec} */
-    const spec = {
-      name: values.name,
-      size_bytes: size,
-      ...settingsOf(values),
-      access: accessChange(diskValues(), values),
-      qos: qosOf(values),
-    };
-    await send("POST", "/disks", spec);
+    await send("POST", "/disks", diskSpec(values.name, size, values));
     navigate(link("disks", values.name));
     return `Created ${values.name}.`;
   };
@@ -47,7 +38,7 @@ export function CreateDisk() {
       <${NameField} maxlength="128" ...${bind("name")} />
       <${QuantityField} label="Size" required ...${bind("size")} />
     </div>
-    <${DiskFields} form=${form} />
+    <${DiskFields} form=${form}><${ScheduleFields} form=${form} /><//>
   <//>`;
 }
 
@@ -59,19 +50,15 @@ export function EditDisk({ disk }) {
   const save = async () => {
     /** @type {Api.DiskChange} */
     const change = {
-      ...changes(settingsOf(before), settingsOf(values)),
-      access: accessChange(before, values),
-      qos: changes(qosOf(before), qosOf(values)),
+      ...diskChange(before, values),
+      ...changes({ schedule: scheduleOf(before) }, { schedule: scheduleOf(values) }),
     };
-    // Another placement would discard the data centres, and a class would replace the limits.
-    if (change.placement) change.data_centres = values.sites;
-    if (change.class) change.qos = qosOf(values);
     const answer = await send("PATCH", path`/disks/${disk.name}`, change);
     return `Saved ${disk.name}.${"progress" in answer ? " Its data moves in the background." : ""}`;
   };
   return html`<${FormDialog} title="Edit ${disk.name}" action="Save" wide onSubmit=${save}
     disabled=${isUnchanged(before, values)}>
-    <${DiskFields} form=${form} disk=${disk} />
+    <${DiskFields} form=${form} disk=${disk}><${ScheduleFields} form=${form} /><//>
   <//>`;
 }
 
@@ -121,9 +108,11 @@ export function DeleteDisk({ disk }) {
     <//>`;
   }
   const clients = (disk.clients ?? []).map(({ name }) => name).join(", ");
+  const snapshots = !!disk.snapshots && `, its ${plural(disk.snapshots, "snapshot")}`;
   return html`<${FormDialog} title="Delete ${disk.name}?" action="Delete disk" danger
     disabled=${values.name !== disk.name || (isAttached && !values.force)} onSubmit=${remove}>
-    <p>This destroys the disk and all data on it. It cannot be undone.</p>
+    <p>This destroys the disk${snapshots} and all data on it. It cannot be undone.</p>
+    ${!!disk.snapshots && html`<p class="muted">Its clones and backups keep their data.</p>`}
     <${TextField} label="Type the disk's name to confirm" ...${bind("name")} />
     ${
       isAttached &&

@@ -51,7 +51,8 @@ export function policyValues(source) {
 
 /** @param {PolicyValues} values */
 export function policyOf({ copies, placement, residence, compression, blockSize }) {
-  const numbers = { replication_factor: Number(copies), block_size: Number(blockSize) };
+  const size = /** @type {512 | 4096 | 65536} */ (Number(blockSize));
+  const numbers = { replication_factor: Number(copies), block_size: size };
   return { ...numbers, placement, residence, compression };
 }
 

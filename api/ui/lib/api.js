@@ -3,6 +3,8 @@
 import { capitalise } from "./format.js";
 import { Store } from "./store.js";
 
+/** @typedef {"GET" | "POST" | "PUT" | "PATCH" | "DELETE"} Method */
+
 /** Longer than the server works on a request; without it a dead connection would stop polling. */
 const TIMEOUT_MS = 90_000;
 
@@ -51,7 +53,7 @@ export function path(parts, ...values) {
 export function withQuery(base, parameters) {
   const query = new URLSearchParams();
   for (const [key, value] of Object.entries(parameters)) if (value) query.set(key, String(value));
-  return query.size > 0 ? `${base}?${query}` : base;
+  return query.size > 0 ? `${base}${base.includes("?") ? "&" : "?"}${query}` : base;
 }
 
 /** @param {Response} response */
@@ -61,30 +63,49 @@ async function problemOf(response) {
   return new ApiError(response.status, problem?.code ?? "", capitalise(detail));
 }
 
+/** @param {Method} method */
+function unreachable(method) {
+  const outcome = method === "GET" ? "" : " The change may or may not have been made.";
+  return new ApiError(0, "unreachable", `The server does not answer.${outcome}`);
+}
+
 /**
- * @param {"GET" | "POST" | "PUT" | "PATCH" | "DELETE"} method
+ * A successful response, whose body is still to be read. Only `signal` limits its time.
+ * @param {Method} method
+ * @param {string} target below /api/v1
+ * @param {object | undefined} content sent as JSON, unless it is a Uint8Array
+ * @param {AbortSignal} signal
+ */
+export async function request(method, target, content, signal) {
+  const used = token.value;
+  const headers = new Headers({ Authorization: `Bearer ${used}` });
+  const isRaw = content instanceof Uint8Array;
+  if (content) headers.set("Content-Type", `application/${isRaw ? "octet-stream" : "json"}`);
+  const body = isRaw ? /** @type {BodyInit} */ (content) : content && JSON.stringify(content);
+  const response = await fetch(`/api/v1${target}`, { method, headers, signal, body }).catch(() => {
+    throw unreachable(method);
+  });
+  if (response.ok) return response;
+  const error = await problemOf(response);
+  if (response.status === 401 && used === token.value) rejection.set(error);
+  throw error;
+}
+
+/**
+ * @param {Method} method
  * @param {string} target below /api/v1
  * @param {object} [body]
  * @param {AbortSignal} [cancel]
  * @returns {Promise<any>} the JSON of the response; null if it has none
  */
 export async function send(method, target, body, cancel) {
-  const used = token.value;
-  const headers = new Headers({ Authorization: `Bearer ${used}` });
-  if (body) headers.set("Content-Type", "application/json");
   const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...(cancel ? [cancel] : [])]);
-  const options = { method, headers, signal, body: body && JSON.stringify(body) };
-  let response;
+  const response = await request(method, target, body, signal);
   try {
-    response = await fetch(`/api/v1${target}`, options);
-    if (response.ok) return JSON.parse((await response.text()) || "null");
+    return JSON.parse((await response.text()) || "null");
   } catch {
-    const outcome = method === "GET" ? "" : " The change may or may not have been made.";
-    throw new ApiError(0, "unreachable", `The server does not answer.${outcome}`);
+    throw unreachable(method);
   }
-  const error = await problemOf(response);
-  if (response.status === 401 && used === token.value) rejection.set(error);
-  throw error;
 }
 
 /**

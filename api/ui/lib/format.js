@@ -70,6 +70,16 @@ export function duration(seconds) {
   return plural(Math.round(seconds / 86_400), "day");
 }
 
+/**
+ * An exact time, in the largest unit that divides it.
+ * @param {number} seconds
+ */
+export function period(seconds) {
+  const units = Object.entries({ day: 86_400, hour: 3600, minute: 60 });
+  const [name, length] = units.find(([, one]) => seconds % one === 0) ?? ["second", 1];
+  return plural(seconds / length, name);
+}
+
 /** @param {string} time RFC 3339 */
 export function absoluteTime(time) {
   const date = new Date(time);

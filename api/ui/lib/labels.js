@@ -34,8 +34,9 @@ export const RESIDENCES = { hdd: "HDD", flash: "Flash" };
  * @param {Api.DiskDetails} disk
  * @returns {Status}
  */
-export function diskStatus({ state, health }) {
+export function diskStatus({ state, health, reverting }) {
   if (state === "deleting") return { tone: "neutral", label: "Deleting" };
+  if (reverting) return { tone: "info", label: "Reverting" };
   return health ? HEALTH[health] : { tone: "neutral", label: "Unknown" };
 }
 

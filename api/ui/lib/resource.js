@@ -11,6 +11,8 @@ import { Store } from "./store.js";
 export const POLL_MS = 5000;
 /** The interval for state that only other operators change. */
 export const SLOW_POLL_MS = 30_000;
+/** The interval for shared space: measuring it reads a disk's whole map. */
+export const SPACE_POLL_MS = 120_000;
 
 /**
  * @template T

@@ -14,11 +14,11 @@ export const session = new Store(/** @type {Session} */ ({}));
 const ROLES = {
   /** See the cluster beyond one tenant's disks. */
   view: ["admin", "operator", "viewer"],
-  /** Create, change and delete disks. */
+  /** Create, change and delete disks and snapshots, and read their data. */
   provision: ["admin", "operator", "tenant"],
-  /** Run nodes and scrubs, admit hosts, and give a disk to a tenant. */
+  /** Run nodes, scrubs and backups, admit hosts, and give a disk to a tenant. */
   operate: ["admin", "operator"],
-  /** Manage tokens, tenants, classes and settings. */
+  /** Manage tokens, tenants, classes, backup targets and settings. */
   administer: ["admin"],
 };
 

@@ -65,8 +65,10 @@ function diskHealth({ disk_health: disks }) {
   const ailing = disks.filter((disk) => disk.health !== "ok");
   if (ailing.length === 0) return disks.length > 0 && "All healthy";
   const { name } = ailing[0];
+  // A disk that is kept only for its clones has no page, and a remark after its name.
+  const first = name.includes(" ") ? name : html`<a href=${link("disks", name)}>${name}</a>`;
   return html`<span class="clamp">
-    ${count(ailing.length)} not healthy: <a href=${link("disks", name)}>${name}</a>
+    ${count(ailing.length)} not healthy: ${first}
     ${ailing.length > 1 && ", …"}
   </span>`;
 }

@@ -1,4 +1,4 @@
-// The page of one disk: its figures, charts and settings, and the actions on it.
+// The page of one disk: its tabs, its overview, and the actions on it.
 
 import { confirmAction, openDialog } from "../components/dialog.js";
 import {
@@ -14,22 +14,34 @@ import {
 } from "../components/layout.js";
 import { RateCharts, useRates } from "../components/rates.js";
 import { Empty, Loaded } from "../components/states.js";
+import { CloneDisk } from "../dialogs/clone.js";
 import { DeleteDisk, EditDisk, ResizeDisk } from "../dialogs/disk.js";
+import { TakeSnapshot } from "../dialogs/snapshot.js";
 import { hasCode, path, send } from "../lib/api.js";
 import { bytes, capitalise, count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { INCOMPLETE } from "../lib/images.js";
 import { PLACEMENTS, RESIDENCES, diskStatus, qosSummary } from "../lib/labels.js";
 import { useResource } from "../lib/resource.js";
-import { link } from "../lib/router.js";
+import { link, route } from "../lib/router.js";
 import { may } from "../lib/session.js";
+import { scheduleSummary } from "../lib/snapshots.js";
+import { useStore } from "../lib/store.js";
+import { Clones, Parent } from "./disk-clones.js";
 import { Connect } from "./disk-connect.js";
 import { Copies } from "./disk-copies.js";
+import { Snapshots } from "./disk-snapshots.js";
 import { Why } from "./disk-why.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Resource } from "../lib/resource.js" */
 
 const PARENT = { href: link("disks"), label: "Disks" };
+const TABS = [
+  { id: "", label: "Overview", content: Overview },
+  { id: "snapshots", label: "Snapshots", content: Snapshots },
+  { id: "clones", label: "Clones", content: Clones },
+];
 
 /** @param {{ item: string }} props */
 export function Disk({ item: name }) {
@@ -54,18 +66,47 @@ export function Disk({ item: name }) {
   const badges = [
     statusBadge(diskStatus(disk)),
     disk.protected && html`<${Badge} icon="lock">Protected<//>`,
+    disk.read_only && html`<${Badge} icon="lock">Read-only<//>`,
   ];
   const actions = html`
+    <${Button} icon="snapshot" onClick=${() => openDialog(TakeSnapshot, { disk })}>Snapshot<//>
+    <${Button} icon="clone" onClick=${() => openDialog(CloneDisk, { disk })}>Clone<//>
     <${Button} icon="edit" onClick=${() => openDialog(EditDisk, { disk })}>Edit<//>
-    <${Button} icon="resize" onClick=${() => openDialog(ResizeDisk, { disk })}>Resize<//>
+    ${
+      !disk.read_only &&
+      html`<${Button} icon="resize" onClick=${() => openDialog(ResizeDisk, { disk })}>Resize<//>`
+    }
     <${Button} icon="trash" kind="danger" onClick=${() => openDialog(DeleteDisk, { disk })}>
       Delete
     <//>
   `;
   return html`<${Page} title=${name} parent=${PARENT} summary=${disk.description} badges=${badges}
     actions=${may("provision") && actions}>
-    <${Loaded} resource=${resource}>${() => html`<${Overview} disk=${disk} />`}<//>
+    <${Loaded} resource=${resource}>${() => html`<${Tabs} disk=${disk} />`}<//>
   <//>`;
+}
+
+/** @param {{ disk: Api.DiskDetails }} props */
+function Tabs({ disk }) {
+  const chosen = useStore(route).query.get("tab");
+  const open = TABS.find(({ id }) => id === chosen) ?? TABS[0];
+  const tab = (/** @type {typeof open} */ { id, label }) =>
+    html`<a href=${link("disks", disk.name) + (id && `?tab=${id}`)}
+      aria-current=${id === open.id ? "page" : undefined}>
+      ${label}
+      ${id === "snapshots" && !!disk.snapshots && html`<${Badge}>${count(disk.snapshots)}<//>`}
+    </a>`;
+  return html`
+    ${
+      disk.description.startsWith(INCOMPLETE) &&
+      html`<${Notice} tone="warn">
+        Do not use this disk yet. If no import or restore is filling it, delete it and begin again.
+      <//>`
+    }
+    ${disk.reverting && html`<${Notice} tone="info">No host can connect during the revert.<//>`}
+    <nav class="tabs" aria-label="Views of the disk">${TABS.map(tab)}</nav>
+    <${open.content} disk=${disk} />
+  `;
 }
 
 /** @param {{ disk: Api.DiskDetails }} props */
@@ -75,6 +116,7 @@ function Overview({ disk }) {
     ${problemsOf(disk).map(([tone, text]) => html`<${Notice} tone=${tone}>${capitalise(text)}<//>`)}
     ${disk.refused_clients.map((client) => refusedClient(disk, client))}
     ${figures(disk)}
+    ${disk.parent && html`<${Parent} key=${disk.flattening} disk=${disk} parent=${disk.parent} />`}
     <${RateCharts} rates=${rates} />
     <div class="columns">
       <div class="stack">
@@ -156,6 +198,7 @@ function settings({ policy, access, qos, clients, ...disk }) {
       disk.data_centres.length > 0 && ["Data centres", disk.data_centres.join(", ")],
       ["Residence", RESIDENCES[policy.residence]],
       ["Compression", policy.compression ? "On" : "Off"],
+      ["Backup", disk.schedule ? scheduleSummary(disk.schedule) : "No schedule"],
       ["QoS limits", qosSummary(qos)],
       ["Allowed initiators", access.initiators.length > 0 ? lines(access.initiators) : "Any"],
       ["Allowed IP ranges", access.ip_ranges.length > 0 ? lines(access.ip_ranges) : "Any"],

@@ -7,8 +7,9 @@ import { useList, usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { CreateDisk } from "../dialogs/disk.js";
+import { ImportImage } from "../dialogs/image.js";
 import { useFilter } from "../lib/filter.js";
-import { UNKNOWN, bytes, plural } from "../lib/format.js";
+import { UNKNOWN, bytes, count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { copiesSummary, diskStatus } from "../lib/labels.js";
 import { link } from "../lib/router.js";
@@ -46,7 +47,14 @@ function hosts({ clients, attached_to: attached }) {
  */
 function diskTable(disks, hasTenants) {
   const name = (/** @type {Api.DiskDetails} */ disk) =>
-    twoLines(html`<a href=${link("disks", disk.name)}>${disk.name}</a>`, disk.description);
+    twoLines(
+      html`<div class="row">
+        <a href=${link("disks", disk.name)}>${disk.name}</a>
+        ${disk.read_only && html`<${Badge} icon="lock">Read-only<//>`}
+        ${!disk.read_only && disk.parent && html`<${Badge} icon="clone">Clone<//>`}
+      </div>`,
+      disk.description,
+    );
   return table("Disks", disks, (disk) => disk.id, [
     { title: "Name", cell: name },
     { title: "Health", cell: (disk) => statusBadge(diskStatus(disk)) },
@@ -56,6 +64,7 @@ function diskTable(disks, hasTenants) {
       kind: "minor",
       cell: (disk) => twoLines(disk.class ?? "Custom", copiesSummary(disk.policy)),
     },
+    { title: "Snapshots", kind: "minor", cell: (disk) => count(disk.snapshots) },
     hasTenants && { title: "Tenant", kind: "minor", cell: (disk) => disk.tenant ?? UNKNOWN },
     { title: "Connected", kind: "minor", cell: hosts },
   ]);
@@ -75,7 +84,10 @@ export function Disks() {
         A virtual disk is ready at once, and takes space only where it is written.
       <//>`;
   const { items = [], total } = disks.data ?? {};
-  return html`<${Page} title="Disks" actions=${addDiskButton()}
+  const importButton =
+    may("provision") &&
+    html`<${Button} icon="upload" onClick=${() => openDialog(ImportImage, {})}>Import<//>`;
+  return html`<${Page} title="Disks" actions=${[importButton, addDiskButton()]}
     summary="Thin, replicated block devices, served over iSCSI and NBD.">
     <${Card}>
       <div class="toolbar">

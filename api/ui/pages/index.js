@@ -2,6 +2,8 @@
 
 import { Alerts } from "./alerts.js";
 import { Audit } from "./audit.js";
+import { BackupTarget } from "./backup-target.js";
+import { Backups } from "./backups.js";
 import { Classes } from "./classes.js";
 import { Dashboard } from "./dashboard.js";
 import { Disk } from "./disk.js";
@@ -31,6 +33,14 @@ export const NAVIGATION = {
   "": [{ id: "", label: "Dashboard", icon: "dashboard", page: Dashboard }],
   Storage: [
     { id: "disks", label: "Disks", icon: "disk", page: Disks, detail: Disk },
+    {
+      id: "backups",
+      label: "Backups",
+      icon: "backup",
+      page: Backups,
+      detail: BackupTarget,
+      needs: "view",
+    },
     { id: "classes", label: "Classes", icon: "layers", page: Classes },
   ],
   Cluster: [

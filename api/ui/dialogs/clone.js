@@ -1,0 +1,72 @@
+// The dialogs that make a new disk from a snapshot: a clone, or a read-only export.
+
+import { FormDialog } from "../components/dialog.js";
+import { NameField, useForm } from "../components/fields.js";
+import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
+import { path, send } from "../lib/api.js";
+import { html } from "../lib/html.js";
+import { link, navigate } from "../lib/router.js";
+import { asDiskName, snapshotLabel } from "../lib/snapshots.js";
+import { DiskFields, diskChange, diskValues } from "./disk-fields.js";
+
+/** @import * as Api from "hedgerow-api" */
+
+/**
+ * @param {string} parent
+ * @param {Api.CloneSpec} spec
+ */
+async function createClone(parent, spec) {
+  await send("POST", path`/disks/${parent}/clones`, spec);
+  navigate(link("disks", spec.name));
+  return `Created ${spec.name}.`;
+}
+
+/** @param {{ disk: Api.DiskDetails, snapshot?: Api.Snapshot }} props by default the disk now */
+export function CloneDisk({ disk, snapshot }) {
+  const before = { ...diskValues(disk), description: "", isProtected: false };
+  const size = (snapshot ?? disk).size_bytes;
+  const form = useForm({ name: "", size: quantity(size, SIZE_UNITS), ...before });
+  const { values, bind } = form;
+  const clone = () => {
+    const chosen = valueOf(values.size, disk.block_size);
+    return createClone(disk.name, {
+      ...diskChange(before, values),
+      name: values.name,
+      description: values.description,
+      snapshot: snapshot?.name,
+      size_bytes: chosen === size ? undefined : chosen,
+    });
+  };
+  const note = "Copies nothing. The policy applies to what is written to the clone.";
+  return html`<${FormDialog} title="Clone ${snapshot ? snapshotLabel(snapshot) : disk.name}" wide
+    action="Create clone" note=${note} onSubmit=${clone}>
+    <div class="columns fields">
+      <${NameField} maxlength="128" ...${bind("name")} />
+      <${QuantityField} label="Size" required hint="The same, or larger." ...${bind("size")} />
+    </div>
+    <${DiskFields} form=${form} disk=${disk} />
+  <//>`;
+}
+
+/** @param {{ snapshot: Api.Snapshot }} props */
+export function ExportSnapshot({ snapshot }) {
+  const label = snapshotLabel(snapshot);
+  const { values, bind } = useForm({ name: asDiskName(label) });
+  const create = () =>
+    createClone(snapshot.disk, {
+      name: values.name,
+      snapshot: snapshot.name,
+      read_only: true,
+      description: `read-only export of ${label}`,
+    });
+  return html`<${FormDialog} title="Export ${label}" action="Export read-only" onSubmit=${create}>
+    <p class="muted">
+      Serves the snapshot as a read-only disk, to the hosts that may use ${snapshot.disk}. Delete
+      ${" "}that new disk to end the export.
+    </p>
+    <${NameField} label="Name of the new disk" maxlength="128" ...${bind("name")} />
+    <p class="hint">
+      Mount ext4 with <code>-o ro,noload</code> and XFS with <code>-o ro,norecovery,nouuid</code>.
+    </p>
+  <//>`;
+}

@@ -1,0 +1,57 @@
+// Names, addresses and schedules of snapshots.
+
+import { path } from "./api.js";
+import { period } from "./format.js";
+
+/** @import * as Api from "hedgerow-api" */
+
+const DAY_SECONDS = 86_400;
+const DISK_NAME_LENGTH_MAX = 128;
+
+/** The choices of `disk create --backup`. */
+export const BACKUP_SCHEDULES = new Map(
+  Object.entries({ "2w": 14, "1mo": 30, "2mo": 60, "6mo": 180 }).map(([name, days]) => [
+    name,
+    { every_seconds: DAY_SECONDS, keep_seconds: days * DAY_SECONDS },
+  ]),
+);
+
+/** @param {Api.Snapshot} snapshot */
+export function snapshotLabel({ disk, name }) {
+  return `${disk}@${name}`;
+}
+
+/** @param {Api.Snapshot} snapshot */
+export function snapshotPath({ disk, name }) {
+  return path`/disks/${disk}/snapshots/${name}`;
+}
+
+/** @param {Api.DiskParent} parent its names are empty if the user may not see them */
+export function parentLabel({ disk, snapshot }) {
+  if (!disk) return "a disk of another owner";
+  return snapshot ? `${disk}@${snapshot}` : disk;
+}
+
+/**
+ * A snapshot's name that ends with the time, in UTC.
+ * @param {string} prefix
+ */
+export function timedName(prefix) {
+  return `${prefix}-${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}`;
+}
+
+/**
+ * The nearest text that a disk may have as its name.
+ * @param {string} text
+ */
+export function asDiskName(text) {
+  return text
+    .toLowerCase()
+    .replace(/[^a-z0-9.-]+/g, "-")
+    .slice(0, DISK_NAME_LENGTH_MAX);
+}
+
+/** @param {Api.SnapshotSchedule} schedule */
+export function scheduleSummary({ every_seconds: every, keep_seconds: keep }) {
+  return `A snapshot every ${period(every).replace(/^1 /, "")}, kept for ${period(keep)}`;
+}
