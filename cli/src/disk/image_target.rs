@@ -6,7 +6,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal as _, Seek as _, Write as _};
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
+use std::os::unix::fs::{FileExt as _, FileTypeExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -76,14 +76,20 @@ impl ImageTarget {
                 Kind::Stream,
             ));
         }
-        let in_place = || OpenOptions::new().write(true).open(path);
+        let in_place = |flags| {
+            OpenOptions::new()
+                .write(true)
+                .custom_flags(flags)
+                .open(path)
+        };
         let old = match fs::metadata(path) {
             Ok(old) if old.is_dir() => bail!("it is a directory: name a file"),
             Ok(old) if old.file_type().is_block_device() => {
                 ensure!(force, "it is a block device: add --force to overwrite it");
-                return Ok(Self::of(in_place()?, Kind::BlockDevice));
+                // With this flag, Linux refuses a device that is mounted.
+                return Ok(Self::of(in_place(libc::O_EXCL)?, Kind::BlockDevice));
             }
-            Ok(old) if !old.is_file() => return Ok(Self::of(in_place()?, Kind::Stream)),
+            Ok(old) if !old.is_file() => return Ok(Self::of(in_place(0)?, Kind::Stream)),
             Ok(old) => Some(old),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error.into()),

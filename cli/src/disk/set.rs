@@ -111,7 +111,10 @@ pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<(
     } else {
         let changing = session.client.change_disk(&before, change);
         let changed = session.wait("changing the disk", changing).await?;
-        schedule::set(session, changed, schedule, Some("changed")).await?
+        match flags.is_given() {
+            true => schedule::set(session, changed, schedule, Some("changed")).await?,
+            false => changed,
+        }
     };
     print_details(session, &after);
     if !session.options.json && moves_data(&before, &after) {
