@@ -103,8 +103,8 @@ pub(super) fn delete_consequence(snapshot: &Snapshot) -> String {
 /// What a person should know before reverting to a snapshot.
 pub(super) fn revert_consequence(snapshot: &Snapshot) -> String {
     format!(
-        "This gives {} the contents of {} (taken at {}) and destroys what was written since its \
-         newest snapshot. All snapshots stay.",
+        "This gives {} the contents and size of {} (taken at {}) and destroys what was written \
+         since its newest snapshot. All snapshots stay.",
         snapshot.disk,
         snapshot.label(),
         time(&snapshot.created_at)
