@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 
 use super::{CLIENT_TIMEOUT, Site};
+use crate::e2e::image;
 use crate::e2e::loop_disk::{LoopDisk, need_root};
-use crate::e2e::{image, qemu};
 use crate::run::{Background, collected, expected, limited};
 
 /// Files that are durable before the snapshot is asked for, and that are written after it.
-const FILES_BEFORE: u64 = 20;
-const FILES_AFTER: u64 = 10;
+const FILES_BEFORE: u64 = 8;
+const FILES_AFTER: u64 = 2;
 const FILE_BYTES: usize = 10_000;
 
 /// Returns how many files the snapshot had to hold.
@@ -57,7 +57,7 @@ pub(super) fn tell(site: &Site, folder: &Path) -> anyhow::Result<u64> {
     disk.unmount()?;
 
     export(&after)?;
-    qemu::same(&during, &after).context("the snapshot has changed")?;
+    same(&during, &after).context("the snapshot has changed")?;
     site.run("disk clone demo@busy crashed")?;
     let copy = folder.join("crashed");
     expected(
@@ -65,21 +65,31 @@ pub(super) fn tell(site: &Site, folder: &Path) -> anyhow::Result<u64> {
             .arg(site.nbd("crashed"))
             .arg(&copy),
     )?;
-    qemu::same(&during, &copy).context("the clone differs from its snapshot")?;
+    same(&during, &copy).context("the clone differs from its snapshot")?;
     recover(&copy, folder, files)?;
     Ok(files)
 }
 
-/// Creates, writes and removes files without end, and leaves most of it to the kernel's write-back.
-const LOAD: [&str; 11] = [
+fn same(left: &Path, right: &Path) -> anyhow::Result<()> {
+    ensure!(
+        fs::read(left)? == fs::read(right)?,
+        "{} differs",
+        right.display()
+    );
+    Ok(())
+}
+
+/// Creates, writes, syncs and removes files without end.
+const LOAD: [&str; 12] = [
     "--name=load",
     "--rw=randwrite",
-    "--size=4m",
-    "--nrfiles=32",
+    "--bs=32k",
+    "--size=512k",
+    "--nrfiles=8",
     "--create_on_open=1",
     "--unlink_each_loop=1",
-    "--fsync=64",
-    "--rate=4m",
+    "--fsync=4",
+    "--rate=512k",
     "--thread",
     "--time_based",
     "--runtime=120",

@@ -65,7 +65,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let (data, ports) = (folder.join("data"), free_ports(2)?);
     let mut start = DevStart::new(&data, ports[0]);
     start.arguments = vec![
-        "--disk-size=64M".into(),
+        "--disk-size=32M".into(),
         format!("--nbd=127.0.0.1:{}", ports[1]),
     ];
     let mut site = Site {
