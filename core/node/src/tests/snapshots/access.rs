@@ -101,7 +101,7 @@ async fn a_viewer_only_looks_and_a_tenant_reaches_only_its_own() {
 async fn below_level_5_every_request_asks_for_the_upgrade() {
     let mut cluster = Cluster::empty();
     cluster.versions = VersionRange {
-        newest: 6,
+        newest: 3,
         ..VersionRange::SPOKEN
     };
     let mut old = Vec::new();

@@ -56,7 +56,8 @@ async fn differences_and_space_are_exact_across_containers_sizes_and_a_split() {
     host.write(1, &[2]).await;
     host.discard(2, 1).await;
     host.write(BORDER - 1, &[2; 2]).await;
-    admin.resize_disk(&disk, 2 * disk.size_bytes).await.unwrap();
+    let seen = admin.find_disk("a").await.unwrap();
+    admin.resize_disk(&seen, 2 * disk.size_bytes).await.unwrap();
     write(&admin, &disk, 5 * BORDER, &[2]).await;
     let new = snapshot(&admin, "a", "new").await;
     host.write(0, &[3; 2]).await;
@@ -141,7 +142,8 @@ async fn a_revert_keeps_later_snapshots_and_waits_for_a_release_but_not_for_a_ho
 async fn the_largest_transfer_passes_through_the_endpoint_and_another_nodes_proxy() {
     let (cluster, [_n1, n2, _n3]) = Cluster::of_three().await;
     let admin = AdminClient::new(cluster.env.clone(), vec!["n1:1".into()]).unwrap();
-    let spec = json!({"name": "a", "size_bytes": 8 << 20, "replication_factor": 1});
+    // Compressed, since the journals of these nodes are too small for the largest blob.
+    let spec = json!({"name": "a", "size_bytes": 8 << 20, "compression": true});
     let disk = admin.provision_disk(form(spec), None).await.unwrap().disk;
     let host = Host::open(&volumes(&n2), "a").await;
     host.write(0, &[9]).await;
