@@ -1,4 +1,4 @@
-//! One step of flattening: what a clone still takes from its ancestors is copied into its container.
+//! One step of flattening: what a clone still inherits is copied into its container.
 //!
 //! Invariants: the shard fills only gaps and entries that still refer to what was read, and keeps
 //! their versions, so a step takes no range lock and changes no contents. Like any move,
@@ -45,8 +45,8 @@ pub(crate) fn inherited(
 }
 
 impl Proxy {
-    /// Takes one step of flattening `disk`, if it is attached here. It never attaches the disk, which
-    /// would make a client at another node wait.
+    /// Takes one step of flattening `disk`, if it is attached here. It never attaches the disk,
+    /// which would make a client at another node wait.
     pub(crate) async fn flatten_step(
         &self,
         disk: VirtualDiskId,

@@ -3,9 +3,9 @@
 //! A container that inherits something is copied by the disk's holder, or under a compactor's grant
 //! if there is none. Either way no client waits for it.
 //!
-//! Invariants: `Flattened` is proposed only after a whole pass in which the shards listed nothing as
-//! inherited, so a copy that failed or was skipped cannot go unnoticed; a container that inherits
-//! nothing costs no log entry.
+//! Invariants: `Flattened` is proposed only after a whole pass in which the shards listed nothing,
+//! so a copy that failed or was skipped cannot go unnoticed; a container that inherits nothing
+//! costs no log entry.
 //! Does not: keep anything durable. After a restart the finished containers list nothing.
 
 use std::collections::BTreeSet;

@@ -122,7 +122,7 @@ impl Attachment {
     }
 
     /// Reads `listed`, less the ranges of blobs without an intact copy: they were overwritten and freed
-    /// meanwhile, or are damaged. Returns the positions of those read. None: a member did not answer.
+    /// meanwhile, or are damaged. Returns the positions read. None: a member did not answer.
     pub(crate) async fn fetch_intact(
         &self,
         container: &Container,

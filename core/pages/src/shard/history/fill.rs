@@ -3,7 +3,7 @@
 //! Invariants: FILL changes only gaps, and entries that still refer to what was read; what it makes
 //! has the version of what the clone saw there, so no view of the layer and no diff changes. A gap
 //! of a clone has never had an entry, so it has no history that the new entry could contradict.
-//! Relies on the proposer: it holds no grant from after the disk was deleted, whose prune makes gaps.
+//! Relies on the proposer: its grant predates any deletion of the disk, whose prune makes gaps.
 
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId};
 use hedgerow_protocol::{
