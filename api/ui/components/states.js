@@ -5,6 +5,7 @@ import { html } from "../lib/html.js";
 import { reloadAll } from "../lib/resource.js";
 import { Icon } from "./icon.js";
 import { Button, Notice } from "./layout.js";
+import { withCommands } from "./prose.js";
 
 /** @import { View } from "../lib/html.js" */
 /** @import { Resource } from "../lib/resource.js" */
@@ -27,7 +28,7 @@ export function Skeleton() {
 export function Failure({ error, onRetry = reloadAll }) {
   if (hasCode(error, "needs_upgrade")) {
     return html`<${Empty} icon="info" tone="info" title="This needs an upgrade of the cluster">
-      ${error.message}
+      ${withCommands(error.message)}
     <//>`;
   }
   const retry = html`<${Button} onClick=${onRetry}>Try again<//>`;

@@ -56,7 +56,7 @@ export function taskProgress(task) {
 export function taskTable(tasks) {
   return table("Tasks", tasks, ({ id }) => id, [
     { title: "Task", cell: (task) => twoLines(title(task), task.actor) },
-    { title: "State", cell: ({ state }) => statusBadge(STATES[state]) },
+    { title: "State", kind: "double", cell: ({ state }) => statusBadge(STATES[state]) },
     { title: "Started", cell: (task) => html`<${Ago} time=${task.started_at} />` },
     { title: "Progress", kind: "wide", cell: taskProgress },
   ]);

@@ -1,9 +1,10 @@
 // Imports and downloads. They run in the browser, go on from page to page, and end with the tab.
 
+import { token } from "../lib/api.js";
 import { bytes } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { Store, useStore } from "../lib/store.js";
 import { reloadAll } from "../lib/resource.js";
+import { Store, useStore } from "../lib/store.js";
 import { Button, Meter } from "./layout.js";
 import { toast } from "./toasts.js";
 
@@ -14,6 +15,8 @@ import { toast } from "./toasts.js";
 const REDRAW_MS = 250;
 
 const transfers = new Store(/** @type {Transfer[]} */ ([]));
+// None may go on unseen after signing out, or with the next user's token.
+token.subscribe(() => transfers.value.forEach(({ stop }) => stop.abort()));
 
 /**
  * Runs `work`, showing its progress and then its outcome.
@@ -47,7 +50,7 @@ export function Transfers() {
       <div class="grow stack tight">
         <strong class="ellipsis">${title}</strong>
         <${Meter} role="progressbar" label=${title} tone="info" percent=${(done / total) * 100} />
-        <span class="muted small">${bytes(done)} of ${bytes(total)} · Keep this tab open</span>
+        <span class="muted small">${bytes(done)} of ${bytes(total)} · Keep the tab open</span>
       </div>
       <${Button} kind="small" label="Cancel: ${title}" disabled=${stop.signal.aborted}
         onClick=${() => stop.abort()}>Cancel<//>

@@ -4,6 +4,7 @@ import { FormDialog } from "../components/dialog.js";
 import { NameField, useForm } from "../components/fields.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { path, send } from "../lib/api.js";
+import { bytes } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link, navigate } from "../lib/router.js";
 import { asDiskName, snapshotLabel } from "../lib/snapshots.js";
@@ -25,24 +26,23 @@ async function createClone(parent, spec) {
 export function CloneDisk({ disk, snapshot }) {
   const before = { ...diskValues(disk), description: "", isProtected: false };
   const size = (snapshot ?? disk).size_bytes;
-  const form = useForm({ name: "", size: quantity(size, SIZE_UNITS), ...before });
+  const form = useForm({ name: "", size: quantity(null, SIZE_UNITS), ...before });
   const { values, bind } = form;
-  const clone = () => {
-    const chosen = valueOf(values.size, disk.block_size);
-    return createClone(disk.name, {
+  const clone = () =>
+    createClone(disk.name, {
       ...diskChange(before, values),
       name: values.name,
       description: values.description,
       snapshot: snapshot?.name,
-      size_bytes: chosen === size ? undefined : chosen,
+      size_bytes: valueOf(values.size, disk.block_size),
     });
-  };
   const note = "Copies nothing. The policy applies to what is written to the clone.";
   return html`<${FormDialog} title="Clone ${snapshot ? snapshotLabel(snapshot) : disk.name}" wide
     action="Create clone" note=${note} onSubmit=${clone}>
     <div class="columns fields">
       <${NameField} maxlength="128" ...${bind("name")} />
-      <${QuantityField} label="Size" required hint="The same, or larger." ...${bind("size")} />
+      <${QuantityField} label="Size" placeholder="The same" hint="${bytes(size)}, or more."
+        ...${bind("size")} />
     </div>
     <${DiskFields} form=${form} disk=${disk} />
   <//>`;
@@ -66,7 +66,8 @@ export function ExportSnapshot({ snapshot }) {
     </p>
     <${NameField} label="Name of the new disk" maxlength="128" ...${bind("name")} />
     <p class="hint">
-      Mount ext4 with <code>-o ro,noload</code> and XFS with <code>-o ro,norecovery,nouuid</code>.
+      Mount ext4 with <code class="nowrap">-o ro,noload</code> and XFS with
+      ${" "}<code class="nowrap">-o ro,norecovery,nouuid</code>.
     </p>
   <//>`;
 }

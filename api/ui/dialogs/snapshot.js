@@ -29,7 +29,7 @@ const DISKS_OFFERED = 24;
 
 /** @param {FieldProps<string>} props the name of a snapshot or a hold */
 function SnapshotNameField(props) {
-  const rule = "Letters, digits and - _ . : starting with a letter or digit.";
+  const rule = "Letters and digits; after the first, also - _ . and :";
   const pattern = String.raw`[A-Za-z0-9][A-Za-z0-9_.:\-]*`;
   return html`<${TextField} pattern=${pattern} maxlength="128" title=${rule} hint=${rule}
     ...${props} />`;
@@ -70,7 +70,7 @@ export function TakeSnapshot({ disk }) {
     navigate(`${link("disks", disk.name)}?tab=snapshots`);
     return `Took ${name} of ${others.length > 0 ? plural(disks.length, "disk") : disk.name}.`;
   };
-  const summary = others.length > 0 ? `${plural(others.length, "more disk")}` : "None";
+  const summary = others.length > 0 ? plural(others.length, "more disk") : "None";
   const selectAll = (/** @type {{ currentTarget: HTMLInputElement }} */ event) =>
     event.currentTarget.select();
   return html`<${FormDialog} title="Snapshot ${disk.name}" action="Take snapshot" onSubmit=${take}>

@@ -64,7 +64,7 @@ export function latency(seconds) {
 /** @param {Figure} seconds */
 export function duration(seconds) {
   if (seconds == null) return UNKNOWN;
-  if (seconds < 60) return `${Math.round(seconds)} s`;
+  if (seconds < 59.5) return `${Math.round(seconds)} s`;
   if (seconds < 3570) return `${Math.round(seconds / 60)} min`;
   if (seconds < 48 * 3600) return `${Math.round(seconds / 3600)} h`;
   return plural(Math.round(seconds / 86_400), "day");

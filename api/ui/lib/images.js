@@ -4,13 +4,11 @@
 // import ends, and a file gets its contents only when all of them have arrived.
 
 import { ApiError, get, hasCode, path, request, send } from "./api.js";
-import { snapshotLabel, snapshotPath } from "./snapshots.js";
+import { INCOMPLETE, snapshotLabel, snapshotPath } from "./snapshots.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @typedef {{ signal: AbortSignal, advance: (bytes: number) => void }} Progress */
 
-/** The start of the description of a disk that is still being filled. */
-export const INCOMPLETE = "INCOMPLETE";
 /** Without a file to stream to, the browser holds the whole image. */
 export const BUFFERED_BYTES_MAX = 2 ** 30;
 /** The most that the API takes in one request. */
@@ -148,7 +146,8 @@ export async function prepareImport(file, spec) {
       const reason = progress.signal.aborted ? "" : /** @type {Error} */ (cause).message;
       throw new Error([reason.replace(/(?<=[^.])$/, "."), outcome].join(" ").trim(), { cause });
     }
-    await withRetries(disk, progress.signal, async () => {
+    // All data has arrived: it is too late to cancel.
+    await withRetries(disk, new AbortController().signal, async () => {
       await checkSame(disk);
       await send("PATCH", target, { description, protected: isProtected, schedule });
     });

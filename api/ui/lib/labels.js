@@ -1,6 +1,7 @@
 // The words and tones in which the API's states and policies are shown.
 
 import { count, plural, throughput } from "./format.js";
+import { INCOMPLETE } from "./snapshots.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Tone } from "../components/layout.js" */
@@ -34,9 +35,10 @@ export const RESIDENCES = { hdd: "HDD", flash: "Flash" };
  * @param {Api.DiskDetails} disk
  * @returns {Status}
  */
-export function diskStatus({ state, health, reverting }) {
+export function diskStatus({ state, health, reverting, description }) {
   if (state === "deleting") return { tone: "neutral", label: "Deleting" };
   if (reverting) return { tone: "info", label: "Reverting" };
+  if (description.startsWith(INCOMPLETE)) return { tone: "warn", label: "Incomplete" };
   return health ? HEALTH[health] : { tone: "neutral", label: "Unknown" };
 }
 

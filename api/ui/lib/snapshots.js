@@ -8,6 +8,9 @@ import { period } from "./format.js";
 const DAY_SECONDS = 86_400;
 const DISK_NAME_LENGTH_MAX = 128;
 
+/** The start of the description of a disk that an import or a restore is still filling. */
+export const INCOMPLETE = "INCOMPLETE";
+
 /** The choices of `disk create --backup`. */
 export const BACKUP_SCHEDULES = new Map(
   Object.entries({ "2w": 14, "1mo": 30, "2mo": 60, "6mo": 180 }).map(([name, days]) => [

@@ -14,7 +14,7 @@ import { link } from "../lib/router.js";
 
 const JOBS_POLL_MS = 2000;
 /** The page of tasks has the earlier ones. */
-const LATEST_JOBS = 3;
+const LATEST_JOBS = 2;
 
 /** @param {{ target?: string }} props by default the jobs on all targets */
 export function BackupJobs({ target }) {

@@ -39,7 +39,7 @@ const STATES = {
  */
 function verify(target, id) {
   const starting = send("POST", path`/backup-targets/${target}/verify`, { id });
-  void report(starting, `Verifying ${id ?? "all backups"}.`);
+  void report(starting, `Verifying ${id ? "the backup" : "all backups"}.`);
 }
 
 /**
@@ -55,7 +55,7 @@ function actions(target, backup) {
       text: `This destroys ${id}, even if it is the disk's last backup. The others stay whole.`,
       onSubmit: async () => {
         await send("DELETE", path`/backup-targets/${target}/backups/${id}`);
-        return `Deleting ${id}.`;
+        return "Deleting the backup.";
       },
     });
   return html`
@@ -80,7 +80,7 @@ function actions(target, backup) {
  */
 function backupTable(target, backups) {
   const name = (/** @type {Api.Backup} */ { disk, snapshot, id, problem }) => html`
-    ${twoLines(snapshot ? `${disk}@${snapshot}` : disk, id)}
+    ${twoLines(html`${disk}<span class="muted">${snapshot && `@${snapshot}`}</span>`, id)}
     ${problem && html`<div class="bad toned small">${capitalise(problem)}</div>`}
   `;
   const kind = (/** @type {Api.Backup} */ { state, base }) =>

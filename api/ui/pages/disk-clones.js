@@ -59,8 +59,8 @@ export function Parent({ disk, parent }) {
     }
     return html`<div class="stack tight">
       <p>
-        <strong>${bytes(inherited)}</strong> of its ${bytes(all)} still has the parent's
-        ${" "}protection: its number of copies and their placement.
+        <strong>${inherited === all ? "All" : bytes(inherited)}</strong> of its ${bytes(all)}
+        ${" "}still has the parent's protection: its number of copies and their placement.
       </p>
       <${Meter} label="Inherited data" tone="info" percent=${(inherited / all) * 100} />
     </div>`;

@@ -16,8 +16,11 @@ import { may } from "../lib/session.js";
 /** Every shard is asked, and copies seldom move. */
 const COPIES_POLL_MS = 10_000;
 
-/** @param {Api.DiskCopies} copies */
-function placement({ containers, nodes, warnings }) {
+/**
+ * @param {Api.DiskCopies} copies
+ * @param {boolean} isClone
+ */
+function placement({ containers, nodes, warnings }, isClone) {
   const tile = (/** @type {Api.NodeCopies} */ node) => {
     const { tone, label } = NODE_STATES[node.state];
     const href = may("view") ? link("nodes", node.id) : undefined;
@@ -36,7 +39,9 @@ function placement({ containers, nodes, warnings }) {
       nodes.length > 0
         ? html`<${Topology} nodes=${nodes} tile=${tile} compact />
           <p class="hint">A bar shows how much of the disk a node has a copy of.</p>`
-        : html`<${Empty} icon="node" title="No copies yet">They are placed at the first write.<//>`
+        : html`<${Empty} icon="node" title=${isClone ? "No copies of its own" : "No copies yet"}>
+            They are placed at the first write.${isClone && " Its parent has the inherited data."}
+          <//>`
     }
   `;
 }
@@ -45,6 +50,6 @@ function placement({ containers, nodes, warnings }) {
 export function Copies({ disk }) {
   const copies = useResource(path`/disks/${disk.name}/copies`, COPIES_POLL_MS);
   return html`<${Card} title="Where its copies are">
-    <${Loaded} resource=${copies}>${placement}<//>
+    <${Loaded} resource=${copies}>${() => placement(copies.data, Boolean(disk.parent))}<//>
   <//>`;
 }

@@ -77,7 +77,7 @@ function snapshotTable(disk, snapshots) {
   return table("Snapshots", snapshots, ({ id }) => id, [
     { title: "Name", cell: title },
     { title: "Taken", cell: (one) => html`<${Ago} time=${one.created_at} />` },
-    { title: "Holds alone", cell: (one) => bytes(one.exclusive_bytes) },
+    { title: "Exclusive", cell: (one) => bytes(one.exclusive_bytes) },
     { title: "Expires", cell: expiry },
     {
       title: "Actions",
@@ -97,11 +97,11 @@ function Space({ disk }) {
     <div class="columns stats">
       <${Stat} label="Data" value=${bytes(data?.mapped_bytes)} detail="On the disk now" />
       <${Stat} label="The disk alone" value=${bytes(data?.exclusive_bytes)}
-        detail="In no snapshot or clone" />
+        detail="Not shared" />
       <${Stat} label="Snapshots alone" value=${bytes(data?.snapshot_bytes)}
-        detail="No longer on the disk" />
+        detail="Not on the disk" />
       <${Stat} label="Inherited" value=${bytes(data?.inherited_bytes)}
-        detail=${disk.parent ? "Shared with its parent" : "It has no parent"} />
+        detail=${disk.parent ? "From its parent" : "It has no parent"} />
     </div>
   `;
 }
@@ -131,7 +131,8 @@ export function Snapshots({ disk }) {
     may("provision") &&
     html`<${Button} kind="primary" icon="snapshot"
       onClick=${() => openDialog(TakeSnapshot, { disk })}>Take a snapshot<//>`;
-  const empty = html`<${Empty} icon="snapshot" title="No snapshots" action=${take}>
+  const none = pages.pager ? "No more snapshots" : "No snapshots";
+  const empty = html`<${Empty} icon="snapshot" title=${none} action=${take}>
     A snapshot keeps the disk as it is at one instant, and takes space only as the disk changes.
   <//>`;
   const list = html`
@@ -141,9 +142,10 @@ export function Snapshots({ disk }) {
   const name = /^[a-z0-9]/i.test(search.applied) && search.applied;
   const find = (pages.pager || name) && html`<${SearchBox} label="Full name" ...${search.field} />`;
   const schedule = disk.schedule ? scheduleSummary(disk.schedule) : "No schedule";
+  const legend = rows.length > 0 ? " Exclusive space is what deleting one frees." : "";
   return html`
     <${Space} disk=${disk} />
-    <${Card} title="Snapshots" summary="${schedule}. Oldest first." actions=${find}>
+    <${Card} title="Snapshots" summary="${schedule}.${legend}" actions=${find}>
       ${name ? html`<${Found} disk=${disk} name=${name} />` : list}
     <//>
   `;
