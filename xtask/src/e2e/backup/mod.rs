@@ -91,6 +91,12 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     };
     let url = step("create a disk and write to it", || fill(&operator))?;
     let resumed = step("kill a backup, and resume it", || resume(&operator))?;
+    step("discard most of it, and back it up again", || {
+        qemu::io(&url, &["discard 8M 88M"])?;
+        let created = operator.ask("backup create db repository --dir data")?;
+        ensure!(created["backup"]["data_bytes"] == 8 * MEBIBYTE, "{created}");
+        Ok(())
+    })?;
     step("create a bucket", || s3.create_bucket("backups"))?;
     let bucket = format!("s3://backups/site/a --s3-endpoint {}", s3.http);
     let secure = format!("s3://backups/site/a --s3-endpoint {}", s3.https);
@@ -103,26 +109,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         operator.refused(&mut untrusted, "TLS")
     })?;
     step("an incremental backup to each", || {
-        let changes = [
-            "write -P 200 5M 4k",
-            "discard 8M 80M",
-            "write -P 7 1500M 512",
-        ];
-        qemu::io(&url, &changes)?;
-        for target in ["repository", &trusted] {
-            let created = operator.ask(&format!("backup create db {target} --dir data"))?;
-            let is_incremental = created["backup"]["base"].is_string();
-            ensure!(
-                is_incremental && created["read_bytes"] == 2 * MEBIBYTE,
-                "{created}"
-            );
-        }
-        let snapshots = operator.ask("snapshot list db --dir data")?;
-        ensure!(
-            snapshots["snapshots"].as_array().map(Vec::len) == Some(2),
-            "{snapshots}"
-        );
-        Ok(())
+        incremental(&operator, &url, &trusted)
     })?;
     step(
         "expire the full ones, restore into the second cluster",
@@ -185,6 +172,29 @@ fn resume(operator: &Operator) -> anyhow::Result<u64> {
     let is_same = created["backup"]["id"] == unfinished["id"];
     ensure!(is_same && created["read_bytes"] == left, "{created}");
     Ok(left)
+}
+
+fn incremental(operator: &Operator, url: &str, bucket: &str) -> anyhow::Result<()> {
+    let changes = [
+        "write -P 200 5M 4k",
+        "discard 1M 1M",
+        "write -P 7 1500M 512",
+    ];
+    qemu::io(url, &changes)?;
+    for target in ["repository", bucket] {
+        let created = operator.ask(&format!("backup create db {target} --dir data"))?;
+        let is_incremental = created["backup"]["base"].is_string();
+        ensure!(
+            is_incremental && created["read_bytes"] == 2 * MEBIBYTE,
+            "{created}"
+        );
+    }
+    let snapshots = operator.ask("snapshot list db --dir data")?;
+    ensure!(
+        snapshots["snapshots"].as_array().map(Vec::len) == Some(2),
+        "{snapshots}"
+    );
+    Ok(())
 }
 
 fn by_script(operator: &Operator) -> anyhow::Result<()> {
