@@ -4,6 +4,7 @@ mod access;
 mod access_rules;
 mod admissions;
 mod attachments;
+mod backup;
 mod cluster;
 mod holders;
 mod lifecycle;
