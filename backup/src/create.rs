@@ -212,7 +212,12 @@ impl Job<'_> {
         }
         let interrupted = (self.items.iter())
             .filter(|item| !item.is_finished && self.good(&item.id).is_none())
-            .filter_map(|item| item.manifest.as_ref()?.snapshot.among(&self.snapshots))
+            .filter_map(|item| item.manifest.as_ref())
+            // `--full` is the way past a snapshot that cannot be read.
+            .filter(|known| {
+                !new.full || known.unfinished.as_ref().is_some_and(|state| state.rewrite)
+            })
+            .filter_map(|known| known.snapshot.among(&self.snapshots))
             .filter(|snapshot| self.was_taken_by_us(snapshot))
             .max_by_key(|snapshot| snapshot.id);
         if let Some(snapshot) = interrupted {

@@ -90,6 +90,19 @@ impl ExpiryRule {
         };
         backups.map(keep).collect()
     }
+
+    /// Those that either order keeps; they are given by falling snapshot id. Clocks can be wrong, and
+    /// a cluster that was put back from copies of its pools hands out ids again.
+    fn keeps_by_id_or_time(&self, backups: &[(u64, bool)], now_ms: u64) -> Vec<bool> {
+        let mut keeps = self.keeps(backups.iter().copied(), now_ms);
+        let mut by_time: Vec<usize> = (0..backups.len()).collect();
+        by_time.sort_by_key(|index| std::cmp::Reverse(backups[*index].0));
+        let newest = self.keeps(by_time.iter().map(|index| backups[*index]), now_ms);
+        for (index, is_kept) in by_time.into_iter().zip(newest) {
+            keeps[index] |= is_kept;
+        }
+        keeps
+    }
 }
 
 impl Repository {
@@ -173,7 +186,7 @@ impl Repository {
         // Each further round follows one more backup that was found damaged.
         'plan: loop {
             let facts = (items.iter()).map(|item| (snapshot(item).1, item.good().is_some()));
-            let keeps = rule.keeps(facts, self.env.wall().0);
+            let keeps = rule.keeps_by_id_or_time(&facts.collect::<Vec<_>>(), self.env.wall().0);
             let (kept, removed): (Vec<usize>, Vec<usize>) =
                 (0..items.len()).partition(|index| keeps[*index]);
             // The oldest shares most with those that go.

@@ -116,6 +116,13 @@ impl Repository {
         if items.last().is_some_and(|last| last.manifest.is_some()) {
             let order = |known: &Manifest| (known.disk.id, known.snapshot.id);
             items.sort_by_key(|item| item.manifest.as_ref().map(order));
+            let taken = |item: &Item| Some(item.manifest.as_ref()?.snapshot.created_ms);
+            if items.iter().filter_map(taken).max() > items.last().and_then(taken) {
+                return Err(BackupError::invalid(format!(
+                    "the times and the snapshot ids of the backups of {which} disagree on which is \
+                     the newest: name one by its id"
+                )));
+            }
         }
         items.pop().ok_or_else(|| self.no_such_backup(which))
     }

@@ -59,12 +59,18 @@ async fn send(router: &axum::Router, method: &str, path: &str) -> Response {
     reason = "the test writes a file of the repository"
 )]
 fn the_committed_document_is_current() {
+    // Indented with tabs, to stay within the limit on the size of a committed file.
+    let with_tabs = |line: &str| {
+        let text = line.trim_start();
+        "\t".repeat((line.len() - text.len()) / 2) + text + "\n"
+    };
+    let current: String = openapi().lines().map(with_tabs).collect();
     if std::env::var_os("HEDGEROW_GOLDEN").is_some_and(|mode| mode == "write") {
-        std::fs::write(COPY, openapi()).unwrap();
+        std::fs::write(COPY, &current).unwrap();
     }
     let kept = std::fs::read_to_string(COPY).unwrap_or_default();
     assert!(
-        kept == openapi(),
+        kept == current,
         "docs/openapi.json is stale; run: {REGENERATE}"
     );
 }

@@ -42,7 +42,9 @@ pub(super) struct State {
     pub(super) id: String,
     disks: Vec<Disk>,
     pub(super) snapshots: Vec<(SnapshotRecord, BTreeMap<u64, u8>)>,
-    last_id: u64,
+    pub(super) last_id: u64,
+    /// Added to the time of new snapshots.
+    pub(super) clock_ms: u64,
     /// The offsets of the reads that were answered.
     pub(super) reads: Vec<u64>,
     /// Reads from this offset on are refused.
@@ -157,6 +159,7 @@ impl State {
     pub(super) fn take(&mut self, disk: &str, name: &str) -> SnapshotId {
         self.last_id += 1;
         let watermark = WriterId(self.last_id);
+        let created = WallTime(watermark.0 * 1000 + self.clock_ms);
         let Disk { record, blocks } = self.disk(disk).unwrap();
         let id = SnapshotId {
             disk: record.disk,
@@ -167,7 +170,7 @@ impl State {
             name: name.into(),
             nonce: watermark.0,
             size_bytes: record.size_bytes,
-            created: WallTime(watermark.0 * 1000),
+            created,
             expires: None,
             is_scheduled: false,
             description: String::new(),

@@ -65,3 +65,20 @@ async fn nothing_is_collected_while_a_page_is_unreadable() {
     assert_eq!(rig.damaged().await, [""; 0]);
     assert_eq!(rig.states().await, [Complete; 3]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_newest_backup_is_kept_although_its_cluster_hands_out_ids_again() {
+    let rig = Rig::new(M);
+    rig.write_chunks(1);
+    rig.cluster.state().last_id = 900;
+    rig.back_up().await;
+    {
+        let mut state = rig.cluster.state();
+        state.snapshots.clear();
+        (state.last_id, state.clock_ms) = (500, 86_400_000);
+    }
+    rig.try_back_up("db", false).await.unwrap();
+    assert_eq!(rig.expire(1).await.unwrap().deleted, [""; 0]);
+    let refusal = rig.restore("db").await.unwrap_err().to_string();
+    assert!(refusal.contains("name one by its id"), "{refusal}");
+}
