@@ -59,12 +59,9 @@ async fn send(router: &axum::Router, method: &str, path: &str) -> Response {
     reason = "the test writes a file of the repository"
 )]
 fn the_committed_document_is_current() {
-    // Indented with tabs, to stay within the limit on the size of a committed file.
-    let with_tabs = |line: &str| {
-        let text = line.trim_start();
-        "\t".repeat((line.len() - text.len()) / 2) + text + "\n"
-    };
-    let current: String = openapi().lines().map(with_tabs).collect();
+    // The copy is for diffs and tools; indentation would be over a third of it.
+    let unindented = |line: &str| format!("{}\n", line.trim_start());
+    let current: String = openapi().lines().map(unindented).collect();
     if std::env::var_os("HEDGEROW_GOLDEN").is_some_and(|mode| mode == "write") {
         std::fs::write(COPY, &current).unwrap();
     }
