@@ -68,7 +68,11 @@ impl Retirements {
         }
         self.stores = Stores::of(cluster, &views);
         let stores = self.stores.and(&before.stores);
-        let fewest = usize::from(cluster.plan().fewest_copies());
+        let mut fewest = usize::from(cluster.plan().fewest_copies());
+        if cluster.plan().snapshots {
+            // Those operators draw the policies of their disks as they go, with two copies or more.
+            fewest = fewest.min(2);
+        }
         for (_, now) in held(cluster.world(), cluster).await {
             let earlier = before.blobs.get(&now.name);
             if let Some(earlier) = earlier
