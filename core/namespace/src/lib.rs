@@ -1,0 +1,1 @@
+//! Objects over rows and ranges of a virtual disk.
