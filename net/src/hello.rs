@@ -28,9 +28,10 @@ impl VersionRange {
     /// - 5: it knows feature level 3, and answers questions on the cluster's state and its copies;
     /// - 6: it knows feature level 4, and answers questions on its metrics and its certificate.
     /// - 7: it knows feature level 5, and pauses a disk for a snapshot.
+    /// - 8: it knows feature level 6, and serves the objects of the buckets that it holds.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 7,
+        newest: 8,
     };
 }
 

@@ -447,6 +447,18 @@ catalogue! {
     PruneLeaksBlocks = "prune-leaks-blocks",
     /// A clone's hole vanishes, and the parent's data shows again.
     CloneHoleVanishes = "clone-hole-vanishes",
+    /// An overwritten row is lost although a snapshot still sees it.
+    RowKeepsNoHistory = "row-keeps-no-history",
+    /// An object is published although its precondition does not hold.
+    PreconditionIgnored = "precondition-ignored",
+    /// The ranges of an overwritten object are not listed as garbage.
+    ReplacedObjectLeaks = "replaced-object-leaks",
+    /// An earlier holder's open arena is closed without zeroing what no row names.
+    ArenaNotSwept = "arena-not-swept",
+    /// The sweep of an earlier holder's arena also zeroes ranges that rows name.
+    SweepTakesNamedRanges = "sweep-takes-named-ranges",
+    /// A change of an object whose outcome is unknown is reported as failed.
+    UnknownPutAnsweredAsFailed = "unknown-put-answered-as-failed",
 }
 
 #[cfg(feature = "mutants")]

@@ -1,1 +1,19 @@
-//! Objects over rows and ranges of a virtual disk.
+//! Objects over the rows and ranges of a virtual disk; docs/protocol/objects.md has the protocol.
+//!
+//! [`ObjectStore`] is what gateways use. It sends requests through an [`ObjectService`], which gets
+//! each to the bucket's holder, where a [`HeldBucket`] serves it.
+//! Does not: speak HTTP, authenticate, or decide who may do what.
+
+mod bucket;
+mod download;
+mod held;
+mod service;
+mod store;
+mod upload;
+
+pub use bucket::Bucket;
+pub use download::Download;
+pub use held::{HeldBucket, Ledger};
+pub use service::{Account, ObjectService};
+pub use store::ObjectStore;
+pub use upload::{Staged, Staging};

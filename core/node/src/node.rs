@@ -518,6 +518,12 @@ impl Node {
         &self.0.groups
     }
 
+    /// The cluster's buckets, for gateways. Requests wait until the node serves.
+    #[must_use]
+    pub fn objects(&self) -> hedgerow_namespace::ObjectStore {
+        unreachable!("STUB node")
+    }
+
     #[cfg(test)]
     pub(crate) fn rpc(&self) -> &Rpc {
         &self.0.rpc

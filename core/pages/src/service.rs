@@ -476,6 +476,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
             after,
         } => crate::shard::copies::page(view, family, disk, after),
         ShardRequest::History(query) => crate::shard::history::answer(view, index, &query),
+        ShardRequest::Rows(_) => unreachable!("STUB rows"),
         ShardRequest::Moving { to, from } => moving::page(view, to, &from),
         ShardRequest::Propose(_)
         | ShardRequest::EnsurePlaced { .. }

@@ -216,6 +216,8 @@ pub enum AdminRequest {
     Snapshots(crate::SnapshotRequest),
     /// Backup targets and their tasks. Since protocol version 7.
     Backup(crate::BackupRequest),
+    /// Buckets and access keys. Since protocol version 8.
+    Buckets(crate::BucketRequest),
 }
 
 impl AdminRequest {
@@ -258,6 +260,7 @@ impl AdminRequest {
             | Self::Metrics(_)
             | Self::Alerts(_) => 6,
             Self::Snapshots(_) | Self::Backup(_) => 7,
+            Self::Buckets(_) => 8,
         }
     }
 
@@ -461,6 +464,8 @@ pub enum AdminReply {
     Snapshots(Box<crate::SnapshotReply>),
     /// To `Backup`.
     Backup(Box<crate::BackupReply>),
+    /// To `Buckets`.
+    Buckets(Box<crate::BucketReply>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

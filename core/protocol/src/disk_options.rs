@@ -34,7 +34,8 @@ impl DiskOptions {
     /// # Errors
     /// [`ExtensionError`].
     pub fn check(&self) -> Result<(), ExtensionError> {
-        self.extensions.check(&[crate::TAG_READ_ONLY])
+        self.extensions
+            .check(&[crate::TAG_READ_ONLY, crate::TAG_BUCKET])
     }
 
     /// The data centres that the disk's copies stay within; empty for any.

@@ -17,6 +17,9 @@ pub const LEVEL_MANAGEMENT: u16 = 4;
 /// The feature level that brought snapshots, clones and schedules.
 pub const LEVEL_SNAPSHOTS: u16 = 5;
 
+/// The feature level that brought rows, buckets and access keys.
+pub const LEVEL_OBJECTS: u16 = 6;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -30,7 +33,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         2 => 4,
         3 => 5,
         4 => 6,
-        5.. => 7,
+        5 => 7,
+        6.. => 8,
     }
 }
 
@@ -77,6 +81,7 @@ impl RootCommand {
             Self::GrantCompactor { .. } => LEVEL_HEALING,
             Self::ChangeRecord(_) | Self::Audit(_) | Self::Tenancy(_) => LEVEL_MANAGEMENT,
             Self::Snapshots(_) => LEVEL_SNAPSHOTS,
+            Self::Buckets(_) => LEVEL_OBJECTS,
         }
     }
 }
@@ -106,6 +111,7 @@ impl ShardCommand {
             Self::ForgetStore { .. } => LEVEL_HEALING,
             Self::FenceCompactor { .. } => LEVEL_HEALING,
             Self::History(_) => LEVEL_SNAPSHOTS,
+            Self::Rows(_) => LEVEL_OBJECTS,
         }
     }
 }
@@ -171,6 +177,8 @@ impl GroupBody {
             )) => 6,
             Self::Root(RootRequest::Query(RootQuery::Snapshots(_)))
             | Self::Shard(ShardRequest::History(_)) => 7,
+            Self::Root(RootRequest::Query(RootQuery::Buckets(_)))
+            | Self::Shard(ShardRequest::Rows(_)) => 8,
         }
     }
 }

@@ -38,6 +38,10 @@ impl RecordTable {
     pub const ALERTS: Self = Self(7);
     /// Named backup targets. Level 5.
     pub const BACKUP_TARGETS: Self = Self(8);
+    /// Access keys of S3 and Swift. Level 6.
+    pub const ACCESS_KEYS: Self = Self(9);
+    /// Swift accounts. Level 6.
+    pub const ACCOUNTS: Self = Self(10);
 }
 
 /// Writes or deletes one record, if it is still as the requester saw it.

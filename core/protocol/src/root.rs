@@ -348,6 +348,8 @@ pub enum RootCommand {
     Tenancy(crate::TenancyCommand),
     /// Changes a snapshot, a clone or a schedule.
     Snapshots(crate::SnapshotCommand),
+    /// A bucket's holder reports on it, or deletes it.
+    Buckets(crate::BucketCommand),
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -566,6 +568,8 @@ pub enum RootQuery {
     Tenancy(crate::TenancyQuery),
     /// Snapshots, clones, and the work that they leave.
     Snapshots(crate::SnapshotQuery),
+    /// Buckets.
+    Buckets(crate::BucketQuery),
 }
 
 /// A floor or drop that some shards have not applied.
@@ -610,6 +614,8 @@ pub enum RootAnswer {
     Tenancy(crate::TenancyAnswer),
     /// To [`RootQuery::Snapshots`].
     Snapshots(crate::SnapshotAnswer),
+    /// To [`RootQuery::Buckets`].
+    Buckets(crate::BucketPage),
 }
 
 /// A request to the root's leader.

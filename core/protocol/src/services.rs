@@ -14,3 +14,5 @@ pub const SERVICE_ADMIN: u16 = 5;
 pub const SERVICE_LOG: u16 = 6;
 /// A node's quiet groups, told to the nodes of their members: [`crate::QuietOffers`].
 pub const SERVICE_QUIET: u16 = 7;
+/// Requests to the holder of a bucket: [`crate::ObjectRequest`].
+pub const SERVICE_OBJECTS: u16 = 8;

@@ -294,6 +294,8 @@ pub enum ShardCommand {
     },
     /// Keeps, removes or restores what snapshots see.
     History(crate::HistoryCommand),
+    /// Changes rows.
+    Rows(crate::RowCommand),
 }
 
 /// How an attempt ended.
@@ -675,6 +677,8 @@ pub enum ShardRequest {
     },
     /// What snapshots and clones see. Since protocol version 7.
     History(crate::HistoryQuery),
+    /// Rows. Since protocol version 8.
+    Rows(Box<crate::RowQuery>),
 }
 
 /// Counters of a shard.
@@ -779,6 +783,8 @@ pub enum ShardReply {
     },
     /// To `History`.
     History(crate::HistoryAnswer),
+    /// To `Rows`.
+    Rows(crate::RowAnswer),
 }
 
 /// A batch of shard commands: one log entry.

@@ -1,1 +1,74 @@
-//! The HTTP server of the object gateways.
+//! The HTTP server of the object gateways: connections, TLS, limits on size and time, and metrics.
+//!
+//! Does not: know S3 or Swift.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hedgerow_env::{BoxFuture, Env, NetworkError};
+
+/// The body of a request or a response. An error in a response's breaks the connection off.
+pub type Body = http_body_util::combinators::UnsyncBoxBody<Bytes, BodyError>;
+
+/// Why a body ended early.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BodyError {
+    /// The client sent too slowly.
+    #[error("the client stalled")]
+    Stalled,
+    /// The connection or the source failed.
+    #[error("{0}")]
+    Broken(String),
+}
+
+/// Who sent a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Client {
+    /// Its address.
+    pub address: Option<IpAddr>,
+    /// It uses HTTPS.
+    pub is_secure: bool,
+}
+
+/// In a response's extensions: the operation that metrics count it under.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Operation(pub &'static str);
+
+/// A protocol.
+pub trait Handler: Send + Sync + 'static {
+    /// Answers a request. `None` closes the connection without a response: the outcome is unknown.
+    fn handle(
+        self: Arc<Self>,
+        client: Client,
+        request: hyper::Request<Body>,
+    ) -> BoxFuture<'static, Option<hyper::Response<Body>>>;
+}
+
+/// How a [`Server`] is set up.
+#[derive(Debug, Clone)]
+pub struct ServerConfig {
+    /// `s3` or `swift`, for logs and metrics.
+    pub protocol: &'static str,
+    /// Where it listens, `HOST:PORT`.
+    pub listen: String,
+    /// HTTPS; `None` for plain HTTP.
+    pub tls: Option<Arc<rustls::ServerConfig>>,
+}
+
+/// Serves until it is dropped.
+pub struct Server;
+
+impl Server {
+    /// Begins to listen.
+    ///
+    /// # Errors
+    /// The address cannot be used.
+    pub async fn start(
+        _env: Env,
+        _config: ServerConfig,
+        _handler: Arc<dyn Handler>,
+    ) -> Result<Self, NetworkError> {
+        Ok(Self) // STUB serve
+    }
+}

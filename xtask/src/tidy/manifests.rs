@@ -45,6 +45,18 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-net",
         ],
     ),
+    (
+        "hedgerow-namespace",
+        &[
+            "hedgerow-env",
+            "hedgerow-protocol",
+            "hedgerow-net",
+            "hedgerow-proxy",
+        ],
+    ),
+    ("hedgerow-http", &["hedgerow-env", "hedgerow-protocol"]),
+    ("hedgerow-s3", OBJECT_GATEWAY),
+    ("hedgerow-swift", OBJECT_GATEWAY),
     ("hedgerow-iscsi", &["hedgerow-env", "hedgerow-ports"]),
     ("hedgerow-nbd", &["hedgerow-env", "hedgerow-ports"]),
     ("hedgerow-node", &[CORES, "hedgerow-iscsi", "hedgerow-nbd"]),
@@ -60,6 +72,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-protocol",
             "hedgerow-admin",
             "hedgerow-backup",
+            "hedgerow-namespace",
         ],
     ),
     ("hedgerow-jepsen", &["hedgerow-env"]),
@@ -111,6 +124,10 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-api",
             "hedgerow-backup",
             "hedgerow-pki",
+            "hedgerow-namespace",
+            "hedgerow-http",
+            "hedgerow-s3",
+            "hedgerow-swift",
             "hedgerow-jepsen-harness",
             "hedgerow-node",
             "hedgerow-iscsi",
@@ -131,11 +148,21 @@ const EDGES: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
+const OBJECT_GATEWAY: &[&str] = &[
+    "hedgerow-env",
+    "hedgerow-protocol",
+    "hedgerow-namespace",
+    "hedgerow-http",
+];
+
 /// Edges that only a crate's tests may have: here, for the in-memory network.
 const TEST_EDGES: &[(&str, &str)] = &[
     ("hedgerow-nbd", "hedgerow-net"),
     ("hedgerow-api", "hedgerow-net"),
     ("hedgerow-backup", "hedgerow-net"),
+    ("hedgerow-http", "hedgerow-net"),
+    ("hedgerow-s3", "hedgerow-net"),
+    ("hedgerow-swift", "hedgerow-net"),
 ];
 
 /// Stands in [`EDGES`] for everything that `hedgerow-node` wires together.
@@ -150,6 +177,7 @@ const CORE_CRATES: &[&str] = &[
     "hedgerow-pages",
     "hedgerow-hblock",
     "hedgerow-proxy",
+    "hedgerow-namespace",
 ];
 
 /// The crates that are built for tests alone: they may plant bugs and need not hide them.

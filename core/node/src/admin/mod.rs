@@ -213,6 +213,7 @@ impl AdminService {
                 let reply = Box::pin(self.answer_backup(principal, request)).await?;
                 AdminReply::Backup(Box::new(reply))
             }
+            AdminRequest::Buckets(_) => unreachable!("STUB manage"),
             AdminRequest::Alerts(request) => {
                 AdminReply::Alerts(Box::new(self.answer_alerts(principal, request).await?))
             }

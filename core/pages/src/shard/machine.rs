@@ -115,6 +115,7 @@ fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutco
             layers,
         } => drop::drop_step(apply, *disk, *family, layers),
         ShardCommand::History(command) => history::apply(apply, command),
+        ShardCommand::Rows(_) => unreachable!("STUB rows"),
         ShardCommand::Relocate(command) => relocate::relocate(apply, command),
         ShardCommand::Finalise { feature_level } => finalise(apply, *feature_level),
         ShardCommand::ForgetStore { store } => forget::forget_store(apply, *store),

@@ -141,6 +141,7 @@ fn container_of(command: &ShardCommand) -> Option<ContainerId> {
         | ShardCommand::Retired { container, .. } => Some(*container),
         ShardCommand::Commit(commit) => Some(commit.container),
         ShardCommand::History(command) => command.container(),
+        ShardCommand::Rows(_) => unreachable!("STUB rows"),
         ShardCommand::Relocate(relocate) => Some(relocate.container),
         ShardCommand::Floor { .. }
         | ShardCommand::Confirm { .. }

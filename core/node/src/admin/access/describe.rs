@@ -164,6 +164,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::Pki(request) => return describe_pki(request),
         R::Snapshots(request) => return describe_snapshots(request),
         R::Backup(request) => return describe_backup(request),
+R::Buckets(_) => unreachable!("STUB manage"),
         R::Alerts(request) =>
             return request.describe().map(|(action, url)| Description::named(action, url)),
         R::ListDisks | R::ShowDisk { .. } | R::ReportDisk { .. } | R::ReportDisks

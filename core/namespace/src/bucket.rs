@@ -1,0 +1,273 @@
+//! [`Bucket`]: one bucket, for the length of a client's request.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hedgerow_protocol::{
+    Attributes, BucketConfig, BucketEntry, BucketUsage, CompleteUpload, DeleteObject, Deletion,
+    ListRange, Listing, ObjectAction, ObjectError, ObjectHead, ObjectPart, ObjectRange,
+    ObjectReply, PartsOf, Precondition, PutObject, PutPart, Stamp, TransferId, UpdateObject,
+    Upload, VersionChoice,
+};
+
+use crate::{Download, ObjectStore, Staged, Staging};
+
+/// How often a read-modify-write is begun again because somebody else was quicker.
+const CONFLICTS_MAX: usize = 16;
+
+/// Sends an action, and takes what it expects from the reply.
+macro_rules! ask {
+    ($bucket:expr, $action:expr, $data:expr, $reply:pat => $taken:expr) => {
+        match $bucket.call($action, $data).await?.0 {
+            $reply => Ok($taken),
+            _ => Err(unexpected()),
+        }
+    };
+    ($bucket:expr, $action:expr, $reply:pat => $taken:expr) => {
+        ask!($bucket, $action, Bytes::new(), $reply => $taken)
+    };
+}
+
+pub(crate) fn unexpected() -> ObjectError {
+    ObjectError::Unknown("the holder's reply does not fit the request".into())
+}
+
+/// One bucket. The methods are those of [`ObjectAction`], which describes them.
+#[derive(Clone)]
+pub struct Bucket {
+    store: ObjectStore,
+    entry: Arc<BucketEntry>,
+    config: Arc<BucketConfig>,
+}
+
+impl Bucket {
+    pub(crate) fn new(
+        store: ObjectStore,
+        entry: Arc<BucketEntry>,
+        config: Arc<BucketConfig>,
+    ) -> Self {
+        Self {
+            store,
+            entry,
+            config,
+        }
+    }
+
+    /// The store that it belongs to.
+    #[must_use]
+    pub fn store(&self) -> &ObjectStore {
+        &self.store
+    }
+
+    /// Its name, owner and policy.
+    #[must_use]
+    pub fn entry(&self) -> &BucketEntry {
+        &self.entry
+    }
+
+    /// Its configuration when it was looked up.
+    #[must_use]
+    pub fn config(&self) -> &Arc<BucketConfig> {
+        &self.config
+    }
+
+    pub(crate) fn call(
+        &self,
+        action: ObjectAction,
+        data: Bytes,
+    ) -> hedgerow_env::BoxFuture<'static, Result<(ObjectReply, Bytes), ObjectError>> {
+        self.store.service().call(&self.entry, action, data)
+    }
+
+    /// Ends a stage or a reader in the background. If that fails, the holder's time limit does.
+    pub(crate) fn close(&self, transfer: TransferId) {
+        let closing = self.call(ObjectAction::Close(transfer), Bytes::new());
+        self.store.env().spawn("object-close", async move {
+            let _closed_or_left_to_expire = closing.await;
+        });
+    }
+
+    /// Changes the configuration atomically. `edit` runs again if another change came first.
+    pub async fn configure<E: From<ObjectError>>(
+        &self,
+        mut edit: impl FnMut(&mut BucketConfig) -> Result<(), E> + Send,
+    ) -> Result<(), E> {
+        let mut config = Arc::clone(&self.config);
+        for _ in 0..CONFLICTS_MAX {
+            let mut edited = Box::new(BucketConfig::clone(&config));
+            edit(&mut edited)?;
+            match self
+                .call(ObjectAction::Configure(edited), Bytes::new())
+                .await
+            {
+                Err(ObjectError::Conflict) => {}
+                done => return Ok(done.map(drop)?),
+            }
+            config = self.store.describe(Arc::clone(&self.entry)).await?.config;
+        }
+        Err(ObjectError::Busy.into())
+    }
+
+    /// The exact totals.
+    pub async fn usage(&self) -> Result<BucketUsage, ObjectError> {
+        ask!(self, ObjectAction::Usage, ObjectReply::Usage(usage) => usage)
+    }
+
+    /// Takes in a body of `size` bytes, if that is known.
+    pub fn stage(&self, size: Option<u64>) -> Result<Staging, ObjectError> {
+        Staging::new(self.clone(), size)
+    }
+
+    /// Makes a body the newest version of `key`.
+    pub async fn put(
+        &self,
+        key: &str,
+        body: Staged,
+        attributes: Attributes,
+        precondition: Precondition,
+    ) -> Result<ObjectHead, ObjectError> {
+        let (content, data) = body.into_content();
+        let action = ObjectAction::Put(Box::new(PutObject {
+            key: key.into(),
+            content,
+            attributes,
+            precondition,
+        }));
+        ask!(self, action, data, ObjectReply::Head(head) => *head)
+    }
+
+    /// One version, without its bytes.
+    pub async fn head(&self, key: &str, version: VersionChoice) -> Result<ObjectHead, ObjectError> {
+        let key = key.into();
+        ask!(self, ObjectAction::Head { key, version }, ObjectReply::Head(head) => *head)
+    }
+
+    /// One version, with a range of its bytes.
+    pub async fn get(
+        &self,
+        key: &str,
+        version: VersionChoice,
+        range: ObjectRange,
+    ) -> Result<Download, ObjectError> {
+        Download::open(self.clone(), key, version, range).await
+    }
+
+    /// Changes a version's attributes atomically; with `touch` it also counts as written now.
+    /// `edit` runs again if another change came first.
+    pub async fn update<E: From<ObjectError>>(
+        &self,
+        key: &str,
+        version: VersionChoice,
+        touch: bool,
+        mut edit: impl FnMut(&mut ObjectHead) -> Result<(), E> + Send,
+    ) -> Result<ObjectHead, E> {
+        for _ in 0..CONFLICTS_MAX {
+            let mut head = self.head(key, version).await?;
+            edit(&mut head)?;
+            let action = ObjectAction::Update(Box::new(UpdateObject { head, touch }));
+            match self.call(action, Bytes::new()).await {
+                Ok((ObjectReply::Head(head), _)) => return Ok(*head),
+                Ok(_) => return Err(unexpected().into()),
+                Err(ObjectError::Conflict) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(ObjectError::Busy.into())
+    }
+
+    /// Deletes a key or a version.
+    pub async fn delete(&self, request: DeleteObject) -> Result<Deletion, ObjectError> {
+        ask!(self, ObjectAction::Delete(Box::new(request)), ObjectReply::Deleted(done) => done)
+    }
+
+    /// One page of the current objects.
+    pub async fn list(&self, range: ListRange) -> Result<Listing<ObjectHead>, ObjectError> {
+        let versions = false;
+        ask!(self, ObjectAction::List { range, versions }, ObjectReply::Objects(page) => page)
+    }
+
+    /// One page of the versions and delete markers.
+    pub async fn versions(&self, range: ListRange) -> Result<Listing<ObjectHead>, ObjectError> {
+        let versions = true;
+        ask!(self, ObjectAction::List { range, versions }, ObjectReply::Objects(page) => page)
+    }
+
+    /// Begins a multipart upload.
+    pub async fn create_upload(
+        &self,
+        key: &str,
+        attributes: Attributes,
+    ) -> Result<Upload, ObjectError> {
+        let (key, attributes) = (key.into(), Box::new(attributes));
+        let action = ObjectAction::CreateUpload { key, attributes };
+        ask!(self, action, ObjectReply::Upload(upload) => *upload)
+    }
+
+    /// An upload that has not ended.
+    pub async fn upload(&self, key: &str, id: Stamp) -> Result<Upload, ObjectError> {
+        let action = ObjectAction::ListParts {
+            key: key.into(),
+            of: PartsOf::Upload(id),
+            after: 0,
+            limit: 0,
+        };
+        ask!(self, action, ObjectReply::Parts { upload: Some(upload), .. } => *upload)
+    }
+
+    /// Makes a body a part of an upload.
+    pub async fn put_part(
+        &self,
+        (key, upload): (&str, Stamp),
+        number: u32,
+        body: Staged,
+        note: String,
+    ) -> Result<ObjectPart, ObjectError> {
+        let (content, data) = body.into_content();
+        let action = ObjectAction::PutPart(Box::new(PutPart {
+            key: key.into(),
+            upload,
+            number,
+            content,
+            note,
+        }));
+        ask!(self, action, data, ObjectReply::Part(part) => part)
+    }
+
+    /// Makes an object of an upload's parts.
+    pub async fn complete(&self, request: CompleteUpload) -> Result<ObjectHead, ObjectError> {
+        ask!(self, ObjectAction::Complete(Box::new(request)), ObjectReply::Head(head) => *head)
+    }
+
+    /// Ends an upload and frees its parts.
+    pub async fn abort(&self, key: &str, upload: Stamp) -> Result<(), ObjectError> {
+        let key = key.into();
+        ask!(self, ObjectAction::Abort { key, upload }, ObjectReply::Done => ())
+    }
+
+    /// One page of the uploads.
+    pub async fn uploads(&self, range: ListRange) -> Result<Listing<Upload>, ObjectError> {
+        ask!(self, ObjectAction::ListUploads(range), ObjectReply::Uploads(page) => page)
+    }
+
+    /// Up to `limit` parts with numbers above `after`, and whether more follow.
+    pub async fn parts(
+        &self,
+        key: &str,
+        of: PartsOf,
+        after: u32,
+        limit: u32,
+    ) -> Result<(Vec<ObjectPart>, bool), ObjectError> {
+        let action = ObjectAction::ListParts {
+            key: key.into(),
+            of,
+            after,
+            limit,
+        };
+        ask!(self, action, ObjectReply::Parts { parts, is_truncated, .. } => (parts, is_truncated))
+    }
+
+    /// Deletes the bucket, if it is empty.
+    pub async fn delete_bucket(&self) -> Result<(), ObjectError> {
+        ask!(self, ObjectAction::DeleteBucket, ObjectReply::Done => ())
+    }
+}

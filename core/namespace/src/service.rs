@@ -1,0 +1,59 @@
+//! [`ObjectService`]: what an [`crate::ObjectStore`] needs of the node that it runs in.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hedgerow_env::{BoxFuture, TenantId};
+use hedgerow_protocol::{
+    AccessKeyRecord, AccountRecord, BucketEntry, ClassRecord, NewBucket, ObjectAction, ObjectError,
+    ObjectReply, Principal,
+};
+
+type Answer<T> = BoxFuture<'static, Result<T, ObjectError>>;
+
+/// A tenant, as the owner of buckets.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Account {
+    /// The tenant; 0 for the buckets that have none.
+    pub tenant: TenantId,
+    /// Its quota.
+    pub quota_bytes: Option<u64>,
+    /// Its record.
+    pub record: AccountRecord,
+    /// The record's revision, for compare-and-set.
+    pub revision: u64,
+}
+
+/// A node. Every answer comes within a bounded time, and its future may be dropped at any point.
+pub trait ObjectService: Send + Sync {
+    /// Has the bucket's holder serve `action`, with `data` beside it. Waits while the holder changes.
+    fn call(
+        &self,
+        bucket: &BucketEntry,
+        action: ObjectAction,
+        data: Bytes,
+    ) -> Answer<(ObjectReply, Bytes)>;
+
+    /// The bucket of this name. Unless `fresh`, it may be a cached one that has been deleted, but
+    /// its owner is at most a second or two old. That there is none is never cached.
+    fn find(&self, name: &str, fresh: bool) -> Answer<Arc<BucketEntry>>;
+
+    /// All buckets of a tenant, by name.
+    fn buckets(&self, tenant: TenantId) -> Answer<Vec<BucketEntry>>;
+
+    /// Creates a bucket as the administrative request of `principal` does. `settings` names no
+    /// tenant: the owner is that of a principal in a tenant's role, and otherwise none.
+    fn create(&self, principal: Principal, bucket: NewBucket) -> Answer<BucketEntry>;
+
+    /// The access key with this id. A new one works at once, a deleted one for 2 s at most.
+    fn access_key(&self, id: &str) -> Answer<Option<Arc<AccessKeyRecord>>>;
+
+    /// The account of the tenant of this name, or of no tenant; `None` if there is no such tenant.
+    fn account(&self, tenant: Option<&str>) -> Answer<Option<Account>>;
+
+    /// Replaces an account's record; a conflict unless it still has that revision.
+    fn set_account(&self, account: Account) -> Answer<()>;
+
+    /// The classes of service, by name.
+    fn classes(&self) -> Answer<Vec<ClassRecord>>;
+}

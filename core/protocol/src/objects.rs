@@ -1,0 +1,18 @@
+//! Buckets and objects: their records, and the messages of root, holders and operators.
+//! Feature level 6, RPC version 8; docs/protocol/objects.md has the protocol.
+
+mod admin;
+mod bucket;
+mod error;
+mod key;
+mod object;
+mod request;
+mod root;
+
+pub use self::admin::*;
+pub use self::bucket::*;
+pub use self::error::*;
+pub use self::key::*;
+pub use self::object::*;
+pub use self::request::*;
+pub use self::root::*;
