@@ -1,25 +1,13 @@
 //! The Swift gateway.
 
+mod config;
+
 use std::sync::Arc;
 
 use hedgerow_http::Handler;
 use hedgerow_namespace::ObjectStore;
 
-/// The section `[swift]`, without what the HTTP server takes.
-#[derive(Debug, Clone, Default)]
-pub struct SwiftConfig {
-    /// What clients are told that this service's URL begins with; by default what they have used.
-    pub public_url: Option<String>,
-    /// Accept the tokens of this Keystone.
-    pub keystone: Option<KeystoneConfig>,
-}
-
-/// The section `[swift.keystone]`.
-#[derive(Debug, Clone, Default)]
-pub struct KeystoneConfig {
-    /// Its URL, up to and including `/v3`.
-    pub url: String,
-}
+pub use config::{KeystoneConfig, SwiftConfig};
 
 /// Serves the buckets of `store`.
 ///
