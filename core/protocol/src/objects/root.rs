@@ -7,6 +7,9 @@ use crate::{BucketEntry, BucketUsage, Extensions};
 
 /// Most buckets of one answer.
 pub const BUCKET_PAGE_MAX: u32 = 1000;
+/// The field of a bucket's [`crate::SnapshotRecord`] in which the root keeps the totals and the
+/// reservation that the bucket had then.
+pub const TAG_BUCKET_TOTALS: u16 = 1;
 
 /// A command of the root's log. Each is refused unless the bucket is still under its generation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +22,8 @@ pub enum BucketCommand {
         disk: VirtualDiskId,
         /// The holder's.
         generation: Generation,
+        /// Counted with its reports, so that a later report makes a delayed deletion void.
+        sequence: u64,
     },
 }
 
@@ -33,7 +38,8 @@ pub struct BucketReport {
     pub sequence: u64,
     /// The totals.
     pub usage: BucketUsage,
-    /// What counts against the tenant's quota from now on.
+    /// What counts against the tenant's quota from now on. Up to `usage.total_bytes` it is never
+    /// refused, since those bytes are stored already.
     pub reserved_bytes: u64,
     /// Nothing is left to free, and nothing more is written under this generation.
     pub is_settled: bool,
