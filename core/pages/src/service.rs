@@ -19,6 +19,7 @@ mod reports;
 mod watch_reports;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
@@ -98,6 +99,8 @@ struct Front {
     /// never changes it.
     base: Arc<OnceLock<u64>>,
     reports: Arc<ReportDesk>,
+    /// The highest feature level that a check has found committed.
+    level: Arc<AtomicU16>,
 }
 
 impl Front {
@@ -191,6 +194,7 @@ impl GroupService {
             reads: Reads::new(self.0.env.clone()),
             base: Arc::default(),
             reports: Arc::default(),
+            level: Arc::default(),
         });
         front.clone()
     }
@@ -271,13 +275,14 @@ impl GroupService {
             return GroupReply::Retired { is_gone };
         }
         let front = self.front(group);
-        if levels::needs_check(&body, version) {
+        if levels::needs_check(&body, version, front.level.load(Ordering::Relaxed)) {
             let read = move |view: &dyn View, _index| match group {
                 ROOT_GROUP => RootMachine::feature_level(view),
                 _ => ShardMachine::feature_level(view),
             };
             match front.reads.linearizable(Arc::clone(&replica), read).await {
                 Ok(committed) => {
+                    front.level.fetch_max(committed, Ordering::Relaxed);
                     if let Some(refusal) = levels::refusal(&body, version, committed) {
                         return refusal;
                     }
@@ -476,7 +481,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
             after,
         } => crate::shard::copies::page(view, family, disk, after),
         ShardRequest::History(query) => crate::shard::history::answer(view, index, &query),
-        ShardRequest::Rows(_) => unreachable!("STUB rows"),
+        ShardRequest::Rows(query) => crate::shard::partition::answer(view, &query),
         ShardRequest::Moving { to, from } => moving::page(view, to, &from),
         ShardRequest::Propose(_)
         | ShardRequest::EnsurePlaced { .. }

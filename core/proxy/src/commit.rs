@@ -13,6 +13,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 /// Commands that one request carries at most: an entry stays far below the encoded limit.
 const BATCH_COMMANDS: usize = 256;
+/// A request takes no more commands once its transactions have this many bytes: with the longest
+/// added, it still fits one entry.
+const BATCH_ROW_BYTES: usize = 512 << 10;
 /// Requests to one shard under way at once: one applies while the next travels.
 const REQUESTS_UNDER_WAY: usize = 4;
 /// Commands that may wait for one shard; beyond it writers wait.
@@ -23,6 +26,15 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 struct Pending {
     command: ShardCommand,
     answer: oneshot::Sender<Result<ShardOutcome, GroupError>>,
+}
+
+impl Pending {
+    fn row_bytes(&self) -> usize {
+        match &self.command {
+            ShardCommand::Rows(command) => command.weight(),
+            _ => 0,
+        }
+    }
 }
 
 /// One queue per shard, shared by all disks of a proxy.
@@ -77,12 +89,12 @@ async fn run(env: Env, groups: GroupClient, group: GroupId, mut queue: mpsc::Rec
     while let Some(first) = queue.recv().await {
         let permit = Arc::clone(&under_way).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
+        let mut row_bytes = first.row_bytes();
         let mut batch = vec![first];
-        while batch.len() < BATCH_COMMANDS {
-            match queue.try_recv() {
-                Ok(next) => batch.push(next),
-                Err(_) => break,
-            }
+        while batch.len() < BATCH_COMMANDS && row_bytes < BATCH_ROW_BYTES {
+            let Ok(next) = queue.try_recv() else { break };
+            row_bytes += next.row_bytes();
+            batch.push(next);
         }
         let groups = groups.clone();
         env.spawn("proxy-commit", async move {

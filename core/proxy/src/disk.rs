@@ -35,6 +35,7 @@ use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
 use crate::policy::KnownPolicy;
 use crate::range_locks::Sharing;
+use crate::read::Holes;
 use crate::term::Term;
 
 /// Pause between attempts that failed for reasons which pass.
@@ -100,7 +101,7 @@ pub(crate) struct Attachment {
     pub(crate) term_change: Arc<tokio::sync::Mutex<()>>,
     /// Somebody other than a holder request uses it, and will release it.
     pub(crate) is_owned: AtomicBool,
-    /// Known once a holder request has written.
+    /// Known once a holder request has written, or [`VirtualDisk::set_read_only`] has said so.
     pub(crate) is_read_only: OnceLock<bool>,
     pub(crate) compaction: Compaction,
     size_bytes: AtomicU64,
@@ -268,11 +269,23 @@ impl VirtualDisk {
         length: u64,
         trace: &Trace,
     ) -> Result<Bytes, IoError> {
+        self.read_range(offset, length, Holes::Zeros, trace).await
+    }
+
+    pub(crate) async fn read_range(
+        &self,
+        offset: u64,
+        length: u64,
+        holes: Holes,
+        trace: &Trace,
+    ) -> Result<Bytes, IoError> {
         self.check(offset, length)?;
         let _under_way = self.0.begin();
         let container_bytes = self.0.record.container_bytes;
         let cut = pieces(offset, length, container_bytes, container_bytes);
-        let parts = cut.iter().map(|piece| self.0.read_piece(piece, trace));
+        let parts = cut
+            .iter()
+            .map(|piece| self.0.read_piece(piece, holes, trace));
         let parts: Result<Vec<Bytes>, IoError> = join_all(parts).await.into_iter().collect();
         let mut parts = parts?;
         if parts.len() == 1 {

@@ -24,6 +24,16 @@ use crate::map_update::MapUpdate;
 use crate::metacache::KnownExtent;
 use crate::pack::pack;
 
+/// The views of the clone `disk` as it is now.
+pub(crate) fn chain_of(disk: &DiskRecord, lineage: &Lineage) -> Vec<LayerView> {
+    let own = LayerView {
+        disk: disk.disk,
+        layer: *disk.layers.first().expect("a disk has a layer"),
+        watermark: None,
+    };
+    [&[own], lineage.ancestors.as_slice()].concat()
+}
+
 /// Asks for the page from `first_block` on of what the clone `disk` inherits in `container`.
 pub(crate) fn inherited(
     disk: &DiskRecord,
@@ -31,14 +41,9 @@ pub(crate) fn inherited(
     container: ContainerId,
     first_block: u32,
 ) -> ShardRequest {
-    let own = LayerView {
-        disk: disk.disk,
-        layer: *disk.layers.first().expect("a disk has a layer"),
-        watermark: None,
-    };
     ShardRequest::History(HistoryQuery::Inherited {
         container,
-        chain: [&[own], lineage.ancestors.as_slice()].concat(),
+        chain: chain_of(disk, lineage),
         first_block,
         end_block: u32::try_from(disk.container_bytes / BLOCK_UNIT_BYTES).unwrap_or(u32::MAX),
     })

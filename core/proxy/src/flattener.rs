@@ -1,29 +1,29 @@
 //! Flattening a whole clone: passes over the containers of its chain, until one finds nothing.
 //!
 //! A container that inherits something is copied by the disk's holder, or under a compactor's grant
-//! if there is none. Either way no client waits for it.
+//! if there is none. Either way no client waits for it. A partition's rows are copied by its shard.
 //!
 //! Invariants: `Flattened` is proposed only after a whole pass in which the shards listed nothing,
-//! so a copy that failed or was skipped cannot go unnoticed; a container that inherits nothing
-//! costs no log entry.
-//! Does not: keep anything durable. After a restart the finished containers list nothing.
+//! so a copy that failed or was skipped cannot go unnoticed; a container that inherits no block,
+//! and whose ancestors have no rows, costs no log entry.
+//! Does not: keep anything durable. After a restart the finished containers list no blocks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join;
 use hedgerow_env::{ContainerId, ContainerIndex, GroupId, Instant, NodeId, event};
 use hedgerow_net::{GroupError, Peer};
 use hedgerow_protocol::{
-    DiskRecord, DiskState, FlattenStep, HistoryAnswer, HistoryCommand, HistoryQuery, HolderAction,
-    HolderReply, HolderRequest, NodeReply, NodeRequest, PendingFlatten, ROOT_GROUP, RootAnswer,
-    RootCommand, RootOutcome, RootQuery, RootRefusal, ShardCommand, ShardReply, ShardRequest,
-    SnapshotCommand,
+    DiskRecord, DiskState, FlattenStep, HistoryAnswer, HistoryCommand, HistoryOutcome,
+    HistoryQuery, HolderAction, HolderReply, HolderRequest, INHERITED_ROWS_FOLLOW, NodeReply,
+    NodeRequest, PendingFlatten, ROOT_GROUP, RootAnswer, RootCommand, RootOutcome, RootQuery,
+    RootRefusal, RowCommand, ShardCommand, ShardOutcome, ShardReply, ShardRequest, SnapshotCommand,
 };
 
 use crate::compactor::{COMMAND_TIMEOUT, CompactError, Compactor, STEP_TIMEOUT, interrupted};
 use crate::disk::Attachment;
-use crate::flatten::inherited;
+use crate::flatten::{chain_of, inherited};
 use crate::relocate::ASK_TIMEOUT;
 use crate::term::grant_of;
 
@@ -31,6 +31,9 @@ use crate::term::grant_of;
 #[derive(Debug, Default)]
 pub struct FlattenProgress {
     pass: Option<Pass>,
+    /// For each partition that was begun, the key at which its rows go on; `None` when all are
+    /// copied. It outlasts a pass: a step skips nothing, and only a revert undoes it.
+    rows: BTreeMap<ContainerIndex, Option<Vec<u8>>>,
     /// Steps that succeeded and skipped nothing.
     steps: u64,
 }
@@ -115,7 +118,16 @@ impl Compactor {
                 disk: disk.disk,
                 index,
             };
-            if self.inherits(clone, container, pass).await? {
+            if pass.first_block == INHERITED_ROWS_FOLLOW {
+                match progress.rows.entry(index).or_insert(Some(Vec::new())) {
+                    None => pass.advance(None),
+                    at @ Some(_) => {
+                        let from = at.clone().unwrap_or_default();
+                        *at = self.copy_rows(clone, container, from).await?;
+                        progress.steps += 1;
+                    }
+                }
+            } else if self.inherits(clone, container, pass).await? {
                 let steps = &mut progress.steps;
                 self.copy(disk, container, pass, steps, until).await?;
             }
@@ -142,6 +154,35 @@ impl Compactor {
         pass.advance(next);
         self.env.sleep(self.env.now().since(began)).await;
         Ok(false)
+    }
+
+    /// Has the shard copy one page of a partition's rows; returns the key of the next. That changes
+    /// no view, so it needs neither the holder nor a grant.
+    async fn copy_rows(
+        &self,
+        clone: &PendingFlatten,
+        container: ContainerId,
+        from: Vec<u8>,
+    ) -> Result<Option<Vec<u8>>, CompactError> {
+        let (group, began) = (self.shard_of(container)?, self.env.now());
+        let step = vec![ShardCommand::Rows(RowCommand::Flatten {
+            container,
+            chain: chain_of(&clone.disk, &clone.lineage),
+            from,
+        })];
+        let outcomes = self.groups.shard_commands(group, step, COMMAND_TIMEOUT);
+        match outcomes.await?.pop() {
+            Some(ShardOutcome::History(HistoryOutcome::Step { next })) => {
+                self.env.sleep(self.env.now().since(began)).await;
+                Ok(next)
+            }
+            Some(ShardOutcome::Refused(refusal)) => {
+                // The partition may have moved to another shard.
+                self.groups.refresh_within(ASK_TIMEOUT).await;
+                Err(interrupted(refusal))
+            }
+            _ => Err(GroupError::Unexpected { group }.into()),
+        }
     }
 
     async fn ask(
@@ -182,7 +223,8 @@ impl Compactor {
             *steps += u64::from(!step.skipped);
             let pause = self.env.sleep(self.env.now().since(began));
             join(pause, self.budget.pay(step.transferred_bytes)).await;
-            if step.next.is_none() || self.env.now() >= until {
+            let is_last = step.next.is_none_or(|next| next == INHERITED_ROWS_FOLLOW);
+            if is_last || self.env.now() >= until {
                 break Ok(());
             }
         };

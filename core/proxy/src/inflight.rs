@@ -88,7 +88,7 @@ impl Drop for RangeGuard {
 
 impl RangeGuard {
     /// Returns when the range may be changed, or the operation is cancelled.
-    async fn granted(&self, operation: &Operation) {
+    pub(crate) async fn granted(&self, operation: &Operation) {
         loop {
             let left = self.inflight.left.notified();
             let woken = operation.wake.notified();
@@ -118,6 +118,15 @@ impl InflightOperations {
         };
         claim.granted(&Operation::default()).await;
         claim
+    }
+
+    /// Claims the disk's rows. They lie beyond every block, so only [`Self::lock_all`] excludes it.
+    pub(crate) fn claim_rows(self: &Arc<Self>) -> RangeGuard {
+        let rows = u64::MAX - 1..u64::MAX;
+        RangeGuard {
+            inflight: Arc::clone(self),
+            ticket: self.range_locks().enter(rows, Sharing::Shared),
+        }
     }
 
     /// Runs a change of `range` when nothing older excludes it. None: the process is ending.

@@ -32,11 +32,32 @@ pub(crate) const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// proxy's site, its placement is looked up this often.
 const PLACEMENT_CHECK_PERIOD: Duration = Duration::from_secs(10);
 
+/// What a read makes of a hole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Holes {
+    Zeros,
+    /// [`IoError::Damaged`]: the caller knows that the range was written.
+    Fail,
+}
+
+impl Holes {
+    fn check(self, container: &Container, extents: &[KnownExtent]) -> Result<(), IoError> {
+        let fails = |extent: &&KnownExtent| self == Self::Fail && extent.target == MapTarget::Hole;
+        extents.iter().find(fails).map_or(Ok(()), |hole| {
+            let (block, id) = (hole.first_block, container.id);
+            Err(IoError::Damaged(format!(
+                "block {block} of {id}: it is a hole"
+            )))
+        })
+    }
+}
+
 impl Attachment {
     /// Reads one piece.
     pub(crate) async fn read_piece(
         self: &Arc<Self>,
         piece: &Piece,
+        holes: Holes,
         trace: &Trace,
     ) -> Result<Bytes, IoError> {
         let container = self.container(piece.index);
@@ -55,11 +76,10 @@ impl Attachment {
                     .await?;
             }
             let use_cache = !distrust_cache && self.lease_holds();
-            let cached = if use_cache {
-                container.with(|state| state.cache.look_up(&range))
-            } else {
-                None
-            };
+            let cached = use_cache
+                .then(|| container.with(|state| state.cache.look_up(&range)))
+                .flatten()
+                .filter(|extents| holes.check(&container, extents).is_ok());
             let from_cache = cached.is_some();
             let extents = match cached {
                 Some(extents) => Some(extents),
@@ -70,6 +90,7 @@ impl Attachment {
                 }
             };
             if let Some(extents) = extents {
+                holes.check(&container, &extents)?;
                 let lacking = Mutex::default();
                 let fetched = self
                     .fetcher

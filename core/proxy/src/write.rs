@@ -158,7 +158,7 @@ impl Attachment {
         }
     }
 
-    async fn take_sequence(
+    pub(crate) async fn take_sequence(
         &self,
         container: &Container,
         operation: &Operation,

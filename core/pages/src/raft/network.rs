@@ -36,8 +36,8 @@ use crate::state::Pair;
 
 /// Bytes of pairs in one chunk of a snapshot, as long as single pairs allow it.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Pairs read from the view at once while a chunk is filled.
-const CHUNK_PAIRS: usize = 1024;
+/// Pairs read from the view at once while a chunk is filled; a partition's may be 100 KiB each.
+const CHUNK_PAIRS: usize = 64;
 /// For one chunk: the receiver writes it to its state.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 /// For the last step: the receiver makes the whole snapshot durable. It is asked again and again

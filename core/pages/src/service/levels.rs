@@ -8,15 +8,19 @@
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    FEATURE_LEVEL, GroupBody, GroupReply, RootCommand, RootOutcome, RootRefusal, RootReply,
-    RootRequest, ShardCommand, ShardOutcome, ShardRefusal, ShardReply, ShardRequest,
+    FEATURE_LEVEL, GroupBody, GroupReply, LEVEL_OBJECTS, RootCommand, RootOutcome, RootRefusal,
+    RootReply, RootRequest, ShardCommand, ShardOutcome, ShardRefusal, ShardReply, ShardRequest,
     protocol_version_of,
 };
 
 /// Whether [`refusal`] can refuse `body`. Nearly all requests pass without a look at the state.
-pub(super) fn needs_check(body: &GroupBody, caller_version: u16) -> bool {
+///
+/// The group is known to have committed `known`. A level never falls, so transactions, which
+/// clients wait for, pay for a round of the read index only once.
+pub(super) fn needs_check(body: &GroupBody, caller_version: u16, known: u16) -> bool {
+    let level = body.level();
     let is_old_caller = caller_version < protocol_version_of(FEATURE_LEVEL);
-    body.level() > 1
+    (level > 1 && !(LEVEL_OBJECTS..=known).contains(&level))
         || finalised_by(body) > FEATURE_LEVEL
         || (is_old_caller && matches!(body, GroupBody::Root(RootRequest::Propose(_))))
 }

@@ -1,6 +1,6 @@
 //! DROP: a deleted disk leaves, in bounded steps.
 //!
-//! Order of a container: the map entries and history rows of the disk's layers, then what is kept
+//! Order of a container: the map entries, rows and history of the disk's layers, then what is kept
 //! of its writers, then its members are retired and the container is gone. The floor stays for
 //! ever: it refuses late commands and answers for blobs that an HBlock finds later.
 //! A container whose blobs another disk's layers still name keeps them and its members.
@@ -16,7 +16,7 @@ use super::history::row;
 use super::map::{self, Entry, LayerAt};
 use super::moving::Own;
 use super::rows::ContainerRow;
-use super::{keys, place, tables};
+use super::{keys, partition, place, tables};
 
 /// Rows that one step removes: as much work as a large commit.
 const DROP_STEP_ROWS: usize = 512;
@@ -94,6 +94,7 @@ fn drop_map(
             row.delete(apply, at)?;
             release(apply, container, &row.entry)?;
         }
+        partition::history::drop_rows(apply, at, budget)?;
         if *budget == 0 {
             return Ok(());
         }

@@ -14,6 +14,7 @@ use super::{keys, rows, tables};
 use crate::{StateError, View};
 
 pub use super::history::audit::{Kept, audit, history, retentions};
+pub use super::partition::audit::{RowVersion, row_versions};
 
 /// Rows read at once.
 const PAGE: usize = 512;

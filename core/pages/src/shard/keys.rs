@@ -18,6 +18,8 @@
 //! | 14 shard | | what it answers for, and what it does |
 //! | 15 retention | disk | revision, newest watermark, whether holes are kept |
 //! | 16 history | family, index, layer, span class, first block, overwriter | as in the map |
+//! | 17 row | family, index, layer, key | writer, value or tombstone |
+//! | 18 row history | family, index, layer, escaped key, overwriter | as a row |
 
 use hedgerow_env::{
     BlobName, ContainerId, ContainerIndex, FamilyId, LayerId, Sequence, StoreId, VirtualDiskId,
@@ -59,6 +61,8 @@ tables! {
     SHARD = 14 => Nowhere;
     pub(super) RETENTION = 15 => Everywhere;
     pub(super) HISTORY = 16 => InKey;
+    pub(super) ROW = 17 => InKey;
+    pub(super) ROW_HISTORY = 18 => InKey;
 }
 
 /// Where a row says which container it belongs to.

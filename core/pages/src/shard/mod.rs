@@ -5,7 +5,7 @@
 //! `moving` make two shards of one; `query` answers;
 //! `work` finds what the leader's driver has to propose, `survey` reads containers for the
 //! reconciler, and `forget` clears what a removed store leaves behind. `garbage` finds what
-//! is to be compacted, and `history` keeps what snapshots see.
+//! is to be compacted, `history` keeps what snapshots see, and `partition` holds a disk's rows.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, nodes' liveness, Raft or the network.
@@ -27,6 +27,7 @@ mod machine;
 mod map;
 mod marks;
 pub mod moving;
+pub mod partition;
 mod place;
 pub mod query;
 mod relocate;

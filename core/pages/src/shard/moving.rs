@@ -73,8 +73,8 @@ pub fn page(view: &dyn View, to: GroupId, from: &[u8]) -> Result<ShardReply, Sta
         let reason = format!("nothing moves to {to}");
         return Ok(ShardReply::Refused(ShardRefusal::Malformed { reason }));
     };
-    let looked_at = view.scan(from, &[u8::MAX], PAGE_LOOKS)?;
-    let mut is_whole = looked_at.len() < PAGE_LOOKS;
+    let (looked_at, has_more) = tables::read_page(view, from, &[u8::MAX], PAGE_LOOKS)?;
+    let mut is_whole = !has_more;
     let (mut rows, mut bytes, mut last) = (Vec::new(), 0, None);
     for (key, value) in looked_at {
         if rows.len() == PAGE_ROWS || bytes >= PAGE_BYTES {
@@ -123,6 +123,7 @@ pub fn refusal_of(
         | ShardRequest::Garbage { container, .. }
         | ShardRequest::Sparse { container, .. } => vec![*container],
         ShardRequest::History(query) if let Some(container) = query.container() => vec![container],
+        ShardRequest::Rows(query) => vec![query.container],
         // Without names it asks for a sign of life alone.
         ShardRequest::Names { names, .. } => names.iter().map(|name| name.container).collect(),
         _ if matches!(row.stage, Stage::Receives { .. }) => {

@@ -141,7 +141,7 @@ fn container_of(command: &ShardCommand) -> Option<ContainerId> {
         | ShardCommand::Retired { container, .. } => Some(*container),
         ShardCommand::Commit(commit) => Some(commit.container),
         ShardCommand::History(command) => command.container(),
-        ShardCommand::Rows(_) => unreachable!("STUB rows"),
+        ShardCommand::Rows(command) => Some(command.container()),
         ShardCommand::Relocate(relocate) => Some(relocate.container),
         ShardCommand::Floor { .. }
         | ShardCommand::Confirm { .. }
@@ -345,7 +345,7 @@ pub(super) fn clear(
         return Ok(ShardOutcome::Cleared { finished: true });
     };
     apply.write_back()?;
-    let rows = apply.view().scan(cursor, &[u8::MAX], CLEAR_STEP_ROWS)?;
+    let (rows, has_more) = tables::read_page(apply.view(), cursor, &[u8::MAX], CLEAR_STEP_ROWS)?;
     for (key, value) in &rows {
         let home = moving::home_of(key, value)?;
         if active(Mutant::SplitNotCleared)
@@ -361,7 +361,7 @@ pub(super) fn clear(
         }
         apply.delete(key)?;
     }
-    let finished = rows.len() < CLEAR_STEP_ROWS;
+    let finished = !has_more;
     if finished {
         row.stage = Stage::Serves;
     } else if let Some((last, _)) = rows.last() {

@@ -13,6 +13,39 @@ use crate::{Pair, StateError, View};
 /// Rows read at once by jobs that walk a table: bounds their memory, not their work.
 pub(super) const PAGE_ROWS: usize = 1024;
 
+/// A page of [`read_page`] ends once the rows of partitions in it have this many bytes.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// Rows of partitions that are read at once: at their longest, three times [`PAGE_BYTES`].
+const LONG_ROWS_AT_ONCE: usize = 32;
+
+/// Up to `limit` pairs with `from <= key < to`, and whether more may follow. The rows of partitions
+/// can be long, so their bytes are bounded too.
+pub(super) fn read_page(
+    view: &dyn View,
+    from: &[u8],
+    to: &[u8],
+    limit: usize,
+) -> Result<(Vec<Pair>, bool), StateError> {
+    let long_rows = &[keys::ROW][..];
+    let mut pairs = view.scan(from, to.min(long_rows), limit)?;
+    let (mut from, mut bytes) = (from.max(long_rows).to_vec(), 0);
+    while pairs.len() < limit && bytes < PAGE_BYTES {
+        let wanted = (limit - pairs.len()).min(LONG_ROWS_AT_ONCE);
+        let some = view.scan(&from, to, wanted)?;
+        let last = some.last().filter(|_| some.len() == wanted);
+        let next = last.map(|(key, _)| [key, &[0][..]].concat());
+        let lengths = some.iter().map(|(key, value)| key.len() + value.len());
+        bytes += lengths.sum::<usize>();
+        pairs.extend(some);
+        match next {
+            Some(next) => from = next,
+            None => return Ok((pairs, false)),
+        }
+    }
+    Ok((pairs, true))
+}
+
 pub(super) fn container(
     view: &dyn View,
     container: ContainerId,

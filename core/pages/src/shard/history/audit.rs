@@ -10,11 +10,11 @@ use hedgerow_protocol::{MapTarget, Retention};
 
 use super::retention;
 use super::row::HistoryRow;
-use crate::shard::keys;
 use crate::shard::map::{Entry, LayerAt};
 use crate::shard::moving::Own;
 use crate::shard::rows::BlobRow;
 use crate::shard::tables::walk;
+use crate::shard::{keys, partition};
 use crate::{StateError, View};
 
 /// A history row. The snapshot at T sees it if `writer < T <= overwriter`.
@@ -91,7 +91,8 @@ pub fn retentions(view: &dyn View) -> Result<Vec<(VirtualDiskId, Retention)>, St
 }
 
 /// One sentence for each violation of these: a blob's live blocks are those that map entries and
-/// history rows refer to; every such blob exists; the rows of a block have disjoint lifetimes.
+/// history rows refer to; every such blob exists; the versions of a block, and those of a
+/// partition's row, have disjoint lifetimes.
 ///
 /// # Errors
 /// [`StateError`].
@@ -130,6 +131,7 @@ pub fn audit(view: &dyn View) -> Result<Vec<String>, StateError> {
     rows.sort_unstable_by_key(|row| (row.layer_at(), row.first_block));
     let layers = rows.chunk_by(|one, other| one.layer_at() == other.layer_at());
     violations.extend(layers.filter_map(first_overlap));
+    violations.extend(partition::audit::violations(view)?);
     Ok(violations)
 }
 

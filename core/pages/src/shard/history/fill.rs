@@ -7,8 +7,8 @@
 
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId};
 use hedgerow_protocol::{
-    BLOB_BYTES_MAX, Fill, HistoryAnswer, LayerView, MOVES_MAX, MapTarget, ShardOutcome,
-    ShardRefusal,
+    BLOB_BYTES_MAX, Fill, HistoryAnswer, INHERITED_ROWS_FOLLOW, LayerView, MOVES_MAX, MapTarget,
+    ShardOutcome, ShardRefusal,
 };
 
 use super::chain::{self, Seen};
@@ -16,6 +16,7 @@ use super::retention;
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
 use crate::shard::map::{self, Entry, LayerAt};
+use crate::shard::partition;
 use crate::shard::query::view_of;
 use crate::shard::relocate::{apply_once, check_move, move_entries, release};
 use crate::{StateError, View};
@@ -49,6 +50,9 @@ pub(super) fn inherited(
         }
         room -= copied_blocks;
         extents.push(entry.extent());
+    }
+    if next.is_none() && partition::flatten::inherits(view, container, chain)? {
+        next = Some(INHERITED_ROWS_FOLLOW);
     }
     let view = view_of(view, index, container, extents)?;
     Ok(HistoryAnswer::Inherited { view, next })

@@ -17,7 +17,7 @@ pub(super) mod retention;
 mod revert;
 pub(super) mod row;
 mod space;
-mod steps;
+pub(super) mod steps;
 
 use hedgerow_protocol::{HistoryCommand, ShardOutcome};
 

@@ -17,6 +17,7 @@ use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
 use crate::shard::fence;
 use crate::shard::map::{self, Entry, LayerAt};
+use crate::shard::partition::history as partition;
 
 /// The end of a deleted disk's last gap.
 const NEVER: WriterId = WriterId(u64::MAX);
@@ -57,10 +58,9 @@ impl Gaps {
         self.end_from(NEVER) == Some(NEVER)
     }
 
-    fn contains(&self, row: &HistoryRow) -> bool {
-        let writer = row.entry.version.writer;
+    fn contains(&self, writer: WriterId, overwriter: WriterId) -> bool {
         self.end_from(writer).is_some_and(|next| {
-            row.overwriter < next || (writer < next && active(Mutant::PruneTakesNeighbour))
+            overwriter < next || (writer < next && active(Mutant::PruneTakesNeighbour))
         })
     }
 }
@@ -72,6 +72,10 @@ enum Position {
     History(Vec<u8>),
     /// At this block of a deleted disk's map.
     Map(u32),
+    /// As `History`, in the history of a partition's rows.
+    RowHistory(Vec<u8>),
+    /// At this key of a deleted disk's rows.
+    Rows(Vec<u8>),
 }
 
 impl Default for Position {
@@ -85,6 +89,8 @@ impl Within for Position {
         match self {
             Self::History(suffix) => put.u8(0).bytes(suffix),
             Self::Map(block) => put.u8(1).u32(*block),
+            Self::RowHistory(suffix) => put.u8(2).bytes(suffix),
+            Self::Rows(key) => put.u8(3).bytes(key),
         }
     }
 
@@ -92,6 +98,8 @@ impl Within for Position {
         match bytes {
             [0, suffix @ ..] => Some(Self::History(suffix.to_vec())),
             [1, block @ ..] => Some(Self::Map(u32::from_be_bytes(block.try_into().ok()?))),
+            [2, suffix @ ..] => Some(Self::RowHistory(suffix.to_vec())),
+            [3, key @ ..] => Some(Self::Rows(key.to_vec())),
             _ => None,
         }
     }
@@ -110,10 +118,25 @@ pub(super) fn prune(apply: &mut Apply<'_>, prune: &Prune) -> Result<ShardOutcome
     retention::record(apply, prune.disk, prune.retention)?;
     let visit = |apply: &mut Apply<'_>, container, position, budget: &mut Budget| {
         let at = LayerAt::of(container, prune.layer);
-        match position {
-            Position::History(suffix) => prune_history(apply, at, &gaps, &suffix, budget),
-            Position::Map(block) => prune_map(apply, container, at, &gaps, block, budget),
+        let next = match position {
+            Position::History(suffix) => prune_history(apply, at, &gaps, &suffix, budget)?,
+            Position::Map(block) => prune_map(apply, container, at, &gaps, block, budget)?,
+            Position::RowHistory(suffix) => {
+                let is_unseen = |writer, overwriter| gaps.contains(writer, overwriter);
+                let next = partition::prune_history(apply, at, &suffix, budget, is_unseen)?;
+                let rows = gaps.covers_map().then_some(Position::Rows(Vec::new()));
+                return Ok(next.map(Position::RowHistory).or(rows));
+            }
+            Position::Rows(key) => {
+                let is_unseen = |writer| gaps.end_from(writer) == Some(NEVER);
+                let next = partition::prune_rows(apply, at, &key, budget, is_unseen)?;
+                return Ok(next.map(Position::Rows));
+            }
+        };
+        if next.is_none() && partition::has_rows(apply.view(), at)? {
+            return Ok(Some(Position::RowHistory(Vec::new())));
         }
+        Ok(next)
     };
     Ok(steps::step(
         apply,
@@ -135,7 +158,8 @@ fn prune_history(
     let from = [&prefix, suffix].concat();
     let rows = row::scan(apply.view(), &from, &after_prefix(&prefix), PAGE_ROWS)?;
     budget.spend(rows.len());
-    for row in rows.iter().filter(|row| gaps.contains(row)) {
+    let is_unseen = |row: &&HistoryRow| gaps.contains(row.entry.version.writer, row.overwriter);
+    for row in rows.iter().filter(is_unseen) {
         row.delete(apply, at)?;
         release(apply, &row.entry)?;
         budget.spend(CHANGE_WORK);

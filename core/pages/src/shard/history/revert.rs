@@ -19,22 +19,41 @@ use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
 use crate::shard::fence;
 use crate::shard::map::{self, Entry, LayerAt};
+use crate::shard::partition::history as partition;
 
 /// The limit of each look-up of a page: if everything differs, that is about a step's work.
 const PAGE_ROWS: usize = 256;
 
-/// The block at which the revert of a container goes on.
-#[derive(Debug, Default)]
-struct Position(u32);
+/// Where the revert of a container goes on.
+#[derive(Debug)]
+enum Position {
+    /// At this block.
+    Block(u32),
+    /// At this key of a partition's rows, which follow the last block.
+    Row(Vec<u8>),
+}
+
+impl Default for Position {
+    fn default() -> Self {
+        Self::Block(0)
+    }
+}
 
 impl Within for Position {
     fn encode(&self, put: Put) -> Put {
-        put.u32(self.0)
+        match self {
+            Self::Block(block) => put.u32(*block),
+            Self::Row(key) => put.u32(u32::MAX).u8(0).bytes(key),
+        }
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let block = u32::from_be_bytes(bytes.try_into().ok()?);
-        (block < u32::MAX).then_some(Self(block))
+        let (block, rest) = bytes.split_first_chunk()?;
+        match (u32::from_be_bytes(*block), rest) {
+            (u32::MAX, [0, key @ ..]) => Some(Self::Row(key.to_vec())),
+            (block @ ..u32::MAX, []) => Some(Self::Block(block)),
+            _ => None,
+        }
     }
 }
 
@@ -79,13 +98,40 @@ fn revert_page(
     revert: &Revert,
     live: &[LayerView],
     container: ContainerId,
-    Position(first): Position,
+    position: Position,
     budget: &mut Budget,
 ) -> Result<Option<Position>, StateError> {
     let own_fence = apply.container(container)?.and_then(|row| row.fence);
     if own_fence.is_some_and(|fence| fence.generation >= revert.generation) {
         return Ok(None);
     }
+    let at = LayerAt::of(container, live[0].layer);
+    let next = match position {
+        Position::Block(first) => {
+            match revert_blocks(apply, revert, live, container, first, budget)? {
+                Some(block) => Some(Position::Block(block)),
+                None => partition::has_rows(apply.view(), at)?.then_some(Position::Row(Vec::new())),
+            }
+        }
+        Position::Row(key) => {
+            partition::revert(apply, revert, container, &key, budget)?.map(Position::Row)
+        }
+    };
+    if next.is_none() {
+        fence::close(apply, container, revert.generation, at.layer)?;
+    }
+    Ok(next)
+}
+
+/// Reverts one page of the map; returns the block at which the next begins.
+fn revert_blocks(
+    apply: &mut Apply<'_>,
+    revert: &Revert,
+    live: &[LayerView],
+    container: ContainerId,
+    first: u32,
+    budget: &mut Budget,
+) -> Result<Option<u32>, StateError> {
     let (chains, range) = ((live, revert.source.as_slice()), (first, u32::MAX));
     let compared = diff::compare(apply.view(), container, chains, range, PAGE_ROWS)?;
     budget.spend(compared.parts + compared.differences.len() * CHANGE_WORK);
@@ -96,9 +142,8 @@ fn revert_page(
     if compared.end < u32::MAX {
         // A page that stopped early has read its limit of rows, whether or not they were visible.
         budget.spend(PAGE_ROWS);
-        return Ok(Some(Position(compared.end)));
+        return Ok(Some(compared.end));
     }
-    fence::close(apply, container, revert.generation, at.layer)?;
     Ok(None)
 }
 

@@ -13,23 +13,23 @@ use crate::shard::apply::Apply;
 use crate::shard::attempt::malformed;
 
 /// The work of one step, counted in rows read: as much as a large commit.
-const STEP_WORK: usize = 4096;
+pub(in crate::shard) const STEP_WORK: usize = 4096;
 
 /// The work of changing a row, with its blob's.
-pub(super) const CHANGE_WORK: usize = 8;
+pub(in crate::shard) const CHANGE_WORK: usize = 8;
 
 /// The work of finding a container and seeking to its rows.
 const CONTAINER_WORK: usize = 8;
 
 /// What is left of a step's work.
-pub(super) struct Budget(usize);
+pub(in crate::shard) struct Budget(usize);
 
 impl Budget {
-    pub(super) fn spend(&mut self, work: usize) {
+    pub(in crate::shard) fn spend(&mut self, work: usize) {
         self.0 = self.0.saturating_sub(work);
     }
 
-    pub(super) fn left(&self) -> usize {
+    pub(in crate::shard) fn left(&self) -> usize {
         self.0
     }
 }
