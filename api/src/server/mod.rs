@@ -6,7 +6,6 @@
 
 mod assets;
 mod authentication;
-mod connections;
 mod deadline;
 mod guard;
 mod logins;
@@ -15,7 +14,6 @@ mod routes;
 mod tests;
 
 use std::convert::Infallible;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,25 +22,29 @@ use axum::Router;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use hedgerow_env::{AbortOnDrop, Env, Listener, NetworkError, Stream, StreamKind, event};
+use hedgerow_env::{AbortOnDrop, Env, Listener, NetworkError, Stream, StreamKind};
+use hedgerow_http::accept::{self, Admission, Connections, Io, Source, Transport};
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, BufReader};
+use tokio::io::AsyncReadExt as _;
 use tokio_rustls::TlsAcceptor;
 
 pub(crate) use self::authentication::Caller;
-use self::connections::{Admission, Connections};
 pub(crate) use self::deadline::ConnectionDeadline;
 use crate::Host;
 use crate::problem::Problem;
 
+/// Connections that are served at once. They share the process's descriptors with its stores.
+const CONNECTIONS_MAX: usize = 512;
+/// Of those, from one source: enough for a reverse proxy.
+const SOURCE_CONNECTIONS_MAX: usize = 128;
 /// The request line and all headers. A longer head gets 431.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Headers of one request. More get 431.
 const HEADERS_MAX: usize = 64;
-/// For a TLS handshake, for a request's head, and for an idle connection.
+/// For a request's head, and for an idle connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// A connection is closed after the first response past this age.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
@@ -53,10 +55,6 @@ const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most bytes that are discarded so.
 const DISCARD_BYTES_MAX: u64 = 32 << 20;
-/// Pause after a failed `accept`, such as for lack of descriptors.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// The first byte of a TLS handshake (RFC 8446 5.1).
-const TLS_HANDSHAKE: u8 = 22;
 
 /// How a [`Server`] is set up.
 #[derive(Debug, Clone)]
@@ -132,27 +130,6 @@ impl Server {
     }
 }
 
-/// The client of a connection; an extension of each of its requests.
-#[derive(Debug, Clone, Copy)]
-struct Source(IpAddr);
-
-impl Source {
-    fn of(stream: &Stream) -> Self {
-        let address = stream.peer_address.parse::<SocketAddr>();
-        Self(address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| {
-            address.ip().to_canonical()
-        }))
-    }
-
-    /// What limits are counted by. One IPv6 host commonly has a whole /64.
-    fn network(self) -> IpAddr {
-        match self.0 {
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-            address => address,
-        }
-    }
-}
-
 /// What the requests of one connection get.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Treatment {
@@ -195,16 +172,9 @@ struct Acceptor {
 
 impl Acceptor {
     async fn run(self: Arc<Self>, mut listener: Box<dyn Listener>) {
-        let connections = Connections::default();
+        let connections = Connections::new(CONNECTIONS_MAX, SOURCE_CONNECTIONS_MAX);
         loop {
-            let stream = match listener.accept().await {
-                Ok(stream) => stream,
-                Err(error) => {
-                    event!(self.env, Debug, "api", "accept failed: {error}");
-                    self.env.sleep(ACCEPT_BACKOFF).await;
-                    continue;
-                }
-            };
+            let stream = accept::next_stream(&self.env, "api", &mut *listener).await;
             let source = Source::of(&stream);
             let (slot, treatment, timeout) = match connections.admit(source.network()) {
                 Admission::Serve(slot) => (
@@ -232,39 +202,16 @@ impl Acceptor {
         extensions: Extensions,
         treatment: Treatment,
     ) -> Option<()> {
-        let source = extensions.0;
-        let mut io = BufReader::new(stream.into_io());
-        let Some(tls) = &self.tls else {
-            return self.http(io, extensions, treatment).await;
-        };
-        let deadline = self.env.now() + HEAD_TIMEOUT;
-        let first = self
-            .env
-            .deadline(deadline, io.fill_buf())
-            .await
-            .ok()?
-            .ok()?;
-        if *first.first()? != TLS_HANDSHAKE {
-            return self.http(io, extensions, Treatment::NeedsHttps).await;
-        }
-        match self.env.deadline(deadline, tls.accept(io)).await.ok()? {
-            Ok(io) => self.http(io, extensions, treatment).await,
-            Err(error) => {
-                event!(
-                    self.env,
-                    Debug,
-                    "api",
-                    { peer = source.0 },
-                    "TLS handshake failed: {error}"
-                );
-                None
-            }
+        let (io, tls) = (stream.into_io(), self.tls.as_ref());
+        match accept::negotiate(&self.env, "api", tls, io, extensions.0).await? {
+            Transport::Expected(io) => self.http(io, extensions, treatment).await,
+            Transport::NeedsHttps(io) => self.http(io, extensions, Treatment::NeedsHttps).await,
         }
     }
 
     async fn http(
         &self,
-        mut io: impl AsyncRead + AsyncWrite + Unpin,
+        mut io: Box<dyn Io>,
         (source, deadline): Extensions,
         treatment: Treatment,
     ) -> Option<()> {

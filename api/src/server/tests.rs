@@ -12,10 +12,9 @@ use hedgerow_protocol::{
     Sha256Hash, TokenView, decode,
 };
 
-use super::connections::SOURCE_CONNECTIONS_MAX;
 use super::guard::BODY_BYTES_MAX;
 use super::logins::FAILURES_MAX;
-use super::{HEAD_BYTES_MAX, Server, ServerConfig};
+use super::{HEAD_BYTES_MAX, SOURCE_CONNECTIONS_MAX, Server, ServerConfig};
 use crate::{Host, RootRole};
 
 const ADDRESS: &str = "node:7480";

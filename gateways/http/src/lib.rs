@@ -1,12 +1,29 @@
 //! The HTTP server of the object gateways: connections, TLS, limits on size and time, and metrics.
 //!
-//! Does not: know S3 or Swift.
+//! Invariants: a body that is cut short ends in an error; only time spent waiting for the client
+//! counts against it. The limits are in `limits`.
+//! Does not: know S3 or Swift, speak HTTP/2, or run in the simulator.
+
+pub mod accept;
+mod budget;
+mod connection;
+mod exchange;
+mod limits;
+mod metrics;
+mod pace;
+mod request_body;
+mod server;
+#[cfg(test)]
+mod tests;
+mod watched;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, Env, NetworkError};
+use hedgerow_env::BoxFuture;
+
+pub use self::server::Server;
 
 /// The body of a request or a response. An error in a response's breaks the connection off.
 pub type Body = http_body_util::combinators::UnsyncBoxBody<Bytes, BodyError>;
@@ -54,21 +71,4 @@ pub struct ServerConfig {
     pub listen: String,
     /// HTTPS; `None` for plain HTTP.
     pub tls: Option<Arc<rustls::ServerConfig>>,
-}
-
-/// Serves until it is dropped.
-pub struct Server;
-
-impl Server {
-    /// Begins to listen.
-    ///
-    /// # Errors
-    /// The address cannot be used.
-    pub async fn start(
-        _env: Env,
-        _config: ServerConfig,
-        _handler: Arc<dyn Handler>,
-    ) -> Result<Self, NetworkError> {
-        Ok(Self) // STUB serve
-    }
 }

@@ -72,6 +72,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-protocol",
             "hedgerow-admin",
             "hedgerow-backup",
+            "hedgerow-http",
             "hedgerow-namespace",
         ],
     ),

@@ -6,34 +6,45 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Connections that are served at once. They share the process's descriptors with its stores.
-const CONNECTIONS_MAX: usize = 512;
-/// Of those, from one source: enough for a reverse proxy.
-pub(super) const SOURCE_CONNECTIONS_MAX: usize = 128;
 /// Connections past the limits that are being told so. Further ones are closed without a word.
 const REFUSALS_MAX: usize = 256;
 /// Of those, from one source.
 const SOURCE_REFUSALS_MAX: usize = 128;
 
 /// What becomes of a new connection.
-pub(super) enum Admission {
+pub enum Admission {
+    /// It is within the limits.
     Serve(Slot),
+    /// It is told that there are too many.
     Refuse(Slot),
+    /// It is closed at once.
     Drop,
 }
 
-#[derive(Default)]
-pub(super) struct Connections {
+/// The open connections of one server.
+pub struct Connections {
+    total_max: usize,
+    source_max: usize,
     served: Pool,
     refused: Pool,
 }
 
 impl Connections {
-    pub(super) fn admit(&self, source: IpAddr) -> Admission {
-        if let Some(slot) = self
-            .served
-            .take(source, CONNECTIONS_MAX, SOURCE_CONNECTIONS_MAX)
-        {
+    /// Serves `total_max` at once, and `source_max` of them from one source.
+    #[must_use]
+    pub fn new(total_max: usize, source_max: usize) -> Self {
+        Self {
+            total_max,
+            source_max,
+            served: Pool::default(),
+            refused: Pool::default(),
+        }
+    }
+
+    /// Counts a new connection from the network `source`.
+    #[must_use]
+    pub fn admit(&self, source: IpAddr) -> Admission {
+        if let Some(slot) = self.served.take(source, self.total_max, self.source_max) {
             return Admission::Serve(slot);
         }
         let slot = self.refused.take(source, REFUSALS_MAX, SOURCE_REFUSALS_MAX);
@@ -62,7 +73,7 @@ impl Pool {
 }
 
 /// A connection's place in the count, until it is dropped.
-pub(super) struct Slot {
+pub struct Slot {
     pool: Pool,
     source: IpAddr,
 }
@@ -82,17 +93,27 @@ mod tests {
 
     #[test]
     fn one_source_leaves_room_for_others_and_gets_its_slots_back() {
-        let connections = Connections::default();
+        let connections = Connections::new(512, 128);
         let (greedy, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
         let held: Vec<Admission> = (0..1000).map(|_| connections.admit(greedy)).collect();
         let served = held.iter().filter(|one| matches!(one, Admission::Serve(_)));
         let refused = held
             .iter()
             .filter(|one| matches!(one, Admission::Refuse(_)));
-        assert_eq!(served.count(), SOURCE_CONNECTIONS_MAX);
+        assert_eq!(served.count(), 128);
         assert_eq!(refused.count(), SOURCE_REFUSALS_MAX);
         assert!(matches!(connections.admit(other), Admission::Serve(_)));
         drop(held);
         assert!(connections.served.counts().is_empty());
+    }
+
+    #[test]
+    fn many_sources_together_get_no_more_than_the_total() {
+        let connections = Connections::new(3, 2);
+        let held = [1, 2, 3, 4].map(|host| connections.admit(IpAddr::from([10, 0, 0, host])));
+        assert!(matches!(
+            held[2..],
+            [Admission::Serve(_), Admission::Refuse(_)]
+        ));
     }
 }
