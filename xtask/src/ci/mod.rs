@@ -3,7 +3,7 @@
 //! Steps run in order, fast ones first, and the first failure ends the run. The closing lines name
 //! whatever `--quick` or `--skip` left out, and every stale tape.
 
-mod packages;
+pub(crate) mod packages;
 mod scripts;
 pub(crate) mod seeds;
 mod tapes;

@@ -43,6 +43,10 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("chromium", "chromium"),
     ("node", "nodejs"),
     ("npm", "npm"),
+    // Clients of S3, and what compares the trees that they copy.
+    ("rclone", "rclone"),
+    ("restic", "restic"),
+    ("diff", "diffutils"),
     // The step `jepsen` tests it, as a known system beside ours.
     ("etcd", "etcd-server"),
     // Its partitions are cut between network namespaces.
@@ -66,7 +70,32 @@ pub(super) fn check_user(is_root: bool, skipped: &[&str]) -> anyhow::Result<()> 
 pub(super) fn install() -> anyhow::Result<Tally> {
     install_with_apt()?;
     seaweedfs()?;
-    Ok(Tally::passed(PROGRAMS.len() + 2))
+    object_clients()?;
+    Ok(Tally::passed(PROGRAMS.len() + 3))
+}
+
+/// The interpreter of a virtual environment with boto3, aws-cli, python-swiftclient and pytest.
+pub(crate) fn object_clients() -> anyhow::Result<PathBuf> {
+    virtual_environment("s3")
+}
+
+/// The interpreter of a virtual environment with the packages that `tests/NAME/requirements.txt`
+/// pins, installed when they change.
+pub(crate) fn virtual_environment(name: &str) -> anyhow::Result<PathBuf> {
+    let venv = repository::target().join(format!("venv-{name}"));
+    let (python, installed) = (venv.join("bin/python"), venv.join("requirements.txt"));
+    let wanted = repository::root().join(format!("tests/{name}/requirements.txt"));
+    if !python.exists() || std::fs::read(&installed).ok() != Some(std::fs::read(&wanted)?) {
+        expected(
+            Command::new("python3")
+                .args(["-m", "venv", "--clear"])
+                .arg(&venv),
+        )?;
+        let install = ["-m", "pip", "install", "--quiet", "--no-compile", "-r"];
+        expected(Command::new(&python).args(install).arg(&wanted))?;
+        std::fs::copy(&wanted, &installed)?;
+    }
+    Ok(python)
 }
 
 /// The S3 service of the end-to-end test `backup`. Debian has none, so it comes from conda-forge.

@@ -34,7 +34,7 @@ pub(super) fn check() -> anyhow::Result<Tally> {
         )?;
     }
     let mut ruff = Command::new(api::python()?);
-    ruff.args(["-m", "ruff", "check", "--no-cache", "tests/api"]);
+    ruff.args(["-m", "ruff", "check", "--no-cache", "tests"]);
     shown(ruff.current_dir(repository::root()))?;
     Ok(Tally::passed(scripts.len() + 1))
 }

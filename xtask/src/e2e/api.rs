@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::cluster::{READY_TIMEOUT, free_ports, program};
 use super::step;
+use crate::ci::packages::virtual_environment;
 use crate::repository;
 use crate::run::{Background, expected};
 
@@ -84,25 +85,9 @@ fn tests() -> PathBuf {
     repository::root().join("tests/api")
 }
 
-/// The interpreter of a virtual environment with the pinned packages, installed when they change.
+/// The interpreter of a virtual environment with schemathesis and ruff.
 pub(crate) fn python() -> anyhow::Result<PathBuf> {
-    let venv = repository::target().join("venv-api");
-    let (python, installed) = (venv.join("bin/python"), venv.join("requirements.txt"));
-    let wanted = tests().join("requirements.txt");
-    if !python.exists() || std::fs::read(&installed).ok() != Some(std::fs::read(&wanted)?) {
-        expected(
-            Command::new("python3")
-                .args(["-m", "venv", "--clear"])
-                .arg(&venv),
-        )?;
-        expected(
-            Command::new(&python)
-                .args(["-m", "pip", "install", "--quiet", "--no-compile", "-r"])
-                .arg(&wanted),
-        )?;
-        std::fs::copy(&wanted, &installed)?;
-    }
-    Ok(python)
+    virtual_environment("api")
 }
 
 /// The process, the URL of its API, and its token.

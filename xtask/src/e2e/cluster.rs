@@ -237,6 +237,24 @@ impl Node {
         })
     }
 
+    /// Adds `sections` to its configuration.
+    pub(crate) fn append(&self, sections: &str) -> anyhow::Result<()> {
+        let text = std::fs::read_to_string(&self.config)? + sections;
+        Ok(std::fs::write(&self.config, text)?)
+    }
+
+    pub(crate) fn pid(&self) -> anyhow::Result<u32> {
+        Ok(self.process.as_ref().context("it is not running")?.pid())
+    }
+
+    /// The newest lines of its output; none if it is not running.
+    pub(crate) fn tail(&self) -> String {
+        self.process
+            .as_ref()
+            .map(Background::tail)
+            .unwrap_or_default()
+    }
+
     pub(crate) fn start(&mut self) -> anyhow::Result<()> {
         self.start_program(&program(), READY_TIMEOUT)
     }

@@ -24,15 +24,23 @@ pub(crate) fn make_small(folder: &Path, bytes: u64) -> anyhow::Result<PathBuf> {
     make_with(folder, 0, bytes, 1)
 }
 
-fn make_with(folder: &Path, edition: u64, bytes: u64, fillers: u64) -> anyhow::Result<PathBuf> {
-    let tree = folder.join("tree");
+/// Copies the repository's files whose paths begin with `prefix` below `tree`, and counts them.
+pub(crate) fn copy_sources(tree: &Path, prefix: &str) -> anyhow::Result<usize> {
     let root = repository::root();
-    for name in repository::files(&root)? {
-        let copy = tree.join("source").join(&name);
+    let mut names = repository::files(&root)?;
+    names.retain(|name| name.starts_with(prefix));
+    for name in &names {
+        let copy = tree.join(name);
         let parent = copy.parent().expect("it has the tree above it");
         std::fs::create_dir_all(parent)?;
-        std::fs::copy(root.join(&name), &copy).with_context(|| name.clone())?;
+        std::fs::copy(root.join(name), &copy).with_context(|| name.clone())?;
     }
+    Ok(names.len())
+}
+
+fn make_with(folder: &Path, edition: u64, bytes: u64, fillers: u64) -> anyhow::Result<PathBuf> {
+    let tree = folder.join("tree");
+    copy_sources(&tree.join("source"), "")?;
     let filler = tree.join("filler");
     std::fs::create_dir_all(&filler)?;
     for number in 0..fillers {

@@ -21,6 +21,7 @@ mod old_store;
 mod power;
 mod process;
 pub(crate) mod qemu;
+mod s3;
 mod scrub;
 mod secure;
 mod snapshots;
@@ -117,6 +118,16 @@ const SCENARIOS: &[Scenario] = &[
         name: "backup",
         claim: "full, incremental and resumed backups restore in a second cluster; damaged ones do not",
         tell: backup::tell,
+    },
+    Scenario {
+        name: "s3",
+        claim: "boto3, aws-cli and rclone work through every node, and wrong requests store nothing",
+        tell: s3::tell,
+    },
+    Scenario {
+        name: "s3-failover",
+        claim: "restic backs a tree up while the bucket's holder is killed, and restores it equal",
+        tell: s3::failover::tell,
     },
     Scenario {
         name: "process",

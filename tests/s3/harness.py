@@ -1,0 +1,84 @@
+"""Clients of the three nodes that the environment names; `cargo xtask e2e s3` starts them."""
+
+import contextlib
+import http.client
+import json
+import os
+import random
+import subprocess
+import time
+from urllib.parse import urlsplit
+
+import boto3
+import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+HTTP, HTTPS, THIRD = os.environ["S3_URLS"].split()
+DOMAIN = os.environ["S3_DOMAIN"]
+MIB = 1 << 20
+# Only bounds a hang: nothing here depends on how fast the cluster is.
+TIMEOUT_SECONDS = 120
+
+
+def client(url=HTTP, key=None, style="path", **config):
+    """A client that never retries, so that no error is hidden. `key` is from `key create`."""
+    if style == "virtual":
+        url = url.replace("127.0.0.1", DOMAIN)
+    config = {"signature_version": "s3v4", "retries": {"total_max_attempts": 1}} | config
+    return boto3.client(
+        "s3",
+        endpoint_url=url,
+        verify="s3.crt",
+        aws_access_key_id=key and key["id"],
+        aws_secret_access_key=key and key["secret"],
+        config=Config(s3={"addressing_style": style}, read_timeout=TIMEOUT_SECONDS, **config),
+    )
+
+
+def hedgerow(*arguments):
+    command = [os.environ["HEDGEROW"], *arguments, "--json"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+def connect(url):
+    return contextlib.closing(
+        http.client.HTTPConnection(urlsplit(url).netloc, timeout=TIMEOUT_SECONDS)
+    )
+
+
+def send(method, url, body=None, headers=None):
+    """A request without a signature of its own. Returns the response, with its body in `data`."""
+    with connect(url) as connection:
+        connection.request(method, "/" + url.split("/", 3)[3], body, headers or {})
+        response = connection.getresponse()
+        response.data = response.read()
+        return response
+
+
+@contextlib.contextmanager
+def refused(code):
+    with pytest.raises(ClientError) as raised:
+        yield
+    assert raised.value.response["Error"]["Code"] == code, raised.value
+
+
+def read(s3, bucket, key, **options):
+    return s3.get_object(Bucket=bucket, Key=key, **options)["Body"].read()
+
+
+def keys(s3, bucket):
+    return [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket).get("Contents", [])]
+
+
+def noise(size):
+    return random.Random(size).randbytes(size)
+
+
+def wait_until(condition):
+    end = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        assert time.monotonic() < end, f"not so after {TIMEOUT_SECONDS} s"
+        time.sleep(0.2)

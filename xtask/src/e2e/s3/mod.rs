@@ -1,0 +1,87 @@
+//! S3 with real clients on three nodes: boto3 (the tests in `tests/s3`), aws-cli and rclone.
+
+mod dev;
+pub(super) mod failover;
+mod site;
+
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+
+use self::site::{Site, same_trees};
+use super::{image, step};
+use crate::ci::packages::object_clients;
+use crate::repository;
+use crate::run::expected;
+
+/// Above aws-cli's threshold of 8 MiB, so that it is uploaded in parts and downloaded in ranges.
+const LARGE_FILE_BYTES: usize = 20 << 20;
+
+pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
+    let python = step("install the clients", object_clients)?;
+    step(
+        "the commands that dev prints work, also after a restart",
+        || dev::check(folder, &python),
+    )?;
+    let mut site = step("start three nodes", || Site::start(folder))?;
+    let toured = step("boto3", || boto3(&site, &python));
+    let toured = toured.with_context(|| site.logs())?;
+    let files = sync(&site, &python).with_context(|| site.logs())?;
+    step("stop", || site.stop())?;
+    Ok(format!("boto3: {toured}; {files} files synced both ways"))
+}
+
+/// Returns pytest's summary.
+fn boto3(site: &Site, python: &Path) -> anyhow::Result<String> {
+    let mut pytest = site.client(python);
+    pytest.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
+    pytest.arg(repository::root().join("tests/s3"));
+    let output = expected(pytest.envs(site.description()?))?;
+    let summary = output.lines().rfind(|line| line.contains(" passed"));
+    Ok(summary.with_context(|| output.clone())?.to_owned())
+}
+
+/// Syncs a tree up through one node and down through another. Returns its number of files.
+fn sync(site: &Site, python: &Path) -> anyhow::Result<usize> {
+    let tree = site.folder.join("tree");
+    let files = image::copy_sources(&tree, "docs/")? + 2;
+    std::fs::write(tree.join("large"), image::noise(1, LARGE_FILE_BYTES))?;
+    std::fs::write(tree.join("a b+c %41 ü.txt"), "")?;
+    let aws = |url: &str, arguments: &[&str]| {
+        let mut command = site.client(python);
+        command.args([
+            "-m",
+            "awscli",
+            "--endpoint-url",
+            url,
+            "--ca-bundle",
+            "s3.crt",
+            "s3",
+        ]);
+        expected(command.args(arguments))
+    };
+    let check = || {
+        let mut rclone = site.rclone(&site.urls[2]);
+        let report = expected(rclone.args(["check", "tree", ":s3:synced"]))?;
+        ensure!(report.contains(" 0 differences found"), "{report}");
+        Ok(())
+    };
+    step("aws s3 sync, up over HTTPS", || {
+        aws(&site.urls[1], &["mb", "s3://synced"])?;
+        aws(&site.urls[1], &["sync", "tree", "s3://synced"])
+    })?;
+    step("rclone check", check)?;
+    step("aws s3 sync, down through another node", || {
+        aws(&site.urls[0], &["sync", "s3://synced", "synced"])?;
+        same_trees(&tree, &site.folder.join("synced"))
+    })?;
+    step("a second sync transfers only what changed", || {
+        std::fs::remove_file(tree.join("large"))?;
+        std::fs::write(tree.join("new"), "new")?;
+        let arguments = ["sync", "--delete", "--no-progress", "tree", "s3://synced"];
+        let changes = aws(&site.urls[0], &arguments)?;
+        ensure!(changes.lines().count() == 2, "{changes}");
+        check()
+    })?;
+    Ok(files)
+}
