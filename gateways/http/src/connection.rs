@@ -81,6 +81,7 @@ async fn serve(
                 .max_header_size(HEAD_BYTES_MAX)
                 .max_headers(HEADERS_MAX)
                 .keep_alive(refusal.is_none())
+                .title_case_headers(server.handler.has_title_case_headers())
                 .half_close(true)
                 .serve_connection(TokioIo::new(&mut io), service)
         );

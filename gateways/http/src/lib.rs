@@ -60,6 +60,11 @@ pub trait Handler: Send + Sync + 'static {
         client: Client,
         request: hyper::Request<Body>,
     ) -> BoxFuture<'static, Option<hyper::Response<Body>>>;
+
+    /// Whether responses spell header names as `Content-Type`, and not in lower case.
+    fn has_title_case_headers(&self) -> bool {
+        false
+    }
 }
 
 /// How a [`Server`] is set up.
