@@ -6,6 +6,7 @@
 
 mod bucket;
 mod download;
+mod format;
 mod held;
 mod service;
 mod store;
@@ -13,6 +14,7 @@ mod upload;
 
 pub use bucket::Bucket;
 pub use download::Download;
+pub use format::audit::{Audit, audit};
 pub use held::{HeldBucket, Ledger};
 pub use service::{Account, ObjectService};
 pub use store::ObjectStore;

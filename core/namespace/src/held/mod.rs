@@ -1,11 +1,54 @@
 //! [`HeldBucket`]: a bucket at its holder, for the length of one attachment.
+//!
+//! Pure cores: `edit` (a change of one key), `heads` (which cached rows may be used), `space`
+//! (arenas), `merge` (listings), `rules` (what has expired). The other files drive them.
+//! Invariants: those of docs/protocol/objects.md; a change runs in a task of its own, to its end.
+
+mod account;
+mod cleaner;
+mod disk;
+mod edit;
+mod expiry;
+mod heads;
+mod io;
+mod life;
+mod listing;
+mod merge;
+mod multipart;
+mod objects;
+mod pins;
+mod reading;
+mod rules;
+mod shared;
+mod space;
+mod transfers;
+mod writing;
+
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, Env, WallTime};
-use hedgerow_protocol::{BucketEntry, BucketUsage, ObjectAction, ObjectError, ObjectReply};
+use hedgerow_env::{BoxFuture, ContainerIndex, Env, WallTime};
+use hedgerow_protocol::{
+    BucketEntry, BucketUsage, OBJECT_PIECE_BYTES, ObjectAction, ObjectError, ObjectReply, Stamp,
+};
 use hedgerow_proxy::VirtualDisk;
+use tokio::sync::{Mutex, Notify, RwLock};
+
+use self::account::Account;
+use self::disk::{BucketDisk, Geometry};
+use self::expiry::Schedule;
+use self::heads::Heads;
+use self::life::Life;
+use self::pins::Pins;
+use self::shared::Shared;
+use self::space::Space;
+use self::transfers::Transfers;
+use self::writing::{Batches, Source};
+use crate::format::keys;
 
 /// What a held bucket needs of the root.
 pub trait Ledger: Send + Sync {
@@ -21,18 +64,85 @@ pub trait Ledger: Send + Sync {
 
 /// A bucket at its holder. Its tasks end with the attachment.
 #[derive(Clone)]
-pub struct HeldBucket;
+pub struct HeldBucket(Arc<Holder>);
+
+/// What the driver files share.
+struct Holder {
+    env: Env,
+    name: String,
+    disk: Box<dyn BucketDisk>,
+    ledger: Arc<dyn Ledger>,
+    geometry: Geometry,
+    stamps: AtomicU64,
+    changed: Arc<Notify>,
+    life: Shared<Life>,
+    account: Shared<Account>,
+    heads: Shared<Heads>,
+    space: Shared<Space>,
+    batches: Shared<Batches>,
+    pins: Shared<Pins>,
+    transfers: Shared<Transfers>,
+    schedule: Shared<Schedule>,
+    /// Shared by changes; the bucket's deletion and `settle` exclude them.
+    gate: RwLock<()>,
+    /// Held while an arena is claimed.
+    claiming: Mutex<()>,
+    /// Held while the configuration is replaced.
+    configuring: Mutex<()>,
+}
+
+type Served = Result<(ObjectReply, Bytes), ObjectError>;
 
 impl HeldBucket {
     /// Begins to serve the bucket `entry` under the attachment `disk`, and to free and expire.
     #[must_use]
     pub fn start(
-        _env: Env,
-        _disk: VirtualDisk,
-        _entry: &BucketEntry,
-        _ledger: Arc<dyn Ledger>,
+        env: Env,
+        disk: VirtualDisk,
+        entry: &BucketEntry,
+        ledger: Arc<dyn Ledger>,
     ) -> Self {
-        Self // STUB store
+        let record = disk.record();
+        let geometry = Geometry {
+            partitions: entry.shape.partitions.max(1),
+            block_bytes: record.policy.block_size.into(),
+            container_bytes: record.container_bytes,
+            size_bytes: record.size_bytes,
+            is_read_only: entry.disk.options.is_read_only(),
+        };
+        Self::over(env, record.name.clone(), Box::new(disk), geometry, ledger)
+    }
+
+    fn over(
+        env: Env,
+        name: String,
+        disk: Box<dyn BucketDisk>,
+        geometry: Geometry,
+        ledger: Arc<dyn Ledger>,
+    ) -> Self {
+        let changed = Arc::new(Notify::new());
+        let holder = Arc::new(Holder {
+            env,
+            name,
+            disk,
+            ledger,
+            geometry,
+            stamps: AtomicU64::new(1),
+            life: Shared::new(Life::default(), &changed),
+            account: Shared::new(Account::default(), &changed),
+            heads: Shared::new(Heads::default(), &changed),
+            space: Shared::new(Space::new(geometry), &changed),
+            batches: Shared::new(Batches::default(), &changed),
+            pins: Shared::new(Pins::default(), &changed),
+            transfers: Shared::new(Transfers::default(), &changed),
+            schedule: Shared::new(Schedule::default(), &changed),
+            changed,
+            gate: RwLock::new(()),
+            claiming: Mutex::new(()),
+            configuring: Mutex::new(()),
+        });
+        holder.env.spawn("bucket", Arc::clone(&holder).run());
+        Self(holder)
     }
 
     /// Serves every action but `Release`. The future may be dropped at any point: a change that has
@@ -43,28 +153,80 @@ impl HeldBucket {
     /// nothing was changed.
     pub async fn serve(
         &self,
-        _action: ObjectAction,
-        _data: Bytes,
+        action: ObjectAction,
+        data: Bytes,
     ) -> Result<(ObjectReply, Bytes), ObjectError> {
-        Err(ObjectError::Busy) // STUB store
+        let is_transfer = match &action {
+            ObjectAction::Close(transfer) => {
+                drop(self.0.end_transfer(*transfer));
+                return Ok((ObjectReply::Done, Bytes::new()));
+            }
+            ObjectAction::Write { .. } | ObjectAction::Read { .. } => true,
+            _ => false,
+        };
+        match self.admit_and_serve(action, data).await {
+            Err(ObjectError::Unavailable(_)) if is_transfer && !self.0.is_serving() => {
+                Err(ObjectError::Interrupted)
+            }
+            served => served,
+        }
+    }
+
+    async fn admit_and_serve(&self, action: ObjectAction, data: Bytes) -> Served {
+        let holder = &self.0;
+        let stage = match &action {
+            ObjectAction::Put(put) => put.content.stage,
+            ObjectAction::PutPart(put) => put.content.stage,
+            _ => None,
+        };
+        // Taken first, since the stage ends with this request whatever the outcome.
+        let stage = stage.and_then(|stage| holder.end_transfer(stage));
+        if data.len() > OBJECT_PIECE_BYTES {
+            return Err(ObjectError::Invalid(format!(
+                "a request carries at most {OBJECT_PIECE_BYTES} bytes"
+            )));
+        }
+        let admitted = holder.admit(data.len())?;
+        holder.loaded().await?;
+        let is_staging = matches!(
+            action,
+            ObjectAction::Begin { .. } | ObjectAction::Write { .. }
+        );
+        if !action.is_change() && !is_staging {
+            return holder.answer(action).await;
+        }
+        if holder.geometry.is_read_only && !matches!(action, ObjectAction::DeleteBucket) {
+            let name = &holder.name;
+            return Err(ObjectError::Denied(format!("bucket {name} is read-only")));
+        }
+        let owner = Arc::clone(holder);
+        let changing = Box::pin(async move {
+            let reply = owner.change(action, Source { stage, data }).await;
+            drop(admitted);
+            reply
+        });
+        let reply = holder.env.to_the_end("bucket-change", changing).await?;
+        Ok((reply, Bytes::new()))
     }
 
     /// The totals, once they have been read.
     #[must_use]
     pub fn usage(&self) -> Option<BucketUsage> {
-        None // STUB store
+        let usage = || self.0.account.with(|account| account.totals.usage());
+        self.0.is_loaded().then(usage)
     }
 
     /// What it holds and what uploads under way have been promised, once the totals have been read.
     #[must_use]
     pub fn committed_bytes(&self) -> Option<u64> {
-        None // STUB store
+        let committed = || self.0.account.with(|account| account.committed_bytes());
+        self.0.is_loaded().then(committed)
     }
 
     /// Whether it has no request, transfer, garbage or due expiry.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        true // STUB store
+        self.0.is_idle()
     }
 
     /// Admits no more requests, ends its transfers, frees what they leave and closes its arenas.
@@ -73,6 +235,88 @@ impl HeldBucket {
     /// # Errors
     /// [`ObjectError`]: it is not settled, and serves no more.
     pub async fn settle(&self) -> Result<Option<WallTime>, ObjectError> {
-        Ok(None) // STUB store
+        Box::pin(self.0.settle()).await
     }
+}
+
+impl Holder {
+    /// Serves an action that writes nothing.
+    async fn answer(&self, action: ObjectAction) -> Served {
+        let reply = match action {
+            ObjectAction::Describe { known } => self.describe(known).await?,
+            ObjectAction::Usage => ObjectReply::Usage(self.exact_totals().await?.usage()),
+            ObjectAction::Head { key, version } => {
+                let version = self.find_object(&key, version).await?;
+                ObjectReply::Head(Box::new(version.into_head(key)))
+            }
+            ObjectAction::Open {
+                key,
+                version,
+                range,
+            } => return self.open(key, version, range).await,
+            ObjectAction::Read {
+                reader,
+                offset,
+                length,
+            } => return Ok((ObjectReply::Done, self.read(reader, offset, length).await?)),
+            ObjectAction::List { range, versions } => {
+                ObjectReply::Objects(self.list_objects(&range, versions).await?)
+            }
+            ObjectAction::ListUploads(range) => {
+                ObjectReply::Uploads(self.list_uploads(&range).await?)
+            }
+            ObjectAction::ListParts {
+                key,
+                of,
+                after,
+                limit,
+            } => self.list_parts(key, of, after, limit).await?,
+            ObjectAction::Maintain => ObjectReply::Done,
+            _ => return Err(not_served()),
+        };
+        Ok((reply, Bytes::new()))
+    }
+
+    /// Serves an action that writes.
+    async fn change(
+        self: Arc<Self>,
+        action: ObjectAction,
+        source: Source,
+    ) -> Result<ObjectReply, ObjectError> {
+        let head = |head| ObjectReply::Head(Box::new(head));
+        let done = |()| ObjectReply::Done;
+        match action {
+            ObjectAction::Configure(config) => self.configure(*config).await,
+            ObjectAction::Begin { size } => self.begin_stage(size).await.map(ObjectReply::Stage),
+            ObjectAction::Write { stage, piece } => {
+                self.write_piece(stage, piece, source.data).await.map(done)
+            }
+            ObjectAction::Put(put) => self.put(*put, source).await.map(head),
+            ObjectAction::Update(update) => self.update(*update).await.map(head),
+            ObjectAction::Delete(delete) => self.delete(&delete).await.map(ObjectReply::Deleted),
+            ObjectAction::CreateUpload { key, attributes } => {
+                let upload = self.create_upload(key, *attributes).await?;
+                Ok(ObjectReply::Upload(Box::new(upload)))
+            }
+            ObjectAction::PutPart(put) => self.put_part(*put, source).await.map(ObjectReply::Part),
+            ObjectAction::Complete(complete) => self.complete(*complete).await.map(head),
+            ObjectAction::Abort { key, upload } => self.abort(&key, upload).await.map(done),
+            ObjectAction::DeleteBucket => self.delete_bucket().await.map(done),
+            _ => Err(not_served()),
+        }
+    }
+
+    /// Greater than every earlier one of this bucket, since writer ids only rise.
+    fn stamp(&self) -> Stamp {
+        let count = self.stamps.fetch_add(1, Ordering::SeqCst);
+        Stamp(self.disk.writer().0, count)
+    }
+
+    fn partition_of(&self, key: &str) -> ContainerIndex {
+        keys::partition_of(key, self.geometry.partitions)
+    }
+}
+
+fn not_served() -> ObjectError {
+    ObjectError::Invalid("a bucket does not serve this request itself".into())
 }

@@ -1,0 +1,106 @@
+//! [`BucketDisk`]: what a held bucket needs of an attachment, so that tests can run without one.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use hedgerow_env::{BoxFuture, ContainerIndex, WriterId};
+use hedgerow_protocol::{RowPage, RowScan, Transaction};
+use hedgerow_proxy::{IoError, OperationTag, Transacted, VirtualDisk};
+
+pub(super) type Io<'a, T> = BoxFuture<'a, Result<T, IoError>>;
+
+/// A bucket never cancels an operation, so all of them share one tag.
+const TAG: OperationTag = OperationTag(0);
+
+/// The methods are those of [`VirtualDisk`]. A change that returns is settled, unless it was fenced.
+pub(super) trait BucketDisk: Send + Sync {
+    fn transact(&self, partition: ContainerIndex, transaction: Transaction) -> Io<'_, Transacted>;
+    fn get_rows(&self, partition: ContainerIndex, keys: Vec<Bytes>) -> Io<'_, Vec<Option<Bytes>>>;
+    fn scan_rows(&self, partition: ContainerIndex, scan: RowScan) -> Io<'_, RowPage>;
+    fn read_data(&self, range: Range<u64>) -> Io<'_, Bytes>;
+    fn write(&self, offset: u64, data: Bytes) -> Io<'_, ()>;
+    fn zero(&self, range: Range<u64>) -> Io<'_, ()>;
+    /// As `zero`, but creates no container.
+    fn clear(&self, range: Range<u64>) -> Io<'_, ()>;
+    fn settled(&self) -> Io<'_, ()>;
+    fn writer(&self) -> WriterId;
+    fn is_exclusive(&self) -> bool;
+    fn is_lost(&self) -> bool;
+    fn lost(&self) -> BoxFuture<'_, ()>;
+    fn lose(&self, reason: &str);
+}
+
+/// What is fixed about a bucket for the length of an attachment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Geometry {
+    pub(super) partitions: u16,
+    pub(super) block_bytes: u64,
+    pub(super) container_bytes: u64,
+    pub(super) size_bytes: u64,
+    pub(super) is_read_only: bool,
+}
+
+impl Geometry {
+    pub(super) fn all_partitions(self) -> impl Iterator<Item = ContainerIndex> {
+        (0..u32::from(self.partitions)).map(ContainerIndex)
+    }
+
+    /// `bytes` rounded up to whole blocks.
+    pub(super) fn padded(self, bytes: u64) -> u64 {
+        bytes.next_multiple_of(self.block_bytes)
+    }
+}
+
+impl BucketDisk for VirtualDisk {
+    fn transact(&self, partition: ContainerIndex, transaction: Transaction) -> Io<'_, Transacted> {
+        Box::pin(self.transact(partition, transaction))
+    }
+
+    fn get_rows(&self, partition: ContainerIndex, keys: Vec<Bytes>) -> Io<'_, Vec<Option<Bytes>>> {
+        Box::pin(self.get_rows(partition, keys))
+    }
+
+    fn scan_rows(&self, partition: ContainerIndex, scan: RowScan) -> Io<'_, RowPage> {
+        Box::pin(self.scan_rows(partition, scan))
+    }
+
+    fn read_data(&self, range: Range<u64>) -> Io<'_, Bytes> {
+        Box::pin(self.read_data(range.start, range.end - range.start))
+    }
+
+    fn write(&self, offset: u64, data: Bytes) -> Io<'_, ()> {
+        Box::pin(self.write(offset, data, TAG))
+    }
+
+    fn zero(&self, range: Range<u64>) -> Io<'_, ()> {
+        Box::pin(self.zero(range.start, range.end - range.start, TAG))
+    }
+
+    fn clear(&self, range: Range<u64>) -> Io<'_, ()> {
+        Box::pin(self.clear(range, TAG))
+    }
+
+    fn settled(&self) -> Io<'_, ()> {
+        Box::pin(self.settled())
+    }
+
+    fn writer(&self) -> WriterId {
+        self.writer()
+    }
+
+    fn is_exclusive(&self) -> bool {
+        self.is_exclusive()
+    }
+
+    fn is_lost(&self) -> bool {
+        self.is_lost()
+    }
+
+    fn lost(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.lost())
+    }
+
+    fn lose(&self, reason: &str) {
+        self.lose(reason);
+    }
+}
