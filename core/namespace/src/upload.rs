@@ -184,7 +184,8 @@ impl Staged {
     }
 
     /// From here on the holder ends the stage.
-    pub(crate) fn into_content(mut self) -> (Content, Bytes) {
+    #[must_use]
+    pub fn into_content(mut self) -> (Content, Bytes) {
         let content = Content {
             stage: self.stage.id.take(),
             size: self.size,

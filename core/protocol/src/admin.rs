@@ -275,6 +275,7 @@ impl AdminRequest {
             Self::Alerts(request) => return request.is_read_only(),
             Self::Snapshots(request) => return request.is_read_only(),
             Self::Backup(request) => return request.is_read_only(),
+            Self::Buckets(request) => return request.is_read_only(),
             _ => {}
         }
         matches!(
