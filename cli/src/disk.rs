@@ -116,37 +116,57 @@ pub(crate) struct CreateDisk {
     schedule: schedule::ScheduleFlags,
 }
 
-/// The settings of a new disk.
+/// The owner and the policy of a disk or a bucket.
 #[derive(Args, Debug)]
-pub(crate) struct DiskFlags {
+pub(crate) struct PolicyFlags {
     /// Take the policy and the limits from this class of service, such as gold, silver or bronze.
     /// Other flags override it
     #[arg(long)]
-    class: Option<String>,
-    /// The tenant that owns the disk
+    pub(crate) class: Option<String>,
+    /// The tenant that owns it
     #[arg(long)]
-    tenant: Option<String>,
+    pub(crate) tenant: Option<String>,
     /// Number of copies of the data, 1 to 6 [default: 3]
     #[arg(long)]
-    replication_factor: Option<u8>,
+    pub(crate) replication_factor: Option<u8>,
     /// Spread the copies over nodes, racks or data centres [default: agnostic]
     #[arg(long, value_enum)]
-    placement: Option<Placement>,
+    pub(crate) placement: Option<Placement>,
     /// Keep the copies within these data centres, separated by commas. A rack-aware disk takes
     /// one, and by default the cluster chooses it
     #[arg(long, value_name = "NAMES", value_delimiter = ',', aliases = DATA_CENTRES_ALIASES)]
-    data_centres: Vec<String>,
+    pub(crate) data_centres: Vec<String>,
+    /// The kind of device that stores the data [default: hdd]
+    #[arg(long, value_enum)]
+    pub(crate) residence: Option<ResidenceName>,
+    /// Compress data inline (Snappy); `--compression=false` overrides a class
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) compression: Option<bool>,
+}
+
+impl PolicyFlags {
+    /// The ids of the flags, for a group of a command.
+    pub(crate) const IDS: [&str; 7] = [
+        "class",
+        "tenant",
+        "replication_factor",
+        "placement",
+        "data_centres",
+        "residence",
+        "compression",
+    ];
+}
+
+/// The settings of a new disk.
+#[derive(Args, Debug)]
+pub(crate) struct DiskFlags {
+    #[command(flatten)]
+    policy: PolicyFlags,
     /// Block size in bytes: 512, 4096 or 65536. Every initiator supports 512; with larger blocks,
     /// qemu 10 aborts on reads of 64 KiB or more [default: 512]
     #[arg(long)]
     block_size: Option<u32>,
-    /// The kind of device that stores the data [default: hdd]
-    #[arg(long, value_enum)]
-    residence: Option<ResidenceName>,
-    /// Compress data inline (Snappy); `--compression=false` overrides a class
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new())]
-    compression: Option<bool>,
     /// Free text that `disk show` prints
     #[arg(long, default_value = "")]
     description: String,
@@ -200,7 +220,7 @@ pub(crate) fn trimmed(names: &[String]) -> Vec<String> {
 impl DiskFlags {
     /// The block size that the disk will have.
     pub(crate) async fn block_size(&self, session: &Session) -> anyhow::Result<u32> {
-        Ok(match (self.block_size, self.class.as_deref()) {
+        Ok(match (self.block_size, self.policy.class.as_deref()) {
             (Some(given), _) => given,
             (None, None | Some("none")) => Policy::of_new_disk().block_size,
             (None, Some(class)) => crate::class::show(session, class).await?.policy.block_size,
@@ -213,14 +233,14 @@ impl DiskFlags {
             name,
             size_bytes,
             description: self.description,
-            tenant: self.tenant.and_then(unless_none),
-            class: self.class.and_then(unless_none),
-            replication_factor: self.replication_factor,
-            placement: self.placement.map(Into::into),
-            residence: self.residence.map(Into::into),
-            compression: self.compression,
+            tenant: self.policy.tenant.and_then(unless_none),
+            class: self.policy.class.and_then(unless_none),
+            replication_factor: self.policy.replication_factor,
+            placement: self.policy.placement.map(Into::into),
+            residence: self.policy.residence.map(Into::into),
+            compression: self.policy.compression,
             block_size: self.block_size,
-            data_centres: trimmed(&self.data_centres),
+            data_centres: trimmed(&self.policy.data_centres),
             protected: self.protect,
             access: self.access.into_change()?,
             qos: self.qos.change(),
@@ -229,7 +249,7 @@ impl DiskFlags {
 }
 
 /// No tenant and no class can be called `none`.
-fn unless_none(name: String) -> Option<String> {
+pub(crate) fn unless_none(name: String) -> Option<String> {
     Some(name).filter(|name| name != "none")
 }
 

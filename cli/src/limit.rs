@@ -25,7 +25,8 @@ impl Limit {
         Self::parse(text, crate::settings::rate)
     }
 
-    fn count(text: &str) -> Result<Self, String> {
+    /// Parses a number.
+    pub(crate) fn count(text: &str) -> Result<Self, String> {
         let wrong = |_| format!("{text:?} is not a number such as 5000, or `none`");
         Self::parse(text, |text| text.trim().parse().map_err(wrong))
     }

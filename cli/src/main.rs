@@ -10,6 +10,7 @@ mod api;
 mod audit;
 mod backup;
 mod bench_proxy;
+mod bucket;
 mod class;
 mod client;
 mod cluster;
@@ -20,6 +21,7 @@ mod disk;
 mod duration;
 mod failure;
 mod jepsen;
+mod key;
 mod lifecycle;
 mod limit;
 mod log;
@@ -112,6 +114,20 @@ enum Command {
         options: ClientOptions,
         #[command(subcommand)]
         command: disk::DiskCommand,
+    },
+    /// Create, inspect, change and delete buckets, which S3 and Swift serve
+    Bucket {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: bucket::BucketCommand,
+    },
+    /// Create, list and delete access keys for S3 and Swift
+    Key {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: key::KeyCommand,
     },
     /// Take, list, compare, export and delete snapshots, and revert a disk to one
     Snapshot {
@@ -241,6 +257,8 @@ impl Command {
             Self::Dev(options) => options.json,
             Self::Node { json, .. } => *json,
             Self::Disk { options, .. }
+            | Self::Bucket { options, .. }
+            | Self::Key { options, .. }
             | Self::Snapshot { options, .. }
             | Self::Backup { options, .. }
             | Self::Tenant { options, .. }
@@ -336,6 +354,8 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         }
         Command::Node { config, json } => node_command::run(&config, json, logging).await,
         Command::Disk { options, command } => disk::run(&open(options)?, command).await,
+        Command::Bucket { options, command } => bucket::run(&open(options)?, command).await,
+        Command::Key { options, command } => key::run(&open(options)?, command).await,
         Command::Snapshot { options, command } => snapshot::run(&open(options)?, command).await,
         Command::Backup { options, command } => {
             backup::run(client_env(logging), options, command).await

@@ -13,8 +13,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::{
-    AdminClient, AdminError, DiskAccess, DiskParent, ErrorCode, FlatteningState, Qos,
-    SnapshotSchedule, node_id,
+    AdminClient, AdminError, BucketTotals, DiskAccess, DiskKind, DiskParent, ErrorCode,
+    FlatteningState, Qos, SnapshotSchedule, node_id,
 };
 
 /// A node before protocol version 4 exports a new disk at its next refresh, once a second.
@@ -63,6 +63,14 @@ pub struct Disk {
     pub(crate) generation: Generation,
 }
 
+impl Disk {
+    /// Whether it has the size of every bucket's disk. [`DiskDetails::kind`] says if it is one.
+    #[must_use]
+    pub const fn may_be_bucket(&self) -> bool {
+        self.size_bytes == hedgerow_protocol::BUCKET_ADDRESS_BYTES
+    }
+}
+
 impl From<DiskView> for Disk {
     fn from(DiskView { record, urls }: DiskView) -> Self {
         Self {
@@ -95,6 +103,10 @@ pub struct DiskDetails {
     /// The disk.
     #[serde(flatten)]
     pub disk: Disk,
+    /// What it holds.
+    pub kind: DiskKind,
+    /// A bucket's totals, which may be a few seconds old; `None` for a block disk, or if unknown.
+    pub bucket: Option<BucketTotals>,
     /// Whether it refuses deletion and shrinking.
     pub protected: bool,
     /// The data centres that its copies stay within; empty for any.
@@ -145,10 +157,15 @@ impl From<DiskReport> for DiskDetails {
         let data_centres = report.data_centres();
         let replication = report.replication().map(crate::DiskHealth::from);
         let (tenancy, ancestry) = (report.tenancy(), report.ancestry());
+        let bucket = report.bucket();
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
         Self {
             disk: report.view.into(),
+            kind: bucket
+                .as_ref()
+                .map_or(DiskKind::Block, |_| DiskKind::Bucket),
+            bucket: bucket.and_then(|summary| summary.usage).map(Into::into),
             protected: report.protected,
             data_centres,
             access: DiskAccess::from(&tenancy),
@@ -183,6 +200,8 @@ impl DiskDetails {
         let warning = "usage and clients are unknown: the node that answered runs an older version";
         Self {
             disk: view.into(),
+            kind: DiskKind::Block,
+            bucket: None,
             protected: false,
             data_centres: Vec::new(),
             tenant: None,

@@ -11,6 +11,7 @@
 mod access;
 mod alerts;
 mod backup;
+mod buckets;
 mod client;
 mod disk;
 mod error;
@@ -34,6 +35,7 @@ mod upgrade;
 pub use access::*;
 pub use alerts::*;
 pub use backup::BackupTarget;
+pub use buckets::*;
 pub use client::{AdminClient, LocalNode};
 pub use disk::{ConnectedClient, Disk, DiskDetails, NewDisk};
 pub use error::{AdminError, ErrorCode};

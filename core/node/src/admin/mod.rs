@@ -6,6 +6,7 @@
 mod access;
 mod alerts;
 mod backup;
+mod buckets;
 mod copies;
 mod disks;
 pub(crate) mod drain;
@@ -13,6 +14,7 @@ pub(crate) mod endpoint;
 mod lifecycle;
 mod metrics;
 mod naming;
+mod objects;
 pub(crate) mod pki;
 mod policy;
 pub(crate) mod pools;
@@ -213,7 +215,10 @@ impl AdminService {
                 let reply = Box::pin(self.answer_backup(principal, request)).await?;
                 AdminReply::Backup(Box::new(reply))
             }
-            AdminRequest::Buckets(_) => unreachable!("STUB manage"),
+            AdminRequest::Buckets(request) => {
+                let reply = self.answer_buckets(principal, request).boxed().await?;
+                AdminReply::Buckets(Box::new(reply))
+            }
             AdminRequest::Alerts(request) => {
                 AdminReply::Alerts(Box::new(self.answer_alerts(principal, request).await?))
             }
@@ -350,6 +355,17 @@ impl AdminService {
                 AdminError::Unknown(error.to_string())
             }
         })
+    }
+
+    /// A level is never lowered, so only a cached one that is too low needs the root.
+    async fn check_level(&self, needed: u16) -> Result<(), AdminError> {
+        if self.groups.directory().view().state.feature_level >= needed {
+            return Ok(());
+        }
+        match self.groups.feature_level(GROUP_TIMEOUT).await? {
+            committed if committed >= needed => Ok(()),
+            committed => Err(RootRefusal::FeatureLevel { needed, committed }.into()),
+        }
     }
 
     /// The nodes, as the root lists them now.

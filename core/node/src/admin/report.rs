@@ -147,6 +147,7 @@ impl AdminService {
             self.mapped_bytes(&entries, measuring).boxed(),
         )
         .await;
+        let buckets = self.bucket_summaries(&entries).boxed().await;
         let report = |(entry, usage): (DiskEntry, Result<DiskUsage, GroupError>)| {
             let attachments = entry.record.attachments.iter();
             let open = sessions.open.iter();
@@ -180,9 +181,13 @@ impl AdminService {
         };
         let reports = entries.into_iter().zip(usages).map(report);
         let mut reports: Vec<DiskReport> = reports.collect();
-        if copies.unreported.is_empty() {
-            for report in &mut reports {
-                report.set_replication(copies.sum.disk(report.view.record.disk));
+        for report in &mut reports {
+            let disk = report.view.record.disk;
+            if copies.unreported.is_empty() {
+                report.set_replication(copies.sum.disk(disk));
+            }
+            if let Some(summary) = buckets.get(&disk) {
+                report.set_bucket(summary);
             }
         }
         reports
@@ -230,7 +235,7 @@ fn exports_request(listed: &DiskEntries) -> NodeRequest {
     NodeRequest::ExportsOf(names.collect())
 }
 
-fn name_of(topology: &Topology, id: NodeId) -> String {
+pub(super) fn name_of(topology: &Topology, id: NodeId) -> String {
     let listed = topology.nodes.iter().find(|node| node.node == id);
     listed.map_or_else(|| format!("{:016x}", id.0), |node| node.name.clone())
 }

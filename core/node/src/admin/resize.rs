@@ -81,6 +81,9 @@ impl AdminService {
         (from_bytes, generation): (u64, Generation),
         size_bytes: u64,
     ) -> Result<AdminReply, AdminError> {
+        let what =
+            "be resized: it grows with its objects, and `hedgerow bucket set --quota` limits it";
+        self.refuse_bucket((disk, from_bytes), what).await?;
         if size_bytes < from_bytes && self.proxy.is_none() {
             return Err(AdminError::invalid(
                 "to shrink a disk, ask a node with the role proxy",

@@ -3,7 +3,7 @@
 //! Invariants: a request that is not listed here is forbidden to a tenant; another's disk or tenant
 //! is *not found*; a change is conditional in the root on the owner, or on a revision that a change
 //! of owner raises, so it cannot reach a disk that has changed hands meanwhile.
-//! Does not: confine requests on tokens, tasks, metrics and snapshots. Their handlers do.
+//! Does not: confine requests on tokens, tasks, metrics, snapshots and buckets. Their handlers do.
 
 use std::slice;
 use std::sync::Arc;
@@ -118,9 +118,10 @@ impl AdminService {
             return Err(forbidden());
         }
         let mut reply = match request {
-            AdminRequest::Access(_) | AdminRequest::Metrics(_) | AdminRequest::Snapshots(_) => {
-                self.dispatch(principal, request).await?
-            }
+            AdminRequest::Access(_)
+            | AdminRequest::Metrics(_)
+            | AdminRequest::Snapshots(_)
+            | AdminRequest::Buckets(_) => self.dispatch(principal, request).await?,
             AdminRequest::Tenancy(request) => {
                 let reply = self.answer_own_tenancy(principal, tenant, request).await?;
                 AdminReply::Tenancy(Box::new(reply))

@@ -5,9 +5,9 @@
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
-    AccessRequest, AdminRequest, BackupAction, BackupRequest, NewClone, PkiRequest, PlacementRule,
-    Policy, PolicyChange, Residence, ScrubAction, Settings, SnapshotRef, SnapshotRequest,
-    TenancyRequest, TokenGrant,
+    AccessRequest, AdminRequest, BackupAction, BackupRequest, BucketRef, BucketRequest, DiskEdit,
+    Edit, NewClone, PkiRequest, PlacementRule, Policy, PolicyChange, Residence, ScrubAction,
+    Settings, SnapshotRef, SnapshotRequest, TenancyRequest, TokenGrant, access_key_id,
 };
 
 use super::roles;
@@ -70,6 +70,26 @@ impl Description {
 
     fn flag(self, key: &str, is_set: bool) -> Self {
         self.given(key, is_set.then_some(true))
+    }
+
+    fn edited(self, key: &str, edit: &Edit<u64>) -> Self {
+        match edit {
+            Edit::Keep => self,
+            Edit::Clear | Edit::Set(_) => self.limit(key, edit.applied_to(None)),
+        }
+    }
+
+    /// The settings, as those of any disk read: without their secrets.
+    fn disk_edit(self, edit: &DiskEdit) -> Self {
+        let (_, _, settings) = TenancyRequest::ChangeDisk {
+            name: String::new(),
+            disk: VirtualDiskId(0),
+            revision: 0,
+            edit: edit.clone().into(),
+        }
+        .describe();
+        let add = |description: Self, (key, value): (String, _)| description.with(&key, value);
+        settings.into_iter().fold(self, add)
     }
 
     fn policy_change(self, change: &PolicyChange) -> Self {
@@ -164,7 +184,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::Pki(request) => return describe_pki(request),
         R::Snapshots(request) => return describe_snapshots(request),
         R::Backup(request) => return describe_backup(request),
-R::Buckets(_) => unreachable!("STUB manage"),
+        R::Buckets(request) => return describe_buckets(request),
         R::Alerts(request) =>
             return request.describe().map(|(action, url)| Description::named(action, url)),
         R::ListDisks | R::ShowDisk { .. } | R::ReportDisk { .. } | R::ReportDisks
@@ -247,21 +267,43 @@ fn describe_snapshots(request: &SnapshotRequest) -> Option<Description> {
 }
 
 fn describe_clone(clone: &NewClone) -> Description {
-    let description = Description::named("disk.clone", &clone.name)
+    Description::named("disk.clone", &clone.name)
         .with("parent", &clone.disk)
         .given("snapshot", clone.snapshot.as_ref())
         .given("size_bytes", clone.size_bytes)
-        .flag("read_only", clone.is_read_only);
-    // Its settings read as those of any disk do, without their secrets.
-    let (_, _, settings) = TenancyRequest::ChangeDisk {
-        name: String::new(),
-        disk: VirtualDiskId(0),
-        revision: 0,
-        edit: clone.edit.clone().into(),
-    }
-    .describe();
-    let add = |description: Description, (key, value): (String, _)| description.with(&key, value);
-    settings.into_iter().fold(description, add)
+        .flag("read_only", clone.is_read_only)
+        .disk_edit(&clone.edit)
+}
+
+#[rustfmt::skip] // One arm a line or two reads as a table.
+fn describe_buckets(request: &BucketRequest) -> Option<Description> {
+    use BucketRequest as R;
+    // The handlers refuse a name that is not that of the id.
+    let on_bucket = |action, bucket: &BucketRef| Description::named(action, &bucket.name);
+    Some(match request {
+        R::Create(new) => Description::named("bucket.create", &new.name)
+            .given("container", new.container.as_ref())
+            .given("partitions", new.partitions)
+            .disk_edit(&new.settings),
+        R::SetQuota { bucket, bytes, objects } => on_bucket("bucket.set", bucket)
+            .edited("quota_bytes", bytes)
+            .edited("quota_objects", objects),
+        R::Delete { bucket, force } => on_bucket("bucket.delete", bucket).flag("force", *force),
+        R::ReadObject { name, key } => Description::named("object.read", name).with("key", key),
+        R::PutObject { bucket, object, .. } => on_bucket("object.put", bucket)
+            .with("size_bytes", object.content.size)
+            .with("key", &object.key),
+        R::DeleteObject { bucket, key } => on_bucket("object.delete", bucket).with("key", key),
+        R::CreateKey(new) => Description::named("key.create", &new.name)
+            .with("id", access_key_id(&new.secret))
+            .given("tenant", new.tenant.as_ref())
+            .given("class", new.class.as_ref())
+            .flag("read_only", new.read_only)
+            .flag("replace", new.replace),
+        R::DeleteKey { id, name } => Description::named("key.delete", name).with("id", id),
+        R::List { .. } | R::Find { .. } | R::Show { .. } | R::ListObjects { .. }
+        | R::BeginUpload { .. } | R::ListKeys => return None,
+    })
 }
 
 fn describe_backup(request: &BackupRequest) -> Option<Description> {

@@ -4,8 +4,8 @@
 //! Does not: look at the target. A tenant that passes here is still confined to what it owns.
 
 use hedgerow_protocol::{
-    AccessRequest, AdminRequest, AlertsRequest, BackupRequest, MetricsRequest, PkiRequest,
-    Principal, RefusalKind, Role, ScrubAction, SnapshotRequest, TenancyRequest,
+    AccessRequest, AdminRequest, AlertsRequest, BackupRequest, BucketRequest, MetricsRequest,
+    PkiRequest, Principal, RefusalKind, Role, ScrubAction, SnapshotRequest, TenancyRequest,
 };
 
 use crate::admin::AdminError;
@@ -103,7 +103,7 @@ fn allowed(request: &AdminRequest) -> Allowed {
             Allowed::Everyone
         }
         R::Backup(request) => allowed_backup(request),
-        R::Buckets(_) => unreachable!("STUB manage"),
+        R::Buckets(_) => allowed_buckets(request),
         R::Alerts(AlertsRequest::ShowWebhook) => Allowed::Viewers,
         R::Alerts(AlertsRequest::SetWebhook(_) | AlertsRequest::NoteDelivery { .. }) => {
             Allowed::Admins
@@ -173,6 +173,24 @@ fn allowed_backup(request: &BackupRequest) -> Allowed {
     }
 }
 
+fn allowed_buckets(request: &BucketRequest) -> Allowed {
+    use BucketRequest as R;
+    match request {
+        R::List { .. } | R::Find { .. } | R::Show { .. } | R::ListKeys => Allowed::Everyone,
+        // The keys of objects are data, and an access key opens all of it.
+        R::Create(_)
+        | R::SetQuota { .. }
+        | R::Delete { .. }
+        | R::ListObjects { .. }
+        | R::ReadObject { .. }
+        | R::BeginUpload { .. }
+        | R::PutObject { .. }
+        | R::DeleteObject { .. }
+        | R::CreateKey(_)
+        | R::DeleteKey { .. } => Allowed::OperatorsAndTenants,
+    }
+}
+
 fn allowed_pki(request: &PkiRequest) -> Allowed {
     use PkiRequest as R;
     match request {
@@ -211,6 +229,11 @@ mod tests {
             ("ao t", R::Snapshots(S::Write { name: name(), disk, offset: 0, data: "".into() })),
             ("ao t", R::Snapshots(S::Delete { snapshot: snapshot(), force: false })),
             ("ao t", R::Snapshots(S::Flatten { name: name(), disk })),
+            ("aovt", R::Buckets(BucketRequest::Show { name: name() })),
+            ("aovt", R::Buckets(BucketRequest::ListKeys)),
+            ("ao t", R::Buckets(BucketRequest::CreateKey(Box::default()))),
+            ("ao t", R::Buckets(BucketRequest::ListObjects { name: name(), range: Default::default() })),
+            ("ao t", R::Buckets(BucketRequest::ReadObject { name: name(), key: name() })),
             ("aovt", R::ReportDisks),
             ("aovt", R::Tenancy(TenancyRequest::ListClasses)),
             ("aovt", R::Access(AccessRequest::Audit(AuditQuery::default()))),
@@ -267,7 +290,10 @@ mod tests {
     fn changes_and_reads_of_data_are_audited_and_other_reads_are_not() {
         for (_, request) in table() {
             let is_audited = describe(&request).is_some();
-            let reads_data = matches!(request, R::Snapshots(S::Read { .. }));
+            let reads_data = matches!(
+                request,
+                R::Snapshots(S::Read { .. }) | R::Buckets(BucketRequest::ReadObject { .. })
+            );
             let expected = !request.is_read_only() || reads_data;
             assert_eq!(is_audited, expected, "{request:?}");
         }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use hedgerow_env::{Generation, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     DiskEntry, DiskRecord, RefusalKind, RootCommand, Schedule, SnapshotCommand, SnapshotId,
@@ -22,6 +23,8 @@ const RELEASE_PAUSE: Duration = Duration::from_millis(100);
 const REVERT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between looks at whether it has ended.
 const REVERT_PAUSE: Duration = Duration::from_millis(50);
+/// Attempts to revert a bucket between its release and the next request for it.
+const BUCKET_REVERTS_MAX: usize = 4;
 
 fn in_use(name: &str, how: &str) -> AdminError {
     let text = format!("disk {name} is {how}: disconnect its hosts before it is reverted");
@@ -80,20 +83,47 @@ impl AdminService {
         };
         // Under another generation this is a retry or is refused, and the root knows which.
         let detached = generation_when_detached(&entry.record, seen);
-        if detached.is_some() {
-            self.await_release(&entry.record).await?;
-        }
-        let command = RootCommand::Snapshots(SnapshotCommand::Revert {
-            id: snapshot.id,
-            owner,
-            generation: detached.unwrap_or(seen),
-            nonce,
-        });
-        let record = self.disk_command(command).await?;
+        let command = |generation| {
+            RootCommand::Snapshots(SnapshotCommand::Revert {
+                id: snapshot.id,
+                owner,
+                generation,
+                nonce,
+            })
+        };
+        let record = match detached {
+            Some(_) if entry.options.is_bucket() => {
+                self.revert_bucket(&entry.record, command).boxed().await?
+            }
+            Some(generation) => {
+                self.await_release(&entry.record).await?;
+                self.disk_command(command(generation)).await?
+            }
+            None => self.disk_command(command(seen)).await?,
+        };
         // The revert has begun, so a failure to see its end is not one of the request.
         let reverted = self.await_reverted(record.disk);
         self.env.timeout(REVERT_TIMEOUT, reverted).await.ok();
         Ok(self.reply_changed(record, &entry).await)
+    }
+
+    /// Any client's request attaches a bucket again, so the revert may lose a few races.
+    async fn revert_bucket(
+        &self,
+        disk: &DiskRecord,
+        command: impl Fn(Generation) -> RootCommand,
+    ) -> Result<DiskRecord, AdminError> {
+        for _ in 0..BUCKET_REVERTS_MAX {
+            self.release_bucket(&disk.name).await?;
+            let generation = self.entry(disk.disk).await?.record.generation;
+            match self.disk_command(command(generation)).await {
+                Err(AdminError::Refused(RefusalKind::IN_USE | RefusalKind::CHANGED, _)) => {}
+                done => return done,
+            }
+        }
+        let name = &disk.name;
+        let text = format!("bucket {name} is in use: stop its clients before it is reverted");
+        Err(AdminError::Refused(RefusalKind::IN_USE, text))
     }
 
     /// Waits until the attachment that `disk` shows has ended, if no host uses the disk.

@@ -97,6 +97,9 @@ impl AdminService {
             )));
         }
         let size_bytes = size_of(&compared.source);
+        let what = "be compared, exported or backed up as an image: clone the snapshot, and use an S3 client";
+        self.refuse_bucket((snapshots.0.id.disk, size_bytes), what)
+            .await?;
         if offset > size_bytes || !offset.is_multiple_of(BLOCK_UNIT_BYTES) {
             return Err(AdminError::invalid(format!(
                 "offset {offset}: use a multiple of {BLOCK_UNIT_BYTES} within the snapshot's \

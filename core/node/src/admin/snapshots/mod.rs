@@ -22,8 +22,8 @@ use futures_util::FutureExt as _;
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
     DiskEntry, Extensions, LEVEL_SNAPSHOTS, ReadSource, RefusalKind, RootAnswer, RootCommand,
-    RootOutcome, RootQuery, RootRefusal, SnapshotAnswer, SnapshotCommand, SnapshotOutcome,
-    SnapshotQuery, SnapshotRecord, SnapshotRef, SnapshotReply, SnapshotReport, SnapshotRequest,
+    RootOutcome, RootQuery, SnapshotAnswer, SnapshotCommand, SnapshotOutcome, SnapshotQuery,
+    SnapshotRecord, SnapshotRef, SnapshotReply, SnapshotReport, SnapshotRequest,
 };
 
 pub(super) use self::transfer::WriteHolders;
@@ -55,7 +55,7 @@ impl AdminService {
         request: SnapshotRequest,
     ) -> Result<SnapshotReply, AdminError> {
         use SnapshotRequest as R;
-        self.check_snapshot_level().await?;
+        self.check_level(LEVEL_SNAPSHOTS).await?;
         match request {
             R::List {
                 disk,
@@ -135,18 +135,6 @@ impl AdminService {
                 data,
             } => self.write_disk(owner, (&name, disk), offset, data).await,
             _ => unreachable!("reads were answered before"),
-        }
-    }
-
-    /// A level is never lowered, so only a cached one that is too low needs the root.
-    async fn check_snapshot_level(&self) -> Result<(), AdminError> {
-        let needed = LEVEL_SNAPSHOTS;
-        if self.groups.directory().view().state.feature_level >= needed {
-            return Ok(());
-        }
-        match self.groups.feature_level(GROUP_TIMEOUT).await? {
-            committed if committed >= needed => Ok(()),
-            committed => Err(RootRefusal::FeatureLevel { needed, committed }.into()),
         }
     }
 

@@ -18,6 +18,7 @@ use hedgerow_proxy::{SnapshotReadError, SnapshotReader};
 
 use super::holders::Holder;
 use super::no_such_snapshot;
+use crate::admin::buckets::not_for_buckets;
 use crate::admin::disks::no_such_disk;
 use crate::admin::{AdminError, AdminService};
 
@@ -80,6 +81,10 @@ impl AdminService {
     ) -> Result<SnapshotReply, AdminError> {
         check_length(length as usize)?;
         let source = self.snapshot_source(owner, snapshot).await?;
+        let what =
+            "be read as an image: clone the snapshot, and copy its objects with an S3 client";
+        let disk = (source.disk.disk, source.disk.size_bytes);
+        self.refuse_bucket(disk, what).await?;
         let (env, rpc, groups) = (self.env.clone(), self.rpc.clone(), self.groups.clone());
         let reader = SnapshotReader::new(env, rpc, groups, source);
         let read = reader.read(offset, length.into()).boxed();
@@ -119,7 +124,11 @@ impl AdminService {
             let mut holder = match known.take() {
                 Some(holder) => holder,
                 None => {
-                    let record = self.entry_called(owner, (name, disk)).await?.record;
+                    let entry = self.entry_called(owner, (name, disk)).await?;
+                    if entry.options.is_bucket() {
+                        return Err(not_for_buckets(name, "be written as an image"));
+                    }
+                    let record = entry.record;
                     check_within(&record, offset, length)?;
                     self.holder_of(&record).await?
                 }

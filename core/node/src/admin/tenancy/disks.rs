@@ -5,15 +5,18 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
-    AccessRules, ClassRecord, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit, DiskEntries, DiskRange,
-    DiskReport, DiskTenancy, Edit, LEVEL_MANAGEMENT, PolicyChange, RefusalKind, RootCommand,
-    RootOutcome, RootRefusal, TenancyAnswer, TenancyCommand, TenancyQuery, TenancyReply,
+    AccessRules, BucketRef, ClassRecord, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit, DiskEntries,
+    DiskRange, DiskReport, DiskTenancy, Edit, LEVEL_MANAGEMENT, NewDisk, PolicyChange, RefusalKind,
+    RootCommand, RootOutcome, RootRefusal, TenancyAnswer, TenancyCommand, TenancyQuery,
+    TenancyReply,
 };
 
 use super::{changed_meanwhile, no_such_tenant, settings};
+use crate::admin::buckets::check_no_access_rules;
 use crate::admin::disks::{LIST_REPLY_BYTES_MAX, new_disk, no_such_disk, report_bytes};
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions, scope, unexpected};
 
@@ -36,17 +39,18 @@ fn in_use(name: &str, how: &str) -> AdminError {
 }
 
 impl AdminService {
-    pub(super) async fn provision(
+    /// The disk that `edit` asks for, with its owner and rules, and the class that it names.
+    pub(in crate::admin) async fn plan_disk(
         &self,
         owner: Option<TenantId>,
         nonce: u64,
         name: String,
         size_bytes: u64,
         edit: &DiskEdit,
-    ) -> Result<DiskReport, AdminError> {
+    ) -> Result<(NewDisk, DiskTenancy, Option<ClassRecord>), AdminError> {
         check_extensions(&edit.extensions)?;
-        let class = self.class_of(edit).await?;
-        let (class, none) = (class.as_ref(), AccessRules::default());
+        let named = self.class_of(edit).await?;
+        let (class, none) = (named.as_ref(), AccessRules::default());
         let tenancy = DiskTenancy {
             tenant: (self.tenant_of(edit, owner.unwrap_or_default(), owner)).await?,
             class: class.map(|class| class.name.clone()),
@@ -55,19 +59,30 @@ impl AdminService {
         let policy = settings::new_policy(edit, class);
         let description = edit.description.clone().unwrap_or_default();
         let mut new = new_disk(nonce, name, size_bytes, policy, description);
-        let protected = edit.protected.unwrap_or(false);
-        new.options.protected = protected;
+        new.options.protected = edit.protected.unwrap_or(false);
         if let Some(names) = edit.data_centres.as_ref().filter(|names| !names.is_empty()) {
             self.check_data_centres(&new.name, names).await?;
             new.options.set_data_centres(names);
         }
-        let is_plain = tenancy == DiskTenancy::default();
+        Ok((new, tenancy, named))
+    }
+
+    pub(super) async fn provision(
+        &self,
+        owner: Option<TenantId>,
+        nonce: u64,
+        name: String,
+        size_bytes: u64,
+        edit: &DiskEdit,
+    ) -> Result<DiskReport, AdminError> {
+        let (new, tenancy, class) = self.plan_disk(owner, nonce, name, size_bytes, edit).await?;
+        let (protected, is_plain) = (new.options.protected, tenancy == DiskTenancy::default());
         let record = self.create_with(new, Some(tenancy)).await?;
         if is_plain {
             self.wait_for_old_portals().await;
         }
         let mut report = self.report_of_changed(record, protected).await;
-        if let Some(class) = class {
+        if let Some(class) = &class {
             let (policy, topology) = (&report.view.record.policy, self.known_topology().await);
             (report.warnings).extend(settings::residence_warning(class, policy, &topology));
         }
@@ -89,6 +104,9 @@ impl AdminService {
         // What follows builds on `entry`, so the root must not apply it to a later revision.
         if revision > entry.revision {
             return Err(changed_meanwhile("disk"));
+        }
+        if entry.options.is_bucket() {
+            check_no_access_rules(name, edit)?;
         }
         let class = self.class_of(edit).await?;
         let policy = settings::policy_change(edit, class.as_ref())?;
@@ -112,7 +130,7 @@ impl AdminService {
         Ok(self.report_of_changed(record, protected).await)
     }
 
-    pub(super) async fn class_of(
+    pub(in crate::admin) async fn class_of(
         &self,
         edit: &DiskEdit,
     ) -> Result<Option<ClassRecord>, AdminError> {
@@ -123,7 +141,7 @@ impl AdminService {
     }
 
     /// The owner after `edit` of a disk that `present` owns.
-    pub(super) async fn tenant_of(
+    pub(in crate::admin) async fn tenant_of(
         &self,
         edit: &DiskEdit,
         present: TenantId,
@@ -163,6 +181,20 @@ impl AdminService {
             if !scope::owns(owner, &entry.record) || entry.record.name != name {
                 return Err(no_such_disk(name));
             }
+            if entry.options.is_bucket() {
+                // Its clients have no sessions, so nothing tells whether it is in use.
+                return self
+                    .delete_bucket(
+                        owner,
+                        &BucketRef {
+                            name: name.into(),
+                            disk,
+                        },
+                        false,
+                    )
+                    .boxed()
+                    .await;
+            }
             // A host that has logged in has not attached the disk before its first command.
             if let Some(client) = self.clients_of(disk).await.first() {
                 return Err(in_use(name, &format!("in use by {client}")));
@@ -198,12 +230,7 @@ impl AdminService {
         tenant: Option<&str>,
     ) -> Result<TenancyReply, AdminError> {
         check_range(&range)?;
-        let tenant = match (tenant, owner) {
-            (None, _) => owner,
-            (Some(name), None) => Some(self.tenant_named(name).await?.record.tenant),
-            (Some(name), Some(own)) if self.is_called(own, name).await? => owner,
-            (Some(name), Some(_)) => return Err(no_such_tenant(name)),
-        };
+        let tenant = self.listed_tenant(owner, tenant).await?;
         let (entries, total, has_more) = self.entry_page(range, tenant).await?;
         let mut disks = self.reports(entries).await;
         // With many proxies, the URLs alone can outgrow a message: the page then ends early.
@@ -218,6 +245,20 @@ impl AdminService {
             disks,
             total,
         })
+    }
+
+    /// The tenant that a list is confined to, if its caller names `tenant`.
+    pub(in crate::admin) async fn listed_tenant(
+        &self,
+        owner: Option<TenantId>,
+        tenant: Option<&str>,
+    ) -> Result<Option<TenantId>, AdminError> {
+        match (tenant, owner) {
+            (None, _) => Ok(owner),
+            (Some(name), None) => Ok(Some(self.tenant_named(name).await?.record.tenant)),
+            (Some(name), Some(own)) if self.is_called(own, name).await? => Ok(owner),
+            (Some(name), Some(_)) => Err(no_such_tenant(name)),
+        }
     }
 
     /// One page of entries, how many match, and whether more follow.

@@ -1,0 +1,264 @@
+//! The commands `hedgerow bucket ...`.
+//!
+//! Invariant: a bucket is looked up by name once, and each change names that bucket by its id.
+
+mod text;
+
+use anyhow::Context as _;
+use clap::{ArgGroup, Args, Subcommand};
+use hedgerow_admin::{
+    AdminError, Bucket, BucketChange, BucketDetails, BucketSpec, DiskChange, ErrorCode,
+};
+use serde_json::json;
+
+use crate::client::Session;
+use crate::disk::{PolicyFlags, trimmed, unless_none};
+use crate::limit::{Limit, QosFlags};
+use crate::out::say;
+use crate::{confirm, render};
+
+/// `hedgerow bucket ...`
+#[derive(Subcommand, Debug)]
+pub(crate) enum BucketCommand {
+    /// Create a bucket
+    Create(CreateBucket),
+    /// List the buckets, with totals that may be a few seconds old
+    List {
+        /// Only the buckets of this tenant
+        #[arg(long)]
+        tenant: Option<String>,
+    },
+    /// Show a bucket's exact totals, quotas, versioning and policy
+    Show {
+        /// The bucket's name
+        name: String,
+    },
+    /// Change a bucket's quotas, policy, owner or limits, also while it is in use
+    Set(SetBucket),
+    /// Delete a bucket that has no objects, versions or snapshots
+    Delete {
+        /// The bucket's name
+        name: String,
+        /// Delete it with all that it holds. Its clones keep their objects
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation of `--force` (only a terminal is asked)
+        #[arg(long, short)]
+        yes: bool,
+    },
+}
+
+/// `hedgerow bucket create`
+#[derive(Args, Debug)]
+pub(crate) struct CreateBucket {
+    /// The bucket's name: 3 to 63 lower-case letters, digits, hyphens and dots
+    name: String,
+    #[command(flatten)]
+    policy: PolicyFlags,
+    /// Block size in bytes: 512, 4096 or 65536. An object takes whole blocks [default: 4096]
+    #[arg(long)]
+    block_size: Option<u32>,
+    /// Spread the keys over this many partitions, 1 to 1024. More take more concurrent writes, and
+    /// make listings slower [default: 16]
+    #[arg(long, value_name = "N")]
+    partitions: Option<u16>,
+    /// Free text that `bucket show` prints
+    #[arg(long, default_value = "")]
+    description: String,
+    /// Refuse to delete the bucket until `bucket set NAME --protect false`
+    #[arg(long)]
+    protect: bool,
+    #[command(flatten)]
+    quotas: QuotaFlags,
+    #[command(flatten)]
+    qos: QosFlags,
+}
+
+/// `hedgerow bucket set`
+#[derive(Args, Debug)]
+#[command(group(
+    ArgGroup::new("setting").required(true).multiple(true).args(QuotaFlags::IDS)
+        .args(PolicyFlags::IDS).args(QosFlags::IDS)
+))]
+#[command(override_usage = "hedgerow bucket set <NAME> <OPTION>...")]
+pub(crate) struct SetBucket {
+    /// The bucket's name
+    name: String,
+    #[command(flatten)]
+    quotas: QuotaFlags,
+    #[command(flatten)]
+    policy: PolicyFlags,
+    /// Free text that `bucket show` prints
+    #[arg(long, group = "setting")]
+    description: Option<String>,
+    /// Whether the bucket refuses to be deleted
+    #[arg(long, group = "setting", action = clap::ArgAction::Set, value_name = "BOOL")]
+    protect: Option<bool>,
+    #[command(flatten)]
+    qos: QosFlags,
+}
+
+#[derive(Args, Debug)]
+struct QuotaFlags {
+    /// Limit on the bytes of all its versions and uploads, such as 100GiB, or `none`
+    #[arg(long, value_name = "SIZE", value_parser = Limit::bytes)]
+    quota: Option<Limit>,
+    /// Limit on the number of its objects, or `none`
+    #[arg(long, value_name = "N", value_parser = Limit::count)]
+    quota_objects: Option<Limit>,
+}
+
+impl QuotaFlags {
+    const IDS: [&str; 2] = ["quota", "quota_objects"];
+
+    /// `None` if no flag is given.
+    fn change(&self) -> Option<BucketChange> {
+        let change = BucketChange {
+            quota_bytes: self.quota.map(|limit| limit.0),
+            quota_objects: self.quota_objects.map(|limit| limit.0),
+        };
+        (change != BucketChange::default()).then_some(change)
+    }
+}
+
+/// Runs a bucket command.
+pub(crate) async fn run(session: &Session, command: BucketCommand) -> anyhow::Result<()> {
+    match command {
+        BucketCommand::Create(options) => create(session, options).await?,
+        BucketCommand::List { tenant } => {
+            let listing = session.client.list_buckets(tenant);
+            let buckets = session.wait("listing buckets", listing).await?;
+            if session.options.json {
+                say!("{}", render::json(&json!({ "buckets": buckets })));
+            } else if buckets.is_empty() {
+                let create = session.options.command_line("bucket create NAME");
+                say!("there are no buckets; to create one, run `{create}`");
+            } else {
+                say!("{}", text::table(&buckets));
+            }
+        }
+        BucketCommand::Show { name } => print_details(session, &show(session, &name).await?),
+        BucketCommand::Set(options) => set(session, options).await?,
+        BucketCommand::Delete { name, force, yes } => delete(session, &name, force, yes).await?,
+    }
+    Ok(())
+}
+
+async fn create(session: &Session, options: CreateBucket) -> anyhow::Result<()> {
+    let (client, policy) = (&session.client, options.policy);
+    let spec = BucketSpec {
+        name: options.name,
+        description: options.description,
+        tenant: policy.tenant.and_then(unless_none),
+        class: policy.class.and_then(unless_none),
+        replication_factor: policy.replication_factor,
+        placement: policy.placement.map(Into::into),
+        residence: policy.residence.map(Into::into),
+        compression: policy.compression,
+        block_size: options.block_size,
+        data_centres: trimmed(&policy.data_centres),
+        protected: options.protect,
+        partitions: options.partitions,
+        qos: options.qos.change(),
+    };
+    let creating = client.create_bucket(spec, None);
+    let bucket = session.wait("creating the bucket", creating).await?;
+    if let Some(change) = options.quotas.change() {
+        let setting = client.change_bucket(&bucket, change);
+        (session.wait("setting its quota", setting).await)
+            .context("the bucket was created, but setting its quota failed")?;
+    }
+    if session.options.json {
+        say!("{}", render::json(&json!({ "bucket": bucket })));
+        return Ok(());
+    }
+    say!("{}", text::table([&bucket]));
+    let opens = |key: &hedgerow_admin::AccessKey| key.tenant == bucket.tenant;
+    if (client.access_keys().await).is_ok_and(|keys| !keys.iter().any(opens)) {
+        let tenant = bucket.tenant.map(|name| format!(" --tenant {name}"));
+        let create = format!("key create NAME{}", tenant.unwrap_or_default());
+        let create = session.options.command_line(&create);
+        eprintln!("No access key opens it yet; to create one, run `{create}`");
+    }
+    Ok(())
+}
+
+async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
+    let (client, policy) = (&session.client, options.policy);
+    let bucket = find(session, &options.name).await?;
+    let change = DiskChange {
+        tenant: policy.tenant.map(unless_none),
+        class: policy.class.map(unless_none),
+        replication_factor: policy.replication_factor,
+        placement: policy.placement.map(Into::into),
+        residence: policy.residence.map(Into::into),
+        compression: policy.compression,
+        description: options.description,
+        data_centres: Some(trimmed(&policy.data_centres)).filter(|names| !names.is_empty()),
+        protected: options.protect,
+        qos: options.qos.change(),
+        ..DiskChange::default()
+    };
+    let changes_disk = change != DiskChange::default();
+    if changes_disk {
+        let disk = (session.wait("looking up the bucket", client.show_disk(&bucket.name))).await?;
+        if disk.disk.id != bucket.id {
+            let text = format!("bucket {} was deleted meanwhile", bucket.name);
+            return Err(AdminError::new(ErrorCode::NotFound, text).into());
+        }
+        (session.wait("changing the bucket", client.change_disk(&disk, change))).await?;
+    }
+    let details = match options.quotas.change() {
+        None => show(session, &bucket.name).await?,
+        Some(quotas) => {
+            let setting = client.change_bucket(&bucket, quotas);
+            let set = session.wait("setting its quota", setting).await;
+            match changes_disk {
+                true => set.context("the bucket was changed, but setting its quota failed")?,
+                false => set?,
+            }
+        }
+    };
+    print_details(session, &details);
+    Ok(())
+}
+
+async fn delete(session: &Session, name: &str, force: bool, yes: bool) -> anyhow::Result<()> {
+    let mut bucket = find(session, name).await?;
+    // A protected one is refused, so there is nothing to confirm.
+    if force && !yes && !bucket.protected && confirm::is_interactive() {
+        bucket = show(session, name).await?.bucket;
+        let question = format!("Delete {name}?");
+        confirm::ask(&text::delete_consequence(&bucket), &question)?;
+    }
+    let deleting = session.client.delete_bucket(&bucket, force);
+    if let Err(mut error) = session.wait("deleting the bucket", deleting).await {
+        if error.code == ErrorCode::InUse && !force {
+            let forced = (session.options).command_line(&format!("bucket delete {name} --force"));
+            error.message = format!("{} with `{forced}`", error.message);
+        }
+        return Err(error.into());
+    }
+    match session.options.json {
+        true => say!("{}", render::json(&json!({ "bucket": bucket }))),
+        false => say!("deleted bucket {}", bucket.name),
+    }
+    Ok(())
+}
+
+async fn find(session: &Session, name: &str) -> Result<Bucket, AdminError> {
+    let finding = session.client.find_bucket(name);
+    session.wait("looking up the bucket", finding).await
+}
+
+async fn show(session: &Session, name: &str) -> Result<BucketDetails, AdminError> {
+    let showing = session.client.show_bucket(name);
+    session.wait("looking up the bucket", showing).await
+}
+
+fn print_details(session: &Session, details: &BucketDetails) {
+    match session.options.json {
+        true => say!("{}", render::json(&json!({ "bucket": details }))),
+        false => say!("{}", text::details(details)),
+    }
+}

@@ -1,0 +1,102 @@
+//! Buckets as text for people.
+
+use hedgerow_admin::{Bucket, BucketDetails};
+use hedgerow_env::ByteCount;
+
+use crate::limit::qos_text;
+use crate::render::Column::{Left, Right};
+use crate::render::{self, count, word};
+
+fn or_none(text: Option<impl ToString>) -> String {
+    text.map_or_else(|| "none".into(), |text| text.to_string())
+}
+
+/// One row for each bucket.
+pub(super) fn table<'a>(buckets: impl IntoIterator<Item = &'a Bucket>) -> String {
+    let columns = [
+        Left("NAME", 20),
+        Right("OBJECTS", 9),
+        Right("SIZE", 10),
+        Right("RF", 3),
+        Left("TENANT", 10),
+        Left("CLASS", 8),
+        Left("CREATED", 0),
+    ];
+    let row = |bucket: &Bucket| {
+        [
+            bucket.name.clone(),
+            bucket.totals.objects.to_string(),
+            ByteCount(bucket.totals.bytes).to_string(),
+            bucket.policy.replication_factor.to_string(),
+            or_none(bucket.tenant.as_ref()),
+            or_none(bucket.class.as_ref()),
+            bucket.created_at.clone(),
+        ]
+    };
+    render::table(columns, buckets.into_iter().map(row))
+}
+
+/// Everything that is known of a bucket.
+pub(super) fn details(details: &BucketDetails) -> String {
+    let (bucket, policy) = (&details.bucket, &details.bucket.policy);
+    let yes_no = |flag: bool| String::from(if flag { "yes" } else { "no" });
+    let exact = |bytes| format!("{} ({bytes} bytes)", ByteCount(bytes));
+    let if_known = |text: String| details.versioning.map_or("unknown".into(), |_| text);
+    let (copies, quorum) = (policy.replication_factor, policy.write_quorum());
+    let mut fields = vec![
+        ("name", bucket.name.clone()),
+        ("objects", bucket.totals.objects.to_string()),
+        ("size", exact(bucket.totals.bytes)),
+        ("with all versions", exact(bucket.totals.total_bytes)),
+        (
+            "quota",
+            if_known(or_none(details.quota_bytes.map(ByteCount))),
+        ),
+        ("object quota", if_known(or_none(details.quota_objects))),
+        (
+            "versioning",
+            details.versioning.map_or("unknown".into(), word),
+        ),
+        ("tenant", or_none(bucket.tenant.as_ref())),
+        ("class", or_none(bucket.class.as_ref())),
+        ("limits", qos_text(&bucket.qos)),
+        ("copies", format!("{copies} (write quorum {quorum})")),
+        ("placement", word(policy.placement)),
+        ("residence", word(policy.residence)),
+        ("block size", policy.block_size.to_string()),
+        ("compression", yes_no(policy.compression)),
+        ("partitions", bucket.partitions.to_string()),
+        ("protected", yes_no(bucket.protected)),
+        ("snapshots", bucket.snapshots.to_string()),
+        ("served by", or_none(details.holder.as_ref())),
+        ("created", bucket.created_at.clone()),
+    ];
+    let optional = [
+        ("data centres", bucket.data_centres.join(", ")),
+        (
+            "read-only",
+            if bucket.read_only { "yes" } else { "" }.into(),
+        ),
+        (
+            "Swift container",
+            bucket.container.clone().unwrap_or_default(),
+        ),
+        ("description", bucket.description.clone()),
+    ];
+    fields.extend(optional.into_iter().filter(|(_, text)| !text.is_empty()));
+    render::fields(fields) + &render::warnings(&details.warnings)
+}
+
+/// What a person should know before deleting a bucket by force.
+pub(super) fn delete_consequence(bucket: &Bucket) -> String {
+    let snapshots = match bucket.snapshots {
+        0 => String::new(),
+        number => format!(" and {}", count(number, "snapshot")),
+    };
+    format!(
+        "This destroys {} with its {} ({}){snapshots}, and cannot be undone.",
+        bucket.name,
+        count(bucket.totals.objects, "object"),
+        ByteCount(bucket.totals.total_bytes)
+    )
+}

@@ -1,0 +1,231 @@
+//! Access keys: their records, by id.
+//!
+//! Invariants: a key whose tenant is deleted counts as deleted; a delayed creation does not undo a
+//! deletion; of two creations under one name at most one succeeds; no reply or error has a secret.
+
+use std::collections::BTreeSet;
+
+use hedgerow_env::TenantId;
+use hedgerow_protocol::{
+    ACCESS_KEY_ID_BYTES, ACCESS_KEYS_MAX, ACCESS_SECRET_BYTES, AccessKeyRecord, AccessKeyView,
+    BucketReply, DiskEdit, Extensions, NewAccessKey, Principal, RecordChange, RecordTable,
+    RefusalKind, RootCommand, RootOutcome, TENANT_ACCESS_KEYS_MAX, access_key_id,
+    check_access_key_name, encode,
+};
+
+use crate::admin::{AdminError, AdminService, check_extensions, unexpected};
+
+const TABLE: RecordTable = RecordTable::ACCESS_KEYS;
+/// Keys of deleted tenants that one creation removes, so that it stays quick.
+const PRUNED_MAX: usize = 16;
+
+fn check(new: &NewAccessKey) -> Result<(), AdminError> {
+    check_extensions(&new.extensions)?;
+    check_access_key_name(&new.name).map_err(AdminError::invalid)?;
+    let is_plain = new.secret.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    if new.secret.len() != ACCESS_SECRET_BYTES || !is_plain {
+        return Err(AdminError::invalid(format!(
+            "an access key's secret has {ACCESS_SECRET_BYTES} letters and digits"
+        )));
+    }
+    Ok(())
+}
+
+fn name_taken(name: &str) -> AdminError {
+    let text =
+        format!("there is an access key {name:?} already: delete it, or choose another name");
+    AdminError::Refused(RefusalKind::EXISTS, text)
+}
+
+fn is_namesake(one: &AccessKeyView, other: &AccessKeyView) -> bool {
+    one.id != other.id && (one.tenant, &one.name) == (other.tenant, &other.name)
+}
+
+/// Concurrent creations may exceed the limits by a few.
+fn check_room(live: &[AccessKeyView], tenant: TenantId) -> Result<(), AdminError> {
+    let own = live.iter().filter(|key| key.tenant == tenant).count();
+    let text = if live.len() >= ACCESS_KEYS_MAX {
+        format!("a cluster has at most {ACCESS_KEYS_MAX} access keys: delete some")
+    } else if tenant != TenantId(0) && own >= TENANT_ACCESS_KEYS_MAX {
+        format!("a tenant has at most {TENANT_ACCESS_KEYS_MAX} access keys: delete some")
+    } else {
+        return Ok(());
+    };
+    Err(AdminError::Refused(RefusalKind::QUOTA_EXCEEDED, text))
+}
+
+impl AdminService {
+    /// The key with this id, unless it or its tenant was deleted. Linearizable.
+    pub(crate) async fn access_key(&self, id: &str) -> Result<Option<AccessKeyRecord>, AdminError> {
+        if id.len() != ACCESS_KEY_ID_BYTES {
+            return Ok(None);
+        }
+        let (Some(record), _) = self.record::<AccessKeyRecord>(TABLE, id.as_bytes()).await? else {
+            return Ok(None);
+        };
+        check_extensions(&record.view.extensions)?;
+        let tenant = record.view.tenant;
+        let is_live = tenant == TenantId(0) || self.tenant_by_id(tenant).await?.is_some();
+        Ok(is_live.then_some(record))
+    }
+
+    /// The keys that count, and those that have lost their tenant.
+    async fn live_and_orphaned_keys(
+        &self,
+    ) -> Result<(Vec<AccessKeyView>, Vec<AccessKeyView>), AdminError> {
+        // The keys first: the tenant of each was created before it, so it is in the later list.
+        let records = self.records::<AccessKeyRecord>(TABLE, &[]).await?;
+        let mut tenants = BTreeSet::from([TenantId(0)]);
+        if (records.iter()).any(|(_, record)| record.view.tenant != TenantId(0)) {
+            tenants.extend(self.tenants().await?.iter().map(|one| one.record.tenant));
+        }
+        let views = records.into_iter().map(|(_, record)| record.view);
+        Ok(views.partition(|view| tenants.contains(&view.tenant)))
+    }
+
+    pub(super) async fn list_keys(
+        &self,
+        owner: Option<TenantId>,
+    ) -> Result<BucketReply, AdminError> {
+        let (_, revision) = self.record::<AccessKeyRecord>(TABLE, &[]).await?;
+        let (mut keys, _) = self.live_and_orphaned_keys().await?;
+        keys.retain(|key| owner.is_none_or(|owner| owner == key.tenant));
+        keys.sort_by(|a, b| (&a.tenant_name, &a.name).cmp(&(&b.tenant_name, &b.name)));
+        Ok(BucketReply::Keys { keys, revision })
+    }
+
+    pub(super) async fn create_key(
+        &self,
+        principal: &Principal,
+        new: NewAccessKey,
+    ) -> Result<BucketReply, AdminError> {
+        check(&new)?;
+        let view = self.plan_key(principal, &new).await?;
+        let (live, orphans) = self.live_and_orphaned_keys().await?;
+        let is_taken = |live: &[AccessKeyView]| live.iter().any(|key| is_namesake(key, &view));
+        match live.iter().find(|key| key.id == view.id) {
+            Some(made) if (made.tenant, &made.name) != (view.tenant, &view.name) => {
+                return Err(AdminError::invalid("another access key has this secret"));
+            }
+            Some(made) if !(new.replace && is_taken(&live)) => {
+                return Ok(BucketReply::Key(Box::new(made.clone())));
+            }
+            Some(_) => {}
+            None if is_taken(&live) && !new.replace => return Err(name_taken(&view.name)),
+            None => {
+                check_room(&live, view.tenant)?;
+                self.store_key(&view, &new).await?;
+            }
+        }
+        let settled = self.settle_key_name(&view, new.replace).await;
+        if !settled.map_err(|error| AdminError::Unknown(error.text().into()))? {
+            return Err(name_taken(&view.name));
+        }
+        for orphan in orphans.iter().take(PRUNED_MAX) {
+            if self.remove_key(&orphan.id).await.is_err() {
+                break;
+            }
+        }
+        Ok(BucketReply::Key(Box::new(view)))
+    }
+
+    async fn plan_key(
+        &self,
+        principal: &Principal,
+        new: &NewAccessKey,
+    ) -> Result<AccessKeyView, AdminError> {
+        let owner = principal.tenant();
+        let edit = DiskEdit {
+            tenant: new.tenant.clone().map(Some).into(),
+            class: new.class.clone().map(Some).into(),
+            ..DiskEdit::default()
+        };
+        let tenant = match self
+            .tenant_of(&edit, owner.unwrap_or_default(), owner)
+            .await
+        {
+            Err(AdminError::Refused(kind @ RefusalKind::FORBIDDEN, _)) => {
+                let text = "a tenant can only create access keys of its own";
+                return Err(AdminError::Refused(kind, text.into()));
+            }
+            other => other?,
+        };
+        let tenant_name = match owner {
+            Some(own) => self.tenant_by_id(own).await?.map(|own| own.record.name),
+            None => new.tenant.clone(),
+        };
+        Ok(AccessKeyView {
+            id: access_key_id(&new.secret),
+            name: new.name.clone(),
+            tenant,
+            tenant_name,
+            class: self.class_of(&edit).await?.map(|class| class.name),
+            read_only: new.read_only,
+            created: self.env.wall(),
+            created_by: principal.name.clone(),
+            extensions: Extensions::default(),
+        })
+    }
+
+    async fn store_key(&self, view: &AccessKeyView, new: &NewAccessKey) -> Result<(), AdminError> {
+        let record = AccessKeyRecord {
+            secret: new.secret.clone(),
+            view: view.clone(),
+        };
+        let command = RootCommand::ChangeRecord(RecordChange {
+            table: TABLE,
+            key: view.id.clone().into_bytes(),
+            seen: new.seen,
+            nonce: self.env.random("record-nonce").bits(),
+            value: Some(encode(&record).to_vec()),
+        });
+        match self.command(command).await? {
+            RootOutcome::Done => Ok(()),
+            RootOutcome::Refused(refusal) => Err(refusal.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Records are stored by id, so a name is checked again once the key is stored. Removes the
+    /// other keys of its name if it is to `replace` them, and else itself if there are any.
+    /// Returns whether it stays.
+    async fn settle_key_name(
+        &self,
+        own: &AccessKeyView,
+        replace: bool,
+    ) -> Result<bool, AdminError> {
+        let (mut others, _) = self.live_and_orphaned_keys().await?;
+        others.retain(|key| is_namesake(key, own));
+        if !replace && !others.is_empty() {
+            self.remove_key(&own.id).await?;
+            return Ok(false);
+        }
+        for other in others {
+            self.remove_key(&other.id).await?;
+        }
+        Ok(true)
+    }
+
+    async fn remove_key(&self, id: &str) -> Result<(), AdminError> {
+        let remove = |_: Option<AccessKeyRecord>| Ok(None);
+        (self.update_record(TABLE, id.as_bytes(), remove).await).map(drop)
+    }
+
+    pub(super) async fn delete_key(
+        &self,
+        owner: Option<TenantId>,
+        id: &str,
+        name: &str,
+    ) -> Result<BucketReply, AdminError> {
+        let Some(AccessKeyRecord { view, .. }) = self.access_key(id).await? else {
+            return Ok(BucketReply::Done);
+        };
+        // The audit log records the name, so it must be that of the key which is deleted.
+        if view.name != name || owner.is_some_and(|owner| owner != view.tenant) {
+            let text = format!("there is no access key {name:?}; `hedgerow key list` shows them");
+            return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
+        }
+        self.remove_key(id).await?;
+        Ok(BucketReply::Done)
+    }
+}

@@ -1,0 +1,95 @@
+//! Lists, publishes and deletes objects for the REST API, so that roles and the audit log apply.
+//!
+//! Does not: carry bodies of more than one piece. Those go through a stage of the node's object store.
+
+use bytes::Bytes;
+use hedgerow_env::TenantId;
+use hedgerow_protocol::{
+    BucketEntry, BucketRef, BucketReply, DeleteObject, LISTED_MAX, ListRange, OBJECT_KEY_BYTES_MAX,
+    ObjectAction, ObjectReply, PutObject, RefusalKind,
+};
+
+use crate::admin::{AdminError, AdminService};
+
+fn unexpected() -> AdminError {
+    AdminError::Unknown("unexpected answer of the bucket's holder".into())
+}
+
+impl AdminService {
+    async fn serve_object(
+        &self,
+        entry: &BucketEntry,
+        action: ObjectAction,
+        data: Bytes,
+    ) -> Result<ObjectReply, AdminError> {
+        let served = self.objects()?.service().call(entry, action, data);
+        Ok(served.await?.0)
+    }
+
+    pub(super) async fn list_objects(
+        &self,
+        owner: Option<TenantId>,
+        name: &str,
+        range: ListRange,
+    ) -> Result<BucketReply, AdminError> {
+        if !(1..=LISTED_MAX).contains(&range.limit) {
+            let text = format!("limit {}: use 1 to {LISTED_MAX}", range.limit);
+            return Err(AdminError::invalid(text));
+        }
+        let texts = [&range.prefix, &range.delimiter, &range.after];
+        if texts.iter().any(|text| text.len() > OBJECT_KEY_BYTES_MAX) {
+            return Err(AdminError::invalid(format!(
+                "a prefix, a delimiter and the key that a page follows have at most \
+                 {OBJECT_KEY_BYTES_MAX} bytes"
+            )));
+        }
+        let (entry, versions) = (self.bucket_named(owner, name).await?, false);
+        let action = ObjectAction::List { range, versions };
+        match self.serve_object(&entry, action, Bytes::new()).await? {
+            ObjectReply::Objects(listing) => Ok(BucketReply::Objects(listing)),
+            _ => Err(unexpected()),
+        }
+    }
+
+    pub(super) async fn put_object(
+        &self,
+        owner: Option<TenantId>,
+        bucket: &BucketRef,
+        object: Box<PutObject>,
+        data: Bytes,
+    ) -> Result<BucketReply, AdminError> {
+        let entry = self.bucket_seen(owner, bucket).await?;
+        let action = ObjectAction::Put(object);
+        match self.serve_object(&entry, action, data).await? {
+            ObjectReply::Head(head) => Ok(BucketReply::Object(head)),
+            _ => Err(unexpected()),
+        }
+    }
+
+    pub(super) async fn delete_object(
+        &self,
+        owner: Option<TenantId>,
+        bucket: &BucketRef,
+        key: String,
+    ) -> Result<BucketReply, AdminError> {
+        let entry = self.bucket_seen(owner, bucket).await?;
+        // With versioning, deleting a mistyped key would leave a delete marker.
+        let (version, missing) = (Default::default(), format!("there is no object {key:?}"));
+        let head = ObjectAction::Head {
+            key: key.clone(),
+            version,
+        };
+        match self.serve_object(&entry, head, Bytes::new()).await {
+            Err(AdminError::Refused(RefusalKind::NOT_FOUND, _)) => {
+                return Err(AdminError::Refused(RefusalKind::NOT_FOUND, missing));
+            }
+            found => found?,
+        };
+        let action = ObjectAction::Delete(Box::new(DeleteObject {
+            key,
+            ..DeleteObject::default()
+        }));
+        self.serve_object(&entry, action, Bytes::new()).await?;
+        Ok(BucketReply::Done)
+    }
+}

@@ -1,0 +1,83 @@
+//! What only a bucket's holder knows: its exact totals, its versioning and its quotas.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use hedgerow_protocol::{
+    BucketEntry, BucketSettings, BucketStatus, BucketUsage, Edit, Extensions, ObjectError,
+};
+
+use crate::admin::report::name_of;
+use crate::admin::{AdminError, AdminService};
+
+/// Outlasts a dead holder's lease, and stays below the client's time-out of 20 s.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl AdminService {
+    /// Only the root is essential: what the holder does not deliver in time is named in a warning.
+    pub(super) async fn bucket_status(&self, mut entry: BucketEntry) -> BucketStatus {
+        let asked = self.ask_bucket_holder(&entry).boxed();
+        let answer = self.env.timeout(HOLDER_TIMEOUT, asked).await;
+        let answer = answer.unwrap_or_else(|_| Err(AdminError::TryAgain("timed out".into())));
+        let mut warnings = Vec::new();
+        let settings = match answer {
+            Ok((usage, settings)) => {
+                entry.usage = usage;
+                Some(settings)
+            }
+            Err(error) => {
+                warnings.push(format!(
+                    "versioning and quotas are unknown, and the totals may be out of date: {}",
+                    error.text()
+                ));
+                None
+            }
+        };
+        // Asking has attached it.
+        let now = self.entry(entry.disk.record.disk).await.ok();
+        let attachment = now
+            .as_ref()
+            .unwrap_or(&entry.disk)
+            .record
+            .attachments
+            .first();
+        let topology = self.known_topology().await;
+        BucketStatus {
+            holder: attachment.map(|held| name_of(&topology, held.session.node)),
+            entry,
+            settings,
+            warnings,
+            extensions: Extensions::default(),
+        }
+    }
+
+    async fn ask_bucket_holder(
+        &self,
+        entry: &BucketEntry,
+    ) -> Result<(BucketUsage, BucketSettings), AdminError> {
+        let bucket = self.objects()?.describe(Arc::new(entry.clone())).await?;
+        let config = bucket.config();
+        let settings = BucketSettings {
+            versioning: config.versioning,
+            quota_bytes: config.quota_bytes,
+            quota_objects: config.quota_objects,
+        };
+        Ok((bucket.usage().await?, settings))
+    }
+
+    pub(super) async fn set_bucket_quota(
+        &self,
+        entry: &BucketEntry,
+        bytes: &Edit<u64>,
+        objects: &Edit<u64>,
+    ) -> Result<(), AdminError> {
+        let bucket = self.objects()?.describe(Arc::new(entry.clone())).await?;
+        let configured = bucket.configure::<ObjectError>(|config| {
+            config.quota_bytes = bytes.applied_to(config.quota_bytes);
+            config.quota_objects = objects.applied_to(config.quota_objects);
+            Ok(())
+        });
+        Ok(configured.await?)
+    }
+}
