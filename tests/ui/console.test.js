@@ -4,6 +4,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { readFile } from "node:fs/promises";
 import { after, test } from "node:test";
 import { loaded, openBrowser, overflow, tabTo } from "./browser.js";
 
@@ -11,6 +12,8 @@ const { origin } = new URL(process.env.HEDGEROW_API ?? "");
 const token = process.env.HEDGEROW_TOKEN ?? "";
 
 const DISK = "made-in-the-browser";
+const BUCKET = "photos";
+const FOLDER = "a #?%+ü/";
 const DESCRIPTION = `<img src="/nowhere"><b>bold</b> &amp; ${"long".repeat(30)}`;
 
 /** The route and the heading of every page. */
@@ -20,6 +23,9 @@ const PAGES = [
   [`disks/${DISK}`, DISK],
   [`disks/${DISK}?tab=snapshots`, DISK],
   [`disks/${DISK}?tab=clones`, DISK],
+  ["buckets", "Buckets"],
+  [`buckets/${BUCKET}?prefix=${encodeURIComponent(FOLDER)}`, BUCKET],
+  ["keys", "Access keys"],
   ["backups", "Backups"],
   ["classes", "Classes of service"],
   ["nodes", "Nodes"],
@@ -173,6 +179,35 @@ step("a clone of a snapshot shows in the tree, also below a deleted parent", asy
   await tree.locator("li li li").getByText("grandchild", { exact: true }).waitFor();
   await tree.locator("li li .deleted").getByText(`From ${DISK}@Before:1`).waitFor();
   assert.deepEqual(await tree.getByRole("link").allInnerTexts(), [DISK]);
+});
+
+step("a file is uploaded to a folder, stays text, and is downloaded and deleted", async () => {
+  const name = `<img src=x> ${"long".repeat(20)}.html`;
+  const buffer = Buffer.from("<script>alert(1)</script>");
+  await visit("buckets", "Buckets");
+  await button("Add bucket").first().click();
+  await dialog.getByLabel("Name", { exact: true }).fill(BUCKET);
+  await keyboard.press("Enter");
+  await loaded(page, BUCKET);
+  await button("Upload").click();
+  const files = [name, "other"].map((one) => ({ name: one, mimeType: "text/html", buffer }));
+  await dialog.getByLabel("Files").setInputFiles(files);
+  await dialog.getByLabel("Folder").fill(FOLDER);
+  await keyboard.press("Enter");
+  await page.getByText("Upload of 2 files is complete.").waitFor();
+  await page.getByRole("link", { name: FOLDER }).click();
+  await page.getByText(name, { exact: true }).waitFor();
+  assert.equal(await page.locator("main img").count(), 0);
+
+  // A test cannot answer the browser's file picker.
+  await page.evaluate(() => Reflect.deleteProperty(window, "showSaveFilePicker"));
+  const download = page.waitForEvent("download");
+  await button(`Download ${FOLDER}${name}`).click();
+  assert.deepEqual(await readFile(await (await download).path()), buffer);
+  await button(`Delete ${FOLDER}other`).click();
+  await button("Delete object").click();
+  await page.getByRole("table").getByText("other").waitFor({ state: "detached" });
+  assert.equal((await (await api("GET", `/buckets/${BUCKET}`)).json()).objects, 1);
 });
 
 step("no page or dialog is wider than a phone", async () => {

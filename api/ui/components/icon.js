@@ -8,6 +8,9 @@ const CIRCLE = "M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18z";
 const PATHS = {
   dashboard: "M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z",
   disk: "M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0",
+  bucket: "M3 7c0-4 18-4 18 0s-18 4-18 0l2.5 12c1 2.7 12 2.7 13 0L21 7",
+  folder: "M3 5h6l2 3h10v12H3z",
+  file: "M6 3h8l5 5v13H6zM14 3v5h5",
   node: "M3 4h18v7H3zM3 13h18v7H3zM7 7.5h.01M7 16.5h.01M13 7.5h4M13 16.5h4",
   proxy: "M4 8h15l-4-4M20 16H5l4 4",
   task: "M3 6l2 2 3-4M3 16l2 2 3-4M12 6h9M12 12h9M12 18h9",

@@ -1,4 +1,4 @@
-// Imports and downloads. They run in the browser, go on from page to page, and end with the tab.
+// Uploads and downloads. They run in the browser, go on from page to page, and end with the tab.
 
 import { token } from "../lib/api.js";
 import { bytes } from "../lib/format.js";

@@ -17,8 +17,8 @@ import { DiskFields, diskChange, diskValues } from "./disk-fields.js";
  * @param {Api.CloneSpec} spec
  */
 async function createClone(parent, spec) {
-  await send("POST", path`/disks/${parent}/clones`, spec);
-  navigate(link("disks", spec.name));
+  const { kind } = await send("POST", path`/disks/${parent}/clones`, spec);
+  navigate(link(kind === "bucket" ? "buckets" : "disks", spec.name));
   return `Created ${spec.name}.`;
 }
 
@@ -41,15 +41,18 @@ export function CloneDisk({ disk, snapshot }) {
     action="Create clone" note=${note} onSubmit=${clone}>
     <div class="columns fields">
       <${NameField} maxlength="128" ...${bind("name")} />
-      <${QuantityField} label="Size" placeholder="The same" hint="${bytes(size)}, or more."
-        ...${bind("size")} />
+      ${
+        disk.kind !== "bucket" &&
+        html`<${QuantityField} label="Size" placeholder="The same" hint="${bytes(size)}, or more."
+          ...${bind("size")} />`
+      }
     </div>
     <${DiskFields} form=${form} disk=${disk} />
   <//>`;
 }
 
-/** @param {{ snapshot: Api.Snapshot }} props */
-export function ExportSnapshot({ snapshot }) {
+/** @param {{ disk: Api.DiskDetails, snapshot: Api.Snapshot }} props */
+export function ExportSnapshot({ disk, snapshot }) {
   const label = snapshotLabel(snapshot);
   const { values, bind } = useForm({ name: asDiskName(label) });
   const create = () =>
@@ -59,6 +62,12 @@ export function ExportSnapshot({ snapshot }) {
       read_only: true,
       description: `read-only export of ${label}`,
     });
+  if (disk.kind === "bucket") {
+    return html`<${FormDialog} title="Export ${label}" action="Export read-only" onSubmit=${create}>
+      <p class="muted">Serves the snapshot as a read-only bucket, until that is deleted.</p>
+      <${NameField} label="Name of the new bucket" maxlength="63" ...${bind("name")} />
+    <//>`;
+  }
   return html`<${FormDialog} title="Export ${label}" action="Export read-only" onSubmit=${create}>
     <p class="muted">
       Serves the snapshot as a read-only disk, to the hosts that may use ${snapshot.disk}. Delete

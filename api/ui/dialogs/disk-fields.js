@@ -39,7 +39,7 @@ export function diskValues(disk) {
  * The settings as the API names them, without access rules, QoS limits and schedule.
  * @param {DiskValues} values
  */
-function settingsOf(values) {
+export function settingsOf(values) {
   return {
     description: values.description,
     tenant: values.tenant || null,
@@ -141,8 +141,11 @@ function Sites({ form: { values, bind } }) {
   );
 }
 
-/** @param {{ form: Form<DiskValues>, disk?: Api.DiskDetails, children?: View }} props */
-export function DiskFields({ form, disk, children }) {
+/**
+ * @param {{ form: Form<DiskValues>, disk?: Api.DiskDetails, isBucket?: boolean,
+ *   children?: View }} props
+ */
+export function DiskFields({ form, disk, isBucket = disk?.kind === "bucket", children }) {
   const { values, bind, set } = form;
   /** @type {Api.Class[]} */
   const classes = useList("/classes").data?.items ?? [];
@@ -165,15 +168,19 @@ export function DiskFields({ form, disk, children }) {
       }
     </div>
     <${ClassChoice} classes=${classes} value=${values.className} onValue=${chooseClass} />
-    <${PolicyFields} form=${policyForm(form)} fixedBlockSize=${disk !== undefined}>
-      <${Checkbox} label="Protect against deleting and shrinking" ...${bind("isProtected")} />
+    <${PolicyFields} form=${policyForm(form)} fixedBlockSize=${isBucket || disk !== undefined}>
+      <${Checkbox} label="Protect against deleting${isBucket ? "" : " and shrinking"}"
+        ...${bind("isProtected")} />
     <//>
     ${values.placement !== "agnostic" && html`<${Sites} form=${form} />`}
     ${children}
     <div class="stack tight">
-      <${Disclosure} title="Access" summary=${accessSummary(values)}>
-        <${AccessFields} form=${form} stored=${disk?.access} />
-      <//>
+      ${
+        !isBucket &&
+        html`<${Disclosure} title="Access" summary=${accessSummary(values)}>
+          <${AccessFields} form=${form} stored=${disk?.access} />
+        <//>`
+      }
       <${Disclosure} title="QoS limits" summary=${qosSummary(qosOf(values))}>
         <${QosFields} form=${form} />
       <//>

@@ -36,7 +36,7 @@ export function EditTenant({ tenant }) {
     <${TextField} label="Description" maxlength="1024" placeholder="Optional"
       ...${bind("description")} />
     <${QuantityField} label="Quota" placeholder="Unlimited" ...${bind("quota")}
-      hint="The sizes of its disks together, whatever is written to them." />
+      hint="The sizes of its disks together, whatever is written to them, and of its objects." />
     <${Checkboxes} label="Dedicated proxies" options=${proxies.map(({ name }) => name)}
       hint="These alone export its disks, and no others. Choose none for the shared proxies."
       ...${bind("proxies")} />

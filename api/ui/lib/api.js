@@ -57,7 +57,7 @@ export function withQuery(base, parameters) {
 }
 
 /** @param {Response} response */
-async function problemOf(response) {
+export async function problemOf(response) {
   const problem = await response.json().catch(() => null);
   const detail = problem?.detail ?? `The server answered with status ${response.status}.`;
   return new ApiError(response.status, problem?.code ?? "", capitalise(detail));

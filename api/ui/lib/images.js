@@ -177,12 +177,14 @@ function bufferedFile(name) {
 }
 
 /**
- * Asks where to save the snapshot's image, and returns the work that downloads it; null if the
- * user chose no file.
- * @param {Api.Snapshot} snapshot
+ * Asks where to save a file, and returns the work that downloads `target` to it; null if the user
+ * chose no file.
+ * @param {string} name
+ * @param {string} target below /api/v1
+ * @param {number} [size] in bytes, if it cannot change; else the answer's own is checked
  */
-export async function prepareDownload(snapshot) {
-  const suggestedName = `${snapshotLabel(snapshot)}.raw`.replaceAll(":", "-");
+export async function prepareSaving(name, target, size) {
+  const suggestedName = name.replaceAll(":", "-");
   /** @type {FileSystemFileHandle | undefined} */
   let handle;
   try {
@@ -192,8 +194,8 @@ export async function prepareDownload(snapshot) {
     throw error;
   }
   return async (/** @type {Progress} */ { signal, advance }) => {
-    const { body } = await request("GET", `${snapshotPath(snapshot)}/image`, undefined, signal);
-    let left = snapshot.size_bytes;
+    const { body, headers } = await request("GET", target, undefined, signal);
+    let left = size ?? Number(headers.get("Content-Length"));
     const counter = new TransformStream({
       transform(chunk, output) {
         left -= chunk.length;
@@ -201,10 +203,19 @@ export async function prepareDownload(snapshot) {
         output.enqueue(chunk);
       },
       flush() {
-        if (left !== 0) throw new Error("The image does not have the snapshot's size.");
+        if (left > 0 || (size && left < 0)) throw new Error("The download has the wrong size.");
       },
     });
     const file = handle ? await handle.createWritable() : bufferedFile(suggestedName);
     await body?.pipeThrough(counter).pipeTo(file, { signal });
   };
+}
+
+/**
+ * As `prepareSaving`, for a snapshot's image.
+ * @param {Api.Snapshot} snapshot
+ */
+export function prepareDownload(snapshot) {
+  const [name, target] = [`${snapshotLabel(snapshot)}.raw`, `${snapshotPath(snapshot)}/image`];
+  return prepareSaving(name, target, snapshot.size_bytes);
 }

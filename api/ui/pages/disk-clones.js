@@ -82,18 +82,19 @@ export function Parent({ disk, parent }) {
 
 /**
  * @param {Api.FamilyDisk} disk
- * @param {boolean} isCurrent
+ * @param {Api.DiskDetails} current the page's disk; a bucket's family are buckets
  */
-function member({ name, deleted, parent, ...disk }, isCurrent) {
+function member({ name, deleted, parent, ...disk }, current) {
+  const [isCurrent, isBucket] = [disk.id === current.id, current.kind === "bucket"];
   const facts = [
     parent && `From ${parentLabel(parent)}`,
-    deleted ? "Kept for its clones" : bytes(disk.size_bytes),
+    deleted ? "Kept for its clones" : !isBucket && bytes(disk.size_bytes),
     disk.snapshots > 0 && plural(disk.snapshots, "snapshot"),
   ];
   // Another disk may have the name of a deleted one.
   const href = !deleted && !isCurrent && `${link("disks", name)}?tab=clones`;
   return html`<div class="member ${deleted ? "deleted" : ""}" aria-current=${isCurrent || null}>
-    <${Icon} name=${deleted ? "trash" : "disk"} />
+    <${Icon} name=${deleted ? "trash" : isBucket ? "bucket" : "disk"} />
     <div class="grow">
       <div class="row">
         ${href ? html`<a href=${href}>${name}</a>` : html`<strong>${name}</strong>`}
@@ -110,7 +111,7 @@ function member({ name, deleted, parent, ...disk }, isCurrent) {
 
 /**
  * @param {Api.FamilyDisk[]} family
- * @param {number} current the id of the page's disk
+ * @param {Api.DiskDetails} current the page's disk
  */
 function tree(family, current) {
   const listed = new Set(family.map(({ id }) => id));
@@ -123,7 +124,7 @@ function tree(family, current) {
     children.has(parent) &&
     html`<ul>
       ${children.get(parent)?.map(
-        (one) => html`<li key=${one.id}>${member(one, one.id === current)}${branch(one.id)}</li>`,
+        (one) => html`<li key=${one.id}>${member(one, current)}${branch(one.id)}</li>`,
       )}
     </ul>`;
   return html`<div class="tree" role="group" aria-label="Tree of clones">${branch(null)}</div>`;
@@ -146,7 +147,7 @@ export function Clones({ disk }) {
     const cut = html`<${Notice} tone="info">
       These are the oldest ${count(items.length)}. <code>hedgerow disk tree</code> lists all.
     <//>`;
-    return [more && cut, tree(items, disk.id)];
+    return [more && cut, tree(items, disk)];
   };
   return html`
     ${disk.parent && html`<${Parent} key=${disk.flattening} disk=${disk} parent=${disk.parent} />`}

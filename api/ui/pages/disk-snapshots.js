@@ -35,17 +35,20 @@ function actions(disk, snapshot, previous) {
   /** @type {(icon: string, label: string, dialog: (props: any) => View, kind?: string) => View} */
   const entry = (icon, label, dialog, kind) => html`<${Button} icon=${icon} kind=${kind}
     onClick=${() => openDialog(dialog, { disk, snapshot, previous })}>${label}<//>`;
-  const changes = entry("compare", "Changed blocks", ChangedBlocks);
+  const isImage = disk.kind !== "bucket";
+  const changes = isImage && entry("compare", "Changed blocks", ChangedBlocks);
   const label = `Actions on ${snapshot.name}`;
-  if (!may("provision")) return html`<${Menu} label=${label}>${changes}<//>`;
+  if (!may("provision")) return changes && html`<${Menu} label=${label}>${changes}<//>`;
   const backUp = () => openDialog(BackUp, { disk: disk.name, snapshot: snapshot.name });
   return html`
     <${Button} kind="small" label="Clone ${snapshot.name}"
       onClick=${() => openDialog(CloneDisk, { disk, snapshot })}>Clone<//>
     <${Menu} label=${label}>
       ${entry("proxy", "Export read-only", ExportSnapshot)}
-      ${entry("drain", "Download image", DownloadImage)}
-      ${may("operate") && html`<${Button} icon="backup" onClick=${backUp}>Back up<//>`}
+      ${isImage && entry("drain", "Download image", DownloadImage)}
+      ${
+        isImage && may("operate") && html`<${Button} icon="backup" onClick=${backUp}>Back up<//>`
+      }
       ${changes}
       ${entry("lock", "Holds", EditHolds)}
       ${!disk.read_only && entry("undo", "Revert to this", RevertDisk, "danger")}

@@ -62,7 +62,9 @@ export function Disk({ item: name }) {
       <//>
     <//>`;
   }
+  const isBucket = disk.kind === "bucket";
   const badges = [
+    isBucket && html`<${Badge} icon="bucket">Bucket<//>`,
     statusBadge(diskStatus(disk)),
     disk.protected && html`<${Badge} icon="lock">Protected<//>`,
     disk.read_only && html`<${Badge} icon="lock">Read-only<//>`,
@@ -73,11 +75,15 @@ export function Disk({ item: name }) {
     <${Button} icon="edit" onClick=${() => openDialog(EditDisk, { disk })}>Edit<//>
     ${
       !disk.read_only &&
+      !isBucket &&
       html`<${Button} icon="resize" onClick=${() => openDialog(ResizeDisk, { disk })}>Resize<//>`
     }
-    <${Button} icon="trash" kind="danger" onClick=${() => openDialog(DeleteDisk, { disk })}>
-      Delete
-    <//>
+    ${
+      !isBucket &&
+      html`<${Button} icon="trash" kind="danger" onClick=${() => openDialog(DeleteDisk, { disk })}>
+        Delete
+      <//>`
+    }
   `;
   return html`<${Page} title=${name} parent=${PARENT} summary=${disk.description} badges=${badges}
     actions=${may("provision") && actions}>
@@ -103,7 +109,10 @@ function Tabs({ disk }) {
       <//>`
     }
     ${disk.reverting && html`<${Notice} tone="info">No host can connect during the revert.<//>`}
-    <nav class="tabs" aria-label="Views of the disk">${TABS.map(tab)}</nav>
+    <nav class="tabs" aria-label="Views of the disk">
+      ${disk.kind === "bucket" && html`<a href=${link("buckets", disk.name)}>Objects</a>`}
+      ${TABS.map(tab)}
+    </nav>
     <${open.content} disk=${disk} />
   `;
 }
@@ -119,7 +128,7 @@ function Overview({ disk }) {
     <${RateCharts} rates=${rates} />
     <div class="columns">
       <div class="stack">
-        <${Connect} disk=${disk} />
+        ${disk.kind !== "bucket" && html`<${Connect} disk=${disk} />`}
         <${Why} disk=${disk} />
       </div>
       <div class="stack">
@@ -171,14 +180,24 @@ function refusedClient({ name }, client) {
 function figures({ size_bytes: size, used_bytes: used, policy, ...disk }) {
   const copies = policy.replication_factor;
   const [proxy] = disk.attached_to;
+  const stored = html`<${Stat} label="Stored" value=${bytes(disk.stored_bytes)}
+    detail=${copies > 1 ? `In each of ${copies} copies` : "In one copy"} />`;
+  if (disk.kind === "bucket") {
+    return html`<div class="columns stats">
+      <${Stat} label="Objects" value=${count(disk.bucket?.objects)}
+        detail=${proxy ? `Served by ${proxy}` : "Idle"} />
+      <${Stat} label="Size" value=${bytes(disk.bucket?.bytes)} detail="Of its objects" />
+      <${Stat} label="Used" value=${bytes(used)} detail="Blocks of ${bytes(policy.block_size)}" />
+      ${stored}
+    </div>`;
+  }
   const percent = ((used ?? 0) / size) * 100;
   return html`<div class="columns stats">
     <${Stat} label="Size" value=${bytes(size)} detail="Blocks of ${bytes(policy.block_size)}" />
     <${Stat} label="Used" value=${bytes(used)}>
       <${Meter} label="Used" tone="accent" percent=${percent} />
     <//>
-    <${Stat} label="Stored" value=${bytes(disk.stored_bytes)}
-      detail=${copies > 1 ? `In each of ${copies} copies` : "In one copy"} />
+    ${stored}
     <${Stat} label="Connected hosts" value=${count(disk.clients?.length)}
       detail=${proxy ? `Attached to ${proxy}` : "Not attached"} />
   </div>`;
@@ -188,6 +207,11 @@ function figures({ size_bytes: size, used_bytes: used, policy, ...disk }) {
 function settings({ policy, access, qos, clients, ...disk }) {
   const lines = (/** @type {string[]} */ list) => list.map((line) => html`<div>${line}</div>`);
   const chap = access.mutual_chap_user ? "Mutual" : "One-way";
+  const rules = [
+    ["Allowed initiators", access.initiators.length > 0 ? lines(access.initiators) : "Any"],
+    ["Allowed IP ranges", access.ip_ranges.length > 0 ? lines(access.ip_ranges) : "Any"],
+    ["CHAP", access.chap_user ? `${chap}, as ${access.chap_user}` : "Off"],
+  ];
   return html`<${Card} title="Settings">
     <${Facts} rows=${[
       ["Class of service", disk.class ?? "Custom"],
@@ -199,9 +223,7 @@ function settings({ policy, access, qos, clients, ...disk }) {
       ["Compression", policy.compression ? "On" : "Off"],
       ["Backup", disk.schedule ? scheduleSummary(disk.schedule) : "No schedule"],
       ["QoS limits", qosSummary(qos)],
-      ["Allowed initiators", access.initiators.length > 0 ? lines(access.initiators) : "Any"],
-      ["Allowed IP ranges", access.ip_ranges.length > 0 ? lines(access.ip_ranges) : "Any"],
-      ["CHAP", access.chap_user ? `${chap}, as ${access.chap_user}` : "Off"],
+      ...(disk.kind === "bucket" ? [] : rules),
       !!clients?.length && ["Connected hosts", lines(clients.map(({ name }) => name))],
     ]} />
   <//>`;

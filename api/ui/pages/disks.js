@@ -28,7 +28,8 @@ export function addDiskButton() {
 }
 
 /** @param {Api.DiskDetails} disk */
-function usage({ name, used_bytes: used, size_bytes: size }) {
+function usage({ name, used_bytes: used, size_bytes: size, kind, bucket }) {
+  if (kind === "bucket") return twoLines(bytes(used), bucket && plural(bucket.objects, "object"));
   return html`<span class="nowrap">
       ${bytes(used)} <span class="muted">of ${bytes(size)}</span>
     </span>
@@ -50,6 +51,7 @@ function diskTable(disks, hasTenants) {
     twoLines(
       html`<div class="row">
         <a href=${link("disks", disk.name)}>${disk.name}</a>
+        ${disk.kind === "bucket" && html`<${Badge} icon="bucket">Bucket<//>`}
         ${disk.read_only && html`<${Badge} icon="lock">Read-only<//>`}
         ${!disk.read_only && disk.parent && html`<${Badge} icon="clone">Clone<//>`}
       </div>`,

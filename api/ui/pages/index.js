@@ -4,10 +4,13 @@ import { Alerts } from "./alerts.js";
 import { Audit } from "./audit.js";
 import { BackupTarget } from "./backup-target.js";
 import { Backups } from "./backups.js";
+import { Bucket } from "./bucket.js";
+import { Buckets } from "./buckets.js";
 import { Classes } from "./classes.js";
 import { Dashboard } from "./dashboard.js";
 import { Disk } from "./disk.js";
 import { Disks } from "./disks.js";
+import { Keys } from "./keys.js";
 import { Node } from "./node.js";
 import { Nodes } from "./nodes.js";
 import { Proxies } from "./proxies.js";
@@ -33,6 +36,8 @@ export const NAVIGATION = {
   "": [{ id: "", label: "Dashboard", icon: "dashboard", page: Dashboard }],
   Storage: [
     { id: "disks", label: "Disks", icon: "disk", page: Disks, detail: Disk },
+    { id: "buckets", label: "Buckets", icon: "bucket", page: Buckets, detail: Bucket },
+    { id: "keys", label: "Access keys", icon: "lock", page: Keys },
     {
       id: "backups",
       label: "Backups",

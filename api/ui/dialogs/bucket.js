@@ -1,0 +1,82 @@
+// The dialogs that create and delete a bucket, and set its quotas.
+
+import { FormDialog } from "../components/dialog.js";
+import { Checkbox, NameField, TextField, useForm } from "../components/fields.js";
+import { Notice } from "../components/layout.js";
+import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
+import { path, send, withQuery } from "../lib/api.js";
+import { changes, isUnchanged } from "../lib/changes.js";
+import { bytes, plural } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { link, navigate } from "../lib/router.js";
+import { DiskFields, diskValues, settingsOf } from "./disk-fields.js";
+import { qosOf } from "./policy-fields.js";
+
+/** @import * as Api from "hedgerow-api" */
+
+export function CreateBucket() {
+  const form = useForm({ name: "", ...diskValues() });
+  const { values, bind } = form;
+  const create = async () => {
+    /** @type {Api.BucketSpec} */
+    const spec = { name: values.name, ...settingsOf(values), qos: qosOf(values) };
+    delete spec.block_size;
+    await send("POST", "/buckets", spec);
+    navigate(link("buckets", values.name));
+    return `Created ${values.name}.`;
+  };
+  return html`<${FormDialog} title="Add a bucket" action="Create bucket" wide onSubmit=${create}>
+    <${NameField} minlength="3" maxlength="63" ...${bind("name")}
+      hint="3 to 63 lower-case letters, digits, hyphens and dots." />
+    <${DiskFields} form=${form} isBucket />
+  <//>`;
+}
+
+/** @param {{ bucket: Api.BucketDetails }} props */
+export function EditQuotas({ bucket }) {
+  const before = {
+    size: quantity(bucket.quota_bytes, SIZE_UNITS),
+    objects: String(bucket.quota_objects ?? ""),
+  };
+  const { values, bind } = useForm(before);
+  /** @type {(values: typeof before) => Api.BucketChange} */
+  const body = ({ size, objects }) => ({
+    quota_bytes: valueOf(size),
+    quota_objects: objects === "" ? null : Number(objects),
+  });
+  const save = async () => {
+    await send("PATCH", path`/buckets/${bucket.name}`, changes(body(before), body(values)));
+    return `Saved ${bucket.name}.`;
+  };
+  return html`<${FormDialog} title="Quotas of ${bucket.name}" action="Save" onSubmit=${save}
+    disabled=${isUnchanged(before, values)}>
+    <${QuantityField} label="Maximum size" placeholder="Unlimited" ...${bind("size")}
+      hint="With older versions and unfinished uploads. It has ${bytes(bucket.total_bytes)} now." />
+    <${TextField} label="Maximum objects" inputmode="numeric" pattern="[0-9]{1,15}"
+      title="A whole number" placeholder="Unlimited" ...${bind("objects")} />
+  <//>`;
+}
+
+/** @param {{ bucket: Api.Bucket }} props */
+export function DeleteBucket({ bucket }) {
+  const { values, bind } = useForm({ name: "", force: false });
+  const title = `Delete ${bucket.name}?`;
+  if (bucket.protected) {
+    return html`<${FormDialog} title=${title} action="Delete bucket" danger disabled>
+      <${Notice} tone="info">This bucket is protected. Turn that off in its settings first.<//>
+    <//>`;
+  }
+  const remove = async () => {
+    await send("DELETE", withQuery(path`/buckets/${bucket.name}`, { force: values.force }));
+    navigate(link("buckets"));
+    return `Deleted ${bucket.name}.`;
+  };
+  const contents = [plural(bucket.objects, "object"), plural(bucket.snapshots, "snapshot")];
+  const hasContents = bucket.objects > 0 || bucket.snapshots > 0;
+  return html`<${FormDialog} title=${title} action="Delete bucket" danger onSubmit=${remove}
+    disabled=${values.name !== bucket.name || (hasContents && !values.force)}>
+    <p>It has ${contents.join(" and ")}. Deleting it cannot be undone.</p>
+    <${TextField} label="Type the bucket's name to confirm" ...${bind("name")} />
+    <${Checkbox} label="Destroy its objects, versions and snapshots" ...${bind("force")} />
+  <//>`;
+}

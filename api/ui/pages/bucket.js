@@ -1,0 +1,102 @@
+// The page of one bucket: its totals, its objects, and the actions on it.
+
+import { openDialog } from "../components/dialog.js";
+import { Badge, Button, Card, Meter, Notice, Page, Stat } from "../components/layout.js";
+import { Empty, Loaded } from "../components/states.js";
+import { DeleteBucket, EditQuotas } from "../dialogs/bucket.js";
+import { hasCode, path } from "../lib/api.js";
+import { UNKNOWN, bytes, capitalise, count } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { copiesSummary } from "../lib/labels.js";
+import { useResource } from "../lib/resource.js";
+import { link, route } from "../lib/router.js";
+import { may } from "../lib/session.js";
+import { useStore } from "../lib/store.js";
+import { Objects } from "./bucket-objects.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { Resource } from "../lib/resource.js" */
+
+const PARENT = { href: link("buckets"), label: "Buckets" };
+
+/** @param {{ item: string }} props */
+export function Bucket({ item: name }) {
+  /** @type {Resource<Api.BucketDetails>} */
+  const resource = useResource(path`/buckets/${name}`);
+  const prefix = useStore(route).query.get("prefix") ?? "";
+  const bucket = resource.data;
+  if (hasCode(resource.error, "not_found")) {
+    return html`<${Page} title=${name} parent=${PARENT}>
+      <${Card}><${Empty} icon="bucket" title="No such bucket">It may have been deleted.<//><//>
+    <//>`;
+  }
+  if (!bucket) {
+    return html`<${Page} title=${name} parent=${PARENT}>
+      <${Card}><${Loaded} resource=${resource} /><//>
+    <//>`;
+  }
+  const badges = [
+    bucket.tenant && html`<${Badge} icon="tenant">${bucket.tenant}<//>`,
+    bucket.protected && html`<${Badge} icon="lock">Protected<//>`,
+    bucket.read_only && html`<${Badge} icon="lock">Read-only<//>`,
+  ];
+  const objects = may("provision")
+    ? html`<${Objects} key=${prefix} bucket=${bucket} prefix=${prefix} />`
+    : html`<${Card}><${Empty} icon="lock" title="Your role does not show objects" /><//>`;
+  return html`<${Page} title=${name} parent=${PARENT} summary=${bucket.description} badges=${badges}
+    actions=${actions(bucket)}>
+    ${bucket.warnings.map((text) => html`<${Notice} tone="warn">${capitalise(text)}<//>`)}
+    <${Loaded} resource=${resource}>${figures}<//>
+    ${objects}
+  <//>`;
+}
+
+/** @param {Api.BucketDetails} bucket */
+function actions(bucket) {
+  const disk = link("disks", bucket.name);
+  return html`
+    <a class="button" href="${disk}?tab=snapshots">
+      Snapshots${bucket.snapshots > 0 && ` (${count(bucket.snapshots)})`}
+    </a>
+    <a class="button" href=${disk}>Settings</a>
+    ${
+      may("provision") &&
+      html`${
+        !bucket.read_only &&
+        html`<${Button} icon="edit" disabled=${!bucket.versioning}
+          onClick=${() => openDialog(EditQuotas, { bucket })}>Quotas<//>`
+      }
+      <${Button} icon="trash" kind="danger" onClick=${() => openDialog(DeleteBucket, { bucket })}>
+        Delete
+      <//>`
+    }
+  `;
+}
+
+/**
+ * @param {string} label
+ * @param {number} used
+ * @param {number | null | undefined} quota
+ */
+function quotaMeter(label, used, quota) {
+  return quota != null && html`<${Meter} label=${label} percent=${(used / quota) * 100} />`;
+}
+
+/** @param {Api.BucketDetails} bucket */
+function figures({ quota_bytes: size, quota_objects: objects, versioning, ...bucket }) {
+  const none = versioning ? "No quota" : "";
+  return html`<div class="columns stats">
+    <${Stat} label="Objects" value=${count(bucket.objects)}
+      detail=${objects == null ? none : `Of a quota of ${count(objects)}`}>
+      ${quotaMeter("Use of the quota of objects", bucket.objects, objects)}
+    <//>
+    <${Stat} label="Size" value=${bytes(bucket.bytes)}
+      detail=${size == null ? none : `Of a quota of ${bytes(size)}`}>
+      ${quotaMeter("Use of the quota", bucket.total_bytes, size)}
+    <//>
+    <${Stat} label="Versioning" value=${versioning ? capitalise(versioning) : UNKNOWN}
+      detail="${bytes(bucket.total_bytes - bucket.bytes)} in old versions and parts" />
+    <${Stat} label="Policy" value=${bucket.class ?? "Custom"}
+      detail=${copiesSummary(bucket.policy)} />
+  </div>`;
+}
