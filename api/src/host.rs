@@ -2,6 +2,7 @@
 
 use hedgerow_admin::LocalNode;
 use hedgerow_env::BoxFuture;
+use hedgerow_namespace::ObjectStore;
 
 /// The node in this process.
 pub trait Host: LocalNode {
@@ -11,6 +12,10 @@ pub trait Host: LocalNode {
     fn is_ready(&self) -> BoxFuture<'static, bool>;
     /// Its part in the root group.
     fn root_role(&self) -> RootRole;
+    /// The cluster's buckets. Without them, objects can be neither uploaded nor downloaded.
+    fn objects(&self) -> Option<ObjectStore> {
+        None
+    }
 }
 
 /// A node's part in the root group.

@@ -6,6 +6,7 @@ use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hedgerow_admin::{AdminError, ErrorCode};
+use hedgerow_protocol::ObjectError;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -107,6 +108,24 @@ impl From<AdminError> for Problem {
             _ => (StatusCode::SERVICE_UNAVAILABLE, "unknown_outcome"),
         };
         Self::new(status, code, error.to_string())
+    }
+}
+
+impl From<ObjectError> for Problem {
+    /// For the steps of a transfer, none of which changes what clients see.
+    fn from(error: ObjectError) -> Self {
+        use ObjectError as E;
+        let code = match error {
+            E::NoSuchBucket | E::NoSuchKey | E::NoSuchVersion | E::DeleteMarker { .. } => {
+                ErrorCode::NotFound
+            }
+            E::Invalid(_) => ErrorCode::Invalid,
+            E::Denied(_) | E::Locked => ErrorCode::Protected,
+            E::QuotaExceeded(_) | E::NoSpace => ErrorCode::QuotaExceeded,
+            E::Damaged(_) => ErrorCode::Refused,
+            _ => ErrorCode::Unavailable,
+        };
+        AdminError::new(code, error.to_string()).into()
     }
 }
 

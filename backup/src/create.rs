@@ -98,6 +98,9 @@ impl Repository {
         progress.doing("preparing the backup");
         client.check_snapshot_level().await?;
         let disk = client.find_disk(&new.disk).await?;
+        client
+            .refuse_bucket(&disk, "backed up to a repository")
+            .await?;
         if let Some(name) = &new.snapshot {
             client.find_snapshot(&disk.name, name).await?;
         }

@@ -21,7 +21,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use futures_util::future::join;
 use hedgerow_admin::{AdminError, Disk, DiskDetails, DiskSpace, DiskSpec, ErrorCode};
 use hedgerow_env::parse_disk_size;
-use hedgerow_protocol::{PlacementRule, Policy, Residence, RootRefusal};
+use hedgerow_protocol::{BUCKET_ADDRESS_BYTES, PlacementRule, Policy, Residence, RootRefusal};
 use serde_json::json;
 
 pub(crate) use self::clone::{ExportFlags, export_snapshot};
@@ -299,7 +299,7 @@ fn print_created(session: &Session, created: &DiskDetails) {
     if session.options.json {
         return print_details(session, created);
     }
-    print_disk(session, &created.disk);
+    say!("{}", text::table_with_buckets([created]));
     print_notices(session, created);
 }
 
@@ -358,8 +358,9 @@ async fn resize(session: &Session, name: &str, size: &str, yes: bool) -> anyhow:
     let disk = find(session, name).await?;
     let size = size_bytes(size, disk.block_size)?;
     let shrinks = size < disk.size_bytes;
-    // The node refuses any other size, so there is nothing to confirm.
+    // The node refuses any other size, and a bucket, so there is nothing to confirm.
     let is_valid = size > 0 && size.is_multiple_of(disk.block_size.into());
+    let is_valid = is_valid && !session.client.is_bucket(&disk).await?;
     if shrinks && is_valid && !yes && confirm::is_interactive() {
         refuse_if_protected(&show(session, name).await?)?;
         let question = format!("Shrink {name}?");
@@ -384,8 +385,10 @@ async fn delete(session: &Session, name: &str, yes: bool) -> anyhow::Result<()> 
     } else {
         find(session, name).await?
     };
+    let is_bucket = session.client.is_bucket(&disk).await?;
     let deleting = session.client.delete_disk(&disk);
     match session.wait("deleting the disk", deleting).await? {
+        Some(_) if is_bucket && !session.options.json => say!("deleted bucket {}", disk.name),
         Some(disk) => print_disk(session, &disk),
         None if session.options.json => say!("{}", render::json(&json!({}))),
         None => say!("done"),
@@ -401,6 +404,11 @@ fn refuse_if_protected(details: &DiskDetails) -> Result<(), AdminError> {
         return Err(AdminError::new(ErrorCode::Protected, message));
     }
     Ok(())
+}
+
+/// Whether the disk of this name, of which something has `size_bytes`, is a bucket.
+pub(crate) async fn is_bucket(session: &Session, name: &str, size_bytes: u64) -> bool {
+    size_bytes == BUCKET_ADDRESS_BYTES && session.client.find_bucket(name).await.is_ok()
 }
 
 async fn find(session: &Session, name: &str) -> Result<Disk, AdminError> {

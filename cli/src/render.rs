@@ -56,6 +56,14 @@ pub(crate) fn size(bytes: Option<u64>) -> String {
     bytes.map_or_else(|| "unknown".into(), |bytes| ByteCount(bytes).to_string())
 }
 
+/// The size of a disk or a snapshot. That of a bucket is only its address space.
+pub(crate) fn disk_size(bytes: u64, is_bucket: bool) -> String {
+    match is_bucket {
+        true => "(bucket)".into(),
+        false => ByteCount(bytes).to_string(),
+    }
+}
+
 /// Such as `1 clone` or `2 clones`.
 pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })

@@ -109,14 +109,23 @@ pub(crate) async fn run(session: &Session, command: SnapshotCommand) -> anyhow::
             let snapshots = session.wait("listing snapshots", listing).await?;
             match session.options.json {
                 true => say!("{}", render::json(&json!({ "snapshots": snapshots }))),
-                false => say!("{}", text::table(&snapshots)),
+                false => {
+                    let size_bytes = snapshots.first().map_or(0, |first| first.size_bytes);
+                    let is_bucket = crate::disk::is_bucket(session, &disk, size_bytes).await;
+                    say!("{}", text::table(&snapshots, is_bucket));
+                }
             }
         }
         SnapshotCommand::Show(snapshot) => {
             let (disk, name) = snapshot.split()?;
             let showing = client.show_snapshot(disk, name);
             let snapshot = session.wait("measuring the snapshot", showing).await?;
-            print(session, &snapshot, &text::details(&snapshot));
+            let is_bucket = crate::disk::is_bucket(session, &snapshot.disk, snapshot.size_bytes);
+            print(
+                session,
+                &snapshot,
+                &text::details(&snapshot, is_bucket.await),
+            );
         }
         SnapshotCommand::Delete {
             snapshot,

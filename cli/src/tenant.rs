@@ -38,7 +38,7 @@ pub(crate) enum TenantCommand {
         #[command(flatten)]
         flags: TenantFlags,
     },
-    /// Delete a tenant that owns no disks. Its tokens stop working
+    /// Delete a tenant that owns no disks or buckets. Its tokens and access keys stop working
     Delete {
         /// The tenant's name
         name: String,
@@ -110,7 +110,8 @@ pub(crate) async fn run(session: &Session, command: TenantCommand) -> anyhow::Re
             let seen = show(session, &name).await?;
             // One that owns disks is refused, so there is nothing to confirm.
             if !yes && seen.disks == 0 && confirm::is_interactive() {
-                let consequence = format!("The tokens of {name} stop working for ever.");
+                let consequence =
+                    format!("The tokens and access keys of {name} stop working for ever.");
                 confirm::ask(&consequence, &format!("Delete {name}?"))?;
             }
             (session.wait("deleting the tenant", client.delete_tenant(&seen))).await?;

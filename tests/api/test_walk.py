@@ -9,6 +9,7 @@ import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from urllib.parse import urlencode
 
 from client import TIMEOUT_SECONDS, Client, wait_for
 
@@ -305,6 +306,41 @@ def test_the_webhook_is_called_and_its_key_stays_hidden():
             admin.expect(204, "DELETE", "/alerts/webhook")
             server.shutdown()
     assert admin.get("/alerts/webhook")["url"] is None
+
+
+def test_an_object_comes_back_as_it_went_in_and_only_as_an_attachment():
+    admin.create("/buckets", name="site")
+    key, data = "a/../b//<i> +%ü.html", os.urandom(3 * MIB + 1)
+    target = f"/buckets/site/object?{urlencode({'key': key})}"
+    stored = admin.expect(200, "PUT", target, data, {"Content-Type": "text/html"}).body
+    assert (stored["size_bytes"], stored["content_type"]) == (len(data), "text/html")
+    admin.refused(409, "changed", "PUT", target, b"other", {"If-None-Match": "*"})
+    answer = admin.expect(200, "GET", target)
+    assert answer.body == data and answer.headers["Content-Disposition"].startswith("attachment;")
+
+    admin.expect(200, "PUT", "/buckets/site/object?key=z", b"")
+    first = admin.get("/buckets/site/objects?delimiter=/&limit=1")
+    rest = admin.get(f"/buckets/site/objects?delimiter=/&cursor={first['next_cursor']}")
+    assert (first["prefixes"], [item["key"] for item in rest["items"]]) == (["a/"], ["z"])
+    admin.refused(422, "invalid", "PUT", "/buckets/site/object?key=%ff", b"")
+    bearer("onlooker", "viewer").refused(403, "forbidden", "GET", target)
+
+    admin.refused(409, "force_required", "DELETE", "/buckets/site")
+    admin.expect(204, "DELETE", target)
+    admin.refused(404, "not_found", "GET", target)
+    admin.expect(204, "DELETE", "/buckets/site?force=true")
+    changes = [entry[1:] for entry in audit(admin, "target=site") if entry[1] != "object.read"]
+    assert changes[1:3] == [("object.put", "done"), ("object.put", "refused")]
+
+
+def test_an_access_key_shows_its_secret_once():
+    once = {"Idempotency-Key": "key-1"}
+    key = admin.expect(201, "POST", "/keys", {"name": "app"}, once).body
+    replay = admin.expect(201, "POST", "/keys", {"name": "app"}, once).body
+    assert replay == key | {"secret": None}
+    assert key["secret"] not in json.dumps([admin.get("/keys"), admin.get("/audit")])
+    admin.expect(204, "DELETE", f"/keys/{key['id']}")
+    admin.refused(404, "not_found", "GET", f"/keys/{key['id']}")
 
 
 def test_a_mistake_is_a_problem_that_names_its_cause():

@@ -264,10 +264,11 @@ struct Resize {
 }
 
 impl Resize {
-    fn check(&self, disk: &Disk) -> Result<(), Problem> {
-        // The node refuses any other size, and `force` would not help.
+    fn check(&self, disk: &Disk, is_bucket: bool) -> Result<(), Problem> {
+        // The node refuses a bucket and any other size, and `force` would not help.
         let is_valid =
             self.size_bytes > 0 && self.size_bytes.is_multiple_of(disk.block_size.into());
+        let is_valid = is_valid && !is_bucket;
         if is_valid && self.size_bytes < disk.size_bytes && !self.force {
             return Err(Problem::force_required(format!(
                 "shrinking {} from {} to {} bytes discards the data beyond the new size; set \
@@ -299,7 +300,7 @@ async fn resize_disk(
     let mut attempt = 1;
     loop {
         let disk = caller.client.find_disk(&path.name).await?;
-        resize.check(&disk)?;
+        resize.check(&disk, caller.client.is_bucket(&disk).await?)?;
         let result = resize_or_follow(&caller, &disk, resize.size_bytes).await;
         // A forced retry could cut off what another request has added meanwhile.
         if resize.force || !may_retry(&result, attempt) {

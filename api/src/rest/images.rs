@@ -28,7 +28,7 @@ use crate::Caller;
 use crate::problem::Problem;
 use crate::server::ConnectionDeadline;
 
-const OCTET_STREAM: &str = "application/octet-stream";
+pub(super) const OCTET_STREAM: &str = "application/octet-stream";
 /// Downloads that one process serves at once. Each holds up to 28 MiB.
 const DOWNLOADS_MAX: usize = 32;
 /// Holes are sent in pieces of this size.
@@ -43,7 +43,7 @@ pub(super) fn routes() -> OpenApiRouter {
 }
 
 /// The schema of a body of raw bytes.
-struct RawBytes;
+pub(super) struct RawBytes;
 
 impl ToSchema for RawBytes {}
 
@@ -52,7 +52,7 @@ impl PartialSchema for RawBytes {
         ObjectBuilder::new()
             .schema_type(Type::String)
             .format(Some(SchemaFormat::KnownFormat(KnownFormat::Binary)))
-            .description(Some("Bytes of a disk."))
+            .description(Some("Bytes of a disk or an object."))
             .into()
     }
 }

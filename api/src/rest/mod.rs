@@ -5,6 +5,7 @@
 
 mod access;
 mod backup;
+mod buckets;
 mod clones;
 mod cluster;
 mod disks;
@@ -14,6 +15,7 @@ mod idempotency;
 mod images;
 mod monitoring;
 mod nodes;
+mod objects;
 mod page;
 mod pki;
 mod reply;
@@ -43,6 +45,8 @@ fn routes() -> OpenApiRouter {
         .merge(snapshots::routes())
         .merge(clones::routes())
         .merge(images::routes())
+        .merge(buckets::routes())
+        .merge(objects::routes())
         .merge(nodes::routes())
         .merge(cluster::routes())
         .merge(tenancy::routes())

@@ -63,7 +63,7 @@ impl IntoResponse for Located {
 }
 
 /// Encodes all but the unreserved characters of RFC 3986 2.3.
-fn percent_encoded(segment: &str) -> String {
+pub(super) fn percent_encoded(segment: &str) -> String {
     let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
         true => char::from(byte).to_string(),
         false => format!("%{byte:02X}"),

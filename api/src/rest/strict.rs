@@ -34,6 +34,7 @@ impl de::Error for Mismatch {
         let expected = expected.to_string();
         let in_json = match expected.as_str() {
             "u8" => "an integer from 0 to 255",
+            "u16" => "an integer from 0 to 65535",
             "u32" => "an integer from 0 to 2^32 - 1",
             "u64" => "an integer from 0 to 2^63 - 1",
             "a sequence" => "an array",

@@ -13,6 +13,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode, Identity};
 use hedgerow_env::{Env, event};
+use hedgerow_namespace::ObjectStore;
 use hedgerow_protocol::Principal;
 use sha2::{Digest as _, Sha256};
 
@@ -35,6 +36,8 @@ pub(crate) struct Caller {
     pub(crate) identity: Identity,
     pub(crate) env: Env,
     pub(crate) backup_jobs: Arc<BackupJobs>,
+    /// Checks no rights: it is for transfers that `client` has had authorised.
+    pub(crate) objects: Option<ObjectStore>,
 }
 
 /// Why a request is not let in.
@@ -210,6 +213,7 @@ pub(super) async fn authenticate(
         identity,
         env: authenticator.env.clone(),
         backup_jobs: Arc::clone(&authenticator.backup_jobs),
+        objects: authenticator.host.objects(),
     });
     Ok(next.run(request).await)
 }

@@ -1,6 +1,6 @@
 //! [`ConnectionDeadline`]: when a connection is cut, whatever it is doing.
 //!
-//! Invariant: only a download that the client goes on reading moves it.
+//! Invariant: only a transfer that goes on advancing moves it.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ impl ConnectionDeadline {
         Self(Arc::new(AtomicU64::new(deadline.as_nanoseconds())))
     }
 
-    /// Gives the client time to read the piece that is sent `now`.
+    /// Gives the client time for the piece that follows `now`.
     pub(crate) fn extend(&self, now: Instant) {
         let deadline = now + LAST_RESPONSE_TIMEOUT;
         self.0

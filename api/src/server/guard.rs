@@ -43,11 +43,14 @@ const RESPONSE_HEADERS: [(&str, &str); 6] = [
 
 /// Middleware for every request.
 pub(super) async fn guard(request: Request, next: Next) -> Response {
-    let (bytes_max, _) = body_limits(&request);
+    let bytes_max = match is_streamed(&request) {
+        true => hedgerow_protocol::BODY_BYTES_MAX,
+        false => body_limits(&request).0 as u64,
+    };
     let mut response = if !request.method().is_safe() && is_cross_origin(request.headers()) {
         let detail = "a page of another origin may not change anything";
         Problem::new(StatusCode::FORBIDDEN, "cross_origin", detail).into_response()
-    } else if request.body().size_hint().lower() > bytes_max as u64 {
+    } else if request.body().size_hint().lower() > bytes_max {
         too_large(bytes_max).into_response()
     } else {
         next.run(request).await
@@ -85,6 +88,13 @@ fn is_upload(request: &Request) -> bool {
     request.method() == Method::PUT && matches!(resource, Some((_, "image")))
 }
 
+/// Whether it is `PUT /api/v1/buckets/{name}/object`, whose handler reads and limits the body.
+fn is_streamed(request: &Request) -> bool {
+    let rest = request.uri().path().strip_prefix("/api/v1/buckets/");
+    let resource = rest.and_then(|rest| rest.split_once('/'));
+    request.method() == Method::PUT && matches!(resource, Some((_, "object")))
+}
+
 /// The most bytes of the request's body, and the time for them to arrive.
 fn body_limits(request: &Request) -> (usize, Duration) {
     match is_upload(request) {
@@ -93,7 +103,7 @@ fn body_limits(request: &Request) -> (usize, Duration) {
     }
 }
 
-fn too_large(bytes_max: usize) -> Problem {
+fn too_large(bytes_max: impl std::fmt::Display) -> Problem {
     let detail = format!("the request's body is larger than {bytes_max} bytes");
     Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", detail)
 }
@@ -104,6 +114,9 @@ pub(super) async fn read_body(
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
+    if is_streamed(&request) {
+        return Ok(next.run(request).await);
+    }
     let (bytes_max, timeout) = body_limits(&request);
     let _turn = match is_upload(&request) {
         true => Some(env.timeout(timeout, UPLOADS.acquire()).await.map_err(|_| {

@@ -44,6 +44,11 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
         },
         path,
     ) = (&options.source, options.file.as_path());
+    let found = super::find(session, disk).await?;
+    session
+        .client
+        .refuse_bucket(&found, "exported as an image")
+        .await?;
     let target = ImageTarget::open(path, options.force).with_context(|| cannot_write(path))?;
     let temporary_file = target.temporary();
     process::catch_stop_signals();

@@ -3,7 +3,7 @@
 //! Invariant: without a flag it sends the requests that every release knows.
 
 use clap::Args;
-use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, ErrorCode};
+use hedgerow_admin::{AdminError, Disk, DiskDetails, DiskFilter, ErrorCode};
 use hedgerow_protocol::DISK_PAGE_MAX;
 use serde_json::json;
 
@@ -36,11 +36,17 @@ pub(super) async fn run(session: &Session, options: ListDisks) -> anyhow::Result
     } else if is_json || options.long {
         unless_too_long(session.wait(ACTIVITY, client.show_disks()).await)?
     } else {
-        if let Some(disks) = unless_too_long(session.wait(ACTIVITY, client.list_disks()).await)? {
-            say!("{}", text::table(&disks));
-            return Ok(());
+        match unless_too_long(session.wait(ACTIVITY, client.list_disks()).await)? {
+            // Only the details tell a bucket from a disk of its size.
+            Some(disks) if disks.iter().any(Disk::may_be_bucket) => {
+                unless_too_long(session.wait(ACTIVITY, client.show_disks()).await)?
+            }
+            Some(disks) => {
+                say!("{}", text::table(&disks));
+                return Ok(());
+            }
+            None => None,
         }
-        None
     };
     let disks = match whole {
         Some(disks) => disks,
@@ -51,7 +57,7 @@ pub(super) async fn run(session: &Session, options: ListDisks) -> anyhow::Result
     } else if options.long {
         say!("{}", text::long_table(&disks));
     } else {
-        say!("{}", text::table(disks.iter().map(|one| &one.disk)));
+        say!("{}", text::table_with_buckets(&disks));
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the table's columns and their order stay as they are, since scripts parse them.
 
-use hedgerow_admin::{Disk, DiskAccess, DiskCopies, DiskDetails, DiskSpace, NodeCopies};
+use hedgerow_admin::{Disk, DiskAccess, DiskCopies, DiskDetails, DiskKind, DiskSpace, NodeCopies};
 use hedgerow_env::ByteCount;
 
 use crate::client::ClientOptions;
@@ -10,8 +10,53 @@ use crate::limit::qos_text;
 use crate::render::Column::{Left, Right};
 use crate::render::{self, printable, size, word};
 
-/// One row for each disk.
+/// The lines of `disk show` that concern hosts, of which a bucket has none.
+const HOST_FIELDS: [&str; 6] = [
+    "URLs",
+    "clients",
+    "initiators",
+    "IP ranges",
+    "CHAP user",
+    "mutual CHAP user",
+];
+
+/// One row for each disk, none of which is a bucket.
 pub(super) fn table<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> String {
+    let cells = |disk: &'a Disk| {
+        (
+            disk,
+            size(Some(disk.size_bytes)),
+            listed_urls(disk).join(" "),
+        )
+    };
+    rows(disks.into_iter().map(cells))
+}
+
+/// As [`table`]. A bucket has the size of its objects, and its kind in place of URLs.
+pub(super) fn table_with_buckets<'a>(disks: impl IntoIterator<Item = &'a DiskDetails>) -> String {
+    rows(disks.into_iter().map(|details| {
+        let urls = match is_bucket(details) {
+            true => "(bucket)".into(),
+            false => listed_urls(&details.disk).join(" "),
+        };
+        (&details.disk, size(shown_bytes(details)), urls)
+    }))
+}
+
+fn is_bucket(details: &DiskDetails) -> bool {
+    details.kind == DiskKind::Bucket
+}
+
+/// A bucket's address space says nothing, so its objects stand for its size.
+fn shown_bytes(details: &DiskDetails) -> Option<u64> {
+    match is_bucket(details) {
+        true => details.bucket.map(|totals| totals.bytes),
+        false => Some(details.disk.size_bytes),
+    }
+}
+
+/// The table of disks, each with its size and its URLs.
+fn rows<'a>(disks: impl Iterator<Item = (&'a Disk, String, String)>) -> String {
     let columns = [
         Left("NAME", 20),
         Right("SIZE", 10),
@@ -21,18 +66,18 @@ pub(super) fn table<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> String {
         Left("STATE", 9),
         Left("URL", 0),
     ];
-    let row = |disk: &Disk| {
+    let row = |(disk, size, urls): (&Disk, String, String)| {
         [
             disk.name.clone(),
-            ByteCount(disk.size_bytes).to_string(),
+            size,
             disk.replication_factor.to_string(),
             word(disk.policy.placement),
             disk.block_size.to_string(),
             word(disk.state),
-            listed_urls(disk).join(" "),
+            urls,
         ]
     };
-    render::table(columns, disks.into_iter().map(row))
+    render::table(columns, disks.map(row))
 }
 
 /// One row for each disk, with its owner and its rules.
@@ -49,11 +94,14 @@ pub(super) fn long_table(disks: &[DiskDetails]) -> String {
     let row = |details: &DiskDetails| {
         [
             details.disk.name.clone(),
-            ByteCount(details.disk.size_bytes).to_string(),
+            size(shown_bytes(details)),
             size(details.used_bytes),
             or_none(details.tenant.as_ref()),
             or_none(details.class.as_ref()),
-            access_summary(&details.access),
+            match is_bucket(details) {
+                true => "(bucket)".into(),
+                false => access_summary(&details.access),
+            },
             qos_text(&details.qos),
         ]
     };
@@ -175,7 +223,7 @@ pub(super) fn details(
     let (copies, quorum) = (policy.replication_factor, policy.write_quorum());
     let mut fields = vec![
         ("id", disk.id.to_string()),
-        ("size", exact(disk.size_bytes)),
+        ("size", shown_bytes(details).map_or("unknown".into(), exact)),
         ("used", size(details.used_bytes)),
         ("stored (one copy)", size(details.stored_bytes)),
         ("health", health(details)),
@@ -208,7 +256,17 @@ pub(super) fn details(
     if !disk.description.is_empty() {
         fields.push(("description", disk.description.clone()));
     }
-    let mut text = format!("{}\n\n{}", table([disk]), render::fields(fields));
+    if is_bucket(details) {
+        fields.retain(|(label, _)| !HOST_FIELDS.contains(label));
+        let objects = details.bucket.map(|totals| totals.objects.to_string());
+        let objects = objects.unwrap_or("unknown".into());
+        fields.splice(1..1, [("kind", "bucket".into()), ("objects", objects)]);
+    }
+    let mut text = format!(
+        "{}\n\n{}",
+        table_with_buckets([details]),
+        render::fields(fields)
+    );
     text.push_str(&render::warnings(&details.warnings));
     if let Some(notice) = refusal_notice(details, options) {
         text.push_str(&format!("\n\n{notice}"));
@@ -257,10 +315,15 @@ pub(super) fn refusal_notice(details: &DiskDetails, options: &ClientOptions) -> 
 /// What a person should know before deleting a disk.
 pub(super) fn delete_consequence(details: &DiskDetails) -> String {
     let disk = &details.disk;
+    let kind = if is_bucket(details) {
+        "the bucket "
+    } else {
+        ""
+    };
     let mut text = format!(
-        "This destroys {} ({}",
+        "This destroys {kind}{} ({}",
         disk.name,
-        ByteCount(disk.size_bytes)
+        size(shown_bytes(details))
     );
     if let Some(used) = details.used_bytes {
         text.push_str(&format!(", {} used", ByteCount(used)));

@@ -19,6 +19,9 @@ pub(super) async fn run(session: &Session, name: &str) -> anyhow::Result<()> {
         say!("{}", render::json(&json!({ "disks": family })));
         return Ok(());
     }
+    // A bucket's clones are buckets.
+    let size_bytes = family.first().map_or(0, |disk| disk.size_bytes);
+    let are_buckets = super::is_bucket(session, name, size_bytes).await;
     let columns = [
         Left("NAME", 20),
         Left("CLONE OF", 20),
@@ -36,7 +39,7 @@ pub(super) async fn run(session: &Session, name: &str) -> anyhow::Result<()> {
         [
             format!("{branch}{}", disk.name),
             disk.parent.as_ref().map_or("-".into(), parent),
-            ByteCount(disk.size_bytes).to_string(),
+            render::disk_size(disk.size_bytes, are_buckets),
             disk.snapshots.to_string(),
             notes(disk),
         ]

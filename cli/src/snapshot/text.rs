@@ -21,7 +21,7 @@ fn or(empty: &str, text: String) -> String {
 }
 
 /// One row for each snapshot.
-pub(super) fn table(snapshots: &[Snapshot]) -> String {
+pub(super) fn table(snapshots: &[Snapshot], is_bucket: bool) -> String {
     let columns = [
         Left("NAME", 20),
         Left("CREATED", 20),
@@ -36,7 +36,7 @@ pub(super) fn table(snapshots: &[Snapshot]) -> String {
         [
             snapshot.name.clone(),
             time(&snapshot.created_at),
-            ByteCount(snapshot.size_bytes).to_string(),
+            render::disk_size(snapshot.size_bytes, is_bucket),
             render::size(snapshot.exclusive_bytes),
             snapshot.clones.to_string(),
             expiry(snapshot),
@@ -48,7 +48,7 @@ pub(super) fn table(snapshots: &[Snapshot]) -> String {
 }
 
 /// Everything that is known of a snapshot.
-pub(super) fn details(snapshot: &Snapshot) -> String {
+pub(super) fn details(snapshot: &Snapshot, is_bucket: bool) -> String {
     let size = snapshot.size_bytes;
     let mut fields = vec![
         ("snapshot", snapshot.label()),
@@ -59,7 +59,10 @@ pub(super) fn details(snapshot: &Snapshot) -> String {
             if snapshot.scheduled { "yes" } else { "no" }.into(),
         ),
         ("expires", expiry(snapshot)),
-        ("size", format!("{} ({size} bytes)", ByteCount(size))),
+        match is_bucket {
+            true => ("kind", "bucket".into()),
+            false => ("size", format!("{} ({size} bytes)", ByteCount(size))),
+        },
         ("exclusive", render::size(snapshot.exclusive_bytes)),
         ("clones", snapshot.clones.to_string()),
         ("holds", or("none", snapshot.holds.join(", "))),

@@ -5,6 +5,7 @@ mod access_rules;
 mod admissions;
 mod attachments;
 mod backup;
+mod bucket_management;
 mod cluster;
 mod holders;
 mod lifecycle;

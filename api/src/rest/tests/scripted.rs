@@ -74,6 +74,7 @@ async fn exchange(
     .extension(Caller {
         client,
         identity,
+        objects: None,
         backup_jobs: BackupJobs::new(env.clone(), own),
         env,
     })

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use super::unexpected;
 use crate::tenancy::nullable;
-use crate::{AdminClient, AdminError, Qos, QosChange};
+use crate::{AdminClient, AdminError, Disk, ErrorCode, Qos, QosChange};
 
 /// The buckets of a page, unless the caller asks for another number.
 const PAGE_BUCKETS_DEFAULT: u32 = 50;
@@ -101,11 +101,11 @@ pub struct BucketSpec {
 pub struct BucketChange {
     /// Limit on `total_bytes`.
     #[serde(default, deserialize_with = "nullable")]
-    #[schema(value_type = Option<u64>, maximum = 18446744073709551615_u64)]
+    #[schema(value_type = Option<u64>)]
     pub quota_bytes: Option<Option<u64>>,
     /// Limit on `objects`.
     #[serde(default, deserialize_with = "nullable")]
-    #[schema(value_type = Option<u64>, maximum = 18446744073709551615_u64)]
+    #[schema(value_type = Option<u64>)]
     pub quota_objects: Option<Option<u64>>,
 }
 
@@ -343,6 +343,39 @@ impl AdminClient {
     pub async fn find_bucket(&self, name: &str) -> Result<Bucket, AdminError> {
         let request = BucketRequest::Find { name: name.into() };
         Ok(self.one_bucket(request).await?.into())
+    }
+
+    /// Whether `disk` is a bucket. The cluster is asked only if it has a bucket's size.
+    ///
+    /// # Errors
+    /// No answer.
+    pub async fn is_bucket(&self, disk: &Disk) -> Result<bool, AdminError> {
+        if !disk.may_be_bucket() {
+            return Ok(false);
+        }
+        match self.find_bucket(&disk.name).await {
+            Ok(bucket) => Ok(bucket.id == disk.id),
+            Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::NeedsUpgrade) => {
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Refuses to treat a bucket as an image, before a snapshot or a file is made for that. `what`
+    /// completes "cannot be".
+    ///
+    /// # Errors
+    /// `Invalid` if `disk` is a bucket, or no answer.
+    pub async fn refuse_bucket(&self, disk: &Disk, what: &str) -> Result<(), AdminError> {
+        if self.is_bucket(disk).await? {
+            let name = &disk.name;
+            let text = format!(
+                "{name} is a bucket, which cannot be {what}: copy its objects with an S3 client"
+            );
+            return Err(AdminError::new(ErrorCode::Invalid, text));
+        }
+        Ok(())
     }
 
     /// The bucket of this name, with its exact totals, its versioning and its quotas.

@@ -4,6 +4,7 @@
 //! left out, never 0; every series about one node has the label `node`.
 //! Does not: report on the process, which only the binary can see.
 
+mod buckets;
 mod cluster;
 mod io;
 mod local;
@@ -11,7 +12,7 @@ mod status_cache;
 
 use std::sync::Arc;
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use hedgerow_admin::Exposition;
 use hedgerow_env::Env;
 use hedgerow_protocol::{NodeRecord, SecurityReport};
@@ -43,7 +44,8 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
     } = sources;
     let status = async { sources.status.get(sources.admin.as_ref()?).await };
     let pools = pools::report(env, sources.pools, &sources.stores.all);
-    let (status, pools) = join(status, pools).await;
+    let buckets = async { buckets::collect(sources.admin.as_ref()?).await };
+    let (status, pools, buckets) = join3(status, pools, Box::pin(buckets)).await;
 
     let mut page = Exposition::default();
     let node = own.name.as_str();
@@ -60,5 +62,8 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
     }
     page.registry(&env.metrics().snapshot(), &[("node", node)]);
     cluster::status(&mut page, status.as_deref(), env.wall());
+    if let Some(buckets) = &buckets {
+        buckets::series(&mut page, buckets);
+    }
     page.to_string()
 }

@@ -103,7 +103,7 @@ fn allowed(request: &AdminRequest) -> Allowed {
             Allowed::Everyone
         }
         R::Backup(request) => allowed_backup(request),
-        R::Buckets(_) => allowed_buckets(request),
+        R::Buckets(request) => allowed_buckets(request),
         R::Alerts(AlertsRequest::ShowWebhook) => Allowed::Viewers,
         R::Alerts(AlertsRequest::SetWebhook(_) | AlertsRequest::NoteDelivery { .. }) => {
             Allowed::Admins

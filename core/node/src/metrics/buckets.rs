@@ -1,0 +1,68 @@
+//! The series of each bucket, from the totals that its holder last reported. Every node reports them.
+
+use std::time::Duration;
+
+use hedgerow_admin::Exposition;
+use hedgerow_protocol::{BUCKET_PAGE_MAX, BucketEntry, BucketQuery, LEVEL_OBJECTS};
+
+use crate::admin::AdminService;
+
+/// Buckets with series of their own on one page, as for disks.
+const BUCKETS_MAX: usize = 2000;
+/// As long as a scrape waits for the cluster's status.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The first buckets by name, and whether there are more.
+pub(super) type Listed = (Vec<BucketEntry>, bool);
+
+/// `None` below feature level 6, and if the root does not answer in time.
+pub(super) async fn collect(admin: &AdminService) -> Option<Listed> {
+    if admin.groups.directory().view().state.feature_level < LEVEL_OBJECTS {
+        return None;
+    }
+    let pages = async {
+        let (mut buckets, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(after) = next.take_if(|_| buckets.len() < BUCKETS_MAX) {
+            let query = BucketQuery::Page {
+                tenant: None,
+                after,
+                limit: BUCKET_PAGE_MAX,
+            };
+            let page = admin.ask_buckets(query).await.ok()?;
+            buckets.extend(page.buckets);
+            next = page.next;
+        }
+        Some((buckets, next.is_some()))
+    };
+    admin.env.timeout(TIMEOUT, pages).await.ok()?
+}
+
+pub(super) fn series(page: &mut Exposition, (buckets, has_more): &Listed) {
+    for bucket in buckets {
+        let (usage, tenant) = (bucket.usage, bucket.disk.labels().tenant);
+        let labels = [
+            ("bucket", bucket.disk.record.name.as_str()),
+            ("tenant", tenant.as_deref().unwrap_or_default()),
+        ];
+        let help = "The current objects of a bucket.";
+        page.gauge("hedgerow_bucket_objects", help, &labels, usage.objects);
+        let help = "The sizes of a bucket's current objects.";
+        page.gauge("hedgerow_bucket_bytes", help, &labels, usage.bytes);
+        let help = "The sizes of all versions and uploaded parts of a bucket: what quotas count.";
+        page.gauge(
+            "hedgerow_bucket_all_versions_bytes",
+            help,
+            &labels,
+            usage.total_bytes,
+        );
+    }
+    if !buckets.is_empty() {
+        let help = "Whether the series of some buckets are left out because there are too many.";
+        page.gauge(
+            "hedgerow_bucket_series_truncated",
+            help,
+            &[],
+            u8::from(*has_more),
+        );
+    }
+}
