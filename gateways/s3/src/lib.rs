@@ -1,4 +1,28 @@
-//! The S3 gateway.
+//! The S3 gateway; docs/operations/s3.md is its manual.
+//!
+//! A request is parsed, routed, authenticated and authorized, in that order, before its body is
+//! read. The crate s3s verifies the signatures of headers and URLs, parses XML and computes
+//! checksums. It is never given a body, because it holds a whole chunk or form in memory, nor asked
+//! to route, because it ignores subresources that it does not know.
+//!
+//! Does not: listen, or limit headers and slow clients; `hedgerow-http` does.
+
+#[macro_use]
+mod error;
+
+mod access;
+mod body;
+mod gateway;
+mod operations;
+mod request;
+mod response;
+mod routes;
+mod signature;
+#[cfg(test)]
+mod tests;
+mod text;
+mod unsupported;
+mod xml;
 
 use std::sync::Arc;
 
@@ -18,6 +42,24 @@ pub struct S3Config {
 ///
 /// # Errors
 /// A sentence that names the setting that is wrong.
-pub fn handler(_store: ObjectStore, _config: S3Config) -> Result<Arc<dyn Handler>, String> {
-    Err("STUB s3".into())
+pub fn handler(store: ObjectStore, mut config: S3Config) -> Result<Arc<dyn Handler>, String> {
+    let is_label = |label: &str| {
+        let is_plain = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+        !label.is_empty() && label.bytes().all(is_plain)
+    };
+    if !is_label(&config.region) {
+        return Err(format!(
+            "region {:?}: use lower-case letters (a-z), digits and '-'",
+            config.region
+        ));
+    }
+    for domain in &mut config.domains {
+        domain.make_ascii_lowercase();
+        if !domain.split('.').all(is_label) {
+            return Err(format!(
+                "domain {domain:?}: use a host name without a port, such as s3.example.com"
+            ));
+        }
+    }
+    Ok(Arc::new(gateway::Gateway::new(store, config)))
 }

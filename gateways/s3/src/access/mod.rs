@@ -1,0 +1,267 @@
+//! [`Access`]: decides what one request may do with one bucket.
+//!
+//! In this order: a read-only key changes nothing; a policy's Deny refuses; the owner's keys, a
+//! policy's Allow or an ACL's grant admit; everything else is refused.
+
+pub(crate) mod acl;
+mod action;
+mod condition;
+pub(crate) mod policy;
+
+use std::collections::BTreeMap;
+
+use hedgerow_namespace::{Bucket, Download};
+use hedgerow_protocol::{
+    Attributes, BucketConfig, ObjectError, ObjectHead, ObjectRange, Upload, VersionChoice,
+};
+use s3s::dto::PublicAccessBlockConfiguration;
+
+use self::acl::{Account, Acl, Ownership, Permission};
+pub(crate) use self::action::Action;
+use self::action::Grant;
+use self::policy::{Policy, Verdict};
+use crate::error::{Error, Result};
+use crate::gateway::Call;
+use crate::request::Request;
+use crate::{text, xml};
+
+/// The document that holds a bucket's public access block. The Swift gateway reads it too.
+pub(crate) const PUBLIC_ACCESS: &str = "s3.public-access";
+
+/// What an action is done to.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Subject<'a> {
+    /// Empty for the bucket itself.
+    pub(crate) key: &'a str,
+    pub(crate) version: VersionChoice,
+    /// Those of the version or upload, once it has been found.
+    pub(crate) object: Option<&'a Attributes>,
+    /// The tags that the request sets.
+    pub(crate) tags: Option<&'a BTreeMap<String, String>>,
+    /// In place of the request's prefix.
+    pub(crate) prefix: Option<&'a str>,
+}
+
+impl<'a> Subject<'a> {
+    /// What the request's URL names.
+    pub(crate) fn of(request: &'a Request) -> Result<Self> {
+        Ok(Self {
+            key: &request.key,
+            version: request.version()?,
+            ..Self::default()
+        })
+    }
+
+    pub(crate) fn with_object(self, object: &'a Attributes) -> Self {
+        let object = Some(object);
+        Self { object, ..self }
+    }
+}
+
+/// A request and a bucket.
+pub(crate) struct Access<'a> {
+    pub(crate) call: &'a Call,
+    pub(crate) request: &'a Request,
+    pub(crate) bucket: Bucket,
+    pub(crate) block: PublicAccessBlockConfiguration,
+    pub(crate) ownership: Ownership,
+    policy: Option<Policy>,
+}
+
+impl<'a> Access<'a> {
+    /// Looks a bucket up. The header `expected` may say whose it must be.
+    pub(crate) async fn to(call: &'a Call, name: &str, expected: &str) -> Result<Self> {
+        let bucket = call.gateway.bucket(name).await?;
+        let config = bucket.config();
+        let block = config.documents.get(PUBLIC_ACCESS);
+        let block = block.map(|text| xml::parse(text.as_bytes())).transpose()?;
+        let access = Self {
+            call,
+            request: &call.request,
+            block: block.unwrap_or_default(),
+            ownership: Ownership::of(config)?,
+            policy: Policy::of(config)?,
+            bucket,
+        };
+        match call.request.header(expected) {
+            Some(owner) if owner != access.owner().name => {
+                refuse!(AccessDenied, "the bucket's owner is not {owner:?}")
+            }
+            _ => Ok(access),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.bucket.entry().disk.record.name
+    }
+
+    pub(crate) fn config(&self) -> &BucketConfig {
+        self.bucket.config()
+    }
+
+    pub(crate) fn owner(&self) -> Account {
+        let disk = &self.bucket.entry().disk;
+        Account::new(disk.record.tenant, disk.labels().tenant)
+    }
+
+    /// The ACL of an object or upload, as it applies.
+    pub(crate) fn acl_of(&self, object: &Attributes) -> Result<Acl> {
+        self.stored_acl(&object.notes)
+    }
+
+    pub(crate) fn bucket_acl(&self) -> Result<Acl> {
+        self.stored_acl(&self.config().documents)
+    }
+
+    fn stored_acl(&self, stored: &BTreeMap<String, String>) -> Result<Acl> {
+        match self.ownership {
+            Ownership::Enforced => Ok(Acl::default()),
+            Ownership::Preferred | Ownership::Writer => Acl::load(stored),
+        }
+    }
+
+    pub(crate) fn is_public(&self) -> Result<bool> {
+        let by_acl = self.bucket_acl()?.is_public() && self.block.ignore_public_acls != Some(true);
+        Ok(by_acl || self.policy.as_ref().is_some_and(Policy::is_public))
+    }
+
+    /// Refuses unless the caller may do `action`.
+    pub(crate) fn check(&self, action: Action, subject: Subject<'_>) -> Result {
+        let action = action.for_version(subject.version);
+        let caller = self.call.caller();
+        if caller.is_some_and(|key| key.read_only) && !action.is_read() {
+            refuse!(AccessDenied, "the access key is read-only");
+        }
+        let is_owner =
+            caller.is_some_and(|key| key.tenant == self.bucket.entry().disk.record.tenant);
+        let policy = self.policy.as_ref();
+        let is_allowed = match policy.map(|policy| policy.decide(self, action, subject)) {
+            Some(Verdict::Deny { names_keys }) => {
+                // As for an account's root user in S3: no blanket Deny locks the owner out for good.
+                is_owner && action.is_about_policy() && !names_keys
+            }
+            _ if is_owner => true,
+            Some(Verdict::Allow) if !self.is_policy_restricted() => true,
+            _ => self.is_granted(action, subject)?,
+        };
+        if !is_allowed {
+            refuse!(AccessDenied, "s3:{} is not allowed", action.name());
+        }
+        Ok(())
+    }
+
+    fn is_policy_restricted(&self) -> bool {
+        let is_restricted = self.block.restrict_public_buckets == Some(true);
+        is_restricted && self.policy.as_ref().is_some_and(Policy::is_public)
+    }
+
+    fn is_granted(&self, action: Action, subject: Subject<'_>) -> Result<bool> {
+        let tenant = self.call.caller().map(|key| key.tenant);
+        let with_groups = self.block.ignore_public_acls != Some(true);
+        let grants = |acl: Acl, permission| acl.grants(tenant, permission, with_groups);
+        let object = subject
+            .object
+            .map(|object| self.acl_of(object))
+            .transpose()?;
+        Ok(match action.grant() {
+            Grant::Never | Grant::NeverOnObject => false,
+            Grant::Bucket(permission) => grants(self.bucket_acl()?, permission),
+            Grant::Object(permission) => object.is_some_and(|acl| grants(acl, permission)),
+            Grant::Upload => {
+                object.is_some_and(|acl| acl.is_owned_by(tenant))
+                    || grants(self.bucket_acl()?, Permission::Write)
+            }
+        })
+    }
+
+    /// Refuses an ACL, tags or the like on a new object unless the caller may set them. Whoever may
+    /// write by the bucket's ACL may.
+    pub(crate) fn check_with_new_object(&self, action: Action, subject: Subject<'_>) -> Result {
+        let verdict = (self.policy.as_ref()).map(|policy| policy.decide(self, action, subject));
+        let is_denied = matches!(verdict, Some(Verdict::Deny { .. }));
+        if !is_denied && self.is_granted(Action::PutObject, subject)? {
+            return Ok(());
+        }
+        self.check(action, subject)
+    }
+
+    /// A version, if the caller may do `action` to it.
+    pub(crate) async fn head(&self, action: Action, subject: Subject<'_>) -> Result<ObjectHead> {
+        let head = self.bucket.head(subject.key, subject.version).await;
+        let head = head.map_err(|error| self.not_found(error, action, subject))?;
+        self.check(action, subject.with_object(&head.attributes))?;
+        Ok(head)
+    }
+
+    /// A range of a version, if the caller may read it.
+    pub(crate) async fn open(&self, subject: Subject<'_>, range: ObjectRange) -> Result<Download> {
+        let action = Action::GetObject;
+        if self.check(action, subject).is_err() {
+            // The object's ACL or tags may still admit the caller. No data is read to find out.
+            self.head(action, subject).await?;
+        }
+        let download = self.bucket.get(subject.key, subject.version, range).await;
+        let download = download.map_err(|error| self.not_found(error, action, subject))?;
+        self.check(action, subject.with_object(&download.head().attributes))?;
+        Ok(download)
+    }
+
+    /// Changes a version's attributes, if the caller may do the request's action to it.
+    pub(crate) async fn update(
+        &self,
+        subject: Subject<'_>,
+        edit: impl Fn(&mut Attributes) -> Result + Send + Sync,
+    ) -> Result<ObjectHead> {
+        let action = self.call.operation.action();
+        self.head(action, subject).await?;
+        let checked = |head: &mut ObjectHead| {
+            self.check(action, subject.with_object(&head.attributes))?;
+            edit(&mut head.attributes)
+        };
+        (self
+            .bucket
+            .update(subject.key, subject.version, false, checked))
+        .await
+    }
+
+    /// An upload, if the caller may do the request's action to it.
+    pub(crate) async fn upload(&self) -> Result<Upload> {
+        let (action, subject) = (self.call.operation.action(), Subject::of(self.request)?);
+        let found = match self.request.upload() {
+            Some(id) => self.bucket.upload(subject.key, id).await,
+            None => Err(ObjectError::NoSuchUpload),
+        };
+        let object = match &found {
+            Ok(upload) => Some(&upload.attributes),
+            Err(ObjectError::NoSuchUpload) => None,
+            Err(error) => return Err(error.clone().into()),
+        };
+        self.check(action, Subject { object, ..subject })?;
+        Ok(found?)
+    }
+
+    /// Only a caller who may list the bucket learns that a key does not exist.
+    fn not_found(&self, error: ObjectError, action: Action, subject: Subject<'_>) -> Error {
+        let marker = match error {
+            ObjectError::NoSuchKey | ObjectError::NoSuchVersion => None,
+            ObjectError::DeleteMarker { stamp, is_null } => Some(text::version_id(stamp, is_null)),
+            _ => return error.into(),
+        };
+        let listing = Subject {
+            prefix: Some(subject.key),
+            ..Subject::default()
+        };
+        if self.check(Action::ListBucket, listing).is_err() {
+            let action = action.for_version(subject.version);
+            return error!(AccessDenied, "s3:{} is not allowed", action.name());
+        }
+        let Some(marker) = marker else {
+            return Error::from(error).with_header("x-amz-delete-marker", false);
+        };
+        let error = match subject.version {
+            VersionChoice::Current => error.into(),
+            _ => error!(MethodNotAllowed, "the version is a delete marker"),
+        };
+        (error.with_header("x-amz-delete-marker", true)).with_header("x-amz-version-id", marker)
+    }
+}

@@ -1,0 +1,200 @@
+//! [`Gateway`]: takes a request from its head to its response.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use hedgerow_env::{BoxFuture, Env};
+use hedgerow_http::{Body, BodyError, Client, Handler};
+use hedgerow_namespace::{Bucket, ObjectStore};
+use hedgerow_protocol::{AccessKeyView, check_bucket_name};
+use http_body_util::BodyExt as _;
+use hyper::Method;
+use hyper::http::request::Parts;
+
+use crate::S3Config;
+use crate::error::Result;
+use crate::operations::{self, cors};
+use crate::request::Request;
+use crate::response::{self, Response, SetHeader as _};
+use crate::routes::Operation;
+use crate::signature::{self, Signed};
+use crate::text::percent_encode;
+use crate::xml::DECLARATION;
+
+/// How long a copy stays silent. Clients give up after a minute without a byte.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+pub(crate) struct Gateway {
+    pub(crate) store: ObjectStore,
+    pub(crate) config: S3Config,
+    next_request_id: AtomicU64,
+}
+
+/// An authenticated request.
+pub(crate) struct Call {
+    pub(crate) gateway: Arc<Gateway>,
+    pub(crate) client: Client,
+    pub(crate) operation: Operation,
+    pub(crate) request: Request,
+    /// `None` if it is anonymous.
+    pub(crate) signed: Option<Signed>,
+}
+
+impl Call {
+    pub(crate) fn caller(&self) -> Option<&AccessKeyView> {
+        self.signed.as_ref().map(|signed| &signed.key.view)
+    }
+
+    pub(crate) fn env(&self) -> &Env {
+        self.gateway.store.env()
+    }
+
+    /// The URL of the request's key, in the style of the request.
+    pub(crate) fn object_url(&self) -> String {
+        let request = &self.request;
+        let scheme = if self.client.is_secure {
+            "https"
+        } else {
+            "http"
+        };
+        let host = request.header("host").unwrap_or_default();
+        let key = percent_encode(&request.key);
+        match request.is_virtual_host {
+            true => format!("{scheme}://{host}/{key}"),
+            false => format!("{scheme}://{host}/{}/{key}", request.bucket),
+        }
+    }
+}
+
+impl Handler for Gateway {
+    fn handle(
+        self: Arc<Self>,
+        client: Client,
+        request: hyper::Request<Body>,
+    ) -> BoxFuture<'static, Option<Response>> {
+        Box::pin(async move {
+            let id = format!(
+                "{:016X}",
+                self.next_request_id.fetch_add(1, Ordering::Relaxed)
+            );
+            let mut labels = Labels {
+                operation: "Unknown",
+                cors: Vec::new(),
+            };
+            let mut response = match self.respond(client, request, &id, &mut labels).await {
+                Ok(response) => response,
+                Err(error) if error.is_unknown => return None,
+                Err(error) => error.into_response(&id),
+            };
+            response.set("x-amz-request-id", id);
+            for (name, value) in labels.cors {
+                response.set(name, value);
+            }
+            let operation = hedgerow_http::Operation(labels.operation);
+            response.extensions_mut().insert(operation);
+            Some(response)
+        })
+    }
+}
+
+/// What a response gets whether or not the request succeeds.
+struct Labels {
+    operation: &'static str,
+    cors: cors::Headers,
+}
+
+impl Gateway {
+    pub(crate) fn new(store: ObjectStore, config: S3Config) -> Self {
+        let first = store.env().random("s3-request-id").bits();
+        Self {
+            store,
+            config,
+            next_request_id: AtomicU64::new(first),
+        }
+    }
+
+    pub(crate) async fn bucket(&self, name: &str) -> Result<Bucket> {
+        check_bucket_name(name).map_err(|reason| error!(InvalidBucketName, "{reason}"))?;
+        Ok(self.store.bucket(name).await?)
+    }
+
+    async fn respond(
+        self: Arc<Self>,
+        client: Client,
+        request: hyper::Request<Body>,
+        id: &str,
+        labels: &mut Labels,
+    ) -> Result<Response> {
+        let (parts, body) = request.into_parts();
+        let request = Request::parse(&parts, &self.config.domains)?;
+        if request.method == Method::OPTIONS {
+            labels.operation = "Preflight";
+            labels.cors = cors::preflight(&self, &request).await?;
+            return Ok(response::ok());
+        }
+        labels.cors = cors::headers(&self, &request).await;
+        let operation = Operation::of(&request)?;
+        labels.operation = operation.name();
+        let call = self.authenticate(client, operation, request, parts).await?;
+        let env = call.env().clone();
+        let work = Box::pin(operations::serve(call, body));
+        match operation {
+            Operation::CopyObject | Operation::UploadPartCopy => keep_alive(env, work, id).await,
+            _ => work.await,
+        }
+    }
+
+    async fn authenticate(
+        self: Arc<Self>,
+        client: Client,
+        operation: Operation,
+        mut request: Request,
+        parts: Parts,
+    ) -> Result<Call> {
+        let mut signed = None;
+        // A form is signed by its fields.
+        if operation != Operation::PostObject {
+            signed = signature::authenticate(&self.store, &request, parts).await?;
+            request.adopt_header_parameters()?;
+        }
+        Ok(Call {
+            gateway: self,
+            client,
+            operation,
+            request,
+            signed,
+        })
+    }
+}
+
+/// Answers a slow copy as S3 does: with status 200, white space while it runs, and then its result
+/// or its error.
+async fn keep_alive(
+    env: Env,
+    mut work: BoxFuture<'static, Result<Response>>,
+    id: &str,
+) -> Result<Response> {
+    if let Ok(outcome) = env.timeout(SILENCE_MAX, &mut work).await {
+        return outcome;
+    }
+    let rest = stream::try_unfold(Some((env, work, id.to_owned())), |state| async move {
+        let Some((env, mut work, id)) = state else {
+            return Ok(None);
+        };
+        let response = match env.timeout(SILENCE_MAX, &mut work).await {
+            Err(_) => return Ok(Some((Bytes::from(" "), Some((env, work, id))))),
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) if error.is_unknown => return Err(BodyError::Broken(error.message)),
+            Ok(Err(error)) => error.into_response(&id),
+        };
+        let document = response.into_body().collect().await?.to_bytes();
+        Ok(Some((document.slice(DECLARATION.len()..), None)))
+    });
+    let first = stream::iter([Ok(Bytes::from(DECLARATION))]);
+    let mut response = Response::new(response::stream(first.chain(rest)));
+    response.set("content-type", "application/xml");
+    Ok(response)
+}

@@ -1,0 +1,271 @@
+//! Lists, creates and deletes buckets, and sets their versioning.
+
+use hedgerow_env::TenantId;
+use hedgerow_protocol::{
+    AccessKeyView, BucketConfig, DiskEdit, Edit, NewBucket, ObjectError, Principal, Role,
+    Versioning, check_bucket_name,
+};
+use s3s::dto::{CreateBucketConfiguration, VersioningConfiguration};
+
+use super::lock;
+use crate::access::Access;
+use crate::access::acl::{Account, Acl, Grantee, OWNERSHIP, Ownership};
+use crate::body::{Payload, SETTING_BYTES_MAX};
+use crate::error::Result;
+use crate::gateway::Call;
+use crate::response::{self, Response, SetHeader as _};
+use crate::unsupported;
+use crate::xml::{self, Xml};
+
+/// The region that clients assume, and that S3 therefore never spells out.
+const DEFAULT_REGION: &str = "us-east-1";
+
+fn caller(call: &Call) -> Result<&AccessKeyView> {
+    let missing = || error!(AccessDenied, "{} needs a signature", call.operation.name());
+    call.caller().ok_or_else(missing)
+}
+
+pub(super) async fn list(call: &Call) -> Result<Response> {
+    let (key, request, region) = (caller(call)?, &call.request, &call.gateway.config.region);
+    let limit = request.parsed_parameter::<std::num::NonZeroUsize>("max-buckets")?;
+    let prefix = request.parameter("prefix");
+    let after = request.parameter("continuation-token").unwrap_or_default();
+    let is_here = request
+        .parameter("bucket-region")
+        .is_none_or(|wanted| wanted == region);
+    let mut buckets = call.gateway.store.service().buckets(key.tenant).await?;
+    buckets.retain(|bucket| {
+        let name = bucket.disk.record.name.as_str();
+        is_here && name > after && name.starts_with(prefix.unwrap_or_default())
+    });
+    let limit = limit.map_or(usize::MAX, usize::from);
+    let next = (buckets.len() > limit).then(|| &buckets[limit - 1].disk.record.name);
+    let mut xml = Xml::new("ListAllMyBucketsResult");
+    xml.element("Owner", |xml| Account::of(key).write(xml));
+    xml.element("Buckets", |xml| {
+        for bucket in buckets.iter().take(limit) {
+            xml.element("Bucket", |xml| {
+                xml.text("Name", &bucket.disk.record.name)
+                    .text("CreationDate", bucket.shape.created)
+                    .text("BucketRegion", region);
+            });
+        }
+    });
+    xml.optional("ContinuationToken", next)
+        .optional("Prefix", prefix);
+    Ok(response::xml(xml))
+}
+
+pub(super) async fn create(call: &Call, body: Payload) -> Result<Response> {
+    let (key, name, store) = (caller(call)?, &call.request.bucket, &call.gateway.store);
+    if key.read_only {
+        refuse!(AccessDenied, "the access key is read-only");
+    }
+    unsupported::check(call.operation, &call.request)?;
+    check_name(name)?;
+    let class = chosen_class(call, &body.read(SETTING_BYTES_MAX).await?).await?;
+    let wanted = first_config(call, key).await?;
+    let new = NewBucket {
+        nonce: store.env().random("s3-create-bucket").bits(),
+        name: name.clone(),
+        settings: DiskEdit {
+            class: (class.clone().or(key.class.clone())).map_or(Edit::Keep, Edit::Set),
+            ..DiskEdit::default()
+        },
+        ..NewBucket::default()
+    };
+    match store.service().create(principal(call, key), new).await {
+        Err(ObjectError::NameTaken) => check_same(call, key, class, &wanted).await?,
+        Err(error) => return Err(error.into()),
+        Ok(_) if wanted == BucketConfig::default() => {}
+        Ok(entry) => {
+            let configured = async {
+                let bucket = store.describe(entry.into()).await?;
+                let edit = |config: &mut BucketConfig| {
+                    config.documents.extend(wanted.documents.clone());
+                    if wanted.versioning != Versioning::Off {
+                        config.versioning = wanted.versioning;
+                    }
+                    Ok::<_, ObjectError>(())
+                };
+                bucket.configure(edit).await
+            };
+            if let Err(cause) = configured.await {
+                refuse!(
+                    InternalError,
+                    "the bucket was created, but not configured: {cause}"
+                );
+            }
+        }
+    }
+    let mut response = response::ok();
+    response.set("location", format!("/{name}"));
+    Ok(response)
+}
+
+fn check_name(name: &str) -> Result {
+    check_bucket_name(name).map_err(|reason| error!(InvalidBucketName, "{reason}"))?;
+    let is_hash =
+        |rest: &str| rest.len() == 40 && rest.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if name.strip_prefix("swift-").is_some_and(is_hash) {
+        refuse!(
+            InvalidBucketName,
+            "names of this form are reserved for Swift's containers"
+        );
+    }
+    Ok(())
+}
+
+fn principal(call: &Call, key: &AccessKeyView) -> Principal {
+    Principal {
+        name: format!("key:{}", key.name),
+        role: match key.tenant {
+            TenantId(0) => Role::Operator,
+            tenant => Role::Tenant(tenant),
+        },
+        source: (call.client.address.map(|address| address.to_string())).unwrap_or_default(),
+    }
+}
+
+/// The class of a `LocationConstraint` of the form `REGION:CLASS`.
+async fn chosen_class(call: &Call, body: &[u8]) -> Result<Option<String>> {
+    if body.is_empty() {
+        return Ok(None);
+    }
+    let document: CreateBucketConfiguration = xml::parse(body)?;
+    let has_tags = body.windows(5).any(|window| window == b"<Tag>");
+    if document.bucket.is_some() || document.location.is_some() || has_tags {
+        refuse!(
+            NotImplemented,
+            "of a bucket's configuration only LocationConstraint is supported"
+        );
+    }
+    let location = document.location_constraint.as_ref();
+    let location = location.map_or("", |location| location.as_str());
+    let (region, class) = location.split_once(':').unwrap_or((location, ""));
+    let own = &call.gateway.config.region;
+    if !region.is_empty() && region != own {
+        refuse!(
+            InvalidLocationConstraint,
+            "the region is {own}, not {region:?}"
+        );
+    }
+    if class.is_empty() {
+        return Ok(None);
+    }
+    let classes = call.gateway.store.service().classes().await?;
+    if !classes.iter().any(|known| known.name == class) {
+        refuse!(
+            InvalidLocationConstraint,
+            "no class of service is called {class:?}"
+        );
+    }
+    Ok(Some(class.into()))
+}
+
+/// What the request's headers ask of a new bucket.
+async fn first_config(call: &Call, key: &AccessKeyView) -> Result<BucketConfig> {
+    let mut config = BucketConfig::default();
+    let acl = Acl::of_headers(call, &Account::of(key), Grantee::BucketOwner).await?;
+    acl.store(&mut config.documents);
+    if let Some(ownership) = call.request.header("x-amz-object-ownership") {
+        if Ownership::parse(ownership)? == Ownership::Enforced && acl.is_shared() {
+            refuse!(
+                InvalidBucketAclWithObjectOwnership,
+                "BucketOwnerEnforced allows no ACL"
+            );
+        }
+        config.documents.insert(OWNERSHIP.into(), ownership.into());
+    }
+    if call.request.flag("x-amz-bucket-object-lock-enabled")? {
+        lock::enable(&mut config);
+    }
+    Ok(config)
+}
+
+/// Creating one's own bucket again succeeds, as in S3, but only if it is as the request asks.
+async fn check_same(
+    call: &Call,
+    key: &AccessKeyView,
+    class: Option<String>,
+    wanted: &BucketConfig,
+) -> Result {
+    let bucket = match call.gateway.store.bucket(&call.request.bucket).await {
+        Ok(bucket) if bucket.entry().disk.record.tenant == key.tenant => bucket,
+        Ok(_) | Err(ObjectError::NoSuchBucket) => return Err(ObjectError::NameTaken.into()),
+        Err(error) => return Err(error.into()),
+    };
+    let present = &bucket.config().documents;
+    let differs = |(name, document)| present.get(name) != Some(document);
+    if wanted.documents.iter().any(differs)
+        || (class.is_some() && class != bucket.entry().disk.labels().class)
+    {
+        refuse!(
+            BucketAlreadyExists,
+            "you have this bucket already, with other settings"
+        );
+    }
+    if Acl::load(present)? != Acl::load(&wanted.documents)? {
+        refuse!(
+            BucketAlreadyOwnedByYou,
+            "you have this bucket already, with another ACL"
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn head(access: &Access<'_>) -> Response {
+    let mut response = response::ok();
+    response.set("x-amz-bucket-region", &access.call.gateway.config.region);
+    response
+}
+
+pub(super) async fn delete(access: &Access<'_>) -> Result<Response> {
+    access.bucket.delete_bucket().await?;
+    Ok(response::no_content())
+}
+
+pub(super) fn location(access: &Access<'_>) -> Response {
+    let mut xml = Xml::new("LocationConstraint");
+    let region = &access.call.gateway.config.region;
+    if region != DEFAULT_REGION {
+        xml.content(region);
+    }
+    response::xml(xml)
+}
+
+pub(super) fn versioning(access: &Access<'_>) -> Response {
+    let status = match access.config().versioning {
+        Versioning::Off => None,
+        Versioning::Enabled => Some("Enabled"),
+        Versioning::Suspended => Some("Suspended"),
+    };
+    let mut xml = Xml::new("VersioningConfiguration");
+    xml.optional("Status", status);
+    response::xml(xml)
+}
+
+pub(super) async fn put_versioning(
+    access: &Access<'_>,
+    document: VersioningConfiguration,
+) -> Result<Response> {
+    if document
+        .mfa_delete
+        .is_some_and(|status| status.as_str() != "Disabled")
+    {
+        refuse!(NotImplemented, "MFA delete is not supported");
+    }
+    let versioning = match document.status.as_ref().map(|status| status.as_str()) {
+        Some("Enabled") => Versioning::Enabled,
+        Some("Suspended") => Versioning::Suspended,
+        _ => refuse!(MalformedXML, "Status must be Enabled or Suspended"),
+    };
+    let changed = access.bucket.configure(|config| {
+        if versioning != Versioning::Enabled && lock::is_enabled(config) {
+            refuse!(InvalidBucketState, "object lock needs versioning");
+        }
+        config.versioning = versioning;
+        Ok(())
+    });
+    changed.await.map(|()| response::ok())
+}

@@ -1,0 +1,174 @@
+//! CopyObject and UploadPartCopy. The bytes pass through the gateway in bounded memory.
+
+use hedgerow_namespace::{Download, Staged};
+use hedgerow_protocol::{BODY_BYTES_MAX, ObjectError, ObjectRange, VersionChoice};
+use s3s::dto::Range;
+
+use super::conditions::{self, Outcome};
+use super::{attributes, multipart};
+use crate::access::{Access, Action, Subject};
+use crate::body::checksum::{self, Algorithm, Checksum, Hasher};
+use crate::error::Result;
+use crate::request::Request;
+use crate::response::{self, Response, SetHeader as _};
+use crate::text;
+use crate::xml::Xml;
+
+const SOURCE_VERSION: &str = "x-amz-copy-source-version-id";
+
+/// What is copied.
+struct Source {
+    download: Download,
+    version: Option<String>,
+    /// Why the caller may not read its tags.
+    tags_check: Result,
+}
+
+impl Source {
+    /// Opens it as a read by the same caller would.
+    async fn open(target: &Access<'_>, range: ObjectRange) -> Result<Self> {
+        let named = target.request.copy_source()?;
+        let expected = "x-amz-source-expected-bucket-owner";
+        let access = Access::to(target.call, &named.bucket, expected).await?;
+        let subject = Subject {
+            key: &named.key,
+            version: named.version,
+            ..Subject::default()
+        };
+        let download = access.open(subject, range).await?;
+        let head = download.head();
+        attributes::check_not_manifest(head)?;
+        if conditions::of_read(target.request, "x-amz-copy-source-", head) != Outcome::Proceed {
+            return Err(ObjectError::PreconditionFailed.into());
+        }
+        if matches!(range, ObjectRange::Between(_, end) if end > head.size) {
+            refuse!(InvalidRange, "the source has {} bytes", head.size);
+        }
+        if download.range().end - download.range().start > BODY_BYTES_MAX {
+            refuse!(
+                InvalidRequest,
+                "a copy has at most {BODY_BYTES_MAX} bytes: copy it in parts"
+            );
+        }
+        Ok(Self {
+            version: attributes::version_of(&access, head),
+            tags_check: access.check(
+                Action::GetObjectTagging,
+                subject.with_object(&head.attributes),
+            ),
+            download,
+        })
+    }
+}
+
+async fn stage(
+    target: &Access<'_>,
+    mut download: Download,
+    algorithm: Option<Algorithm>,
+) -> Result<(Staged, Option<Checksum>)> {
+    let range = download.range();
+    let mut staging = target.bucket.stage(Some(range.end - range.start))?;
+    let mut hasher = algorithm.map(Hasher::new);
+    while let Some(data) = download.next().await? {
+        hasher.iter_mut().for_each(|hasher| hasher.update(&data));
+        staging.write(&data).await?;
+    }
+    Ok((staging.finish().await?, hasher.map(Hasher::finish)))
+}
+
+fn replaces(request: &Request, directive: &str) -> Result<bool> {
+    match request.header(directive) {
+        None | Some("COPY") => Ok(false),
+        Some("REPLACE") => Ok(true),
+        Some(_) => refuse!(InvalidArgument, "{directive} must be COPY or REPLACE"),
+    }
+}
+
+pub(super) async fn object(access: &Access<'_>) -> Result<Response> {
+    let request = access.request;
+    let new_metadata = replaces(request, "x-amz-metadata-directive")?;
+    let new_tags = replaces(request, "x-amz-tagging-directive")?;
+    let (named, algorithm) = (request.copy_source()?, Algorithm::requested(request)?);
+    let is_itself = (&named.bucket, &named.key) == (&request.bucket, &request.key);
+    let changes = new_metadata || new_tags || algorithm.is_some();
+    if is_itself && named.version == VersionChoice::Current && !changes {
+        refuse!(
+            InvalidRequest,
+            "a copy onto itself must replace the metadata"
+        );
+    }
+    let source = Source::open(access, ObjectRange::All).await?;
+    let (old, mut new) = (
+        &source.download.head().attributes,
+        attributes::of_request(request)?,
+    );
+    if !new_metadata {
+        new.headers.clone_from(&old.headers);
+        new.metadata.clone_from(&old.metadata);
+    }
+    if !new_tags {
+        new.tags.clone_from(&old.tags);
+        if !old.tags.is_empty() {
+            source.tags_check?;
+        }
+    }
+    let mut new = attributes::protect(access, new).await?;
+    let algorithm = algorithm.or(Checksum::of_object(old).map(|checksum| checksum.algorithm));
+    let (staged, checksum) = stage(access, source.download, algorithm).await?;
+    if let Some(checksum) = &checksum {
+        new.notes
+            .insert(checksum::NOTE.into(), checksum.to_string());
+    }
+    let precondition = conditions::of_write(request);
+    let head = access
+        .bucket
+        .put(&request.key, staged, new, precondition)
+        .await?;
+    let mut xml = Xml::new("CopyObjectResult");
+    xml.text("LastModified", head.modified)
+        .text("ETag", text::quoted(&head.etag));
+    if let Some(checksum) = checksum {
+        xml.text(&checksum.element(), &checksum.value)
+            .text("ChecksumType", checksum.kind());
+    }
+    let mut response = response::xml(xml);
+    response.set_optional(SOURCE_VERSION, source.version);
+    attributes::set_written(access, &head, &mut response);
+    Ok(response)
+}
+
+pub(super) async fn part(access: &Access<'_>) -> Result<Response> {
+    let request = access.request;
+    let (number, upload) = (multipart::part_number(request)?, access.upload().await?);
+    let range = match request.header("x-amz-copy-source-range").map(Range::parse) {
+        None => ObjectRange::All,
+        Some(Ok(Range::Int {
+            first,
+            last: Some(last),
+        })) => ObjectRange::Between(first, last.saturating_add(1)),
+        Some(_) => refuse!(
+            InvalidArgument,
+            "x-amz-copy-source-range must be bytes=FIRST-LAST"
+        ),
+    };
+    let source = Source::open(access, range).await?;
+    let algorithm = multipart::Plan::of(&upload).map(|plan| plan.algorithm);
+    let (staged, checksum) = stage(access, source.download, algorithm).await?;
+    let note = checksum
+        .as_ref()
+        .map(Checksum::to_string)
+        .unwrap_or_default();
+    let part = access
+        .bucket
+        .put_part((&request.key, upload.id), number, staged, note)
+        .await?;
+    let mut xml = Xml::new("CopyPartResult");
+    xml.text("LastModified", part.modified)
+        .text("ETag", text::quoted(&part.etag));
+    if let Some(checksum) = checksum {
+        xml.text(&checksum.element(), &checksum.value);
+    }
+    let mut response = response::xml(xml);
+    response.set_optional(SOURCE_VERSION, source.version);
+    Ok(response)
+}

@@ -1,0 +1,201 @@
+//! A bucket's lifecycle rules. The bucket's holder applies them; this translates and reports them.
+
+use std::collections::BTreeSet;
+
+use hedgerow_env::WallTime;
+use hedgerow_protocol::{ExpiryRule, ObjectHead};
+use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule, Timestamp, TimestampFormat};
+
+use crate::access::Access;
+use crate::error::Result;
+use crate::response::{self, Response};
+use crate::text::{self, DAY_MS};
+use crate::xml;
+
+/// The document that has all rules as they were sent, the disabled ones too.
+const LIFECYCLE: &str = "s3.lifecycle";
+/// As in S3.
+const ID_BYTES_MAX: usize = 255;
+
+pub(super) fn get(access: &Access<'_>) -> Result<Response> {
+    super::document(access, LIFECYCLE, || {
+        error!(
+            NoSuchLifecycleConfiguration,
+            "the bucket has no lifecycle rules"
+        )
+    })
+}
+
+pub(super) async fn put(
+    access: &Access<'_>,
+    mut document: BucketLifecycleConfiguration,
+) -> Result<Response> {
+    let (mut enabled, mut ids) = (Vec::new(), BTreeSet::new());
+    let mut random = access.call.env().random("s3-lifecycle-id");
+    for rule in &mut document.rules {
+        let id = rule
+            .id
+            .get_or_insert_with(|| format!("{:016x}", random.bits()));
+        if id.len() > ID_BYTES_MAX || !ids.insert(id.clone()) {
+            refuse!(
+                InvalidArgument,
+                "a rule's ID is unique and has at most {ID_BYTES_MAX} bytes"
+            );
+        }
+        let expiry = translate(rule)?;
+        match rule.status.as_str() {
+            "Enabled" => enabled.push(expiry.clone()),
+            "Disabled" => {}
+            _ => refuse!(MalformedXML, "Status must be Enabled or Disabled"),
+        }
+        if let (Some(expiration), Some(date)) = (&mut rule.expiration, expiry.date) {
+            // In UTC, which s3s assumes when it writes a date.
+            expiration.date = Timestamp::parse(TimestampFormat::DateTime, &date.to_string()).ok();
+        }
+    }
+    let text = xml::print(&document)?;
+    let changed = access.bucket.configure(|config| {
+        config.documents.insert(LIFECYCLE.into(), text.clone());
+        config.expiry.clone_from(&enabled);
+        Ok(())
+    });
+    changed.await.map(|()| response::ok())
+}
+
+pub(super) async fn delete(access: &Access<'_>) -> Result<Response> {
+    let changed = access.bucket.configure(|config| {
+        config.documents.remove(LIFECYCLE);
+        config.expiry.clear();
+        Ok(())
+    });
+    changed.await.map(|()| response::no_content())
+}
+
+fn positive(name: &str, number: Option<i32>) -> Result<Option<u32>> {
+    match number.map(u32::try_from).transpose() {
+        Ok(Some(0)) | Err(_) => refuse!(InvalidArgument, "{name} must be positive"),
+        Ok(number) => Ok(number),
+    }
+}
+
+fn midnight(date: Option<&Timestamp>) -> Result<Option<WallTime>> {
+    match date.map(text::wall_time).transpose()? {
+        Some(date) if date.0 % DAY_MS != 0 => refuse!(InvalidArgument, "Date must be midnight UTC"),
+        date => Ok(date),
+    }
+}
+
+fn translate(rule: &LifecycleRule) -> Result<ExpiryRule> {
+    for transition in rule.transitions.iter().flatten() {
+        midnight(transition.date.as_ref())?;
+    }
+    if rule.transitions.is_some() || rule.noncurrent_version_transitions.is_some() {
+        refuse!(
+            NotImplemented,
+            "transitions are not supported: there is one storage class"
+        );
+    }
+    let current = rule.expiration.clone().unwrap_or_default();
+    let noncurrent = rule
+        .noncurrent_version_expiration
+        .clone()
+        .unwrap_or_default();
+    let uploads = rule
+        .abort_incomplete_multipart_upload
+        .clone()
+        .unwrap_or_default();
+    let kept = positive(
+        "NewerNoncurrentVersions",
+        noncurrent.newer_noncurrent_versions,
+    )?;
+    let expiry = ExpiryRule {
+        id: rule.id.clone().unwrap_or_default(),
+        days: positive("Days", current.days)?,
+        date: midnight(current.date.as_ref())?,
+        lone_markers: current.expired_object_delete_marker == Some(true),
+        noncurrent_days: positive("NoncurrentDays", noncurrent.noncurrent_days)?,
+        noncurrent_kept: kept.unwrap_or(0),
+        upload_days: positive("DaysAfterInitiation", uploads.days_after_initiation)?,
+        ..filter(rule)?
+    };
+    let ways = [
+        expiry.days.is_some(),
+        expiry.date.is_some(),
+        expiry.lone_markers,
+    ];
+    if ways.into_iter().filter(|is_given| *is_given).count() > 1 {
+        refuse!(
+            MalformedXML,
+            "give one of Days, Date and ExpiredObjectDeleteMarker"
+        );
+    }
+    if kept.is_some() && expiry.noncurrent_days.is_none() {
+        refuse!(MalformedXML, "NewerNoncurrentVersions needs NoncurrentDays");
+    }
+    if current == Default::default() && expiry.noncurrent_days.or(expiry.upload_days).is_none() {
+        refuse!(InvalidRequest, "a rule needs an action");
+    }
+    let is_selective =
+        !expiry.tags.is_empty() || expiry.larger_than.or(expiry.smaller_than).is_some();
+    if is_selective && (expiry.lone_markers || expiry.upload_days.is_some()) {
+        refuse!(
+            InvalidRequest,
+            "uploads and delete markers cannot be chosen by tag or size"
+        );
+    }
+    Ok(expiry)
+}
+
+/// Which objects a rule is about. Nothing may be left out, or it would delete more than was asked.
+fn filter(rule: &LifecycleRule) -> Result<ExpiryRule> {
+    fn one<T>(name: &str, values: impl IntoIterator<Item = Option<T>>) -> Result<Option<T>> {
+        let mut given = values.into_iter().flatten();
+        match (given.next(), given.next()) {
+            (value, None) => Ok(value),
+            _ => refuse!(MalformedXML, "a rule has at most one {name}"),
+        }
+    }
+    let size = |name, values: [Option<i64>; 2]| {
+        let size = one(name, values)?.map(u64::try_from).transpose();
+        size.map_err(|_| error!(InvalidArgument, "{name} cannot be negative"))
+    };
+    let filter = rule.filter.clone().unwrap_or_default();
+    let all = filter.and.unwrap_or_default();
+    let tags = filter.tag.into_iter().chain(all.tags.unwrap_or_default());
+    let tags = super::tags::checked(tags, super::tags::OBJECT_TAGS_MAX)?;
+    let larger = [
+        filter.object_size_greater_than,
+        all.object_size_greater_than,
+    ];
+    let smaller = [filter.object_size_less_than, all.object_size_less_than];
+    Ok(ExpiryRule {
+        prefix: one("Prefix", [rule.prefix.clone(), filter.prefix, all.prefix])?
+            .unwrap_or_default(),
+        tags: tags.into_iter().collect(),
+        larger_than: size("ObjectSizeGreaterThan", larger)?,
+        smaller_than: size("ObjectSizeLessThan", smaller)?,
+        ..ExpiryRule::default()
+    })
+}
+
+/// The value of `x-amz-expiration`.
+pub(super) fn expiration(rules: &[ExpiryRule], head: &ObjectHead) -> Option<String> {
+    let applies = |rule: &&ExpiryRule| {
+        head.is_current
+            && head.key.starts_with(&rule.prefix)
+            && (rule.tags.iter()).all(|(name, value)| head.attributes.tags.get(name) == Some(value))
+            && rule.larger_than.is_none_or(|size| head.size > size)
+            && rule.smaller_than.is_none_or(|size| head.size < size)
+    };
+    let due = |rule: &ExpiryRule| {
+        let after = |days| (head.modified.0.div_ceil(DAY_MS) + u64::from(days)) * DAY_MS;
+        rule.days.map(after).map(WallTime).or(rule.date)
+    };
+    let dated = rules
+        .iter()
+        .filter(applies)
+        .filter_map(|rule| Some((due(rule)?, &rule.id)));
+    let (date, id) = dated.min()?;
+    let (date, id) = (text::http_date(date), text::percent_encode(id));
+    Some(format!("expiry-date=\"{date}\", rule-id=\"{id}\""))
+}

@@ -1,0 +1,170 @@
+//! The small notations of S3: percent-encoding, dates, entity tags, version ids and wildcards.
+
+use chrono::DateTime;
+use hedgerow_env::WallTime;
+use hedgerow_protocol::{Stamp, VersionChoice};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use s3s::dto::{Timestamp, TimestampFormat};
+
+use crate::error::Result;
+
+pub(crate) const DAY_MS: u64 = 86_400_000;
+
+/// All but the unreserved characters of RFC 3986, and `/`.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b'/');
+
+pub(crate) fn percent_encode(text: &str) -> String {
+    utf8_percent_encode(text, ENCODED).to_string()
+}
+
+pub(crate) fn percent_decode(text: &str) -> Result<String> {
+    match percent_decode_str(text).decode_utf8() {
+        Ok(decoded) => Ok(decoded.into_owned()),
+        Err(_) => refuse!(InvalidURI, "{text:?} is not percent-encoded UTF-8"),
+    }
+}
+
+/// The names and values of a query string.
+pub(crate) fn query_pairs(query: &str) -> Result<Vec<(String, String)>> {
+    let decode = |text: &str| percent_decode(&text.replace('+', " "));
+    let pairs = query.split('&').filter(|pair| !pair.is_empty());
+    pairs
+        .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+        .map(|(name, value)| Ok((decode(name)?, decode(value)?)))
+        .collect()
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
+        .collect()
+}
+
+pub(crate) fn http_date(time: WallTime) -> String {
+    let milliseconds = i64::try_from(time.0).ok();
+    let time = milliseconds.and_then(DateTime::from_timestamp_millis);
+    (time.unwrap_or_default())
+        .format("%a, %d %b %Y %H:%M:%S GMT")
+        .to_string()
+}
+
+/// Times before 1970 become its beginning.
+fn wall(milliseconds: i64) -> WallTime {
+    WallTime(u64::try_from(milliseconds).unwrap_or(0))
+}
+
+pub(crate) fn parse_http_date(text: &str) -> Option<WallTime> {
+    let time = DateTime::parse_from_rfc2822(text).ok()?;
+    Some(wall(time.timestamp_millis()))
+}
+
+pub(crate) fn parse_rfc3339(text: &str) -> Option<WallTime> {
+    let time = DateTime::parse_from_rfc3339(text).ok()?;
+    Some(wall(time.timestamp_millis()))
+}
+
+/// Goes by way of seconds, since s3s drops the offset from UTC in its other formats.
+#[expect(clippy::cast_possible_truncation, reason = "years have four digits")]
+pub(crate) fn wall_time(timestamp: &Timestamp) -> Result<WallTime> {
+    let mut text = Vec::new();
+    let written = timestamp.format(TimestampFormat::EpochSeconds, &mut text);
+    let seconds = written.ok().and_then(|()| {
+        let text = String::from_utf8_lossy(&text);
+        text.parse::<f64>().ok()
+    });
+    let seconds = seconds.ok_or_else(|| error!(MalformedXML, "a date is out of range"))?;
+    Ok(wall((seconds * 1000.0).round() as i64))
+}
+
+pub(crate) fn quoted(etag: &str) -> String {
+    format!("\"{etag}\"")
+}
+
+/// The tags of an `If-Match` or the like, without quotes.
+pub(crate) fn etags(list: &str) -> Vec<String> {
+    list.split(',')
+        .map(|tag| tag.trim().trim_matches('"').to_owned())
+        .collect()
+}
+
+pub(crate) fn version_id(stamp: Stamp, is_null: bool) -> String {
+    match is_null {
+        true => "null".into(),
+        false => stamp.to_string(),
+    }
+}
+
+pub(crate) fn parse_version(id: Option<&str>) -> Result<VersionChoice> {
+    match id {
+        None => Ok(VersionChoice::Current),
+        Some("null") => Ok(VersionChoice::Null),
+        Some(id) => Stamp::parse(id)
+            .map(VersionChoice::Exactly)
+            .ok_or_else(|| error!(InvalidArgument, "{id:?} is not a version id")),
+    }
+}
+
+/// Whether `text` matches `pattern`, in which `*` is any characters and `?` is one.
+pub(crate) fn is_like(pattern: &str, text: &str) -> bool {
+    let (mut pattern, mut text) = (pattern.chars(), text.chars());
+    // Where to resume with one more character given to the last `*`: no exponential backtracking.
+    let mut star = None;
+    loop {
+        let wanted = pattern.next();
+        if wanted == Some('*') {
+            star = Some((pattern.clone(), text.clone()));
+            continue;
+        }
+        match (wanted, text.next()) {
+            (None, None) => return true,
+            (Some(wanted), Some(found)) if wanted == '?' || wanted == found => {}
+            _ => {
+                let Some((after_star, rest)) = &mut star else {
+                    return false;
+                };
+                if rest.next().is_none() {
+                    return false;
+                }
+                (pattern, text) = (after_star.clone(), rest.clone());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcards_match_characters_not_bytes() {
+        for (pattern, text) in [("*", ""), ("a*c", "abcbc"), ("?", "é"), ("*a*b", "xaxb")] {
+            assert!(is_like(pattern, text), "{pattern} {text}");
+        }
+        for (pattern, text) in [("", "a"), ("a*c", "abcb"), ("??", "é"), ("a/*", "a")] {
+            assert!(!is_like(pattern, text), "{pattern} {text}");
+        }
+        assert!(!is_like(
+            &"*a".repeat(200),
+            &format!("{}b", "a".repeat(999))
+        ));
+    }
+
+    #[test]
+    fn a_date_keeps_its_offset_and_milliseconds() {
+        let text = "2030-01-01T02:00:00.123+02:00";
+        let timestamp = Timestamp::parse(TimestampFormat::DateTime, text).unwrap();
+        let time = wall_time(&timestamp).unwrap();
+        assert_eq!(time.to_string(), "2030-01-01T00:00:00.123Z");
+        assert_eq!(http_date(time), "Tue, 01 Jan 2030 00:00:00 GMT");
+        assert_eq!(
+            parse_http_date(&http_date(time)),
+            Some(WallTime(time.0 - 123))
+        );
+    }
+}

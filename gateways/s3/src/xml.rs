@@ -1,0 +1,174 @@
+//! Writes the XML of responses, and parses that of requests.
+//!
+//! Invariant: any text survives both ways. Control characters travel as character references, as
+//! they do with Amazon's S3, although XML 1.0 does not allow most of them.
+
+use std::fmt::{self, Display, Write as _};
+
+use crate::error::Result;
+
+pub(crate) const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
+const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+
+/// A document that is being written.
+pub(crate) struct Xml {
+    text: String,
+    root: &'static str,
+}
+
+impl Xml {
+    pub(crate) fn new(root: &'static str) -> Self {
+        let text = format!("<{root} xmlns=\"{NAMESPACE}\">");
+        Self { text, root }
+    }
+
+    pub(crate) fn without_namespace(root: &'static str) -> Self {
+        let text = format!("<{root}>");
+        Self { text, root }
+    }
+
+    /// Adds text to the open element.
+    pub(crate) fn content(&mut self, value: impl Display) -> &mut Self {
+        write!(Escaping(&mut self.text), "{value}").expect("a string takes any text");
+        self
+    }
+
+    /// Adds an element with text.
+    pub(crate) fn text(&mut self, name: &str, value: impl Display) -> &mut Self {
+        self.element(name, |xml| {
+            xml.content(value);
+        })
+    }
+
+    /// Adds an element with text, if there is any.
+    pub(crate) fn optional(&mut self, name: &str, value: Option<impl Display>) -> &mut Self {
+        match value {
+            Some(value) => self.text(name, value),
+            None => self,
+        }
+    }
+
+    /// Adds an element that `fill` fills. `tag` is its name, perhaps with attributes.
+    pub(crate) fn element(&mut self, tag: &str, fill: impl FnOnce(&mut Self)) -> &mut Self {
+        self.text.extend(["<", tag, ">"]);
+        fill(self);
+        let name = tag.split_once(' ').map_or(tag, |(name, _)| name);
+        self.text.extend(["</", name, ">"]);
+        self
+    }
+
+    /// The document, without a declaration.
+    pub(crate) fn finish(mut self) -> String {
+        self.text.extend(["</", self.root, ">"]);
+        self.text
+    }
+}
+
+struct Escaping<'a>(&'a mut String);
+
+impl fmt::Write for Escaping<'_> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        for character in text.chars() {
+            match character {
+                '&' => self.0.push_str("&amp;"),
+                '<' => self.0.push_str("&lt;"),
+                '>' => self.0.push_str("&gt;"),
+                '\0'..' ' => write!(self.0, "&#x{:x};", u32::from(character))?,
+                _ => self.0.push(character),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Parses a document into one of s3s's types.
+pub(crate) fn parse<T: for<'xml> s3s::xml::Deserialize<'xml>>(document: &[u8]) -> Result<T> {
+    let text = std::str::from_utf8(document).ok().and_then(simplify);
+    let text = text.ok_or_else(|| error!(MalformedXML, "the XML is not well-formed UTF-8"))?;
+    let mut reader = s3s::xml::Deserializer::new(text.as_bytes());
+    let parsed = T::deserialize(&mut reader).and_then(|value| reader.expect_eof().map(|()| value));
+    parsed.map_err(|cause| error!(MalformedXML, "the XML does not fit the schema: {cause}"))
+}
+
+/// One of s3s's types as a document without a declaration, to be stored.
+pub(crate) fn print(value: &impl s3s::xml::Serialize) -> Result<String> {
+    let mut bytes = Vec::new();
+    let written = value.serialize(&mut s3s::xml::Serializer::new(&mut bytes));
+    written.map_err(|cause| error!(InternalError, "{cause}"))?;
+    let mut text = String::new();
+    for character in String::from_utf8_lossy(&bytes).chars() {
+        match character {
+            '\0'..' ' => text += &format!("&#x{:x};", u32::from(character)),
+            _ => text.push(character),
+        }
+    }
+    Ok(text)
+}
+
+/// Resolves CDATA sections, which s3s would skip, and character references, of which it refuses
+/// many. Either could be part of a key that is to be deleted.
+fn simplify(mut rest: &str) -> Option<String> {
+    let mut simple = String::with_capacity(rest.len());
+    while let Some(start) = rest.find(['<', '&']) {
+        simple.push_str(&rest[..start]);
+        rest = &rest[start..];
+        if let Some(comment) = rest.strip_prefix("<!--") {
+            rest = comment.split_once("-->")?.1;
+        } else if let Some(section) = rest.strip_prefix("<![CDATA[") {
+            let (data, after) = section.split_once("]]>")?;
+            simple += &data.replace('&', "&amp;").replace('<', "&lt;");
+            rest = after;
+        } else if let Some(reference) = rest.strip_prefix("&#") {
+            let (digits, after) = reference.split_once(';')?;
+            let number = match digits.strip_prefix('x') {
+                Some(digits) => u32::from_str_radix(digits, 16),
+                None => digits.parse(),
+            };
+            match char::from_u32(number.ok()?)? {
+                markup @ ('&' | '<' | '>' | '"' | '\'') => {
+                    simple += &format!("&#{};", u32::from(markup));
+                }
+                character => simple.push(character),
+            }
+            rest = after;
+        } else {
+            simple.push_str(&rest[..1]);
+            rest = &rest[1..];
+        }
+    }
+    Some(simple + rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use s3s::dto::Delete;
+
+    use super::*;
+
+    fn key_of(document: &str) -> Option<String> {
+        let delete: Delete = parse(document.as_bytes()).ok()?;
+        Some(delete.objects[0].key.clone())
+    }
+
+    #[test]
+    fn any_key_survives_writing_and_parsing() {
+        let key = " a\0\u{1}\r\n\t<&>\"' &amp; ]]> 😀 ";
+        let mut xml = Xml::new("Delete");
+        xml.element("Object", |xml| {
+            xml.text("Key", key);
+        });
+        assert_eq!(key_of(&xml.finish()).as_deref(), Some(key));
+    }
+
+    #[test]
+    fn sections_and_references_are_part_of_a_key() {
+        let document = |key| format!("<Delete><Object><Key>{key}</Key></Object></Delete>");
+        let key = key_of(&document(
+            "a<![CDATA[<&#1;]]>&#x1F600;&#60;<!-- <![CDATA[ -->",
+        ));
+        assert_eq!(key.as_deref(), Some("a<&#1;😀<"));
+        for bad in ["&#xD800;", "&#;", "&#1", "<![CDATA[a", "&bomb;"] {
+            assert_eq!(key_of(&document(bad)), None, "{bad}");
+        }
+    }
+}
