@@ -1,0 +1,203 @@
+//! Requests on a container: its creation and deletion, listing, metadata, ACLs and quotas.
+
+use hedgerow_env::WallTime;
+use hedgerow_namespace::Bucket;
+use hedgerow_protocol::{BucketConfig, BucketEntry};
+use hyper::{Method, StatusCode};
+
+use crate::auth::{Level, acl};
+use crate::error::{Error, Result};
+use crate::listing::{Format, Query};
+use crate::metadata::{self, Metadata};
+use crate::names::Tenant;
+use crate::request::Request;
+use crate::response::{self, Headers as _, Response};
+use crate::session::{Access, Session};
+use crate::settings::Settings;
+use crate::text;
+
+/// The storage policy of a bucket without a class. No class has an upper-case letter.
+pub(crate) const DEFAULT_POLICY: &str = "Policy-0";
+
+pub(crate) fn policy_of(entry: &BucketEntry) -> String {
+    let class = entry.disk.labels().class;
+    class.unwrap_or_else(|| DEFAULT_POLICY.into())
+}
+
+pub(crate) async fn serve(session: &Session, tenant: &Tenant, name: &str) -> Result<Response> {
+    match session.request.method {
+        Method::PUT => put(session, tenant, name).await,
+        Method::POST => {
+            let bucket = session.open(tenant, name, Access::Manage).await?;
+            Changes::of(&session.request)?.store(&bucket).await?;
+            Ok(response::empty(StatusCode::NO_CONTENT))
+        }
+        Method::DELETE => {
+            delete(session, tenant, name).await?;
+            Ok(response::empty(StatusCode::NO_CONTENT))
+        }
+        _ => get(session, tenant, name).await,
+    }
+}
+
+pub(crate) async fn delete(session: &Session, tenant: &Tenant, name: &str) -> Result<()> {
+    let bucket = session.open(tenant, name, Access::Manage).await?;
+    Ok(bucket.delete_bucket().await?)
+}
+
+async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response> {
+    let bucket = session.open(tenant, name, Access::List).await?;
+    let request = &session.request;
+    let (format, query) = (Format::of(request)?, Query::of(request)?);
+    let usage = bucket.usage().await?;
+    let mut response = if request.method == Method::HEAD {
+        format.without_listing()
+    } else {
+        format.listing("container", name, &query.objects(&bucket).await?)
+    };
+    let (config, created) = (bucket.config(), bucket.entry().shape.created);
+    let settings = Settings::of(config);
+    response.set("x-container-object-count", usage.objects);
+    response.set("x-container-bytes-used", usage.bytes);
+    response.set("x-storage-policy", policy_of(bucket.entry()));
+    response.set("x-timestamp", text::timestamp(created));
+    response.set_modified(created.max(settings.modified));
+    let is_owner = session.level(tenant) == Level::Full;
+    metadata::show(&mut response, "container", &settings.metadata, is_owner);
+    for (name, quota) in [
+        ("bytes", config.quota_bytes),
+        ("count", config.quota_objects),
+    ] {
+        if let Some(quota) = quota {
+            response.set(&format!("x-container-meta-quota-{name}"), quota);
+        }
+    }
+    for (name, list) in [("read", &settings.read), ("write", &settings.write)] {
+        if is_owner && !list.is_empty() {
+            response.set(&format!("x-container-{name}"), list);
+        }
+    }
+    Ok(response)
+}
+
+async fn put(session: &Session, tenant: &Tenant, name: &str) -> Result<Response> {
+    let user = session.require(tenant, Level::Full)?;
+    let (request, names) = (&session.request, &session.gateway.names);
+    let changes = Changes::of(request)?;
+    let policy = requested_policy(session).await?;
+    let (bucket, is_new) = match names.bucket(tenant.id, name).await? {
+        Some(bucket) => (bucket, false),
+        None => {
+            // A request that will be refused must not leave a container behind.
+            changes.apply(&mut BucketConfig::default())?;
+            let class = policy.clone().or_else(|| user.class.clone());
+            let class = class.filter(|class| class != DEFAULT_POLICY);
+            let principal = user.principal(tenant, request.client);
+            names.create(principal, tenant.id, name, class).await?
+        }
+    };
+    session.check_restrictions(&bucket)?;
+    let present = policy_of(bucket.entry());
+    if !is_new && policy.is_some_and(|policy| policy != present) {
+        return Err(Error::conflict(format!(
+            "the container exists with the storage policy {present}"
+        )));
+    }
+    if !is_new || changes != Changes::default() {
+        changes.store(&bucket).await?;
+    }
+    let status = if is_new {
+        StatusCode::CREATED
+    } else {
+        StatusCode::ACCEPTED
+    };
+    Ok(response::empty(status))
+}
+
+/// The policy that `X-Storage-Policy` names, in any case.
+async fn requested_policy(session: &Session) -> Result<Option<String>> {
+    let Some(wanted) = session.request.header("x-storage-policy") else {
+        return Ok(None);
+    };
+    let classes = session.gateway.store.service().classes().await?;
+    let mut policies: Vec<String> = classes.into_iter().map(|class| class.name).collect();
+    policies.push(DEFAULT_POLICY.into());
+    let exact = policies.iter().find(|name| *name == wanted);
+    match exact.or_else(|| {
+        policies
+            .iter()
+            .find(|name| name.eq_ignore_ascii_case(wanted))
+    }) {
+        Some(policy) => Ok(Some(policy.clone())),
+        None => Err(Error::bad_request(format!(
+            "there is no storage policy {wanted}; there are {}",
+            policies.join(", ")
+        ))),
+    }
+}
+
+/// What a PUT or a POST changes. `None` leaves a setting as it is.
+#[derive(Default, PartialEq, Eq)]
+struct Changes {
+    metadata: Metadata,
+    read: Option<String>,
+    write: Option<String>,
+    quota_bytes: Option<Option<u64>>,
+    quota_objects: Option<Option<u64>>,
+}
+
+impl Changes {
+    fn of(request: &Request) -> Result<Self> {
+        let mut metadata = metadata::changes(request, "container")?;
+        let mut quota = |name: &str| match metadata.remove(name) {
+            None => Ok(None),
+            Some(value) if value.is_empty() => Ok(Some(None)),
+            Some(value) => (text::number(&value).map(|quota| Some(Some(quota))))
+                .ok_or_else(|| Error::bad_request(format!("{name} is not a number"))),
+        };
+        let (quota_bytes, quota_objects) = (quota("quota-bytes")?, quota("quota-count")?);
+        let list = |kind: &str| {
+            let is_removed = (request.headers).contains_key(&format!("x-remove-container-{kind}"));
+            match request.headers.get(&format!("x-container-{kind}")) {
+                Some(list) => acl::normalize(list, kind == "read").map(Some),
+                None => Ok(is_removed.then(String::new)),
+            }
+        };
+        Ok(Self {
+            metadata,
+            read: list("read")?,
+            write: list("write")?,
+            quota_bytes,
+            quota_objects,
+        })
+    }
+
+    fn apply(&self, config: &mut BucketConfig) -> Result<()> {
+        let mut settings = Settings::of(config);
+        metadata::apply(&mut settings.metadata, &self.metadata)?;
+        settings.read = self.read.clone().unwrap_or(settings.read);
+        settings.write = self.write.clone().unwrap_or(settings.write);
+        settings.store(config);
+        config.quota_bytes = self.quota_bytes.unwrap_or(config.quota_bytes);
+        config.quota_objects = self.quota_objects.unwrap_or(config.quota_objects);
+        Ok(())
+    }
+
+    async fn store(&self, bucket: &Bucket) -> Result<()> {
+        let now = bucket.store().env().wall();
+        // Clients PUT a container before each upload: that costs one write a second at most.
+        let modified = Settings::of(bucket.config()).modified;
+        if *self == Self::default() && text::modified_second(modified) >= text::modified_second(now)
+        {
+            return Ok(());
+        }
+        let edit = |config: &mut BucketConfig| self.apply(config).map(|()| touch(config, now));
+        bucket.configure(edit).await
+    }
+}
+
+fn touch(config: &mut BucketConfig, now: WallTime) {
+    let mut settings = Settings::of(config);
+    settings.modified = settings.modified.max(now);
+    settings.store(config);
+}

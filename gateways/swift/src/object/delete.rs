@@ -1,0 +1,133 @@
+//! DELETE of an object, and of a static large object with its segments.
+//!
+//! Invariant: a manifest is deleted after its segments, so a request that fails can be repeated.
+
+use std::collections::BTreeSet;
+
+use hedgerow_namespace::Bucket;
+use hedgerow_protocol::{DeleteObject, ObjectRange, Precondition, VersionChoice, Versioning};
+use hyper::StatusCode;
+
+use super::manifest::{self, Segment, Summary};
+use super::{Place, conditions};
+use crate::bulk::Report;
+use crate::error::{Error, Result};
+use crate::listing::Format;
+use crate::response::{self, Response};
+use crate::session::{Access, Session};
+use crate::text;
+
+/// Objects that one request deletes with a manifest. Their names are kept in memory.
+const SEGMENTS_MAX: usize = 10_000;
+
+pub(super) async fn delete(session: &Session, place: Place<'_>) -> Result<Response> {
+    let request = &session.request;
+    let bucket = place.open(session, Access::Write).await?;
+    let mut precondition = conditions::for_change(request)?;
+    if let Some(given) = request.header("x-if-delete-at") {
+        let given = text::number(given);
+        let given = given.ok_or_else(|| Error::bad_request("Non-integer X-If-Delete-At"))?;
+        let head = bucket.head(place.key, VersionChoice::Current).await?;
+        if head.attributes.expires.map(|time| time.0 / 1000) != Some(given) {
+            return Err(Error::precondition("the object has another X-Delete-At"));
+        }
+        precondition.stamp = Some(head.stamp);
+    }
+    remove(&bucket, place.key, precondition).await?;
+    Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+/// Deletes an object. Unlike in S3, it is an error if there is none.
+pub(crate) async fn remove(bucket: &Bucket, key: &str, precondition: Precondition) -> Result<()> {
+    if bucket.config().versioning != Versioning::Off {
+        // A request that is answered 404 should leave no delete marker.
+        bucket.head(key, VersionChoice::Current).await?;
+    }
+    let request = DeleteObject {
+        key: key.into(),
+        precondition,
+        ..DeleteObject::default()
+    };
+    if bucket.delete(request).await?.found {
+        Ok(())
+    } else {
+        Err(Error::not_found("no such object"))
+    }
+}
+
+/// Serves `multipart-manifest=delete`.
+pub(super) async fn with_segments(session: &Session, place: Place<'_>) -> Result<Response> {
+    let format = Format::accepted(&session.request)?;
+    place.open(session, Access::Write).await?;
+    let mut report = Report::default();
+    match collect(session, place).await {
+        Ok(rounds) => {
+            for objects in rounds {
+                if !report.has_errors() {
+                    report
+                        .delete_objects(session, place.tenant, objects)
+                        .await?;
+                }
+            }
+        }
+        Err(error) if error.is_not_found() => report.record(place.key, Err(error))?,
+        Err(error) => return Err(error),
+    }
+    Ok(report.into_response(format))
+}
+
+/// The objects to delete, in rounds: the plain segments, then the manifests from the deepest up.
+async fn collect(session: &Session, place: Place<'_>) -> Result<Vec<Vec<(String, String)>>> {
+    let top = (place.container.to_owned(), place.key.to_owned());
+    let mut seen = BTreeSet::from([top.clone()]);
+    let (mut plain, mut rounds, mut level) = (Vec::new(), Vec::new(), vec![top]);
+    while !level.is_empty() {
+        let mut below = Vec::new();
+        for (container, key) in &level {
+            let manifest = Place {
+                container,
+                key,
+                ..place
+            };
+            let segments = match segments_of(session, manifest).await {
+                Ok(Some(segments)) => segments,
+                Ok(None) if rounds.is_empty() => {
+                    return Err(Error::bad_request("Not an SLO manifest"));
+                }
+                Err(error) if rounds.is_empty() || !error.is_not_found() => return Err(error),
+                Ok(None) | Err(_) => continue,
+            };
+            for segment in segments {
+                let Segment::Object(object) = segment else {
+                    continue;
+                };
+                let name = (object.container, object.key);
+                match (seen.insert(name.clone()), object.is_manifest) {
+                    (false, _) => {}
+                    (true, false) => plain.push(name),
+                    (true, true) => below.push(name),
+                }
+            }
+            if seen.len() > SEGMENTS_MAX {
+                return Err(Error::too_large(format!(
+                    "one request deletes at most {SEGMENTS_MAX} segments: delete the nested \
+                     manifests first"
+                )));
+            }
+        }
+        rounds.push(std::mem::replace(&mut level, below));
+    }
+    rounds.push(plain);
+    rounds.reverse();
+    Ok(rounds)
+}
+
+/// `None` if the object is no static large object.
+async fn segments_of(session: &Session, place: Place<'_>) -> Result<Option<Vec<Segment>>> {
+    let bucket = place.open(session, Access::Read).await?;
+    let download = (bucket.get(place.key, VersionChoice::Current, ObjectRange::All)).await?;
+    if Summary::of(download.head()).is_none() {
+        return Ok(None);
+    }
+    manifest::load(download).await.map(Some)
+}

@@ -1,0 +1,255 @@
+//! Finding a large object's segments: verifying a client's static manifest, or listing a prefix.
+//!
+//! Invariant: the caller may read every segment, so a manifest tells it nothing new.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hedgerow_namespace::Bucket;
+use hedgerow_protocol::{LISTED_MAX, ListRange, ObjectHead, VersionChoice};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::manifest::{
+    self, DEPTH_MAX, DYNAMIC_NOTE, DYNAMIC_SEGMENTS_MAX, MANIFEST_BYTES_MAX, Reference,
+    STATIC_SEGMENTS_MAX, Segment, Stored, Summary,
+};
+use super::{Place, concurrently, content_type, ranges};
+use crate::error::{Error, Result};
+use crate::names::Tenant;
+use crate::request::split_name;
+use crate::session::{Access, Session};
+use crate::text;
+
+/// An item of a manifest as a client sends it. A misspelt key must not turn a check off.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Item {
+    path: Option<String>,
+    etag: Option<String>,
+    /// A number, or a string of digits.
+    size_bytes: Option<Value>,
+    range: Option<String>,
+    data: Option<String>,
+}
+
+/// A static manifest whose segments were found as it describes them.
+pub(super) struct Verified {
+    pub(super) json: Vec<u8>,
+    pub(super) summary: Summary,
+}
+
+/// Verifies the manifest that is to be stored at `place`.
+pub(super) async fn verify(session: &Session, place: Place<'_>, json: &[u8]) -> Result<Verified> {
+    let items = parse(json, place)?;
+    let heads = find(session, place.tenant, &items).await?;
+    let (mut stored, mut errors) = (Vec::new(), Vec::new());
+    let (mut size, mut tags, mut depth) = (0_u64, String::new(), 1);
+    let count = items.len();
+    for (index, (item, head)) in items.into_iter().zip(heads).enumerate() {
+        let label = (item.path.as_deref()).map_or_else(|| format!("Index {index}"), text::encode);
+        let checked = match head {
+            None => check_inline(item),
+            Some(Ok(head)) => check_object(&item, &head, index + 1 == count),
+            Some(Err(error)) => Err(error.client_status().ok_or(error)?.to_string()),
+        };
+        match checked {
+            Ok(checked) => {
+                stored.push(checked.stored);
+                tags.push_str(&checked.tag);
+                depth = depth.max(checked.depth + 1);
+                size = (size.checked_add(checked.length))
+                    .ok_or_else(|| Error::too_large("the segments have 16 EiB or more"))?;
+            }
+            Err(reason) => errors.push(format!("{label}, {reason}")),
+        }
+    }
+    if !errors.is_empty() {
+        let errors = errors.join("\n");
+        return Err(Error::bad_request(format!("Errors:\n{errors}")));
+    }
+    let json = serde_json::to_vec(&stored).expect("strings and numbers");
+    if json.len() > MANIFEST_BYTES_MAX {
+        let message = format!("a manifest has at most {MANIFEST_BYTES_MAX} bytes as it is stored");
+        return Err(Error::too_large(message));
+    }
+    let etag = text::md5_hex(tags.as_bytes());
+    let summary = Summary { size, etag, depth };
+    Ok(Verified { json, summary })
+}
+
+fn parse(json: &[u8], place: Place<'_>) -> Result<Vec<Item>> {
+    let items: Vec<Item> = serde_json::from_slice(json)
+        .map_err(|error| Error::bad_request(format!("the manifest is not valid: {error}")))?;
+    if items.len() > STATIC_SEGMENTS_MAX {
+        let message = format!("a manifest has at most {STATIC_SEGMENTS_MAX} segments");
+        return Err(Error::too_large(message));
+    }
+    for (index, item) in items.iter().enumerate() {
+        let invalid = |reason| Err(Error::bad_request(format!("Index {index}: {reason}")));
+        let describes = item.etag.is_some() || item.size_bytes.is_some() || item.range.is_some();
+        match (&item.path, &item.data) {
+            (None, Some(_)) if !describes => {}
+            (Some(path), None) => match split_name(path)? {
+                ("", _) | (_, "") => return invalid("the path must be /CONTAINER/OBJECT"),
+                name if name == (place.container, place.key) => {
+                    return invalid("a manifest cannot be its own segment");
+                }
+                _ => {}
+            },
+            _ => return invalid("a segment has either a path or only data"),
+        }
+    }
+    if items.iter().all(|item| item.path.is_none()) {
+        return Err(Error::bad_request("a manifest needs a segment with a path"));
+    }
+    Ok(items)
+}
+
+/// The object of each item that has a path.
+async fn find(
+    session: &Session,
+    tenant: &Tenant,
+    items: &[Item],
+) -> Result<Vec<Option<Result<ObjectHead>>>> {
+    let mut buckets = BTreeMap::new();
+    let mut heads = Vec::new();
+    for item in items {
+        let mut object = None;
+        if let Some(path) = &item.path {
+            let (container, key) = split_name(path)?;
+            if !buckets.contains_key(container) {
+                let bucket = session.open(tenant, container, Access::Read).await;
+                buckets.insert(container, bucket);
+            }
+            object = Some((buckets[container].clone(), key));
+        }
+        heads.push(head_of(object));
+    }
+    Ok(concurrently(heads).await)
+}
+
+async fn head_of(object: Option<(Result<Bucket>, &str)>) -> Option<Result<ObjectHead>> {
+    Some(match object? {
+        (Ok(bucket), key) => (bucket.head(key, VersionChoice::Current).await).map_err(Error::from),
+        (Err(error), _) => Err(error),
+    })
+}
+
+/// An item that is as the client described it.
+struct Checked {
+    stored: Stored,
+    /// What it adds to the text whose MD5 is the large object's tag.
+    tag: String,
+    length: u64,
+    depth: u32,
+}
+
+fn check_inline(item: Item) -> std::result::Result<Checked, String> {
+    let data = item.data.unwrap_or_default();
+    let bytes = STANDARD.decode(&data).ok().filter(|data| !data.is_empty());
+    let bytes = bytes.ok_or("the data is empty, or not base64")?;
+    Ok(Checked {
+        stored: Stored::Inline { data },
+        tag: text::md5_hex(&bytes),
+        length: bytes.len() as u64,
+        depth: 0,
+    })
+}
+
+fn check_object(
+    item: &Item,
+    head: &ObjectHead,
+    is_last: bool,
+) -> std::result::Result<Checked, String> {
+    let Summary { size, etag, depth } = Summary::as_segment(head);
+    let is_size =
+        |given: &Value| given.as_u64().or_else(|| text::number(given.as_str()?)) == Some(size);
+    let faults = [
+        (
+            head.attributes.notes.contains_key(DYNAMIC_NOTE),
+            "Dynamic Large Object",
+        ),
+        (depth >= DEPTH_MAX, "Too Deeply Nested"),
+        (
+            !item.size_bytes.as_ref().is_none_or(is_size),
+            "Size Mismatch",
+        ),
+        (
+            item.etag
+                .as_ref()
+                .is_some_and(|given| text::unquote(given) != etag),
+            "Etag Mismatch",
+        ),
+        (
+            size == 0 && !is_last,
+            "Too small; each segment must be at least 1 byte.",
+        ),
+    ];
+    if let Some((_, fault)) = faults.into_iter().find(|(is_at_fault, _)| *is_at_fault) {
+        return Err(fault.into());
+    }
+    let range = match &item.range {
+        None => 0..size,
+        Some(range) => (ranges::parse_one(range).and_then(|range| ranges::resolve(range, size)))
+            .ok_or("Unsatisfiable Range")?,
+    };
+    let partial = (range != (0..size)).then(|| format!("{}-{}", range.start, range.end - 1));
+    let path = item.path.as_deref().unwrap_or_default();
+    Ok(Checked {
+        tag: (partial.as_ref()).map_or_else(|| etag.clone(), |range| format!("{etag}:{range};")),
+        length: range.end - range.start,
+        depth,
+        stored: Stored::Object {
+            name: format!("/{}", path.strip_prefix('/').unwrap_or(path)),
+            hash: etag,
+            bytes: size,
+            content_type: content_type(head).into(),
+            last_modified: text::listed_time(head.modified),
+            range: partial,
+            sub_slo: (depth > 0).then_some(true),
+        },
+    })
+}
+
+/// The segments that `X-Object-Manifest` names now, and the tag that they make.
+pub(super) async fn list(
+    session: &Session,
+    tenant: &Tenant,
+    header: &str,
+) -> Result<(Vec<Segment>, String)> {
+    let (container, prefix) = manifest::parse_dynamic(header)?;
+    let bucket = session.open(tenant, &container, Access::List).await?;
+    let mut range = ListRange {
+        prefix,
+        limit: LISTED_MAX,
+        ..ListRange::default()
+    };
+    let (mut segments, mut tags) = (Vec::new(), String::new());
+    loop {
+        let page = bucket.list(range.clone()).await?;
+        let is_last = !page.is_truncated || page.entries.is_empty();
+        for head in page.entries {
+            let Summary { size, etag, depth } = Summary::as_segment(&head);
+            tags.push_str(&head.etag);
+            range.after.clone_from(&head.key);
+            segments.push(Segment::Object(Reference {
+                container: container.clone(),
+                key: head.key,
+                etag,
+                size,
+                range: 0..size,
+                is_manifest: depth > 0,
+            }));
+        }
+        if segments.len() > DYNAMIC_SEGMENTS_MAX {
+            return Err(Error::conflict(format!(
+                "a dynamic large object has at most {DYNAMIC_SEGMENTS_MAX} segments"
+            )));
+        }
+        if is_last {
+            return Ok((segments, text::md5_hex(tags.as_bytes())));
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Requests on an object.
+
+mod attributes;
+mod conditions;
+mod copy;
+mod delete;
+mod large;
+pub(crate) mod manifest;
+mod ranges;
+mod read;
+mod reader;
+mod source;
+mod write;
+
+use futures_util::StreamExt as _;
+use hedgerow_http::Body;
+use hedgerow_namespace::Bucket;
+
+pub(crate) use self::attributes::content_type;
+pub(crate) use self::delete::remove;
+use crate::error::Result;
+use crate::names::Tenant;
+use crate::response::Response;
+use crate::session::{Access, Session};
+
+/// Requests to holders that one client's request has under way.
+const REQUESTS_AT_ONCE: usize = 16;
+
+/// An object's name.
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    tenant: &'a Tenant,
+    container: &'a str,
+    key: &'a str,
+}
+
+impl Place<'_> {
+    async fn open(self, session: &Session, access: Access) -> Result<Bucket> {
+        session.open(self.tenant, self.container, access).await
+    }
+}
+
+pub(crate) async fn serve(
+    session: &Session,
+    tenant: &Tenant,
+    container: &str,
+    key: &str,
+    body: Body,
+) -> Result<Response> {
+    let request = &session.request;
+    let place = Place {
+        tenant,
+        container,
+        key,
+    };
+    match request.method.as_str() {
+        "COPY" => copy::copy(session, place).await,
+        "PUT" if request.header("x-copy-from").is_some() => copy::copy(session, place).await,
+        "PUT" => write::put(session, place, body).await,
+        "POST" => write::post(session, place).await,
+        "DELETE" if request.is_manifest("delete") => delete::with_segments(session, place).await,
+        "DELETE" => delete::delete(session, place).await,
+        _ => read::get(session, place).await,
+    }
+}
+
+/// Awaits all `futures`, a few at a time. The results keep their order.
+pub(crate) async fn concurrently<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    let results = futures_util::stream::iter(futures).buffered(REQUESTS_AT_ONCE);
+    results.collect().await
+}

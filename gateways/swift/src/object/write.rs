@@ -1,0 +1,168 @@
+//! PUT and POST of an object.
+//!
+//! Invariant: a body is published only after its length and checksums are verified.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hedgerow_http::Body;
+use hedgerow_namespace::{Bucket, Staged, Staging};
+use hedgerow_protocol::{
+    Attributes, BODY_BYTES_MAX, ObjectError, ObjectHead, Precondition, VersionChoice,
+};
+use http_body_util::BodyExt as _;
+use hyper::StatusCode;
+
+use super::manifest::{DYNAMIC_NOTE, MANIFEST_BYTES_MAX, STATIC_NOTE, Summary};
+use super::{Place, attributes, conditions, large};
+use crate::error::{Error, Result};
+use crate::request::Request;
+use crate::response::{self, Headers as _, Response};
+use crate::session::{Access, Session};
+use crate::text;
+
+pub(super) async fn put(session: &Session, place: Place<'_>, mut body: Body) -> Result<Response> {
+    let request = &session.request;
+    let precondition = conditions::for_change(request)?;
+    let writer = Writer::open(session, place, Attributes::default(), precondition).await?;
+    if request.is_manifest("put") {
+        let json = request.read_body(body, MANIFEST_BYTES_MAX).await?;
+        check_content_md5(request, &text::md5_hex(&json))?;
+        return writer.put_manifest(&json).await;
+    }
+    if request.header("x-static-large-object").is_some() {
+        return Err(Error::bad_request(
+            "X-Static-Large-Object is reserved: use multipart-manifest=put",
+        ));
+    }
+    let mut staging = writer.stage(request.body_size()?)?;
+    while let Some(frame) = body.frame().await {
+        let data = frame?.into_data().unwrap_or_default();
+        check_size(staging.size() + data.len() as u64)?;
+        staging.write(&data).await?;
+    }
+    writer.put(staging.finish().await?).await
+}
+
+/// Replaces an object's metadata, stored headers and expiry.
+pub(super) async fn post(session: &Session, place: Place<'_>) -> Result<Response> {
+    let bucket = place.open(session, Access::Write).await?;
+    let (request, now) = (&session.request, session.env().wall());
+    let edit = |head: &mut ObjectHead| {
+        let etag = Summary::as_segment(head).etag;
+        if conditions::matches(request, "if-match", &etag) == Some(false) {
+            return Err(Error::precondition("the object has another tag"));
+        }
+        attributes::clear(&mut head.attributes);
+        attributes::apply(&mut head.attributes, request, place.key, now)
+    };
+    (bucket.update(place.key, VersionChoice::Current, true, edit)).await?;
+    Ok(response::empty(StatusCode::ACCEPTED))
+}
+
+/// An object that is about to be written.
+pub(super) struct Writer<'a> {
+    session: &'a Session,
+    place: Place<'a>,
+    bucket: Bucket,
+    attributes: Attributes,
+    precondition: Precondition,
+}
+
+impl<'a> Writer<'a> {
+    /// Authorizes the write, and adds what the request sets to `attributes`.
+    pub(super) async fn open(
+        session: &'a Session,
+        place: Place<'a>,
+        mut attributes: Attributes,
+        precondition: Precondition,
+    ) -> Result<Self> {
+        let bucket = place.open(session, Access::Write).await?;
+        let lock = bucket.config().documents.get("s3.lock");
+        if lock.is_some_and(|lock| lock.contains("<DefaultRetention>")) {
+            return Err(Error::forbidden(
+                "the bucket has a default retention, so it is written through S3 only",
+            ));
+        }
+        let now = session.env().wall();
+        attributes::apply(&mut attributes, &session.request, place.key, now)?;
+        Ok(Self {
+            session,
+            place,
+            bucket,
+            attributes,
+            precondition,
+        })
+    }
+
+    pub(super) fn stage(&self, size: Option<u64>) -> Result<Staging> {
+        check_size(size.unwrap_or(0))?;
+        Ok(self.bucket.stage(size)?)
+    }
+
+    pub(super) async fn put(self, body: Staged) -> Result<Response> {
+        let (request, etag) = (&self.session.request, body.etag());
+        check_etag(request, &etag)?;
+        check_content_md5(request, &etag)?;
+        self.publish(body, etag).await
+    }
+
+    /// Stores a static large object, given its manifest as a client sends it.
+    pub(super) async fn put_manifest(mut self, json: &[u8]) -> Result<Response> {
+        if self.attributes.notes.contains_key(DYNAMIC_NOTE) {
+            return Err(attributes::both_manifests());
+        }
+        let large::Verified { json, summary } =
+            large::verify(self.session, self.place, json).await?;
+        check_etag(&self.session.request, &summary.etag)?;
+        (self.attributes.notes).insert(STATIC_NOTE.into(), summary.note());
+        let mut staging = self.stage(Some(json.len() as u64))?;
+        staging.write(&json).await?;
+        let body = staging.finish().await?;
+        self.publish(body, format!("\"{}\"", summary.etag)).await
+    }
+
+    async fn publish(self, body: Staged, etag: String) -> Result<Response> {
+        let put = (self.bucket).put(self.place.key, body, self.attributes, self.precondition);
+        let head = put.await.map_err(|error| match error {
+            // `If-Match` found no object.
+            ObjectError::NoSuchKey => ObjectError::PreconditionFailed,
+            error => error,
+        })?;
+        let mut response = response::empty(StatusCode::CREATED);
+        response.set("etag", etag);
+        response.set_modified(head.modified);
+        Ok(response)
+    }
+}
+
+fn check_size(size: u64) -> Result<()> {
+    if size > BODY_BYTES_MAX {
+        return Err(Error::too_large(format!(
+            "an object has at most {BODY_BYTES_MAX} bytes: upload a larger one in segments"
+        )));
+    }
+    Ok(())
+}
+
+fn check_etag(request: &Request, actual: &str) -> Result<()> {
+    match request.header("etag") {
+        Some(given) if !text::unquote(given).eq_ignore_ascii_case(actual) => Err(mismatch("ETag")),
+        _ => Ok(()),
+    }
+}
+
+fn check_content_md5(request: &Request, actual: &str) -> Result<()> {
+    match request
+        .header("content-md5")
+        .map(|md5| STANDARD.decode(md5))
+    {
+        None => Ok(()),
+        Some(Ok(given)) if text::hex(&given) == actual => Ok(()),
+        Some(_) => Err(mismatch("Content-MD5")),
+    }
+}
+
+fn mismatch(header: &str) -> Error {
+    let message = format!("the content does not match the header {header}; nothing was stored");
+    Error::new(StatusCode::UNPROCESSABLE_ENTITY, message)
+}
