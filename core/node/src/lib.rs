@@ -14,6 +14,7 @@ mod error;
 mod gateways;
 mod metrics;
 mod node;
+mod objects;
 mod refresh;
 mod removal;
 mod reserve;

@@ -27,6 +27,7 @@ use crate::config::check::ConfigError;
 use crate::error::{self, NodeError, RolesError};
 use crate::gateways;
 use crate::metrics::{self, StatusCache};
+use crate::objects::{self, Objects, Visits};
 use crate::refresh;
 use crate::removal;
 use crate::reserve;
@@ -54,6 +55,7 @@ struct Inner {
     groups: GroupClient,
     stores: Arc<Stores>,
     running: Arc<Running>,
+    objects: Objects,
     own: NodeRecord,
     claimed: Arc<Notify>,
     /// What it waits for while it gets into a cluster; none once it serves.
@@ -99,12 +101,7 @@ impl Node {
         let (stores, recoveries) = Stores::open(&env, &config).await?;
         check_certified(stores.node, certified)?;
         let stores = Arc::new(stores);
-        for store in &stores.all {
-            let barred = store.superblock().content().rolled_back;
-            if barred && !active(Mutant::RolledBackStarts) {
-                return Err(NodeError::RolledBack(store.directory().to_owned()));
-            }
-        }
+        check_not_rolled_back(&stores)?;
         let identity = Identity {
             cluster: stores.cluster(),
             node: stores.node,
@@ -113,7 +110,7 @@ impl Node {
             address: config.advertise.clone(),
         };
         let limits = config.scale.rpc(config.versions);
-        let rpc = Rpc::start(env.clone(), identity, limits, &config.listen).await?;
+        let rpc = Rpc::start(env.clone(), identity, limits.clone(), &config.listen).await?;
         let directory = Arc::new(Directory::new(config.seeds.clone()));
         let peers = Peers::start(
             env.clone(),
@@ -126,20 +123,23 @@ impl Node {
             directory.bootstrap_root(root);
         }
         let groups = GroupClient::new(env.clone(), rpc.clone(), Arc::clone(&directory));
-        let own = NodeRecord {
-            node: stores.node,
-            name: config.name.clone(),
-            address: config.advertise.clone(),
-            roles: config.roles,
-            location: config.location.clone(),
-            stores: stores.records(config.roles),
-            state: NodeState::Up,
-            reason: String::new(),
-        };
+        let own = own_record(&config, &stores);
         let admin_state = AdminState::new(env.clone(), config.name.clone(), "opening the metadata");
         let admin_state = Arc::new(admin_state);
+        let running = Running::new(env.clone(), rpc.clone(), groups.clone());
+        let objects = Objects::new(&objects::Parts {
+            env: &env,
+            rpc: &rpc,
+            limits: &limits,
+            groups: &groups,
+            running: &running,
+            admin: &admin_state,
+            node: stores.node,
+            start: stores.system().session(),
+        });
         let node = Self(Arc::new(Inner {
-            running: Running::new(env.clone(), rpc.clone(), groups.clone()),
+            running,
+            objects,
             env,
             config,
             rpc,
@@ -233,13 +233,14 @@ impl Node {
     fn spawn_refreshers(&self) {
         let inner = &self.0;
         let (admin_state, root) = (Arc::clone(&inner.admin_state), inner.running.root_finder());
+        let visits = Visits::new(&inner.objects, inner.groups.clone(), Arc::clone(&root));
         let scheduler = Scheduler::new(inner.env.clone(), admin_state, root);
         let fresh = refresh::keep_fresh(
             inner.env.clone(),
             inner.groups.clone(),
             inner.own.node,
             inner.running.root_finder(),
-            scheduler,
+            (scheduler, visits),
         );
         inner.env.spawn("directory", fresh);
         let replicas = refresh::keep_replicas(
@@ -326,6 +327,7 @@ impl Node {
             .start_data(&inner.config, &inner.stores, pools)
             .await?;
         admin.signer = Arc::clone(&inner.admin_state.signer);
+        admin.objects = Some(inner.objects.store());
         inner.running.start_compaction();
         inner.admin_state.open(Arc::new(admin));
         event!(
@@ -521,7 +523,7 @@ impl Node {
     /// The cluster's buckets, for gateways. Requests wait until the node serves.
     #[must_use]
     pub fn objects(&self) -> hedgerow_namespace::ObjectStore {
-        unreachable!("STUB node")
+        self.0.objects.store()
     }
 
     #[cfg(test)]
@@ -590,12 +592,36 @@ impl Node {
 
     /// Stops in order: clients first, then the data service, then the groups, then the stores.
     pub async fn shutdown(&self) {
+        self.0.objects.shutdown().await;
         self.0.running.shutdown().await;
         self.0.rpc.shutdown().await;
         for store in self.0.stores.all.iter().rev() {
             store.close().await;
         }
     }
+}
+
+fn own_record(config: &NodeConfig, stores: &Stores) -> NodeRecord {
+    NodeRecord {
+        node: stores.node,
+        name: config.name.clone(),
+        address: config.advertise.clone(),
+        roles: config.roles,
+        location: config.location.clone(),
+        stores: stores.records(config.roles),
+        state: NodeState::Up,
+        reason: String::new(),
+    }
+}
+
+fn check_not_rolled_back(stores: &Stores) -> Result<(), NodeError> {
+    for store in &stores.all {
+        let barred = store.superblock().content().rolled_back;
+        if barred && !active(Mutant::RolledBackStarts) {
+            return Err(NodeError::RolledBack(store.directory().to_owned()));
+        }
+    }
+    Ok(())
 }
 
 fn check_certified(node: NodeId, certified: Option<NodeId>) -> Result<(), ConfigError> {

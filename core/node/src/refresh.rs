@@ -11,9 +11,12 @@ use hedgerow_env::{Env, NodeId, event};
 use hedgerow_net::{Directory, GroupClient, Peer};
 use hedgerow_pages::GroupReplica;
 use hedgerow_pages::root::query::{cluster_state, table, topology};
-use hedgerow_protocol::{ClusterView, GroupRecord, LEVEL_SNAPSHOTS, Liveness, MemberId, NodeReply};
+use hedgerow_protocol::{
+    ClusterView, GroupRecord, LEVEL_OBJECTS, LEVEL_SNAPSHOTS, Liveness, MemberId, NodeReply,
+};
 
 use crate::admin::snapshots::scheduler::Scheduler;
+use crate::objects::Visits;
 use crate::roles::{RootReplica, Running};
 
 /// How stale the directory may be; nothing's safety depends on it.
@@ -28,6 +31,9 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Children of one node in the tree: five root members reach 365 nodes in two steps.
 const CHILDREN: usize = 8;
 
+/// What the root's leader does beside its group's work.
+type Duties = (Arc<Scheduler>, Arc<Visits>);
+
 /// The parent of `own`. `None` for a root member, and for a node that is not recorded as up.
 fn parent_of(own: NodeId, view: &ClusterView, root: &GroupRecord) -> Option<NodeId> {
     let records = view.topology.nodes.iter();
@@ -39,14 +45,14 @@ fn parent_of(own: NodeId, view: &ClusterView, root: &GroupRecord) -> Option<Node
     parent.copied().filter(|_| !members.is_empty())
 }
 
-/// Refreshes the directory for as long as the node lives. The `scheduler` sees each state of the
-/// root that is read for this, so that it costs nothing in a cluster without schedules.
+/// Refreshes the directory for as long as the node lives. The `duties` see each state of the root
+/// that is read for this, so that they cost nothing in a cluster without schedules or buckets.
 pub(crate) async fn keep_fresh(
     env: Env,
     groups: GroupClient,
     node: NodeId,
     root: RootReplica,
-    scheduler: Arc<Scheduler>,
+    duties: Duties,
 ) {
     let mut turn = 0_usize;
     let mut learned = None;
@@ -64,8 +70,9 @@ pub(crate) async fn keep_fresh(
         // stands still for ever.
         let is_named = own.as_ref().is_some_and(names);
         if let Some(replica) = own {
-            read_own(&directory, &scheduler, &*replica, &mut learned).await;
-            scheduler.start_if_needed();
+            read_own(&directory, &duties, &*replica, &mut learned).await;
+            duties.0.start_if_needed();
+            duties.1.start_if_needed();
         }
         let view = directory.view();
         let basis = Some((directory.epoch(), view.topology.index, view.state.index));
@@ -129,7 +136,7 @@ pub(crate) async fn keep_replicas(env: Env, directory: Arc<Directory>, running: 
 /// that stands there is nothing to learn.
 async fn read_own(
     directory: &Arc<Directory>,
-    scheduler: &Arc<Scheduler>,
+    duties: &Duties,
     replica: &dyn GroupReplica,
     learned: &mut Option<(MemberId, u64)>,
 ) {
@@ -137,7 +144,7 @@ async fn read_own(
     if *learned == Some(standing) {
         return;
     }
-    let (learning, scheduler) = (Arc::clone(directory), Arc::clone(scheduler));
+    let (learning, (scheduler, visits)) = (Arc::clone(directory), duties.clone());
     let (told, heard) = tokio::sync::oneshot::channel();
     replica
         .read(Box::new(move |view, _index| {
@@ -149,6 +156,9 @@ async fn read_own(
             };
             if state.feature_level >= LEVEL_SNAPSHOTS {
                 scheduler.observe(view);
+            }
+            if state.feature_level >= LEVEL_OBJECTS {
+                visits.observe(view);
             }
             learning.learn_table(table);
             learning.learn_state(state);

@@ -233,8 +233,8 @@ impl VirtualDisk {
         self.0.lose(reason);
     }
 
-    /// The same, when it was released.
-    pub(crate) fn detached(&self) {
+    /// The same, without a warning: the disk was released, or deleted at its holder's request.
+    pub fn detached(&self) {
         self.0.detached();
     }
 

@@ -268,6 +268,13 @@ impl Hold {
         let mut entries = listed.entries.iter();
         let entry = entries.find(|entry| entry.record.disk == self.disk);
         let entry = entry.ok_or(HolderReply::Gone)?;
+        if entry.options.is_bucket() {
+            let text = format!(
+                "{} is a bucket: only objects can be written to it",
+                self.name
+            );
+            return Err(HolderReply::Refused(text));
+        }
         disk.0
             .is_read_only
             .get_or_init(|| entry.options.is_read_only());

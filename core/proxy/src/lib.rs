@@ -75,7 +75,7 @@ pub use rows::Transacted;
 pub use sequences::Sequences;
 pub use snapshot_reader::{SnapshotReadError, SnapshotReader};
 pub use unit::{UnitError, decode_unit, encode_units};
-pub use volumes::{Listed, VolumeCatalog, Volumes};
+pub use volumes::{Listed, MeteredRequest, Traffic, VolumeCatalog, Volumes};
 pub use write::NO_SPACE_TIMEOUT;
 
 #[expect(deprecated, reason = "former names stay exported")]

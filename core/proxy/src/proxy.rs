@@ -242,6 +242,18 @@ impl Proxy {
         self.attach_found(name, record.disk, Use::Owned).await
     }
 
+    /// Attaches `disk` for a caller that will release it; `name` is for errors.
+    ///
+    /// # Errors
+    /// [`AttachError`].
+    pub async fn attach_by_id(
+        &self,
+        name: &str,
+        disk: VirtualDiskId,
+    ) -> Result<VirtualDisk, AttachError> {
+        self.attach_found(name, disk, Use::Owned).await
+    }
+
     /// Attaches `disk`, and never another disk that has taken its `name`.
     pub(crate) async fn attach_exactly(
         &self,

@@ -68,6 +68,8 @@ pub(crate) struct AdminService {
     pub(crate) proxy: Option<Proxy>,
     /// What its gateways serve, if it has any.
     pub(crate) catalog: Option<Volumes>,
+    /// The buckets, once the node serves.
+    pub(crate) objects: Option<hedgerow_namespace::ObjectStore>,
     /// What is being cleared here.
     pub(crate) clearing: Clearing,
     /// Set on a node that has a certificate.
@@ -154,6 +156,7 @@ impl AdminService {
             groups,
             proxy: None,
             catalog: None,
+            objects: None,
             clearing: Clearing::default(),
             signer: pki::SignerSlot::default(),
             write_holders: snapshots::WriteHolders::default(),
@@ -358,7 +361,7 @@ impl AdminService {
     }
 
     /// A level is never lowered, so only a cached one that is too low needs the root.
-    async fn check_level(&self, needed: u16) -> Result<(), AdminError> {
+    pub(crate) async fn check_level(&self, needed: u16) -> Result<(), AdminError> {
         if self.groups.directory().view().state.feature_level >= needed {
             return Ok(());
         }

@@ -1,7 +1,8 @@
 //! The way from administrative requests to the holders of buckets.
 
+use bytes::Bytes;
 use hedgerow_namespace::ObjectStore;
-use hedgerow_protocol::{ObjectError, RefusalKind};
+use hedgerow_protocol::{ObjectAction, ObjectError, RefusalKind};
 
 use super::{AdminError, AdminService};
 
@@ -32,10 +33,21 @@ impl From<ObjectError> for AdminError {
 
 impl AdminService {
     pub(crate) fn objects(&self) -> Result<&ObjectStore, AdminError> {
-        Err(AdminError::TryAgain("STUB node".into()))
+        let starting = || AdminError::TryAgain("the node does not serve objects yet".into());
+        self.objects.as_ref().ok_or_else(starting)
     }
 
-    pub(crate) async fn release_bucket(&self, _name: &str) -> Result<(), AdminError> {
-        self.objects().map(drop) // STUB node
+    /// Has the bucket of this name settled and detached, if there is one. The next request, or a
+    /// visit, attaches it again.
+    pub(crate) async fn release_bucket(&self, name: &str) -> Result<(), AdminError> {
+        let service = self.objects()?.service();
+        let released = async {
+            let bucket = service.find(name, true).await?;
+            (service.call(&bucket, ObjectAction::Release, Bytes::new())).await
+        };
+        match released.await {
+            Ok(_) | Err(ObjectError::NoSuchBucket) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 }

@@ -15,7 +15,7 @@ use super::leases::floor_pending;
 use super::snapshots::{reclaim, revert};
 use super::tables::{self, Stop, invalid};
 use super::tenancy::quota;
-use super::{clients, listing, options, policy, status};
+use super::{buckets, clients, listing, options, policy, status};
 use crate::{StateError, Update, View};
 
 /// Longest description, in bytes.
@@ -41,13 +41,13 @@ fn check_size(size_bytes: u64, container_bytes: u64, policy: &Policy) -> Result<
     Ok(())
 }
 
-fn check_new(new: &NewDisk, is_clone: bool) -> Result<(), RootRefusal> {
+fn check_new(new: &NewDisk, is_clone: bool, is_bucket: bool) -> Result<(), RootRefusal> {
+    if is_bucket {
+        buckets::check_new(new)?;
+    }
     check_disk_name(&new.name).map_err(invalid)?;
     new.policy.check().map_err(invalid)?;
-    match is_clone {
-        true => options::check_of_clone(&new.options)?,
-        false => options::check(&new.options)?,
-    }
+    options::check(&new.options, is_clone, is_bucket)?;
     if !CONTAINER_BYTES.contains(&new.container_bytes) || !new.container_bytes.is_power_of_two() {
         return Err(invalid(format!(
             "container size {}: use a power of two from {} to {} bytes",
@@ -107,10 +107,11 @@ pub(super) fn create_for(
     tenant: TenantId,
     family: Option<FamilyId>,
 ) -> Result<DiskRecord, Stop> {
-    check_new(new, family.is_some())?;
+    let is_bucket = buckets::is_wanted(state, new)?;
+    check_new(new, family.is_some(), is_bucket)?;
     check_name_is_free(state, &new.name)?;
     listing::check_room(state, 1)?;
-    quota::check(state, tenant, new.size_bytes)?;
+    quota::check(state, tenant, if is_bucket { 0 } else { new.size_bytes })?;
     let options = policy::options_of_new(state, new)?;
     if !options.data_centres().is_empty() && status::is_enabled(state)? {
         status::touch_policies(state, index)?;
@@ -139,6 +140,9 @@ pub(super) fn create_for(
     tables::write_number(state, &keys::name(&new.name), disk)?;
     tables::write_number(state, &keys::creation(new.nonce), disk)?;
     tables::write_number(state, &keys::nonce_of(record.disk), new.nonce)?;
+    if is_bucket {
+        buckets::add(state, &record)?;
+    }
     quota::add_disk(state, &record)?;
     Ok(record)
 }
@@ -159,8 +163,11 @@ fn check_resizable(view: &dyn View, record: &DiskRecord, size_bytes: u64) -> Res
     if size_bytes == record.size_bytes {
         return Ok(());
     }
-    if options::read(view, record.disk)?.options.is_read_only() {
-        let name = &record.name;
+    let (name, options) = (&record.name, options::read(view, record.disk)?.options);
+    if options.is_bucket() {
+        return Err(invalid(format!("{name} is a bucket, and cannot be resized")).into());
+    }
+    if options.is_read_only() {
         return Err(invalid(format!("disk {name} is read-only, and cannot be resized")).into());
     }
     revert::check_not_reverting(view, record)
@@ -297,6 +304,7 @@ pub(super) fn delete(
     options::check_unprotected(state, &record)?;
     state.delete(&keys::name(&record.name))?;
     quota::remove_disk(state, &record)?;
+    buckets::remove(state, &record)?;
     state.delete(&keys::disk_access(disk))?;
     for attachment in std::mem::take(&mut record.attachments) {
         state.delete(&keys::attached(attachment.session, disk))?;

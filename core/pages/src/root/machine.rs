@@ -185,7 +185,7 @@ fn apply_one(
         RootCommand::Audit(command) => super::audit::apply(state, index, command),
         RootCommand::Tenancy(command) => super::tenancy::apply(state, index, command),
         RootCommand::Snapshots(command) => super::snapshots::apply(state, index, command),
-        RootCommand::Buckets(_) => unreachable!("STUB node"),
+        RootCommand::Buckets(command) => super::buckets::apply(state, index, command),
         RootCommand::CreateShards { shards } => cluster::create_shards(state, shards),
         RootCommand::SetGroupMembers(record) => cluster::set_group_members(state, record),
         RootCommand::NextReplica { group, store } => cluster::next_replica(state, *group, *store),

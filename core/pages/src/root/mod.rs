@@ -1,14 +1,15 @@
 //! The root group's state machine and the questions to it.
 //!
 //! `machine` takes one log entry apart; `cluster`, `lifecycle`, `settings`, `disks`, `options`,
-//! `clients`, `leases`, `snapshots`, `split` and `tenancy` hold one family of commands each;
-//! `query` answers.
+//! `clients`, `leases`, `snapshots`, `buckets`, `split` and `tenancy` hold one family of commands
+//! each; `query` answers.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, Raft or the network; hold the authority over placements.
 
 pub mod absence;
 mod audit;
+mod buckets;
 mod clients;
 mod cluster;
 mod disks;
@@ -30,6 +31,7 @@ mod tables;
 mod tenancy;
 pub(crate) mod verdicts;
 
+pub use buckets::has_buckets;
 pub use disks::{CONTAINER_BYTES, DESCRIPTION_BYTES_MAX};
 pub use listing::DISKS_MAX;
 pub use machine::RootMachine;

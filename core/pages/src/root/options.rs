@@ -1,13 +1,13 @@
 //! The options of disks: identity and protection.
 //!
-//! Invariants: a disk's identity, and whether it is read-only, never change;
+//! Invariants: a disk's identity, whether it is read-only, and its shape as a bucket never change;
 //! a disk has an options row only from feature level 2 on, so commands of level 1 behave alike on
 //! every build until that level is committed.
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    DiskOptions, DiskRecord, LEVEL_DISK_OPTIONS, OptionsRow, RootOutcome, RootRefusal,
+    DiskOptions, DiskRecord, LEVEL_DISK_OPTIONS, OptionsRow, RootOutcome, RootRefusal, TAG_BUCKET,
     TAG_READ_ONLY, digest, encode,
 };
 
@@ -21,16 +21,26 @@ pub(super) fn read(view: &dyn View, disk: VirtualDiskId) -> Result<OptionsRow, S
     Ok(tables::read(view, &keys::options(disk))?.unwrap_or_default())
 }
 
-pub(super) fn check(options: &DiskOptions) -> Result<(), RootRefusal> {
-    // The tags of level 2, not those of this build: every replica must decide alike.
-    let checked = options.extensions.check(&[]);
+/// Refuses any other critical tag, also one that this build knows: every replica must decide alike.
+pub(super) fn check(
+    options: &DiskOptions,
+    may_be_read_only: bool,
+    may_be_bucket: bool,
+) -> Result<(), RootRefusal> {
+    let allowed = [
+        (TAG_READ_ONLY, may_be_read_only),
+        (TAG_BUCKET, may_be_bucket),
+    ];
+    let known = allowed
+        .into_iter()
+        .filter_map(|(tag, may)| may.then_some(tag));
+    let checked = options.extensions.check(&Vec::from_iter(known));
     checked.map_err(|error| invalid(format!("disk options: {error}")))
 }
 
-/// As [`check`], but allows [`TAG_READ_ONLY`]: for those of a new clone, and those that are stored.
-pub(super) fn check_of_clone(options: &DiskOptions) -> Result<(), RootRefusal> {
-    let checked = options.extensions.check(&[TAG_READ_ONLY]);
-    checked.map_err(|error| invalid(format!("disk options: {error}")))
+/// As [`check`], for options whose critical tags have been accepted before.
+pub(super) fn check_accepted(options: &DiskOptions) -> Result<(), RootRefusal> {
+    check(options, true, true)
 }
 
 /// Stores the options of a new disk, with an identity derived from the cluster's and the disk's.
@@ -64,17 +74,19 @@ pub(super) fn set(
 ) -> Result<RootOutcome, Stop> {
     let present = read(state, record.disk)?;
     let mut options = options.clone();
-    if present.options.is_read_only() {
+    let is_read_only = present.options.is_read_only();
+    if is_read_only {
         options.extensions.set(TAG_READ_ONLY, Vec::new());
-        check_of_clone(&options)?;
-    } else {
-        check(&options)?;
     }
+    if let Some(shape) = present.options.extensions.get(TAG_BUCKET) {
+        options.extensions.set(TAG_BUCKET, shape.to_vec());
+    }
+    check(&options, is_read_only, present.options.is_bucket())?;
     let data_centres = present.options.data_centres();
     // Only `SetPolicy` changes them, since it checks them against the cluster.
     if status::is_enabled(state)? && options.data_centres() != data_centres {
         options.set_data_centres(&data_centres);
-        check_of_clone(&options)?;
+        check_accepted(&options)?;
     }
     // The revision rises even if nothing else changes, so that a delayed earlier request fails.
     let wanted = OptionsRow {

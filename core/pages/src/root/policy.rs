@@ -83,7 +83,7 @@ pub(super) fn change(
     };
     if data_centres != former {
         options.set_data_centres(&data_centres);
-        options::check_of_clone(&options)?;
+        options::check_accepted(&options)?;
     }
     let row = OptionsRow { revision, options };
     state.put(&keys::options(record.disk), &encode(&row))?;
@@ -161,7 +161,7 @@ pub(super) fn options_of_new(view: &dyn View, new: &NewDisk) -> Result<DiskOptio
     }
     if !data_centres.is_empty() {
         options.set_data_centres(&data_centres);
-        options::check_of_clone(&options)?;
+        options::check_accepted(&options)?;
     }
     Ok(options)
 }

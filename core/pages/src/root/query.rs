@@ -38,7 +38,7 @@ pub fn answer(view: &dyn View, query: &RootQuery) -> Result<RootAnswer, StateErr
         RootQuery::Audit(query) => RootAnswer::Audit(super::audit::answer(view, query)?),
         RootQuery::Tenancy(query) => RootAnswer::Tenancy(super::tenancy::answer(view, query)?),
         RootQuery::Snapshots(query) => RootAnswer::Snapshots(snapshots::answer(view, query)?),
-        RootQuery::Buckets(_) => unreachable!("STUB node"),
+        RootQuery::Buckets(query) => RootAnswer::Buckets(super::buckets::answer(view, query)?),
         RootQuery::ClusterState => {
             RootAnswer::ClusterState(topology(view)?, Box::new(cluster_state(view)?))
         }

@@ -18,7 +18,7 @@ use hedgerow_protocol::{
 
 pub(super) use self::query::{answer, fill};
 use super::tables::{self, Stop, invalid, refusal};
-use super::{disks, keys, listing, options, policy};
+use super::{buckets, disks, keys, listing, options, policy};
 use crate::fields::Put;
 use crate::{StateError, Update, View};
 
@@ -157,7 +157,11 @@ fn change(
     }
     let changes_owner = wanted.tenant != before.tenant;
     if changes_owner {
-        quota::check(state, wanted.tenant, before.size_bytes)?;
+        quota::check(
+            state,
+            wanted.tenant,
+            buckets::counted_bytes(state, &before)?,
+        )?;
         quota::check_share(state, wanted.tenant, 1)?;
     }
     // The last step that can refuse, and the first that writes.
@@ -167,6 +171,7 @@ fn change(
         record.tenant = wanted.tenant;
         quota::add_disk(state, &record)?;
         tables::write_disk(state, &record)?;
+        buckets::note_owner(state, &record)?;
     }
     write_access(state, record.disk, wanted)?;
     quota::count_rows(state, &record)?;

@@ -69,6 +69,11 @@ impl Timer {
         }
     }
 
+    /// Sets the length of a request that learns it only from its answer.
+    pub(crate) fn set_length(&mut self, length_bytes: u64) {
+        self.request.length_bytes = length_bytes;
+    }
+
     /// Counts the request as done.
     pub(crate) fn succeed(mut self) {
         self.outcome = IoOutcome::Done;

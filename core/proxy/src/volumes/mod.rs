@@ -4,7 +4,8 @@
 //! released only when no gateway has a session on it. `volume` attaches and releases one disk,
 //! `device` is a client's handle on it, and `catalog` is one gateway's view of the registry.
 //! `clients` and `reports` keep the clients of a deleted disk away from a new disk of its name.
-//! `access` applies LUN masking and dedicated proxies, and `throttle` the QoS limits.
+//! `access` applies LUN masking and dedicated proxies, and `throttle` the QoS limits. A bucket is no
+//! volume; `traffic` gives its holder the same limits and metrics.
 //!
 //! Invariants: disk lists are fetched one at a time, so an older list never replaces a newer one; a
 //! disk is reported as missing only by a list that was requested after the question; a disk
@@ -18,6 +19,7 @@ mod device;
 mod reports;
 mod throttle;
 mod token_bucket;
+mod traffic;
 mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +33,7 @@ use tokio::sync::Notify;
 
 pub use catalog::{Listed, VolumeCatalog};
 use reports::{LastReport, Reporter};
+pub use traffic::{MeteredRequest, Traffic};
 use volume::Volume;
 
 use crate::{Proxy, VirtualDisk};
@@ -270,7 +273,8 @@ impl Volumes {
             self.0.reporter.session.node,
         );
         for entry in listed.entries {
-            if entry.record.state != DiskState::Ready || !self.supports(&mut state, &entry) {
+            let is_volume = entry.record.state == DiskState::Ready && !entry.options.is_bucket();
+            if !is_volume || !self.supports(&mut state, &entry) {
                 continue;
             }
             let name = entry.record.name.clone();

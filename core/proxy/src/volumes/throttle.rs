@@ -66,6 +66,18 @@ impl Throttle {
     /// Waits until a request that transfers `bytes` may start.
     /// Dropping the future leaves the queue and charges nothing.
     pub(super) async fn wait(&self, env: &Env, bytes: u64, queued: &Queued) {
+        self.wait_for(env, 1, bytes, queued).await;
+    }
+
+    /// Charges bytes that were not known when their request started.
+    pub(super) fn charge(&self, bytes: u64, now: Instant) {
+        if self.is_limited() {
+            self.limiter().pay(0, bytes, now);
+        }
+    }
+
+    /// As [`Throttle::wait`], for something that counts as so many `requests`.
+    pub(super) async fn wait_for(&self, env: &Env, requests: u64, bytes: u64, queued: &Queued) {
         if !self.is_limited() {
             return;
         }
@@ -73,7 +85,7 @@ impl Throttle {
         let _head = self.head.lock().await;
         loop {
             let (changed, now) = (self.limits_changed.notified(), env.now());
-            let Err(delay) = self.limiter().admit(bytes, now) else {
+            let Err(delay) = self.limiter().admit_as(requests, bytes, now) else {
                 return;
             };
             let _changed_or_due = env.timeout(delay, changed).await;

@@ -83,22 +83,37 @@ impl RateLimiter {
         true
     }
 
-    /// Admits a request that transfers `bytes`.
+    #[cfg(test)]
+    fn admit(&mut self, bytes: u64, now: Instant) -> Result<(), Duration> {
+        self.admit_as(1, bytes, now)
+    }
+
+    /// Admits something that counts as so many `requests`, and transfers `bytes`.
     ///
     /// # Errors
     /// How long to wait before asking again; nothing was charged.
-    pub(super) fn admit(&mut self, bytes: u64, now: Instant) -> Result<(), Duration> {
+    pub(super) fn admit_as(
+        &mut self,
+        requests: u64,
+        bytes: u64,
+        now: Instant,
+    ) -> Result<(), Duration> {
         let buckets = self.requests.iter().chain(&self.bytes);
         let delay = buckets.map(|bucket| bucket.delay(now)).max();
         if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
             return Err(delay);
         }
-        for (bucket, tokens) in [(&mut self.requests, 1), (&mut self.bytes, bytes)] {
+        self.pay(requests, bytes, now);
+        Ok(())
+    }
+
+    /// Charges both limits, whatever their debt.
+    pub(super) fn pay(&mut self, requests: u64, bytes: u64, now: Instant) {
+        for (bucket, tokens) in [(&mut self.requests, requests), (&mut self.bytes, bytes)] {
             if let Some(bucket) = bucket {
                 bucket.pay(tokens, now);
             }
         }
-        Ok(())
     }
 }
 

@@ -45,7 +45,7 @@ fn own_key(name: &str) -> Result<&[u8], AdminError> {
 
 impl AdminService {
     /// The built-in classes, then the others by name.
-    pub(super) async fn classes(&self) -> Result<Vec<ClassRecord>, AdminError> {
+    pub(crate) async fn classes(&self) -> Result<Vec<ClassRecord>, AdminError> {
         let own = self.records::<ClassRecord>(TABLE, &[]).await?;
         let own = own.into_iter().map(|(_, class)| class);
         Ok(ClassRecord::built_in().into_iter().chain(own).collect())

@@ -4,7 +4,7 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    DiskEntry, DiskTenancy, NewClone, NewDisk, TAG_READ_ONLY, check_bucket_name,
+    BucketShape, DiskEntry, DiskTenancy, NewClone, NewDisk, TAG_READ_ONLY, check_bucket_name,
     check_data_centre_names,
 };
 
@@ -53,6 +53,11 @@ impl AdminService {
         if !data_centres.is_empty() {
             check_data_centre_names(&data_centres).map_err(AdminError::invalid)?;
             new.options.set_data_centres(&data_centres);
+        }
+        if let Some(shape) = parent.options.bucket() {
+            // The root decides the rest of the shape.
+            let created = self.env.wall();
+            new.options.set_bucket(&BucketShape { created, ..shape });
         }
         if request.is_read_only {
             new.options.extensions.set(TAG_READ_ONLY, Vec::new());

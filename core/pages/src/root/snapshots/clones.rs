@@ -12,7 +12,8 @@ use hedgerow_protocol::{
 use super::rows::{self, Summary};
 use super::{delete, keys, live_disk, live_snapshot, owned_snapshot, reclaim};
 use crate::root::tables::{self, Stop, invalid};
-use crate::root::{disks, tenancy};
+use crate::root::tenancy::quota;
+use crate::root::{buckets, disks, tenancy};
 use crate::{StateError, Update, View};
 
 /// The snapshot that is to be cloned.
@@ -44,7 +45,12 @@ pub(super) fn create(
     if source.is_consumed {
         delete::check_deletable(state, &parent, &snapshot, false)?;
     }
+    if let Some(reserved_bytes) = buckets::reserved_by(&snapshot)? {
+        quota::check(state, wanted.tenant, reserved_bytes)?;
+    }
+    let new = &buckets::clone_of(state, (&parent, &snapshot), new)?;
     let clone = tenancy::create_in(state, index, new, wanted, Some(parent.family))?;
+    buckets::restore(state, &clone, &snapshot)?;
     let mut summary = Summary::default();
     // Above that of a shard which knows nothing of the disk.
     summary.retention.revision = 1;

@@ -15,7 +15,7 @@ use super::rows::{self, Summary};
 use super::{clones, keys, live_disk, schedule, snapshots_outcome};
 use crate::root::keys::{Counter, PENDING_FLOOR, cut};
 use crate::root::tables::{self, Stop, invalid, refusal};
-use crate::root::{disks, tenancy};
+use crate::root::{buckets, disks, tenancy};
 use crate::{StateError, Update, View};
 
 const NOT_QUIESCENT: RootOutcome = RootOutcome::Snapshots(SnapshotOutcome::NotQuiescent);
@@ -119,7 +119,7 @@ fn add(
 ) -> Result<SnapshotRecord, StateError> {
     let disk = record.disk;
     let id = SnapshotId { disk, watermark };
-    let snapshot = SnapshotRecord {
+    let mut snapshot = SnapshotRecord {
         id,
         name: new.name.clone(),
         nonce: new.nonce,
@@ -133,6 +133,7 @@ fn add(
         is_deleted: false,
         extensions: Extensions::default(),
     };
+    buckets::note_totals(state, record, &mut snapshot)?;
     let mut summary = Summary::read(state, disk)?;
     if new.is_scheduled {
         let superseded = rows::newest(state, keys::SCHEDULED, disk)?;

@@ -90,6 +90,11 @@ pub(super) fn apply(
     }
 }
 
+/// The snapshots of a disk that are not deleted.
+pub(super) fn count(view: &dyn View, disk: VirtualDiskId) -> Result<u64, StateError> {
+    Ok(rows::Summary::read(view, disk)?.ancestry.snapshots)
+}
+
 fn snapshots_outcome(records: Vec<SnapshotRecord>) -> RootOutcome {
     RootOutcome::Snapshots(SnapshotOutcome::Snapshots(records))
 }

@@ -13,7 +13,7 @@ use super::{clones, keys, owned_snapshot, reclaim};
 use crate::root::keys::{Counter, PENDING_FLOOR, cut, pending};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::tenancy::{check_owner, quota};
-use crate::root::{disks, options};
+use crate::root::{buckets, disks, options};
 use crate::{Update, View};
 
 /// A proxy repeats a write of unknown outcome if the generation rose by at most three between its
@@ -36,7 +36,8 @@ pub(super) fn begin(
     }
     let (_, snapshot) = owned_snapshot(state, id, owner)?;
     check(state, &record, generation)?;
-    // The last step that can refuse, and the first that writes.
+    // The last steps that can refuse, and the first that write. Only one of them has an effect.
+    buckets::restore(state, &record, &snapshot)?;
     quota::resize(state, record.tenant, record.size_bytes, snapshot.size_bytes)?;
     record.size_bytes = snapshot.size_bytes;
     record.generation.0 += REVERT_RISES;

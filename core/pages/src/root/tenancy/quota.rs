@@ -1,7 +1,8 @@
 //! What each tenant owns, and its quota.
 //!
-//! Invariants: a tenant's usage is the sum of the sizes of its disks that are not being deleted;
-//! no command raises it above the quota. Tenant 0 has neither usage nor quota.
+//! Invariants: a tenant's usage is the sum of the sizes of its disks and the reservations of its
+//! buckets, without those that are being deleted; only [`recount`] raises it above the quota. Tenant
+//! 0 has neither usage nor quota.
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ByteCount, TenantId};
@@ -9,9 +10,9 @@ use hedgerow_protocol::{DiskRecord, RefusalKind};
 
 use super::tenants;
 use crate::fields::{Put, Take};
-use crate::root::keys;
 use crate::root::listing::{DISKS_MAX, LIST_BYTES_MAX};
 use crate::root::tables::{self, Stop, refusal};
+use crate::root::{buckets, keys};
 use crate::{StateError, Update, View};
 
 const NO_TENANT: TenantId = TenantId(0);
@@ -138,9 +139,10 @@ pub(in crate::root) fn add_disk(
     }
     let key = keys::tenant_disk(record.tenant, &record.name);
     tables::write_number(state, &key, record.disk.0)?;
+    let bytes = buckets::counted_bytes(state, record)?;
     update(state, record.tenant, |usage| {
         usage.disks += 1;
-        usage.bytes += record.size_bytes;
+        usage.bytes += bytes;
     })
 }
 
@@ -156,11 +158,12 @@ pub(in crate::root) fn remove_disk(
     let key = keys::tenant_rows(record.tenant, record.disk);
     let row_bytes = tables::read_number(state, &key)?.unwrap_or(0);
     state.delete(&key)?;
+    let bytes = buckets::counted_bytes(state, record)?;
     update(state, record.tenant, |usage| {
         usage.disks -= 1;
         usage.row_bytes -= row_bytes;
         if !active(Mutant::QuotaNotReleased) {
-            usage.bytes -= record.size_bytes;
+            usage.bytes -= bytes;
         }
     })
 }
@@ -181,4 +184,21 @@ pub(in crate::root) fn resize(
     Ok(update(state, tenant, |usage| {
         usage.bytes = usage.bytes - from_bytes + size_bytes;
     })?)
+}
+
+/// As [`resize`], for bytes that are stored already: they count even beyond the quota.
+pub(in crate::root) fn recount(
+    state: &mut dyn Update,
+    tenant: TenantId,
+    from_bytes: u64,
+    to_bytes: u64,
+) -> Result<(), Stop> {
+    if tenant == NO_TENANT {
+        return Ok(());
+    }
+    let Some(bytes) = (usage(state, tenant)?.bytes - from_bytes).checked_add(to_bytes) else {
+        let message = "a tenant's disks and buckets take less than 16 EiB together";
+        return Err(refusal(RefusalKind::QUOTA_EXCEEDED, message));
+    };
+    Ok(update(state, tenant, |usage| usage.bytes = bytes)?)
 }

@@ -1,5 +1,6 @@
 //! Snapshots, clones and schedules: the steps that their transcripts share.
 
+mod buckets;
 mod cloning;
 mod deleting;
 mod reverting;

@@ -1,0 +1,75 @@
+//! The RPC service through which other nodes of the cluster reach the buckets that are held here.
+//!
+//! Invariants: a request is answered here or redirected, never passed on; a copy of a change is
+//! answered as unknown, since the original may have been executed. The RPC layer drops a request at
+//! its deadline, so none begins later.
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use hedgerow_env::{BoxFuture, Instant};
+use hedgerow_net::{Caller, Message, Refusal, RefusalCode, Service};
+use hedgerow_protocol::{
+    LEVEL_OBJECTS, ObjectError, ObjectRequest, ObjectResponse, decode, encode, protocol_version_of,
+};
+
+use super::holder::Holder;
+use super::nonces::Nonces;
+use super::{Outcome, Target};
+
+pub(super) struct ObjectEndpoint {
+    holder: Arc<Holder>,
+    nonces: Mutex<Nonces>,
+}
+
+impl ObjectEndpoint {
+    pub(super) fn new(holder: Arc<Holder>) -> Self {
+        let nonces = Mutex::default();
+        Self { holder, nonces }
+    }
+
+    fn is_duplicate(&self, caller: &Caller, request: &ObjectRequest) -> bool {
+        request.action.is_change() && {
+            let mut nonces = self.nonces.lock().expect("no panic under this lock");
+            !nonces.admit(caller.node, request.nonce)
+        }
+    }
+}
+
+fn parse(caller: &Caller, head: &[u8]) -> Result<ObjectRequest, Refusal> {
+    if caller.version < protocol_version_of(LEVEL_OBJECTS) {
+        let text = format!("not a service of protocol version {}", caller.version);
+        return Err(Refusal::new(RefusalCode::NotHere, text));
+    }
+    decode(head).map_err(|error| Refusal::new(RefusalCode::Malformed, error.to_string()))
+}
+
+impl Service for ObjectEndpoint {
+    fn call(
+        &self,
+        caller: Caller,
+        message: Message,
+        _deadline: Instant,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        let request = parse(&caller, &message.head);
+        let is_duplicate = (request.as_ref()).is_ok_and(|one| self.is_duplicate(&caller, one));
+        let holder = Arc::clone(&self.holder);
+        Box::pin(async move {
+            let ObjectRequest {
+                disk, name, action, ..
+            } = request?;
+            let outcome = if is_duplicate {
+                ObjectError::Unknown("the request reached its holder twice".into()).into()
+            } else {
+                let target = Target { disk, name };
+                holder.serve(&target, action, message.payload).await
+            };
+            let (response, data) = match outcome {
+                Outcome::Served(Ok((reply, data))) => (ObjectResponse::Served(Ok(reply)), data),
+                Outcome::Served(Err(error)) => (ObjectResponse::Served(Err(error)), Bytes::new()),
+                Outcome::HeldBy(node) => (ObjectResponse::HeldBy(node), Bytes::new()),
+            };
+            Ok(Message::new(encode(&response), data))
+        })
+    }
+}

@@ -1,0 +1,176 @@
+//! Objects at a node: finding buckets, holding them, and passing requests on to their holders.
+//!
+//! `router` gets a request to its holder, `peers` and `endpoint` carry it between nodes, and
+//! `nonces` keeps a duplicate from being executed. `holder` attaches buckets, `holding` serves one
+//! and releases it, `ledger` reports on it to the root, and `reservation` decides what it reserves.
+//! `catalog` has the names, keys and accounts behind `cache`, and `visits` is the root leader's duty.
+//!
+//! Invariants: a change is executed at most once; nothing runs until there is a bucket.
+//! Does not: know rows or ranges (`hedgerow_namespace` does), or decide who may do what.
+
+mod cache;
+mod catalog;
+mod endpoint;
+mod holder;
+mod holding;
+mod ledger;
+mod nonces;
+mod peers;
+mod reservation;
+mod router;
+mod visits;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hedgerow_env::{BoxFuture, Env, NodeId, TenantId, VirtualDiskId};
+use hedgerow_namespace::{Account, ObjectService, ObjectStore};
+use hedgerow_net::{GroupClient, GroupError, Rpc, RpcConfig, ServiceId};
+use hedgerow_protocol::{
+    AccessKeyRecord, BucketEntry, ClassRecord, NewBucket, ObjectAction, ObjectError, ObjectReply,
+    Principal, SERVICE_OBJECTS,
+};
+
+use self::catalog::Catalog;
+use self::holder::Holder;
+use self::peers::Peers;
+use self::router::Router;
+pub(crate) use self::visits::Visits;
+use crate::admin::endpoint::AdminState;
+use crate::roles::Running;
+
+/// How long a request is repeated. A dead holder's lease and a root election end within it.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+/// One request to the root; an election ends within it.
+const ROOT_TIMEOUT: Duration = Duration::from_secs(5);
+
+type Served = Result<(ObjectReply, Bytes), ObjectError>;
+type Answer<T> = BoxFuture<'static, Result<T, ObjectError>>;
+
+/// A bucket, as requests name it.
+#[derive(Debug, Clone)]
+struct Target {
+    disk: VirtualDiskId,
+    name: String,
+}
+
+/// What came of asking one node.
+enum Outcome {
+    Served(Served),
+    /// Nothing was done. That node holds the bucket, or may attach it.
+    HeldBy(NodeId),
+}
+
+impl From<ObjectError> for Outcome {
+    fn from(error: ObjectError) -> Self {
+        Self::Served(Err(error))
+    }
+}
+
+fn unavailable(reason: impl ToString) -> ObjectError {
+    ObjectError::Unavailable(reason.to_string())
+}
+
+fn root_unavailable(error: &GroupError) -> ObjectError {
+    unavailable(format!("{error}; is a majority of the nodes up?"))
+}
+
+/// What a node is made of, as far as objects need it.
+pub(crate) struct Parts<'a> {
+    pub(crate) env: &'a Env,
+    pub(crate) rpc: &'a Rpc,
+    pub(crate) limits: &'a RpcConfig,
+    pub(crate) groups: &'a GroupClient,
+    pub(crate) running: &'a Arc<Running>,
+    pub(crate) admin: &'a Arc<AdminState>,
+    pub(crate) node: NodeId,
+    /// The start count of the node's system store.
+    pub(crate) start: u64,
+}
+
+/// The objects of one node.
+pub(crate) struct Objects {
+    store: ObjectStore,
+    router: Arc<Router>,
+    holder: Arc<Holder>,
+}
+
+impl Objects {
+    /// Serves other nodes from now on. Starts no task.
+    pub(crate) fn new(parts: &Parts<'_>) -> Self {
+        let holder = Holder::new(parts);
+        let endpoint = endpoint::ObjectEndpoint::new(Arc::clone(&holder));
+        (parts.rpc).serve(ServiceId(SERVICE_OBJECTS), Arc::new(endpoint));
+        let router = Arc::new(Router::new(parts, Arc::clone(&holder), Peers::new(parts)));
+        let service = Service {
+            router: Arc::clone(&router),
+            catalog: Arc::new(Catalog::new(parts)),
+        };
+        Self {
+            store: ObjectStore::new(parts.env.clone(), Arc::new(service)),
+            router,
+            holder,
+        }
+    }
+
+    pub(crate) fn store(&self) -> ObjectStore {
+        self.store.clone()
+    }
+
+    /// Settles and releases the buckets that are held here, within a bounded time.
+    pub(crate) async fn shutdown(&self) {
+        self.holder.shutdown().await;
+    }
+}
+
+struct Service {
+    router: Arc<Router>,
+    catalog: Arc<Catalog>,
+}
+
+impl ObjectService for Service {
+    fn call(
+        &self,
+        bucket: &BucketEntry,
+        action: ObjectAction,
+        data: Bytes,
+    ) -> Answer<(ObjectReply, Bytes)> {
+        Box::pin(self.router.call(bucket, None, action, data))
+    }
+
+    fn find(&self, name: &str, fresh: bool) -> Answer<Arc<BucketEntry>> {
+        let (catalog, name) = (Arc::clone(&self.catalog), name.to_owned());
+        Box::pin(async move { catalog.find(&name, fresh).await })
+    }
+
+    fn buckets(&self, tenant: TenantId) -> Answer<Vec<BucketEntry>> {
+        let catalog = Arc::clone(&self.catalog);
+        Box::pin(async move { catalog.buckets(tenant).await })
+    }
+
+    fn create(&self, principal: Principal, bucket: NewBucket) -> Answer<BucketEntry> {
+        let catalog = Arc::clone(&self.catalog);
+        Box::pin(async move { catalog.create(principal, bucket).await })
+    }
+
+    fn access_key(&self, id: &str) -> Answer<Option<Arc<AccessKeyRecord>>> {
+        let (catalog, id) = (Arc::clone(&self.catalog), id.to_owned());
+        Box::pin(async move { catalog.access_key(&id).await })
+    }
+
+    fn account(&self, tenant: Option<&str>) -> Answer<Option<Account>> {
+        let (catalog, tenant) = (Arc::clone(&self.catalog), tenant.map(str::to_owned));
+        Box::pin(async move { catalog.account(tenant).await })
+    }
+
+    fn set_account(&self, account: Account) -> Answer<()> {
+        let catalog = Arc::clone(&self.catalog);
+        Box::pin(async move { catalog.set_account(account).await })
+    }
+
+    fn classes(&self) -> Answer<Vec<ClassRecord>> {
+        let catalog = Arc::clone(&self.catalog);
+        Box::pin(async move { catalog.classes().await })
+    }
+}

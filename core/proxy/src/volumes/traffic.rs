@@ -1,0 +1,80 @@
+//! [`Traffic`]: the QoS limits and metrics of a disk that is not served as a volume.
+//!
+//! Invariant: a request is counted once, and as failed unless it is said to have succeeded.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use hedgerow_env::Env;
+use hedgerow_protocol::{DiskRecord, IoKind, IoStage, QosLimits};
+
+use super::throttle::{Queued, Throttle};
+use crate::Proxy;
+use crate::metrics::{DiskMeter, Timer};
+
+/// The requests of one disk. Its figures are shown for as long as this lives.
+pub struct Traffic {
+    env: Env,
+    throttle: Throttle,
+    queued: Queued,
+    meter: Arc<DiskMeter>,
+}
+
+/// One request, which is timed until it is dropped.
+pub struct MeteredRequest<'a> {
+    traffic: &'a Traffic,
+    timer: Timer,
+}
+
+impl Traffic {
+    /// The traffic of `disk` at `proxy`, without limits so far.
+    #[must_use]
+    pub fn new(proxy: &Proxy, disk: &DiskRecord) -> Self {
+        Self {
+            env: proxy.env().clone(),
+            throttle: Throttle::default(),
+            queued: Queued::default(),
+            meter: DiskMeter::new(Arc::clone(proxy.metrics()), disk.disk, disk.name.clone()),
+        }
+    }
+
+    /// Applies `limits`, also to the requests that are waiting.
+    pub fn set_limits(&self, limits: QosLimits) {
+        self.throttle.set_limits(limits, self.env.now());
+    }
+
+    /// Begins to time a request that is known to transfer `bytes`.
+    #[must_use]
+    pub fn begin(&self, kind: IoKind, bytes: u64) -> MeteredRequest<'_> {
+        MeteredRequest {
+            traffic: self,
+            timer: self.meter.begin(kind, 0, bytes),
+        }
+    }
+}
+
+impl MeteredRequest<'_> {
+    /// Whether there are limits to wait for.
+    #[must_use]
+    pub fn is_limited(&self) -> bool {
+        self.traffic.throttle.is_limited()
+    }
+
+    /// Waits until the limits allow its bytes and so many `operations`. Dropping the future charges
+    /// nothing.
+    pub async fn admitted(&self, operations: u64) {
+        let (traffic, bytes) = (self.traffic, self.timer.data_bytes());
+        let turn = (traffic.throttle).wait_for(&traffic.env, operations, bytes, &traffic.queued);
+        let turn = pin!(turn);
+        self.timer.trace().during(IoStage::Throttle, turn).await;
+    }
+
+    /// Counts it as done, with the `bytes` that it has transferred. Later requests wait for those
+    /// that were not known before.
+    pub fn succeed(mut self, bytes: u64) {
+        let unpaid = bytes.saturating_sub(self.timer.data_bytes());
+        (self.traffic.throttle).charge(unpaid, self.traffic.env.now());
+        self.timer.set_length(bytes);
+        self.timer.succeed();
+    }
+}
