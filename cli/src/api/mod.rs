@@ -67,6 +67,10 @@ impl Host for NodeHost {
         })
     }
 
+    fn objects(&self) -> Option<hedgerow_namespace::ObjectStore> {
+        Some(self.0.objects())
+    }
+
     fn root_role(&self) -> RootRole {
         let replicas = self.0.replicas();
         match replicas

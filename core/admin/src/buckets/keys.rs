@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 use super::unexpected;
 use crate::{AdminClient, AdminError, ErrorCode};
 
-/// How often a creation begins again because some other key was deleted meanwhile.
+/// How often a creation begins again because of another change to the keys.
 const CREATE_ATTEMPTS_MAX: usize = 16;
 
 /// An access key to create.
@@ -163,7 +163,7 @@ impl AdminClient {
                 Err(error) => return Err(error),
             }
         }
-        let text = "other requests keep deleting access keys";
+        let text = "other requests keep changing the access keys";
         Err(AdminError::new(ErrorCode::Unavailable, text))
     }
 

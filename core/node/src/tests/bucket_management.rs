@@ -197,7 +197,7 @@ async fn a_name_has_one_key_and_a_delayed_creation_undoes_no_deletion() {
     )
     .await;
     let made: Vec<_> = [a, b].into_iter().flatten().map(|one| one.key).collect();
-    assert!(made.len() <= 1);
+    assert_eq!(made.len(), 1);
     assert_eq!(admin.access_keys().await.unwrap(), made);
 
     let secret = new_access_secret(&cluster.env);

@@ -119,7 +119,9 @@ impl AdminService {
         }
         let settled = self.settle_key_name(&view, new.replace).await;
         if !settled.map_err(|error| AdminError::Unknown(error.text().into()))? {
-            return Err(name_taken(&view.name));
+            // The other may have withdrawn too, so the requester begins again.
+            let text = "another access key of this name was created at the same time";
+            return Err(AdminError::Refused(RefusalKind::CHANGED, text.into()));
         }
         for orphan in orphans.iter().take(PRUNED_MAX) {
             if self.remove_key(&orphan.id).await.is_err() {
