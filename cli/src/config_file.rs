@@ -4,6 +4,9 @@
 //! anything is created. Does not: decide what is allowed beyond the syntax (`NodeConfig::check`).
 
 mod api;
+mod gateways;
+mod keystone;
+mod listener;
 mod location;
 mod tls;
 
@@ -37,6 +40,7 @@ pub(crate) struct NodeFile {
     pub(crate) node: NodeConfig,
     pub(crate) tls: Option<TlsConfig>,
     pub(crate) api: Option<crate::api::ApiOptions>,
+    pub(crate) gateways: Vec<crate::gateway::GatewayOptions>,
     pub(crate) disk_metrics: bool,
     #[cfg(feature = "testing")]
     pub(crate) test: Option<TestSection>,
@@ -58,6 +62,8 @@ struct File {
     iscsi: Option<Iscsi>,
     nbd: Option<Nbd>,
     api: Option<api::ApiTable>,
+    s3: Option<gateways::S3Table>,
+    swift: Option<gateways::SwiftTable>,
     shards: Option<Spanned<u32>>,
     timing: Option<Timing>,
     tls: Option<TlsTable>,
@@ -160,6 +166,27 @@ impl Places<'_> {
         value.into_inner()
     }
 
+    /// Takes a path, which is relative to `directory`.
+    fn path(
+        &mut self,
+        key: &'static str,
+        value: Option<Spanned<String>>,
+        directory: &Path,
+    ) -> Option<PathBuf> {
+        Some(directory.join(self.take(key, 0, value?)))
+    }
+
+    /// Takes the URL of an HTTP service.
+    fn url(&mut self, key: &'static str, value: Spanned<String>) -> anyhow::Result<String> {
+        let url = self.take(key, 0, value);
+        let rest = url.strip_prefix("https://").or(url.strip_prefix("http://"));
+        if rest.is_none_or(|rest| rest.is_empty() || rest.contains(char::is_whitespace)) {
+            let problem = format!("{url:?} is not a URL that begins with https:// or http://");
+            return Err(self.wrong(key, 0, &problem));
+        }
+        Ok(url)
+    }
+
     /// An error about a value; one that is not in the file has no line.
     fn wrong(&self, key: &'static str, entry: usize, problem: &str) -> anyhow::Error {
         let Some(span) = self.spans.get(&(key, entry)) else {
@@ -246,6 +273,7 @@ pub(crate) fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile>
             .api
             .map(|table| api::resolve(&mut places, table, directory))
             .transpose()?,
+        gateways: gateways::resolve(&mut places, (file.s3, file.swift), node.roles, directory)?,
         data_directory: data_directory.into(),
         disk_metrics: file.disk_metrics.unwrap_or(true),
         node,

@@ -1,10 +1,12 @@
 //! `hedgerow dev`: a three-node cluster in one process, with real TCP between the nodes and real
-//! files, one disk exported over iSCSI and NBD, and the API with the web UI.
+//! files, one disk exported over iSCSI and NBD, S3 and Swift, and the API with the web UI.
 //!
 //! The addresses are chosen at the first start and kept in `dev.toml`, so that the nodes find each
 //! other, and the initiators the disk, at every later start.
 
+mod admin;
 mod nbd_address;
+mod objects;
 mod web;
 
 use std::collections::BTreeMap;
@@ -25,9 +27,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use self::nbd_address::NbdAddress;
+use self::objects::{Gateway, Key};
 use crate::node_command::stop_signal;
 use crate::production::{Logging, production_env};
-use crate::{out, progress};
+use crate::{gateway, out, progress};
 
 /// Every initiator takes blocks of this size; some trip over larger ones.
 const BLOCK_SIZE: u32 = 512;
@@ -41,6 +44,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const DISK: &str = "demo";
 /// The services that export it.
 const SERVICES: [&str; 2] = ["iscsi", "nbd"];
+/// For a server whose usual address is taken.
+const ANY_FREE_PORT: &str = "127.0.0.1:0";
 
 /// `hedgerow dev`
 #[derive(Args, Debug)]
@@ -60,6 +65,12 @@ pub(crate) struct DevOptions {
     /// taken]
     #[arg(long, value_name = "ADDR:PORT")]
     api: Option<String>,
+    /// Where the S3 gateway listens [default: 127.0.0.1:7900, or a free port if that is taken]
+    #[arg(long, value_name = "ADDR:PORT")]
+    s3: Option<String>,
+    /// Where the Swift gateway listens [default: 127.0.0.1:7980, or a free port if that is taken]
+    #[arg(long, value_name = "ADDR:PORT")]
+    swift: Option<String>,
     /// Size of the disk `demo`, when it is created
     #[arg(long, value_name = "SIZE", default_value = "10GiB")]
     disk_size: String,
@@ -71,8 +82,32 @@ pub(crate) struct DevOptions {
     bench_proxy: bool,
 }
 
-/// The URL of the disk for each service, and that of the API, by the service's name.
+impl DevOptions {
+    fn check_http_addresses(&self) -> anyhow::Result<()> {
+        for (flag, address) in [
+            ("--api", &self.api),
+            ("--s3", &self.s3),
+            ("--swift", &self.swift),
+        ] {
+            let checked = address
+                .as_ref()
+                .map(|address| hedgerow_node::check_address(address, true));
+            checked
+                .transpose()
+                .map_err(|problem| anyhow::anyhow!("{flag}: {problem}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// The URL of the disk for each service, and those of the HTTP servers, by the service's name.
 type Endpoints = BTreeMap<&'static str, String>;
+
+/// What clients log in with; `None` where the cluster's feature level is too low.
+struct Credentials {
+    token: Option<String>,
+    key: Option<Key>,
+}
 
 /// What later starts and other commands need to know.
 #[derive(Debug, Serialize, Deserialize)]
@@ -307,15 +342,12 @@ pub(crate) async fn run(options: DevOptions, logging: Logging) -> anyhow::Result
     if size.0 == 0 || !size.0.is_multiple_of(u64::from(BLOCK_SIZE)) {
         bail!("--disk-size: more than 0, and a multiple of {BLOCK_SIZE} bytes");
     }
-    let directory = match options.dir {
-        Some(directory) => std::path::absolute(&directory)?,
+    let directory = match &options.dir {
+        Some(directory) => std::path::absolute(directory)?,
         None => default_directory()?,
     };
-    let asked = options.nbd.map(NbdAddress::parse).transpose()?;
-    if let Some(address) = &options.api {
-        let checked = hedgerow_node::check_address(address, true);
-        checked.map_err(|problem| anyhow::anyhow!("--api: {problem}"))?;
-    }
+    let asked = options.nbd.clone().map(NbdAddress::parse).transpose()?;
+    options.check_http_addresses()?;
     let Prepared { file, moved } = prepare(&directory, options.iscsi.as_deref())?;
     let nbd = NbdAddress::choose(&directory, asked, nbd_address::USUAL, &file.iscsi)?;
     note(&format!(
@@ -333,30 +365,25 @@ pub(crate) async fn run(options: DevOptions, logging: Logging) -> anyhow::Result
         () = stop_signal() => return Ok(()),
     };
     let first = &nodes[0];
+    let mut gateways = Vec::new();
     let serving = async {
-        let server = web::serve(first, options.api.as_deref()).await?;
-        let (mut endpoints, token) = make_ready(&nodes, size.0).await?;
-        endpoints.insert("api", server.url());
+        let (_api, endpoints, credentials) =
+            serve(&nodes, &options, size.0, &directory, &mut gateways).await?;
         if moved {
             keep(&directory, &file)?;
         }
         nbd.save(&directory, &first.endpoints()["nbd"])?;
         out::offer(&announcement(
             &endpoints,
-            token.as_deref(),
+            &credentials,
             &directory,
             options.json,
         ));
-        if token.is_none() && !options.bench_proxy {
-            let link = web::login_link(&server.url(), &web::token_after_upgrade(first).await);
-            if !options.json {
-                out::offer(&format!("  web UI       {link}"));
-            }
+        if options.bench_proxy {
+            return crate::bench_proxy::serve(first, DISK).await;
         }
-        match options.bench_proxy {
-            true => crate::bench_proxy::serve(first, DISK).await,
-            false => std::future::pending().await,
-        }
+        follow_upgrades(first, &endpoints, &credentials, &directory, options.json).await;
+        std::future::pending().await
     };
     tokio::select! {
         biased;
@@ -364,17 +391,73 @@ pub(crate) async fn run(options: DevOptions, logging: Logging) -> anyhow::Result
         () = stop_signal() => {}
     }
     note("stopping");
+    gateway::stop(gateways).await;
     for node in &nodes {
         node.shutdown().await;
     }
     Ok(())
 }
 
-/// Waits for the cluster, and returns the disk's URLs and the token for the API.
+/// Starts the HTTP servers and waits for the cluster. Addresses that were asked for are taken
+/// first, so that no default takes one of them.
+async fn serve(
+    nodes: &[Node],
+    options: &DevOptions,
+    size_bytes: u64,
+    directory: &Path,
+    gateways: &mut Vec<hedgerow_http::Server>,
+) -> anyhow::Result<(hedgerow_api::Server, Endpoints, Credentials)> {
+    let first = &nodes[0];
+    let asked = [(Gateway::S3, &options.s3), (Gateway::Swift, &options.swift)];
+    for (gateway, address) in asked {
+        if let Some(address) = address {
+            gateways.push(gateway.serve_at(first, address).await?);
+        }
+    }
+    let api = web::serve(first, options.api.as_deref()).await?;
+    let (mut endpoints, credentials) = make_ready(nodes, size_bytes, directory).await?;
+    for (gateway, address) in asked {
+        if address.is_none() {
+            gateways.push(gateway.serve(first).await?);
+        }
+    }
+    endpoints.insert("api", api.url());
+    endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
+    Ok((api, endpoints, credentials))
+}
+
+/// Creates and prints the missing credentials as the cluster is upgraded.
+async fn follow_upgrades(
+    node: &Node,
+    endpoints: &Endpoints,
+    credentials: &Credentials,
+    directory: &Path,
+    in_json: bool,
+) {
+    let offer = |text: &str| {
+        if !in_json {
+            out::offer(text);
+        }
+    };
+    if credentials.token.is_none() {
+        let link = web::login_link(&endpoints["api"], &web::token_after_upgrade(node).await);
+        offer(&format!("  web UI       {link}"));
+    }
+    if credentials.key.is_none() {
+        offer(
+            &Key::after_upgrade(node, directory)
+                .await
+                .commands(endpoints),
+        );
+    }
+}
+
+/// Waits for the cluster, and returns the disk's URLs and the credentials.
 async fn make_ready(
     nodes: &[Node],
     size_bytes: u64,
-) -> anyhow::Result<(Endpoints, Option<String>)> {
+    directory: &Path,
+) -> anyhow::Result<(Endpoints, Credentials)> {
     for (number, node) in nodes.iter().enumerate() {
         crate::api::start_notifier(node, &node_name(number));
     }
@@ -385,10 +468,10 @@ async fn make_ready(
             .unwrap_or_else(|| "making the disk".into())
     };
     let work = async {
-        Ok((
-            make_disk(first, size_bytes).await?,
-            web::token(first).await?,
-        ))
+        let endpoints = make_disk(first, size_bytes).await?;
+        let token = web::token(first).await?;
+        let key = Key::store(first, directory).await?;
+        Ok((endpoints, Credentials { token, key }))
     };
     progress::shown(first.env(), forming, work).await
 }
@@ -400,7 +483,7 @@ fn note(line: &str) {
 /// What a person, or a script, needs next. Scripts take the one `ready` URL to be iSCSI's.
 fn announcement(
     endpoints: &Endpoints,
-    token: Option<&str>,
+    Credentials { token, key }: &Credentials,
     directory: &Path,
     in_json: bool,
 ) -> String {
@@ -413,6 +496,8 @@ fn announcement(
         let line = json!({
             "schema_version": 1, "ready": [url], "program": own, "directory": directory, "pid": stop,
             "endpoints": endpoints, "token": token,
+            "s3_access_key": key.as_ref().map(|key| &key.id),
+            "s3_secret_key": key.as_ref().map(|key| &key.secret),
         });
         return line.to_string();
     }
@@ -420,14 +505,20 @@ fn announcement(
         Ok(default) if default == directory => String::new(),
         _ => format!(" --dir {}", directory.display()),
     };
+    let too_old = format!("needs a newer feature level: {own} cluster upgrade{at}");
+    let objects = match key {
+        Some(key) => key.commands(endpoints),
+        None => format!("  S3, Swift    {too_old}"),
+    };
     let ui = match token {
         Some(token) => web::login_link(&endpoints["api"], token),
-        None => format!("needs a newer feature level: {own} cluster upgrade{at}"),
+        None => too_old,
     };
     format!(
         "ready {url}\n  also NBD     {nbd}\n  web UI       {ui}\n  \
          list disks   {own} disk list{at}\n  status       {own} status{at}\n  \
-         try it       qemu-io -f raw -c 'write -P 0xab 0 1M' -c 'read -P 0xab 0 1M' {url}\n  \
+         try it       qemu-io -f raw -c 'write -P 0xab 0 1M' -c 'read -P 0xab 0 1M' {url}\n\
+         {objects}\n  \
          stop         Ctrl-C, or kill {stop}"
     )
 }
@@ -542,6 +633,14 @@ mod tests {
         assert_eq!(as_typed(Path::new(program), None), Path::new(program));
     }
 
+    fn credentials(token: &str, id: &str, secret: &str) -> Credentials {
+        let (id, secret) = (id.into(), secret.into());
+        Credentials {
+            token: Some(token.into()),
+            key: Some(Key { id, secret }),
+        }
+    }
+
     /// README's first screen shows what is printed here.
     #[test]
     fn the_readme_shows_what_is_printed() {
@@ -551,7 +650,14 @@ mod tests {
         let urls = [url, "nbd://127.0.0.1:10809/demo"].map(String::from);
         let mut endpoints = endpoints(&urls).unwrap();
         endpoints.insert("api", "http://127.0.0.1:7480".into());
-        let told = announcement(&endpoints, Some("hrt_..."), &directory, false);
+        endpoints.insert("s3", "http://127.0.0.1:7900".into());
+        endpoints.insert("swift", "http://127.0.0.1:7980".into());
+        let told = announcement(
+            &endpoints,
+            &credentials("hrt_...", "...", "..."),
+            &directory,
+            false,
+        );
         let own = as_typed(
             &std::env::current_exe().unwrap(),
             std::env::current_dir().ok().as_deref(),
@@ -569,7 +675,7 @@ mod tests {
         assert_eq!(endpoints(&urls[..1]), None);
         let told = announcement(
             &endpoints(&urls).unwrap(),
-            Some("t"),
+            &credentials("t", "i", "s"),
             Path::new("/data"),
             true,
         );
@@ -579,6 +685,7 @@ mod tests {
         assert_eq!(line["endpoints"], json!({"iscsi": urls[0], "nbd": urls[1]}));
         assert_eq!(line["directory"], "/data");
         assert_eq!(line["token"], "t");
+        assert_eq!([&line["s3_access_key"], &line["s3_secret_key"]], ["i", "s"]);
         assert!(!told.contains('\n'));
     }
 }

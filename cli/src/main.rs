@@ -20,6 +20,7 @@ mod dev;
 mod disk;
 mod duration;
 mod failure;
+mod gateway;
 mod jepsen;
 mod key;
 mod lifecycle;

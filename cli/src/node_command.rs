@@ -6,10 +6,11 @@ use std::time::Duration;
 use hedgerow_env::{Env, event};
 use hedgerow_node::Node;
 
+use crate::gateway::SecretFile;
 pub(crate) use crate::process::stop_signal;
 use crate::production::{Logging, production_env};
 use crate::tls::{self, NodeTls};
-use crate::{api, config_file, out, pki, progress, secret_file};
+use crate::{api, config_file, gateway, out, pki, progress, secret_file};
 
 /// Pause between two checks of whether the node serves yet.
 const SERVING_LOOK_PAUSE: Duration = Duration::from_millis(50);
@@ -39,9 +40,7 @@ pub(crate) async fn run(
     pki::check_mode(&site)?;
     let name = file.node.name.clone();
     let env = node_env(&file, logging)?;
-    if (file.node.iscsi.as_ref()).is_some_and(|iscsi| iscsi.chap.is_some()) {
-        secret_file::warn_if_readable(&env, path);
-    }
+    warn_of_secrets(&env, path, &file);
     let tls = (file.tls.map(|config| NodeTls::load(&env, config))).transpose()?;
     let env = tls.as_ref().map_or(env, NodeTls::env);
     let node = tokio::select! {
@@ -59,12 +58,15 @@ pub(crate) async fn run(
         pki::start(&node, site, tls)?;
     }
     api::start_notifier(&node, &name);
+    let credential = tls.as_ref().map(|tls| tls.path());
     let server = match file.api {
-        Some(options) => {
-            Some(api::serve(&node, options, tls.as_ref().map(|tls| tls.path())).await?)
-        }
+        Some(options) => Some(api::serve(&node, options, credential).await?),
         None => None,
     };
+    let mut gateways = Vec::new();
+    for options in file.gateways {
+        gateways.push(gateway::serve(&node, options, credential).await?);
+    }
     let portal = node.portal_address();
     out::offer(&ready(
         &name,
@@ -72,30 +74,53 @@ pub(crate) async fn run(
         portal.as_deref(),
         in_json,
     ));
-    let waits_for = || {
-        let reason = node.waits_for();
-        reason.unwrap_or_else(|| "loading the list of disks".to_owned())
-    };
-    let until_serving = async {
-        while !node.is_serving() {
-            env.sleep(SERVING_LOOK_PAUSE).await;
-        }
-    };
     tokio::select! {
         biased;
         () = stop_signal() => {}
         () = async {
-            progress::shown(&env, waits_for, until_serving).await;
+            until_serving(&node).await;
+            gateway::check_level(&node, &gateways);
             let mut endpoints = node.endpoints();
             endpoints.extend(server.as_ref().map(|server| ("api", server.url())));
+            endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
             out::offer(&serving(&name, &endpoints, in_json));
             std::future::pending().await
         } => {}
     }
     event!(env, Info, "node", "stopping");
     drop(server);
+    gateway::stop(gateways).await;
     node.shutdown().await;
     Ok(())
+}
+
+/// Warns of each file with a password that other users can read. `file` was read from `path`.
+fn warn_of_secrets(env: &Env, path: &std::path::Path, file: &config_file::NodeFile) {
+    let mut has_secret = (file.node.iscsi.as_ref()).is_some_and(|iscsi| iscsi.chap.is_some());
+    for gateway in &file.gateways {
+        match &gateway.secret_file {
+            Some(SecretFile::Configuration) => has_secret = true,
+            Some(SecretFile::Own(path)) => secret_file::warn_if_readable(env, path),
+            None => {}
+        }
+    }
+    if has_secret {
+        secret_file::warn_if_readable(env, path);
+    }
+}
+
+/// Waits until `node` serves, and shows what it waits for.
+async fn until_serving(node: &Node) {
+    let waits_for = || {
+        let reason = node.waits_for();
+        reason.unwrap_or_else(|| "loading the list of disks".to_owned())
+    };
+    let serving = async {
+        while !node.is_serving() {
+            node.env().sleep(SERVING_LOOK_PAUSE).await;
+        }
+    };
+    progress::shown(node.env(), waits_for, serving).await;
 }
 
 /// What a node that has started offers.

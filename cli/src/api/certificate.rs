@@ -1,4 +1,4 @@
-//! The certificate that the API presents, read from files and again when they change.
+//! The certificate that an HTTP server presents, read from files and again when they change.
 //!
 //! Invariant: files that are wrong, or half replaced, leave the previous certificate in use.
 
@@ -90,6 +90,7 @@ impl ResolvesServerCert for Current {
 /// A server's TLS configuration that follows `files`. `on_load` is told each certificate's expiry.
 pub(super) fn follow(
     env: &Env,
+    section: &'static str,
     files: CertificateFiles,
     on_load: impl Fn(WallTime) + Send + 'static,
 ) -> anyhow::Result<Arc<rustls::ServerConfig>> {
@@ -119,7 +120,7 @@ pub(super) fn follow(
                         event!(
                             env,
                             Warn,
-                            "api",
+                            section,
                             "keeping the previous certificate: {error}"
                         );
                     }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use hedgerow_admin::LocalNode;
 use hedgerow_api::{Host, RootRole, Server, ServerConfig};
-use hedgerow_env::{BoxFuture, event};
+use hedgerow_env::{BoxFuture, Env, WallTime, event};
 use hedgerow_node::Node;
 use hedgerow_protocol::{AdminReply, AdminRequest, Principal, ROOT_GROUP, RootQuery};
 
@@ -28,7 +28,7 @@ pub(crate) struct ApiOptions {
     pub(crate) theme: Bytes,
 }
 
-/// Whether the API is served over HTTPS, and with which certificate.
+/// Whether a server speaks HTTPS, and with which certificate.
 #[derive(Debug)]
 pub(crate) enum Https {
     Off,
@@ -102,34 +102,14 @@ pub(crate) async fn serve(
     let env = node.env();
     let mut config = ServerConfig::new(options.listen);
     config.theme = options.theme;
-    config.tls = match (options.https, credential) {
-        (Https::Own(files), _) => {
-            if let Some(warning) = crate::secret_file::warning(&files.key) {
-                event!(env, Warn, "api", "{warning}");
-            }
-            let node = node.clone();
-            let report =
-                move |time| node.update_security(|own| own.api_certificate_expires = Some(time));
-            Some(certificate::follow(env, files, report)?)
-        }
-        (Https::IfSecured | Https::Required, Some(path)) => {
-            let (certificate, key) = (path.to_owned(), path.to_owned());
-            Some(certificate::follow(
-                env,
-                CertificateFiles { certificate, key },
-                drop,
-            )?)
-        }
-        (Https::Required, None) => {
-            bail!("api.https: the node has no certificate: set api.certificate, or add [tls]")
-        }
-        (Https::Off, _) | (Https::IfSecured, None) => None,
-    };
+    let reporting = node.clone();
+    let report =
+        move |time| reporting.update_security(|own| own.api_certificate_expires = Some(time));
+    config.tls = tls_config(env, "api", options.https, credential, report)?;
     let is_plain = config.tls.is_none();
     let server = Server::start(env.clone(), config, Arc::new(NodeHost(node.clone())));
     let server = server.await.context("the API cannot listen")?;
-    let address = server.address().parse::<SocketAddr>();
-    if is_plain && !address.is_ok_and(|address| address.ip().is_loopback()) {
+    if is_plain && !is_loopback(server.address()) {
         event!(
             env,
             Warn,
@@ -139,4 +119,36 @@ pub(crate) async fn serve(
         );
     }
     Ok(server)
+}
+
+/// The TLS of the server of `section`. `on_load` is told the expiry of each certificate of its own.
+pub(crate) fn tls_config(
+    env: &Env,
+    section: &'static str,
+    https: Https,
+    credential: Option<&Path>,
+    on_load: impl Fn(WallTime) + Send + 'static,
+) -> anyhow::Result<Option<Arc<rustls::ServerConfig>>> {
+    match (https, credential) {
+        (Https::Own(files), _) => {
+            if let Some(warning) = crate::secret_file::warning(&files.key) {
+                event!(env, Warn, section, "{warning}");
+            }
+            certificate::follow(env, section, files, on_load).map(Some)
+        }
+        (Https::IfSecured | Https::Required, Some(path)) => {
+            let (certificate, key) = (path.to_owned(), path.to_owned());
+            certificate::follow(env, section, CertificateFiles { certificate, key }, drop).map(Some)
+        }
+        (Https::Required, None) => bail!(
+            "{section}.https: the node has no certificate: set {section}.certificate, or add [tls]"
+        ),
+        (Https::Off, _) | (Https::IfSecured, None) => Ok(None),
+    }
+}
+
+/// Whether only this host reaches a server that listens at `address`.
+pub(crate) fn is_loopback(address: &str) -> bool {
+    let address = address.parse::<SocketAddr>();
+    address.is_ok_and(|address| address.ip().is_loopback())
 }

@@ -1,16 +1,22 @@
 //! The section `[api]` of a node's configuration file.
 
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bytes::Bytes;
-use hedgerow_node::check_address;
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::Places;
-use crate::api::{ApiOptions, CertificateFiles, Https};
+use super::listener::{Keys, Listener};
+use crate::api::ApiOptions;
 
+const KEYS: Keys = Keys {
+    listen: "api.listen",
+    certificate: "api.certificate",
+    key: "api.key",
+    https: "api.https",
+};
 /// A theme is held in memory. This leaves room for embedded images.
 const THEME_BYTES_MAX: u64 = 1 << 20;
 
@@ -30,33 +36,14 @@ pub(super) fn resolve(
     table: ApiTable,
     directory: &Path,
 ) -> anyhow::Result<ApiOptions> {
-    let listen = places.take("api.listen", 0, table.listen);
-    check_address(&listen, true).map_err(|problem| places.wrong("api.listen", 0, &problem))?;
-    let wanted = table.https.map(|https| places.take("api.https", 0, https));
-    let mut path = |key, value: Option<Spanned<String>>| -> Option<PathBuf> {
-        Some(directory.join(places.take(key, 0, value?)))
+    let listener = Listener {
+        listen: table.listen,
+        certificate: table.certificate,
+        key: table.key,
+        https: table.https,
     };
-    let certificate = path("api.certificate", table.certificate);
-    let key = path("api.key", table.key);
-    let theme = path("api.theme", table.theme);
-    let https = match (certificate, key, wanted) {
-        (None, Some(_), _) => {
-            return Err(places.wrong("api.key", 0, "`certificate` belongs to it"));
-        }
-        (Some(_), _, Some(false)) => {
-            return Err(places.wrong("api.https", 0, "it is false, but a certificate is set"));
-        }
-        (Some(certificate), key, _) => {
-            let key = key.unwrap_or_else(|| certificate.clone());
-            let files = CertificateFiles { certificate, key };
-            let wrong = |error| places.wrong("api.certificate", 0, &format!("{error:#}"));
-            files.load().map_err(wrong)?;
-            Https::Own(files)
-        }
-        (None, None, Some(true)) => Https::Required,
-        (None, None, Some(false)) => Https::Off,
-        (None, None, None) => Https::IfSecured,
-    };
+    let (listen, https) = listener.resolve(places, &KEYS, directory)?;
+    let theme = places.path("api.theme", table.theme, directory);
     let theme = theme.as_deref().map(read_theme).transpose();
     let theme = theme.map_err(|problem| places.wrong("api.theme", 0, &problem))?;
     Ok(ApiOptions {

@@ -11,12 +11,12 @@ use anyhow::Context as _;
 use hedgerow_node::check_address;
 use serde::Deserialize;
 
+use super::ANY_FREE_PORT;
 use crate::config_file::with_nbd_port;
 
 const FILE: &str = "dev-nbd.toml";
 /// NBD's usual port, on loopback because NBD has no authentication.
 pub(super) const USUAL: &str = "127.0.0.1:10809";
-const ANY_FREE_PORT: &str = "127.0.0.1:0";
 
 #[derive(Deserialize)]
 struct Saved {

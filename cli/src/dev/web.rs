@@ -3,24 +3,17 @@
 //! Invariants: unless `--api` asks for an address, the API never keeps `dev` from starting; each
 //! start replaces the token, so a link that leaked is of use only until then.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use hedgerow_admin::{AdminClient, AdminError, ErrorCode, NewToken, RoleName, new_token_secret};
+use hedgerow_admin::{AdminError, NewToken, RoleName, new_token_secret};
 use hedgerow_api::Server;
 use hedgerow_env::NetworkError;
 use hedgerow_node::Node;
-use hedgerow_protocol::Principal;
+use hedgerow_protocol::LEVEL_MANAGEMENT;
 
-use crate::api::{self, ApiOptions, Https, NodeHost};
+use super::{ANY_FREE_PORT, admin};
+use crate::api::{self, ApiOptions, Https};
 
 const USUAL: &str = "127.0.0.1:7480";
-const ANY_FREE_PORT: &str = "127.0.0.1:0";
 const TOKEN_NAME: &str = "dev";
-/// Attempts to store the token while the cluster is still electing its leaders.
-const ATTEMPTS_MAX: usize = 5;
-/// Between two looks at the level of a cluster that is too old for tokens.
-const UPGRADE_LOOK_PERIOD: Duration = Duration::from_secs(2);
 
 /// Listens at `asked`, or else at the usual address or a free port.
 pub(super) async fn serve(node: &Node, asked: Option<&str>) -> anyhow::Result<Server> {
@@ -40,8 +33,7 @@ pub(super) async fn serve(node: &Node, asked: Option<&str>) -> anyhow::Result<Se
 
 /// A new admin token; `None` if the cluster's feature level is too low for one.
 pub(super) async fn token(node: &Node) -> Result<Option<String>, AdminError> {
-    let host = Arc::new(NodeHost(node.clone()));
-    let client = AdminClient::local(node.env().clone(), host, Principal::local());
+    let client = admin::client(node);
     let secret = new_token_secret(node.env());
     let new = NewToken {
         name: TOKEN_NAME.into(),
@@ -49,28 +41,13 @@ pub(super) async fn token(node: &Node) -> Result<Option<String>, AdminError> {
         tenant: None,
         expires_in_seconds: None,
     };
-    let mut attempts = 1;
-    loop {
-        match client.put_token(&new, &secret).await {
-            Ok(_) => return Ok(Some(secret)),
-            Err(error) if error.code == ErrorCode::NeedsUpgrade => return Ok(None),
-            Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
-            Err(_) => attempts += 1,
-        }
-    }
+    let stored = admin::persist(|| client.put_token(&new, &secret)).await?;
+    Ok(stored.map(|_| secret))
 }
 
 /// Waits until the cluster has been upgraded, and returns its token.
 pub(super) async fn token_after_upgrade(node: &Node) -> String {
-    loop {
-        node.env().sleep(UPGRADE_LOOK_PERIOD).await;
-        let level = node.groups().directory().view().state.feature_level;
-        if level >= hedgerow_protocol::LEVEL_MANAGEMENT
-            && let Ok(Some(token)) = token(node).await
-        {
-            return token;
-        }
-    }
+    admin::after_upgrade(node, LEVEL_MANAGEMENT, || token(node)).await
 }
 
 /// The token is in the fragment, which a browser sends to no server.

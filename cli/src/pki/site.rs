@@ -65,6 +65,7 @@ impl Site {
         let (tls, node) = (file.tls.as_ref(), &file.node);
         let api = file.api.as_ref().map(|api| api.listen.clone());
         let addresses = [&node.advertise, &node.listen].into_iter().chain(&api);
+        let gateways = file.gateways.iter().map(|gateway| &gateway.listen);
         let named = tls
             .iter()
             .flat_map(|tls| &tls.hosts)
@@ -80,7 +81,12 @@ impl Site {
                 |tls| tls.credential.clone(),
             ),
             lifetime: tls.map_or(LIFETIME_DEFAULT, |tls| tls.lifetime),
-            hosts: certifiable(addresses.map(|address| host_of(address)).chain(named)),
+            hosts: certifiable(
+                addresses
+                    .map(|address| host_of(address))
+                    .chain(named)
+                    .chain(gateways.map(|address| host_of(address))),
+            ),
             api,
         }
     }

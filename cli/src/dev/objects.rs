@@ -1,0 +1,110 @@
+//! The S3 and Swift gateways of `hedgerow dev`, and the access key for them.
+//!
+//! Invariants: unless an option asks for its address, a gateway never keeps `dev` from starting;
+//! the key is the same at every start. Its secret has a file of its own, because earlier releases
+//! refuse unknown keys in `dev.toml`.
+
+use std::path::Path;
+
+use anyhow::Context as _;
+use hedgerow_admin::{NewAccessKey, new_access_secret};
+use hedgerow_env::NetworkError;
+use hedgerow_http::Server;
+use hedgerow_node::Node;
+use hedgerow_protocol::LEVEL_OBJECTS;
+use hedgerow_s3::S3Config;
+
+use super::{ANY_FREE_PORT, Endpoints, admin};
+use crate::api::Https;
+use crate::gateway::{self, GatewayOptions, Protocol, REGION_DEFAULT};
+
+const SECRET_FILE: &str = "dev-secret-key";
+const KEY_NAME: &str = "dev";
+
+/// One of the two gateways.
+#[derive(Clone, Copy)]
+pub(super) enum Gateway {
+    S3,
+    Swift,
+}
+
+impl Gateway {
+    /// Not next to the API's port, where a second `dev` is likely to be told to listen.
+    fn usual_address(self) -> &'static str {
+        match self {
+            Self::S3 => "127.0.0.1:7900",
+            Self::Swift => "127.0.0.1:7980",
+        }
+    }
+
+    /// Listens at the usual address, or else at a free port.
+    pub(super) async fn serve(self, node: &Node) -> anyhow::Result<Server> {
+        match self.serve_at(node, self.usual_address()).await {
+            Err(error) if error.is::<NetworkError>() => self.serve_at(node, ANY_FREE_PORT).await,
+            result => result,
+        }
+    }
+
+    pub(super) async fn serve_at(self, node: &Node, listen: &str) -> anyhow::Result<Server> {
+        let protocol = match self {
+            Self::S3 => Protocol::S3(S3Config {
+                region: REGION_DEFAULT.into(),
+                domains: vec!["localhost".into()],
+            }),
+            Self::Swift => Protocol::Swift(Box::default()),
+        };
+        let options = GatewayOptions {
+            listen: listen.to_owned(),
+            https: Https::Off,
+            protocol,
+            secret_file: None,
+        };
+        gateway::serve(node, options, None).await
+    }
+}
+
+/// An access key without a tenant.
+pub(super) struct Key {
+    pub(super) id: String,
+    pub(super) secret: String,
+}
+
+impl Key {
+    /// Stores the key of `directory` in the cluster; `None` if its feature level is too low.
+    pub(super) async fn store(node: &Node, directory: &Path) -> anyhow::Result<Option<Self>> {
+        let path = directory.join(SECRET_FILE);
+        let secret = match std::fs::read_to_string(&path) {
+            Ok(text) => text.trim().to_owned(),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                let secret = new_access_secret(node.env());
+                let text = format!("{secret}\n");
+                hedgerow_pki::replace_file(&path, &text, hedgerow_pki::MODE_SECRET)?;
+                secret
+            }
+            Err(error) => return Err(error).with_context(|| path.display().to_string()),
+        };
+        let new = NewAccessKey {
+            name: KEY_NAME.into(),
+            ..NewAccessKey::default()
+        };
+        let client = admin::client(node);
+        let stored = admin::persist(|| client.put_access_key(&new, &secret)).await;
+        let stored = stored.with_context(|| format!("the access key of {}", path.display()))?;
+        Ok(stored.map(|key| Self { id: key.id, secret }))
+    }
+
+    /// Waits until the cluster has been upgraded, and stores the key.
+    pub(super) async fn after_upgrade(node: &Node, directory: &Path) -> Self {
+        admin::after_upgrade(node, LEVEL_OBJECTS, || Self::store(node, directory)).await
+    }
+
+    /// Two lines of the announcement: a command for each gateway.
+    pub(super) fn commands(&self, endpoints: &Endpoints) -> String {
+        let (Self { id, secret }, s3, swift) = (self, &endpoints["s3"], &endpoints["swift"]);
+        format!(
+            "  S3           AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={secret} \
+             aws --endpoint-url {s3} --region {REGION_DEFAULT} s3 ls\n  \
+             Swift        swift -A {swift}/auth/v1.0 -U {id} -K {secret} stat"
+        )
+    }
+}
