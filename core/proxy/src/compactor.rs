@@ -14,11 +14,12 @@ use futures_util::future::join;
 use hedgerow_env::{ContainerId, Env, GroupId, event};
 use hedgerow_net::{GroupClient, GroupError, Rpc};
 use hedgerow_protocol::{
-    Grant, Lineage, RootCommand, RootOutcome, RootRefusal, RowPosition, ShardCommand, ShardOutcome,
+    Grant, Lineage, RootCommand, RootOutcome, RootRefusal, ShardCommand, ShardOutcome,
 };
 
 use crate::budget::{Budget, SharedLimit};
 use crate::commit::Committers;
+use crate::cursor::Cursor;
 use crate::disk::{Attachment, IoError, VirtualDisk};
 use crate::pacer::Outcome;
 use crate::relocate::count_garbage;
@@ -201,7 +202,7 @@ impl Compactor {
     ) -> Result<u64, CompactError> {
         let container = attachment.container(container.index);
         container.with(|state| state.fence = Some(attachment.generation()));
-        let (mut at, mut moved_bytes, mut is_whole) = (Some(RowPosition::default()), 0, true);
+        let (mut at, mut moved_bytes, mut is_whole) = (Some(Cursor::FIRST), 0, true);
         while let Some(from) = at {
             let began = self.env.now();
             let step = attachment.relocate(&container, from);

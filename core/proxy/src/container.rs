@@ -35,6 +35,8 @@ pub(crate) struct ContainerState {
     pub(crate) told_low_water: Sequence,
     /// When a read last checked whether the placement should be looked up again.
     pub(crate) placement_checked: Option<Instant>,
+    /// The layers that the pass under way walks after the disk's own, ascending.
+    pub(crate) clone_layers: Vec<hedgerow_env::LayerId>,
     /// Why it could not be placed, as last told in the log.
     waiting: Option<String>,
 }
@@ -74,6 +76,7 @@ impl Container {
                 sequences: Sequences::default(),
                 told_low_water: Sequence(1),
                 placement_checked: None,
+                clone_layers: Vec::new(),
                 waiting: None,
             }),
         }

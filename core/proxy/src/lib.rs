@@ -24,6 +24,7 @@ mod commit;
 mod compaction;
 mod compactor;
 mod container;
+mod cursor;
 mod disk;
 mod domains;
 mod fence;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use hedgerow_env::{PlacementEpoch, Sequence, StoreId, WriterId};
+use hedgerow_env::{LayerId, PlacementEpoch, Sequence, StoreId, WriterId};
 use hedgerow_protocol::{
     Commit, CommitExtent, CommitTarget, Fill, HistoryCommand, InheritedHole, Move, Relocate,
     RelocateRows, Retention, ShardCommand, UnitRecord,
@@ -19,7 +19,8 @@ pub(crate) enum MapUpdate {
     /// Ranges that refer to other blobs are to refer to the frame, which has the same bytes.
     Relocate(Vec<Move>),
     /// The same for history rows too: each move comes with the overwriter of its row.
-    RelocateRows(Vec<Move>, Vec<Option<WriterId>>),
+    /// They are rows of the disk's own layer, or else of this clone's.
+    RelocateRows(Vec<Move>, Vec<Option<WriterId>>, Option<LayerId>),
     /// A clone gets its own copy of ancestors' data, which the frame has, and of their holes.
     Fill(Vec<Move>, Vec<InheritedHole>, Retention),
 }
@@ -32,7 +33,8 @@ impl MapUpdate {
             Self::Write(range) => vec![range.clone()],
             // An ancestor's hole reads the same as its copy, and refers to nothing that may go.
             Self::Relocate(moves) | Self::Fill(moves, ..) => moves.iter().map(range).collect(),
-            Self::RelocateRows(moves, overwritten) => {
+            Self::RelocateRows(.., Some(_)) => Vec::new(),
+            Self::RelocateRows(moves, overwritten, None) => {
                 let rows = moves.iter().zip(overwritten);
                 let entries = rows.filter(|(_, overwritten)| overwritten.is_none());
                 entries.map(|(one, _)| range(one)).collect()
@@ -42,6 +44,14 @@ impl MapUpdate {
 }
 
 impl Attachment {
+    /// The layer whose rows `change` changes.
+    pub(crate) fn layer_of(&self, change: &MapUpdate) -> LayerId {
+        match change {
+            MapUpdate::RelocateRows(.., Some(clone)) => *clone,
+            _ => self.layer(),
+        }
+    }
+
     pub(crate) fn command_of(
         &self,
         attempt: &Attempt<'_>,
@@ -50,7 +60,7 @@ impl Attachment {
         low_water: Sequence,
     ) -> ShardCommand {
         let container = attempt.container.id;
-        let (layer, generation) = (self.layer(), self.generation());
+        let (layer, generation) = (self.layer_of(&attempt.change), self.generation());
         let (writer, sequence) = (self.writer(), attempt.sequence);
         let frame = attempt.frame.as_ref();
         let stored = frame.map_or(0, |frame| frame.payload.len());
@@ -81,7 +91,7 @@ impl Attachment {
                 stored_bytes,
             }),
             MapUpdate::Relocate(moves) => ShardCommand::Relocate(relocate(moves)),
-            MapUpdate::RelocateRows(moves, overwritten) => {
+            MapUpdate::RelocateRows(moves, overwritten, _) => {
                 ShardCommand::History(HistoryCommand::Relocate(Box::new(RelocateRows {
                     relocate: relocate(moves),
                     overwritten: overwritten.clone(),

@@ -13,7 +13,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hedgerow_env::{BlobName, ContainerIndex, Instant};
-use hedgerow_protocol::{GarbageCount, RowPosition};
+use hedgerow_protocol::GarbageCount;
+
+use crate::cursor::Cursor;
 
 /// Possible garbage beyond half of the live bytes that makes compaction brisk. A count reads a row
 /// for each blob, so the half keeps its cost in proportion to the writes.
@@ -48,14 +50,11 @@ pub(crate) enum Step {
     /// Count a page of blobs.
     Count { after: Option<BlobName> },
     /// Move what a page of the map and its history has in mostly dead blobs.
-    Move { from: RowPosition },
+    Move { from: Cursor },
 }
 
 const FIRST_MOVE: Step = Step::Move {
-    from: RowPosition {
-        first_block: 0,
-        overwritten: None,
-    },
+    from: Cursor::FIRST,
 };
 
 /// How a step ended.
@@ -69,7 +68,7 @@ pub(crate) enum Outcome {
     Uncounted,
     Moved {
         bytes: u64,
-        next: Option<RowPosition>,
+        next: Option<Cursor>,
         /// Some blob stays, because no member had an intact copy.
         skipped: bool,
     },
@@ -157,7 +156,7 @@ impl Account {
         self.pass = (pass.garbage_bytes > 0).then_some(pass);
     }
 
-    fn moved(&mut self, mut pass: Pass, bytes: u64, next: Option<RowPosition>) {
+    fn moved(&mut self, mut pass: Pass, bytes: u64, next: Option<Cursor>) {
         let freed = bytes * FREED_PER_MOVED;
         self.debt_bytes = self.debt_bytes.saturating_sub(freed);
         pass.debt_bytes = pass.debt_bytes.saturating_sub(freed);

@@ -18,11 +18,12 @@ use futures_util::future::{Either, select};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Phase, WriterId, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    BlobHeader, HistoryAnswer, HistoryQuery, MapTarget, MapView, RowPosition, ShardReply,
-    ShardRequest, Version,
+    BlobHeader, HistoryAnswer, HistoryQuery, MapTarget, MapView, RootAnswer, RootQuery,
+    RowPosition, ShardReply, ShardRequest, SnapshotAnswer, SnapshotQuery, Version,
 };
 
 use crate::container::{Container, known_extents};
+use crate::cursor::Cursor;
 use crate::disk::{Attachment, IoError};
 use crate::fetch::{FetchError, Units};
 use crate::map_update::MapUpdate;
@@ -80,10 +81,13 @@ impl Attachment {
     pub(crate) async fn relocate(
         &self,
         container: &Container,
-        from: RowPosition,
+        from: Cursor,
     ) -> Result<(Outcome, u64), IoError> {
         self.ensure_fenced(container).await?;
         let Some(listed) = self.ask_sparse(container, from).await? else {
+            return Ok((Outcome::Failed, 0));
+        };
+        let Some(next) = self.cursor_after(container, from, &listed).await else {
             return Ok((Outcome::Failed, 0));
         };
         let _phase = (!listed.extents.is_empty()).then(|| self.env.phase(Phase::Relocation));
@@ -94,7 +98,7 @@ impl Attachment {
         let blocks: u32 = extents.iter().map(|extent| extent.blocks).sum();
         let moved = Outcome::Moved {
             bytes: u64::from(blocks) * BLOCK_UNIT_BYTES,
-            next: listed.next,
+            next,
             skipped: extents.len() < listed.extents.len(),
         };
         if extents.is_empty() {
@@ -107,7 +111,8 @@ impl Attachment {
         let change = match listed.overwritten {
             None => MapUpdate::Relocate(moves),
             Some(overwritten) => {
-                MapUpdate::RelocateRows(moves, read.iter().map(|at| overwritten[*at]).collect())
+                let rows = read.iter().map(|at| overwritten[*at]).collect();
+                MapUpdate::RelocateRows(moves, rows, from.clone)
             }
         };
         let outcome = match self.move_to_new(container, packed, change).await? {
@@ -119,6 +124,38 @@ impl Attachment {
             Err(unmoved) => unmoved,
         };
         Ok((outcome, transferred as u64))
+    }
+
+    /// Where the pass goes on after the page `listed`, if it does. None: the root did not answer.
+    async fn cursor_after(
+        &self,
+        container: &Container,
+        from: Cursor,
+        listed: &Sparse,
+    ) -> Option<Option<Cursor>> {
+        let has_listed = from.has_listed || !listed.extents.is_empty();
+        let at = Cursor { has_listed, ..from };
+        if let Some(row) = listed.next {
+            return Some(Some(Cursor { row, ..at }));
+        }
+        if at.clone.is_none() {
+            if has_listed || self.lineage().is_none() {
+                return Some(None);
+            }
+            let query = RootQuery::Snapshots(SnapshotQuery::Family(self.record.disk));
+            let answer = self.groups.root_query(query, ASK_TIMEOUT).await;
+            let Ok(RootAnswer::Snapshots(SnapshotAnswer::Entries(family))) = answer else {
+                return None;
+            };
+            let layers = family
+                .entries
+                .into_iter()
+                .flat_map(|entry| entry.record.layers);
+            let mut later: Vec<_> = layers.filter(|layer| *layer > self.layer()).collect();
+            later.sort();
+            container.with(|state| state.clone_layers = later);
+        }
+        Some(container.with(|state| at.next_layer(&state.clone_layers)))
     }
 
     /// Reads `listed`, less the ranges of blobs without an intact copy: they were overwritten and freed
@@ -156,9 +193,9 @@ impl Attachment {
     async fn ask_sparse(
         &self,
         container: &Container,
-        from: RowPosition,
+        from: Cursor,
     ) -> Result<Option<Sparse>, IoError> {
-        let layer = self.layer();
+        let (layer, from) = (from.clone.unwrap_or(self.layer()), from.row);
         let request = match self.lineage() {
             None => ShardRequest::Sparse {
                 container: container.id,
@@ -247,7 +284,7 @@ impl Attachment {
         let frame = packed.moved.first().copied().map(|first| Frame {
             header: BlobHeader {
                 name,
-                layer: self.layer(),
+                layer: self.layer_of(&change),
                 first_block: first.first_block,
                 version: Version {
                     writer: self.writer(),

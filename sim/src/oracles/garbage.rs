@@ -2,10 +2,8 @@
 //!
 //! Passing also means that compaction has ended, so later oracles see maps that stand still.
 //! Does not: demand it below feature level 3, or where a disk was lost: a container may then lack a
-//! write quorum for good. Nor of a container whose blobs a reverted clone refers to: those stay until
-//! the clone is flattened.
+//! write quorum for good.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hedgerow_env::ContainerId;
@@ -45,9 +43,7 @@ pub async fn check(
         TIMEOUT
     };
     let give_up_ns = world.now_ns() + u64::try_from(timeout.as_nanos()).expect("minutes");
-    let shared = shared_containers(cluster, disks).await?;
-    let containers = disks.iter().flat_map(map::containers);
-    for container in containers.filter(|container| !shared.contains(container)) {
+    for container in disks.iter().flat_map(map::containers) {
         while let bytes @ 1.. = garbage_bytes(cluster, container).await? {
             if world.now_ns() < give_up_ns {
                 world.sleep(LOOK_PAUSE).await;
@@ -60,22 +56,6 @@ pub async fn check(
         }
     }
     Ok(())
-}
-
-/// The containers with a blob that another disk's own layer refers to.
-async fn shared_containers(
-    cluster: &Cluster,
-    disks: &[DiskRecord],
-) -> Result<BTreeSet<ContainerId>, Failure> {
-    let mut shared = BTreeSet::new();
-    for disk in disks.iter().filter(|_| cluster.plan().snapshots) {
-        for container in map::containers(disk) {
-            let named = map::named(cluster, disk, container, ORACLE).await?;
-            let homes = named.blobs.keys().map(|blob| blob.container);
-            shared.extend(homes.filter(|home| *home != container));
-        }
-    }
-    Ok(shared)
 }
 
 async fn garbage_bytes(cluster: &Cluster, container: ContainerId) -> Result<u64, Failure> {

@@ -225,6 +225,21 @@ impl<'a> Apply<'a> {
         Ok(())
     }
 
+    /// An overwrite in `container` has released blocks of `blob`, which after a revert may be an
+    /// ancestor's: what is left of it may now be worth compacting.
+    pub(super) fn note_release(
+        &mut self,
+        container: ContainerId,
+        blob: BlobName,
+    ) -> Result<(), StateError> {
+        if blob.container != container
+            && super::ShardMachine::feature_level(self.view())? >= hedgerow_protocol::LEVEL_OBJECTS
+        {
+            self.note_change(blob.container)?;
+        }
+        Ok(())
+    }
+
     /// Writes the kept containers and marks, and forgets them.
     pub(super) fn write_back(&mut self) -> Result<(), StateError> {
         for (container, kept) in std::mem::take(&mut self.containers) {

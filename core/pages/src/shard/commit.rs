@@ -157,6 +157,7 @@ fn change_map(apply: &mut Apply<'_>, commit: &Commit) -> Result<u32, Stop> {
     }
     for (blob, blocks) in released {
         apply.release_blocks(blob, blocks, true)?;
+        apply.note_release(commit.container, blob)?;
     }
     Ok(live_blocks)
 }

@@ -1,6 +1,7 @@
 //! The pacer against a model of containers, with a writer far faster than compaction.
 
 use hedgerow_env::Random;
+use hedgerow_protocol::RowPosition;
 
 use super::*;
 
@@ -77,7 +78,7 @@ impl Disk {
         let (index, pace) = self.pacer.plan(Instant::default(), false)?;
         let outcome = match self.pacer.begin(index) {
             Step::Count { .. } => self.count(index),
-            Step::Move { from } => self.relocate(index, from.first_block as usize),
+            Step::Move { from } => self.relocate(index, from.row.first_block as usize),
         };
         self.pacer.end(index, outcome, Instant::default());
         Some(pace)
@@ -98,9 +99,12 @@ impl Disk {
         let sparse = container.map.range(first..);
         let sparse = sparse.filter(|(_, blob)| container.is_sparse(**blob));
         let mut blocks: Vec<usize> = sparse.map(|(block, _)| *block).take(BLOB + 1).collect();
-        let next = blocks.get(BLOB).map(|block| RowPosition {
-            first_block: u32::try_from(*block).unwrap(),
-            overwritten: None,
+        let next = blocks.get(BLOB).map(|block| Cursor {
+            row: RowPosition {
+                first_block: u32::try_from(*block).unwrap(),
+                overwritten: None,
+            },
+            ..Cursor::FIRST
         });
         blocks.truncate(BLOB);
         self.put(index, &blocks);

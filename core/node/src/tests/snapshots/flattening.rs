@@ -228,3 +228,31 @@ async fn a_deleted_disk_is_compacted_down_to_what_its_clone_sees() {
     assert_eq!(stored_bytes(&n1).await, 2 * BLOCK);
     assert_eq!(child.read(0, 3).await, [1, 2, 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_blob_is_compacted_although_a_reverted_clone_refers_to_it() {
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let client = n1.admin();
+    let disk = uncompressed(&client, "disk").await;
+    let volumes = volumes(&n2);
+    mostly_dead_after_a_prune(&client, &Host::open(&volumes, "disk").await).await;
+    let spec = json!({"name": "child", "snapshot": "kept"});
+    let child = clone(&client, "disk", spec).await.unwrap().disk;
+    let first = snapshot(&client, "child", "first").await;
+    write(&client, &child, 0, &[7, 7]).await;
+    cluster.env.sleep(Duration::from_secs(15)).await;
+    let child = client.show_disk("child").await.unwrap().disk;
+    client.revert_disk(&child, &first, None).await.unwrap();
+    // One of the two blocks is left to the clone's map, the other to its history.
+    let second = snapshot(&client, "child", "second").await;
+    let host = Host::open(&volumes, "child").await;
+    host.write(1, &[8]).await;
+    assert_eq!(host.read(0, 3).await, [1, 8, 0]);
+
+    client.delete_disk(&disk).await.unwrap();
+    cluster.env.sleep(A_WHILE).await;
+    // Two blocks for the parent's snapshot, two for the clone's rows, and the clone's own.
+    assert_eq!(stored_bytes(&n1).await, 5 * BLOCK);
+    assert_eq!(host.read(0, 3).await, [1, 8, 0]);
+    assert_eq!(read(&client, &second, 0, 3).await, [1, 2, 0]);
+}

@@ -197,6 +197,7 @@ fn restore(
     assert_eq!(done.taken, entry.blocks, "a revert has one sequence");
     for (blob, blocks) in done.released {
         apply.release_blocks(blob, blocks, true)?;
+        apply.note_release(container, blob)?;
     }
     // Every earlier writer is fenced, so only a clone needs the hole: it hides the parent's data.
     if entry.target == MapTarget::Hole && !apply.retention(container.disk)?.keeps_holes {
