@@ -1,18 +1,18 @@
 //! `cargo xtask ci`: everything that has to pass before a change lands.
 //!
-//! Steps run in order, fast ones first, and the first failure ends the run. The closing lines name
-//! whatever `--quick` or `--skip` left out, and every stale tape.
+//! Steps run in order, fast ones first, and the first failure ends the run. The last ones run in
+//! two [`lanes`]. The closing lines name whatever `--quick` or `--skip` left out, and every stale tape.
 
+mod lanes;
 pub(crate) mod packages;
 mod scripts;
 pub(crate) mod seeds;
 mod tapes;
 
-use std::time::Instant;
-
 use anyhow::bail;
 use clap::builder::PossibleValuesParser;
 
+use self::lanes::{Lane, Progress};
 pub(crate) use self::packages::seaweedfs;
 use crate::run::{Finished, collected, is_root, shown, teed};
 use crate::{e2e, jepsen, mutants, repository, tidy};
@@ -46,11 +46,21 @@ struct Step {
     full: Check,
     /// What `--quick` runs instead, if anything.
     quick: Option<Check>,
+    lane: Lane,
 }
 
 impl Step {
     const fn new(name: &'static str, full: Check, quick: Option<Check>) -> Step {
-        Step { name, full, quick }
+        Step {
+            name,
+            full,
+            quick,
+            lane: Lane::First,
+        }
+    }
+
+    const fn on(self, lane: Lane) -> Step {
+        Step { lane, ..self }
     }
 
     const fn always(name: &'static str, check: Check) -> Step {
@@ -67,12 +77,12 @@ const STEPS: &[Step] = &[
     Step::always("ships", ships),
     Step::always("tests", tests),
     Step::always("build", || build().map(|()| Tally::default())),
-    Step::new("seeds", seeds::sweep, Some(seeds::sweep_few)),
-    Step::new("repeat", seeds::repeat, None),
-    Step::new("regressions", tapes::replay, Some(tapes::replay_clean)),
     Step::new("mutants", mutants::kill_sample, None),
-    Step::new("e2e", e2e::all, None),
-    Step::new("jepsen", jepsen::quick_part, None),
+    Step::new("seeds", seeds::sweep, Some(seeds::sweep_few)).on(Lane::Simulated),
+    Step::new("repeat", seeds::repeat, None).on(Lane::Simulated),
+    Step::new("regressions", tapes::replay, Some(tapes::replay_clean)).on(Lane::Simulated),
+    Step::new("e2e", e2e::all, None).on(Lane::Processes),
+    Step::new("jepsen", jepsen::quick_part, None).on(Lane::Processes),
 ];
 
 /// `cargo xtask ci`.
@@ -107,38 +117,9 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     let skipped = options.skipped();
     packages::check_user(is_root()?, &skipped)?;
     tapes::remove_results()?;
-    let began = Instant::now();
-    let mut total = Tally::default();
-    let mut failure = None;
-    for (number, step) in STEPS.iter().enumerate() {
-        let Some(check) = options.check(step) else {
-            continue;
-        };
-        let (name, place, all) = (step.name, number + 1, STEPS.len());
-        let at_s = began.elapsed().as_secs();
-        eprintln!("\n== {place}/{all} {name} (at {at_s} s)");
-        let step_began = Instant::now();
-        let result = check();
-        let seconds = step_began.elapsed().as_secs_f64();
-        match result {
-            Ok(tally) if tally.failed == 0 => {
-                total.passed += tally.passed;
-                eprintln!("== {name}: {} passed in {seconds:.1} s", tally.passed);
-            }
-            Ok(tally) => {
-                total.passed += tally.passed;
-                total.failed += tally.failed;
-                failure = Some(format!("{name}: {} failed", tally.failed));
-            }
-            Err(error) => {
-                total.failed += 1;
-                failure = Some(format!("{name}: {error:#}"));
-            }
-        }
-        if failure.is_some() {
-            break;
-        }
-    }
+    let progress = Progress::new();
+    lanes::run(&progress, STEPS, |step| options.check(step));
+    let (total, failures) = progress.results();
     if options.quick {
         println!("quick run: fewer seeds, and tapes without their mutants");
     }
@@ -148,12 +129,12 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     for tape in tapes::stale()? {
         println!("stale: {tape} no longer kills its mutant; see docs/mutants.md");
     }
-    if let Some(failure) = &failure {
+    for failure in &failures {
         println!("failed: {failure}");
     }
     println!("{} passed, {} failed", total.passed, total.failed);
-    if failure.is_some() {
-        bail!("ci failed after {} s", began.elapsed().as_secs());
+    if !failures.is_empty() {
+        bail!("ci failed after {} s", progress.seconds());
     }
     Ok(())
 }
@@ -332,7 +313,7 @@ mod tests {
         assert_eq!(
             skipped(&["--quick", "--skip", "tidy"]).unwrap(),
             [
-                "packages", "tidy", "scripts", "repeat", "mutants", "e2e", "jepsen"
+                "packages", "tidy", "scripts", "mutants", "repeat", "e2e", "jepsen"
             ]
         );
         assert!(packages::check_user(false, &["e2e"]).is_ok());
