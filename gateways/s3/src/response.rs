@@ -62,7 +62,7 @@ pub(crate) trait SetHeader {
 
 impl SetHeader for Response {
     fn set(&mut self, name: &'static str, value: impl ToString) -> &mut Self {
-        if let Ok(value) = HeaderValue::try_from(value.to_string()) {
+        if let Ok(value) = HeaderValue::from_bytes(value.to_string().as_bytes()) {
             self.headers_mut().insert(name, value);
         }
         self

@@ -182,3 +182,17 @@ impl Operation {
         }
     }
 }
+
+/// A request line for each operation.
+#[cfg(test)]
+pub(crate) fn requests(bucket: &str, key: &str) -> impl Iterator<Item = String> {
+    ROUTES.iter().map(move |(method, target, subresource, _)| {
+        let path = match target {
+            Target::Service => String::new(),
+            Target::Bucket => bucket.into(),
+            Target::Object => format!("{bucket}/{key}"),
+        };
+        let line = format!("{method} /{path}?{subresource}");
+        line.trim_end_matches('?').into()
+    })
+}

@@ -144,7 +144,8 @@ pub(super) fn set_stored(attributes: &Attributes, response: &mut Response) {
     for (name, value) in &attributes.metadata {
         // A form or a URL can give text that no header can carry. RFC 2047 can.
         let encoded = || format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(value));
-        let value = HeaderValue::try_from(value).or_else(|_| HeaderValue::try_from(encoded()));
+        let value =
+            HeaderValue::from_bytes(value.as_bytes()).or_else(|_| HeaderValue::try_from(encoded()));
         match (HeaderName::try_from(format!("{METADATA}{name}")), value) {
             (Ok(name), Ok(value)) => _ = response.headers_mut().insert(name, value),
             _ => missing += 1,

@@ -146,7 +146,7 @@ fn override_headers(access: &Access<'_>, response: &mut Response) -> Result {
         if access.call.caller().is_none() {
             refuse!(InvalidRequest, "{parameter} needs a signature");
         }
-        let Ok(value) = HeaderValue::try_from(value) else {
+        let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) else {
             refuse!(InvalidArgument, "{parameter} has control characters");
         };
         response.headers_mut().insert(name, value);

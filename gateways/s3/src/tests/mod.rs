@@ -1,1 +1,9 @@
-//! Tests.
+//! The gateway from request to response, over a store in memory. tests/s3 has real clients on a real
+//! cluster.
+
+mod access;
+mod authentication;
+mod bodies;
+mod client;
+mod objects;
+mod store;

@@ -1,0 +1,235 @@
+//! Who may do what.
+
+use hedgerow_env::TenantId;
+use serde_json::{Value, json};
+
+use super::client::{Draft, Fixture};
+use crate::routes::requests;
+
+const DENIED: &str = "403 AccessDenied";
+
+async fn with_object() -> Fixture {
+    let s3 = Fixture::new();
+    s3.by("OWNER", "PUT /box/k").body("data").gets("200").await;
+    s3
+}
+
+fn put_policy(s3: &Fixture, statement: Value) -> Draft<'_> {
+    let policy = json!({"Version": "2012-10-17", "Statement": statement});
+    s3.by("OWNER", "PUT /box?policy").body(&policy.to_string())
+}
+
+fn statement(effect: &str, principal: &str, action: &str) -> Value {
+    let resources = ["arn:aws:s3:::box", "arn:aws:s3:::box/*"];
+    json!({"Effect": effect, "Principal": {"AWS": principal}, "Action": action, "Resource": resources})
+}
+
+#[tokio::test]
+async fn every_operation_is_refused_to_strangers_and_every_change_to_a_read_only_key() {
+    let s3 = with_object().await;
+    for line in requests("box", "k") {
+        let body = match line.split_once('?').unwrap_or_default().1 {
+            "tagging" => "<Tagging><TagSet/></Tagging>",
+            "retention" => "<Retention/>",
+            "legal-hold" => "<LegalHold><Status>ON</Status></LegalHold>",
+            "delete" => "<Delete><Object><Key>k</Key></Object></Delete>",
+            _ => "",
+        };
+        let is_read = line.starts_with("GET") || line.starts_with("HEAD");
+        for key in ["", "OTHER", "PLAIN", "READER"] {
+            let outcome = match (key, line.as_str()) {
+                (_, "POST /box") => continue,
+                ("READER", _) if is_read => continue,
+                ("OTHER" | "PLAIN", "GET /") => "200",
+                ("OTHER" | "PLAIN", "PUT /box") => "409 BucketAlreadyExists",
+                (_, "POST /box?delete") => "200 AccessDenied",
+                _ => DENIED,
+            };
+            s3.by(key, &line).body(body).gets(outcome).await;
+        }
+    }
+    s3.by("READER", "GET /box/k").gets("200").await;
+    s3.by("READER", "GET /box/missing")
+        .gets("404 NoSuchKey")
+        .await;
+    s3.by("OTHER", "GET /box/missing").gets(DENIED).await;
+}
+
+#[tokio::test]
+async fn a_copy_needs_access_to_its_source() {
+    let s3 = with_object().await;
+    let open = s3
+        .by("OWNER", "PUT /inbox?acl")
+        .header("x-amz-grant-write", "id=globex");
+    open.gets("200").await;
+    let created = s3.by("OTHER", "POST /inbox/k?uploads").gets("200").await;
+    let part = format!(
+        "PUT /inbox/k?partNumber=1&uploadId={}",
+        created.element("UploadId").unwrap()
+    );
+    let copy = |line| s3.by("OTHER", line).header("x-amz-copy-source", "/box/k");
+    copy("PUT /inbox/k").gets(DENIED).await;
+    copy(&part).gets(DENIED).await;
+    s3.by("OWNER", "PUT /box/k?acl")
+        .header("x-amz-acl", "authenticated-read")
+        .gets("200")
+        .await;
+    copy("PUT /inbox/k").gets("200").await;
+    copy(&part).gets("200").await;
+    s3.by("", "GET /box/k").gets(DENIED).await;
+}
+
+#[tokio::test]
+async fn a_tenants_successor_inherits_no_grant() {
+    let (by_acl, by_policy) = (with_object().await, with_object().await);
+    let grant = by_acl
+        .by("OWNER", "PUT /box/k?acl")
+        .header("x-amz-grant-read", "id=\"globex\"");
+    grant.gets("200").await;
+    let allow = statement("Allow", "arn:aws:iam::globex:root", "s3:Get*");
+    put_policy(&by_policy, allow).gets("204").await;
+    for s3 in [by_acl, by_policy] {
+        s3.by("OTHER", "GET /box/k").gets("200").await;
+        s3.by("OTHER", "DELETE /box/k").gets(DENIED).await;
+        s3.by("PLAIN", "GET /box/k").gets(DENIED).await;
+        s3.store.state().tenants.insert("globex", TenantId(3));
+        s3.by("OTHER", "GET /box/k").gets(DENIED).await;
+    }
+}
+
+#[tokio::test]
+async fn a_deny_binds_the_owners_keys_but_locks_nobody_out_for_good() {
+    let s3 = with_object().await;
+    let statements = json!([
+        statement("Deny", "arn:aws:iam::acme:user/INTERN", "s3:*"),
+        statement("Allow", "arn:aws:iam::none:user/PLAIN", "s3:GetObject"),
+    ]);
+    put_policy(&s3, statements).gets("204").await;
+    s3.by("PLAIN", "GET /box/k").gets("200").await;
+    s3.by("INTERN", "GET /box/k").gets(DENIED).await;
+    s3.by("INTERN", "DELETE /box?policy").gets(DENIED).await;
+    put_policy(&s3, statement("Deny", "*", "*"))
+        .gets("204")
+        .await;
+    s3.by("OWNER", "GET /box/k").gets(DENIED).await;
+    s3.by("OWNER", "DELETE /box?policy").gets("204").await;
+    s3.by("OWNER", "GET /box/k").gets("200").await;
+}
+
+#[tokio::test]
+async fn conditions_decide() {
+    let s3 = Fixture::new();
+    s3.by("OWNER", "PUT /box/k")
+        .header("x-amz-tagging", "open=yes")
+        .gets("200")
+        .await;
+    for (condition, outcome) in [
+        (
+            json!({"IpAddress": {"aws:SourceIp": ["10.0.0.0/8", "192.0.2.0/24"]}}),
+            "200",
+        ),
+        (
+            json!({"NotIpAddress": {"aws:SourceIp": "192.0.2.7"}}),
+            DENIED,
+        ),
+        (json!({"Bool": {"aws:SecureTransport": true}}), DENIED),
+        (
+            json!({"StringEquals": {"s3:ExistingObjectTag/open": "yes"}}),
+            "200",
+        ),
+        (json!({"StringLike": {"aws:Referer": "*"}}), DENIED),
+        (json!({"StringLikeIfExists": {"aws:Referer": "a*"}}), "200"),
+        (json!({"Null": {"aws:username": "false"}}), DENIED),
+        (
+            json!({"DateLessThan": {"aws:CurrentTime": "2100-01-01T00:00:00Z"}}),
+            "200",
+        ),
+        (json!({"NumericGreaterThan": {"aws:EpochTime": 5}}), DENIED),
+    ] {
+        let mut allow = statement("Allow", "*", "s3:GetObject");
+        allow["Condition"] = condition;
+        put_policy(&s3, allow).gets("204").await;
+        s3.by("", "GET /box/k").gets(outcome).await;
+    }
+}
+
+#[tokio::test]
+async fn a_policy_that_is_not_fully_understood_is_not_stored() {
+    let s3 = Fixture::new();
+    let (malformed, unsupported) = ("400 MalformedPolicy", "501 NotImplemented");
+    for (member, value, outcome) in [
+        ("Action", json!("s3:DeleteObjects"), malformed),
+        ("Resource", json!("arn:aws:s3:::bux/*"), malformed),
+        (
+            "Resource",
+            json!("arn:aws:s3:::box/${aws:username}"),
+            unsupported,
+        ),
+        (
+            "Principal",
+            json!({"AWS": "arn:aws:iam::nobody:root"}),
+            malformed,
+        ),
+        ("Principal", json!({"Service": "logs"}), unsupported),
+        ("Conditions", json!({}), malformed),
+        (
+            "Condition",
+            json!({"StringEquals": {"aws:SourceVpc": "v"}}),
+            unsupported,
+        ),
+        (
+            "Condition",
+            json!({"BinaryEquals": {"aws:Referer": "v"}}),
+            unsupported,
+        ),
+        (
+            "Condition",
+            json!({"IpAddress": {"aws:SourceIp": "10.0.0/8"}}),
+            malformed,
+        ),
+    ] {
+        let mut deny = statement("Deny", "*", "s3:*");
+        deny[member] = value;
+        put_policy(&s3, deny).gets(outcome).await;
+    }
+    s3.by("OWNER", "GET /box?policy")
+        .gets("404 NoSuchBucketPolicy")
+        .await;
+}
+
+#[tokio::test]
+async fn a_public_access_block_closes_what_was_public() {
+    let s3 = with_object().await;
+    let publish = || {
+        s3.by("OWNER", "PUT /box/k?acl")
+            .header("x-amz-acl", "public-read")
+    };
+    let allow = || put_policy(&s3, statement("Allow", "*", "s3:ListBucket"));
+    publish().gets("200").await;
+    allow().gets("204").await;
+    s3.by("", "GET /box/k").gets("200").await;
+    s3.by("", "GET /box").gets("200").await;
+    let settings = [
+        "BlockPublicAcls",
+        "IgnorePublicAcls",
+        "BlockPublicPolicy",
+        "RestrictPublicBuckets",
+    ];
+    let settings = settings
+        .map(|name| format!("<{name}>true</{name}>"))
+        .concat();
+    let block =
+        format!("<PublicAccessBlockConfiguration>{settings}</PublicAccessBlockConfiguration>");
+    s3.by("OWNER", "PUT /box?publicAccessBlock")
+        .body(&block)
+        .gets("200")
+        .await;
+    for request in [
+        s3.by("", "GET /box/k"),
+        s3.by("", "GET /box"),
+        publish(),
+        allow(),
+    ] {
+        request.gets(DENIED).await;
+    }
+}

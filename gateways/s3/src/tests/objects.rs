@@ -1,0 +1,184 @@
+//! Keys, failures of the store, and what is not supported.
+
+use std::time::Duration;
+
+use hedgerow_protocol::ObjectError;
+
+use super::client::Fixture;
+use crate::text::percent_encode;
+use crate::xml::Xml;
+
+#[tokio::test]
+async fn awkward_keys_come_back_as_they_went_in() {
+    let long = "é".repeat(512);
+    for key in [
+        "a b+c%20",
+        "../a/./b//",
+        "/",
+        "?versionId=null#",
+        "😀\0\u{1}\r\n<&>",
+        &long,
+    ] {
+        let (s3, encoded) = (Fixture::new(), percent_encode(key));
+        s3.by("OWNER", &format!("PUT /box/{encoded}"))
+            .body("data")
+            .gets("200")
+            .await;
+        assert_eq!(s3.keys(), [key]);
+        let listing = s3
+            .by("OWNER", "GET /box?list-type=2&encoding-type=url")
+            .gets("200")
+            .await;
+        assert_eq!(listing.element("Key"), Some(&*encoded));
+        let copy = s3
+            .by("OWNER", "PUT /box/copy")
+            .header("x-amz-copy-source", &format!("box/{encoded}"));
+        copy.gets("200").await;
+        let mut list = Xml::new("Delete");
+        list.element("Object", |xml| _ = xml.text("Key", key));
+        s3.by("OWNER", "POST /box?delete")
+            .body(&list.finish())
+            .gets("200")
+            .await;
+        assert_eq!(s3.keys(), ["copy"]);
+    }
+    let too_long = format!("PUT /box/{}", "k".repeat(1025));
+    Fixture::new()
+        .by("OWNER", &too_long)
+        .gets("400 KeyTooLongError")
+        .await;
+}
+
+#[tokio::test]
+async fn an_unknown_outcome_gets_no_response() {
+    let s3 = Fixture::new();
+    for (failure, outcome) in [
+        (ObjectError::Unknown("timed out".into()), "closed"),
+        (
+            ObjectError::Unavailable("no quorum".into()),
+            "503 ServiceUnavailable",
+        ),
+        (ObjectError::Interrupted, "503 ServiceUnavailable"),
+        (ObjectError::Busy, "503 SlowDown"),
+    ] {
+        s3.store.state().failure = Some(failure);
+        s3.by("OWNER", "PUT /box/k").gets(outcome).await;
+        let list = "<Delete><Object><Key>k</Key></Object></Delete>";
+        let delete = s3.by("OWNER", "POST /box?delete").body(list);
+        delete.gets(&outcome.replace("503", "200")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_copy_keeps_its_connection_busy() {
+    let s3 = Fixture::new();
+    s3.by("OWNER", "PUT /box/k").body("data").gets("200").await;
+    s3.store.state().delay = Duration::from_secs(50);
+    let copy = || {
+        s3.by("OWNER", "PUT /box/copy")
+            .header("x-amz-copy-source", "box/k")
+    };
+    assert!(
+        copy()
+            .gets("200")
+            .await
+            .body
+            .contains("?>  <CopyObjectResult")
+    );
+    s3.store.state().failure = Some(ObjectError::Busy);
+    copy().gets("200 SlowDown").await;
+}
+
+#[tokio::test]
+async fn what_is_not_supported_is_not_ignored() {
+    let s3 = Fixture::new();
+    let unsupported = "501 NotImplemented";
+    for line in [
+        "DELETE /box?website",
+        "DELETE /box?novelty",
+        "PUT /box/k?partNumber=1",
+    ] {
+        s3.by("OWNER", line).gets(unsupported).await;
+    }
+    s3.by("OWNER", "DELETE /box?versioning")
+        .gets("405 MethodNotAllowed")
+        .await;
+    for (name, value, outcome) in [
+        ("x-amz-server-side-encryption", "AES256", unsupported),
+        ("x-amz-write-offset-bytes", "4", unsupported),
+        ("x-amz-checksum-xxhash64", "AAAAAAAAAAA=", unsupported),
+        (
+            "if-unmodified-since",
+            "Tue, 01 Jan 2030 00:00:00 GMT",
+            unsupported,
+        ),
+        ("x-amz-storage-class", "GLACIER", "400 InvalidStorageClass"),
+        ("x-amz-object-lock-legal-hold", "ON", "400 InvalidRequest"),
+    ] {
+        s3.by("OWNER", "PUT /box/k")
+            .header(name, value)
+            .gets(outcome)
+            .await;
+    }
+    assert_eq!(s3.keys(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_lifecycle_rule_is_taken_whole_or_not_at_all() {
+    let s3 = Fixture::new();
+    let put = |rule: &str| {
+        let rule = format!("<Rule><ID>r</ID><Status>Enabled</Status>{rule}</Rule>");
+        let document = format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>");
+        s3.by("OWNER", "PUT /box?lifecycle").body(&document)
+    };
+    let transition = "<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>";
+    put(transition).gets("501 NotImplemented").await;
+    let rule = |filter| format!("<Filter>{filter}</Filter><Expiration><Days>2</Days></Expiration>");
+    put(&rule("<Suffix>.log</Suffix>"))
+        .gets("400 MalformedXML")
+        .await;
+    put(&rule("<Prefix>a</Prefix><And><Prefix>b</Prefix></And>"))
+        .gets("400 MalformedXML")
+        .await;
+    put(&rule("<Prefix>logs/</Prefix>")).gets("200").await;
+    assert_eq!(
+        s3.by("OWNER", "PUT /box/logs/1").gets("200").await.headers["x-amz-expiration"],
+        "expiry-date=\"Sat, 03 Jan 1970 00:00:00 GMT\", rule-id=\"r\""
+    );
+    let kept = s3.by("OWNER", "PUT /box/kept").gets("200").await;
+    assert!(!kept.headers.contains_key("x-amz-expiration"));
+}
+
+#[tokio::test]
+async fn a_swift_manifest_is_not_served_as_data() {
+    let s3 = Fixture::new();
+    s3.by("OWNER", "PUT /box/k").body("[]").gets("200").await;
+    for (head, _) in s3.store.state().objects.values_mut() {
+        head.attributes
+            .notes
+            .insert("swift.slo".into(), String::new());
+    }
+    s3.by("OWNER", "GET /box/k")
+        .gets("501 NotImplemented")
+        .await;
+    let copy = s3
+        .by("OWNER", "PUT /box/copy")
+        .header("x-amz-copy-source", "box/k");
+    copy.gets("501 NotImplemented").await;
+}
+
+#[tokio::test]
+async fn headers_and_metadata_keep_any_text() {
+    let s3 = Fixture::new();
+    let put = s3.by("OWNER", "PUT /box/k?x-amz-meta-lines=a%0D%0Ab");
+    let put = put
+        .header("x-amz-meta-town", "Zürich")
+        .header("content-disposition", "é");
+    put.gets("200").await;
+    let headers = s3.by("OWNER", "HEAD /box/k").gets("200").await.headers;
+    assert_eq!(headers["x-amz-meta-town"], "Zürich");
+    assert_eq!(headers["content-disposition"], "é");
+    assert_eq!(headers["x-amz-meta-lines"], "=?UTF-8?B?YQ0KYg==?=");
+    let injected = "GET /box/k?response-content-type=a%0D%0Aset-cookie:b";
+    s3.by("OWNER", injected).gets("400 InvalidArgument").await;
+}
