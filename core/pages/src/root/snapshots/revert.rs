@@ -36,9 +36,11 @@ pub(super) fn begin(
     }
     let (_, snapshot) = owned_snapshot(state, id, owner)?;
     check(state, &record, generation)?;
-    // The last steps that can refuse, and the first that write. Only one of them has an effect.
-    buckets::restore(state, &record, &snapshot)?;
-    quota::resize(state, record.tenant, record.size_bytes, snapshot.size_bytes)?;
+    // The last step that can refuse, and the first that writes.
+    match buckets::reserved_by(&snapshot)? {
+        Some(_) => buckets::restore(state, &record, &snapshot)?,
+        None => quota::resize(state, record.tenant, record.size_bytes, snapshot.size_bytes)?,
+    }
     record.size_bytes = snapshot.size_bytes;
     record.generation.0 += REVERT_RISES;
     tables::write_disk(state, &record)?;
