@@ -59,12 +59,13 @@ impl Staging {
         if announced.is_some_and(|size| size > BODY_BYTES_MAX) {
             return Err(too_large());
         }
+        let first_piece = announced.unwrap_or(0).min(OBJECT_PIECE_BYTES as u64);
         Ok(Self {
             stage: Stage { bucket, id: None },
             announced,
             size: 0,
             md5: Md5::new(),
-            buffer: BytesMut::new(),
+            buffer: BytesMut::with_capacity(usize::try_from(first_piece).expect("a piece")),
             pieces: 0,
             writing: VecDeque::new(),
         })

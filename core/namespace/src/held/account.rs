@@ -80,7 +80,11 @@ impl Holder {
             objects: 0,
         };
         if bytes > 0 {
-            self.ledger.reserve(committed).await?;
+            match self.ledger.reserve(committed).await {
+                // Whatever became of the reservation, no object has changed.
+                Err(ObjectError::Unknown(why)) => return Err(ObjectError::Unavailable(why)),
+                reserved => reserved?,
+            }
         }
         Ok(promise)
     }

@@ -39,6 +39,8 @@ impl Holder {
                 holder_gone()
             }
             IoError::NoRoom { .. } => ObjectError::NoSpace,
+            // The next holder may have freed it.
+            IoError::Damaged(_) if !self.disk.is_exclusive() => holder_gone(),
             IoError::Damaged(what) => ObjectError::Damaged(what),
             IoError::Unavailable(why) => ObjectError::Unavailable(why),
             other => ObjectError::Unavailable(other.to_string()),
@@ -64,7 +66,7 @@ impl Holder {
             Ok(Transacted::ConditionFailed) => Err(ObjectError::Unavailable(
                 "the object's row changed unexpectedly".into(),
             )),
-            Err(error @ (IoError::Fenced | IoError::Unavailable(_))) => {
+            Err(error @ IoError::Fenced) => {
                 self.disk.lose("the outcome of a transaction is unknown");
                 if active(Mutant::UnknownPutAnsweredAsFailed) {
                     return Err(holder_gone());

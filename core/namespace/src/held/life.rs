@@ -222,7 +222,6 @@ impl Holder {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        // Work is counted as busy before it leaves its queue, so the queues are looked at first.
         let has_work = self.has_transfers()
             || self.has_garbage()
             || self.next_due().is_some_and(|due| due <= self.env.wall());

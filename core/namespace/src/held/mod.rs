@@ -110,6 +110,9 @@ impl HeldBucket {
             size_bytes: record.size_bytes,
             is_read_only: entry.disk.options.is_read_only(),
         };
+        if geometry.is_read_only {
+            disk.set_read_only();
+        }
         Self::over(env, record.name.clone(), Box::new(disk), geometry, ledger)
     }
 

@@ -26,6 +26,8 @@ const SMALL_BYTES_MAX: usize = 128 << 10;
 const BATCHES_AT_ONCE: usize = 2;
 /// The first extent of a stage of unknown size. Each further one is twice as large: 11 hold 5 GiB.
 const FIRST_EXTENT_BYTES: u64 = 4 * PIECE_BYTES;
+/// Discarded bodies that may wait to be zeroed: those of several seconds at full speed.
+const DISCARDED_MAX: usize = 1 << 16;
 
 /// What came with a request: the stage that it names, if that exists, and its bytes.
 pub(super) struct Source {
@@ -198,6 +200,9 @@ impl Holder {
     }
 
     async fn allocate(&self, lane: usize, bytes: u64) -> Result<Allocation, ObjectError> {
+        if self.space.with(|space| space.discarded.len()) >= DISCARDED_MAX {
+            return Err(ObjectError::Busy);
+        }
         let take = |space: &mut Space| space.take(lane, bytes);
         let own = |taken| Allocation::new(&self.space, lane, taken, bytes);
         if let Some(taken) = self.space.with(take) {
