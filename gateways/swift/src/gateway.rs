@@ -30,6 +30,10 @@ pub(crate) struct Gateway {
 }
 
 impl Handler for Gateway {
+    fn has_title_case_headers(&self) -> bool {
+        true
+    }
+
     fn handle(
         self: Arc<Self>,
         client: Client,
