@@ -27,6 +27,7 @@ mod secure;
 mod snapshots;
 mod space;
 mod suites;
+mod swift;
 mod tenants;
 pub(crate) mod ui;
 mod unsynced;
@@ -128,6 +129,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "s3-failover",
         claim: "restic backs a tree up while the bucket's holder is killed, and restores it equal",
         tell: s3::failover::tell,
+    },
+    Scenario {
+        name: "swift",
+        claim: "python-swiftclient works through two nodes, with access keys and with Keystone",
+        tell: swift::tell,
     },
     Scenario {
         name: "process",

@@ -2,7 +2,7 @@
 
 mod dev;
 pub(super) mod failover;
-mod site;
+pub(super) mod site;
 
 use std::path::Path;
 

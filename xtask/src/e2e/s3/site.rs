@@ -115,7 +115,7 @@ impl Site {
 }
 
 /// `program` in `folder`, with none of this user's settings, credentials or proxies.
-pub(super) fn isolated(folder: &Path, program: impl AsRef<OsStr>) -> Command {
+pub(in crate::e2e) fn isolated(folder: &Path, program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("timeout");
     command.arg(CLIENT_TIMEOUT_SECONDS).arg(program);
     command.current_dir(folder).env_clear().env("HOME", folder);
