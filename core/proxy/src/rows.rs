@@ -102,8 +102,8 @@ impl VirtualDisk {
         }
     }
 
-    /// As [`VirtualDisk::read`], for a range that was written: a hole is [`IoError::Damaged`]. Zeros
-    /// that were written are data.
+    /// As [`VirtualDisk::read`], for a range that was written: a hole is [`IoError::Damaged`].
+    /// Zeros that were written are data.
     ///
     /// # Errors
     /// [`IoError`].

@@ -9,6 +9,7 @@ mod flattening;
 mod holders;
 mod leases;
 mod reads;
+mod rows;
 mod sites;
 
 use std::collections::BTreeSet;
@@ -123,6 +124,8 @@ struct State {
     committed: Vec<StoreId>,
     /// The block that was written belongs to a mostly dead blob.
     sparse: bool,
+    /// It is a hole by now.
+    is_zeroed: bool,
     /// How often the shard was asked for such, and what was moved.
     walks: u32,
     relocated: Vec<Relocate>,
@@ -131,6 +134,7 @@ struct State {
     compaction: compaction::Played,
     history: clones::Played,
     flattening: flattening::Played,
+    rows: rows::Played,
 }
 
 /// The node that plays everybody else.
@@ -213,6 +217,9 @@ impl Other {
     }
 
     fn shard(&self, request: ShardRequest) -> ShardReply {
+        if let Some(reply) = self.with(|state| state.rows.answer(&request)) {
+            return reply;
+        }
         if let Some(reply) = self.answer_flattening(&request) {
             return reply;
         }
@@ -222,7 +229,11 @@ impl Other {
         match request {
             ShardRequest::History(query) => self.answer_history(query),
             ShardRequest::Propose(commands) => {
-                ShardReply::Outcomes(commands.iter().map(|command| self.apply(command)).collect())
+                let apply = |command: &ShardCommand| match command {
+                    ShardCommand::Rows(command) => self.with(|state| state.rows.apply(command)),
+                    _ => self.apply(command),
+                };
+                ShardReply::Outcomes(commands.iter().map(apply).collect())
             }
             // A page for each: the second has only holes.
             ShardRequest::ContainersAfter { after: None, .. } => ShardReply::ContainersAfter {
@@ -346,6 +357,8 @@ impl Other {
             unit_offset_blocks: 0,
             digest: self.units[0].digest,
         };
+        let is_zeroed = self.with(|state| state.is_zeroed);
+        let target = if is_zeroed { MapTarget::Hole } else { target };
         MapView {
             index: 5,
             last_change: 5,
@@ -416,10 +429,18 @@ impl Service for Groups {
     fn call(
         &self,
         _caller: Caller,
-        request: Message,
+        message: Message,
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
-        let request: GroupRequest = decode(&request.head).unwrap();
+        let request: GroupRequest = decode(&message.head).unwrap();
+        let delay = self.0.with(|state| state.rows.delay_of(&request.body));
+        if !delay.is_zero() {
+            let later = Self(Arc::clone(&self.0));
+            return Box::pin(async move {
+                tokio::time::sleep(delay).await;
+                later.call(_caller, message, _deadline).await
+            });
+        }
         let proposes = matches!(&request.body, GroupBody::Root(RootRequest::Propose(_)));
         if proposes && self.0.with(|state| state.mute_root) {
             return Box::pin(std::future::pending());

@@ -164,6 +164,37 @@ async fn what_can_wait_rides_along_or_goes_alone_soon() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn rows_need_their_level_which_is_read_only_until_it_is_committed() {
+    use hedgerow_protocol::{LEVEL_OBJECTS, LayerView, RowCommand};
+    let node = node();
+    let propose = |command| node.shard(ShardRequest::Propose(vec![command]));
+    let step = ShardCommand::Rows(RowCommand::Flatten {
+        container: container(0),
+        chain: vec![LayerView {
+            disk: VirtualDiskId(1),
+            layer: LayerId(1),
+            watermark: None,
+        }],
+        from: Vec::new(),
+    });
+    let refusal = ShardRefusal::FeatureLevel {
+        needed: LEVEL_OBJECTS,
+    };
+    let refused = ShardReply::Outcomes(vec![ShardOutcome::Refused(refusal)]);
+    for _ in 0..2 {
+        assert_eq!(propose(step.clone()).await, refused);
+    }
+    propose(ShardCommand::Finalise {
+        feature_level: LEVEL_OBJECTS,
+    })
+    .await;
+    for _ in 0..5 {
+        assert_ne!(propose(step.clone()).await, refused);
+    }
+    assert_eq!(node.replica.read_rounds.load(Ordering::SeqCst), 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_level_beyond_the_build_is_refused_before_it_is_proposed() {
     let node = node();
     let feature_level = hedgerow_protocol::FEATURE_LEVEL + 1;

@@ -2,7 +2,7 @@
 
 use hedgerow_protocol::{
     Fill, HistoryAnswer, HistoryCommand, HistoryQuery, HolderAction, HolderReply, HolderRequest,
-    InheritedHole, PendingFlatten, RelocateRows, SnapshotCommand,
+    INHERITED_ROWS_FOLLOW, InheritedHole, PendingFlatten, RelocateRows, SnapshotCommand,
 };
 
 use super::clones::lineage;
@@ -86,7 +86,9 @@ impl Other {
                 let inheriting = self.with(|state| state.flattening.inheriting.clone());
                 view.extents
                     .retain(|_| inheriting.contains(&container.index.0));
-                HistoryAnswer::Inherited { view, next: None }
+                let has_rows = self.with(|state| state.rows.inherited.contains(&container.index.0));
+                let next = has_rows.then_some(INHERITED_ROWS_FOLLOW);
+                HistoryAnswer::Inherited { view, next }
             }
             ShardRequest::History(HistoryQuery::Sparse { .. })
                 if self.with(|state| state.flattening.has_sparse_history) =>
@@ -159,6 +161,22 @@ async fn a_detached_clone_gets_data_and_holes_with_their_versions_and_no_attachm
     assert_eq!(stage.played(|played| played.reported.clone()), [7]);
     assert!(stage.proxy.attached().is_empty());
     assert_eq!(stage.other.with(|state| state.attached), 1, "one grant");
+}
+
+#[tokio::test(start_paused = true)]
+async fn inherited_rows_are_copied_once_however_many_passes_the_blocks_take() {
+    let stage = Stage::inheriting().await;
+    stage.played(|played| played.lost_fills = 2);
+    stage
+        .other
+        .with(|state| state.rows.inherited = [3, 5].into());
+    let done = stage.flatten(&mut FlattenProgress::default()).await;
+    assert_eq!(done, Ok(Flattened::Done));
+    let steps = [(3, ""), (3, "m"), (5, ""), (5, "m")].map(|(index, from)| (index, from.into()));
+    assert_eq!(
+        stage.other.with(|state| state.rows.flattened.clone()),
+        steps
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,12 +19,12 @@ fn write(offset: u64, length: usize) -> HolderAction {
 }
 
 impl Stage {
-    async fn hold(&self, action: HolderAction) -> HolderReply {
+    pub(super) async fn hold(&self, action: HolderAction) -> HolderReply {
         let (disk, name) = (VirtualDiskId(1), "demo".into());
         self.proxy.hold(HolderRequest { disk, name, action }).await
     }
 
-    async fn snapshot(&self, nonce: u64) {
+    pub(super) async fn snapshot(&self, nonce: u64) {
         let reply = self.hold(Pause { nonce }).await;
         assert!(matches!(reply, HolderReply::Paused(_)), "{reply:?}");
         self.other
@@ -33,7 +33,7 @@ impl Stage {
     }
 
     /// A disk in use, with its first fences forgotten.
-    async fn in_use() -> (Self, VirtualDisk) {
+    pub(super) async fn in_use() -> (Self, VirtualDisk) {
         let stage = Self::set().await;
         let disk = stage.attach().await;
         stage.read(&disk).await;

@@ -15,9 +15,9 @@ use crate::StateError;
 use crate::fields::{Put, after_prefix};
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
-use crate::shard::fence;
 use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::partition::history as partition;
+use crate::shard::{fence, keys};
 
 /// The end of a deleted disk's last gap.
 const NEVER: WriterId = WriterId(u64::MAX);
@@ -89,8 +89,8 @@ impl Within for Position {
         match self {
             Self::History(suffix) => put.u8(0).bytes(suffix),
             Self::Map(block) => put.u8(1).u32(*block),
-            Self::RowHistory(suffix) => put.u8(2).bytes(suffix),
-            Self::Rows(key) => put.u8(3).bytes(key),
+            Self::RowHistory(suffix) => put.u8(keys::ROW_HISTORY).bytes(suffix),
+            Self::Rows(key) => put.u8(keys::ROW).bytes(key),
         }
     }
 
@@ -98,8 +98,8 @@ impl Within for Position {
         match bytes {
             [0, suffix @ ..] => Some(Self::History(suffix.to_vec())),
             [1, block @ ..] => Some(Self::Map(u32::from_be_bytes(block.try_into().ok()?))),
-            [2, suffix @ ..] => Some(Self::RowHistory(suffix.to_vec())),
-            [3, key @ ..] => Some(Self::Rows(key.to_vec())),
+            [keys::ROW_HISTORY, suffix @ ..] => Some(Self::RowHistory(suffix.to_vec())),
+            [keys::ROW, key @ ..] => Some(Self::Rows(key.to_vec())),
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
-//! The two tables of a partition: its rows as they are, and the overwritten ones that snapshots see.
+//! The two tables of a partition: its rows, and the overwritten ones that snapshots see.
 //!
 //! Invariants: the versions of a key in one layer have disjoint lifetimes; a clone's row knows
 //! whether an ancestor has its key, and only such a row leaves a tombstone.

@@ -17,12 +17,12 @@ fn moves() -> ShardRange {
     }
 }
 
-fn goes(container: ContainerId) -> bool {
+pub(super) fn goes(container: ContainerId) -> bool {
     moves().contains(container.family, container.index)
 }
 
 /// A container that moves, and one that stays.
-fn both() -> (ContainerId, ContainerId) {
+pub(super) fn both() -> (ContainerId, ContainerId) {
     let find = |wanted| (0..).map(at).find(|id| goes(*id) == wanted).unwrap();
     (find(true), find(false))
 }
@@ -99,7 +99,7 @@ fn busy() -> Shard {
 }
 
 /// Copies what moves, page by page, each page twice; answers the new shard, which is not open yet.
-fn copied(old: &mut Shard) -> Shard {
+pub(super) fn copied(old: &mut Shard) -> Shard {
     let ShardOutcome::Split { position } = old.run(split_command()) else {
         panic!("the shard is split");
     };
@@ -138,7 +138,7 @@ fn adopted(outcome: ShardOutcome) -> Option<Vec<u8>> {
     }
 }
 
-fn cleared(shard: &mut Shard) {
+pub(super) fn cleared(shard: &mut Shard) {
     let clear = ShardCommand::Clear {
         to: NEW,
         epoch: EPOCH,
@@ -148,7 +148,7 @@ fn cleared(shard: &mut Shard) {
 
 impl Shard {
     /// As [`Shard::run`], while the rows of the state do not add up yet.
-    fn bare(&mut self, command: ShardCommand) -> ShardOutcome {
+    pub(super) fn bare(&mut self, command: ShardCommand) -> ShardOutcome {
         self.index += 1;
         let outcomes = ShardMachine::apply_commands(&mut self.state, self.index, &[command]);
         outcomes.unwrap().remove(0)

@@ -2,6 +2,7 @@
 //! writer's generation is its id, and so is the revision of the retention that it brings.
 
 mod moves;
+mod partitions;
 mod prunes;
 mod reads;
 mod reverts;

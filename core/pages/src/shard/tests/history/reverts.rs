@@ -6,7 +6,7 @@ use super::*;
 use crate::shard::garbage;
 
 /// A revert whose writer id is also its generation and revision.
-fn revert(writer: u64, keep_below: u64, source: &[LayerView]) -> Revert {
+pub(super) fn revert(writer: u64, keep_below: u64, source: &[LayerView]) -> Revert {
     Revert {
         family: FamilyId(1),
         generation: Generation(writer),
@@ -17,7 +17,7 @@ fn revert(writer: u64, keep_below: u64, source: &[LayerView]) -> Revert {
     }
 }
 
-fn revert_step(revert: &Revert, from: Vec<u8>) -> ShardCommand {
+pub(super) fn revert_step(revert: &Revert, from: Vec<u8>) -> ShardCommand {
     let step = Revert {
         from,
         ..revert.clone()
@@ -26,7 +26,7 @@ fn revert_step(revert: &Revert, from: Vec<u8>) -> ShardCommand {
 }
 
 impl Shard {
-    fn reverted(&mut self, revert: &Revert) -> Vec<ShardCommand> {
+    pub(super) fn reverted(&mut self, revert: &Revert) -> Vec<ShardCommand> {
         self.steps(|from| revert_step(revert, from))
     }
 }
