@@ -11,11 +11,12 @@ use std::fmt::{Debug, Write as _};
 
 use hedgerow_proptests::{config, values};
 use hedgerow_protocol::{
-    AccessRules, AdminReply, AdminRequest, AuditRecord, AuthorityRecord, BackupTargetRecord,
-    BlobHeader, ClassRecord, ClientsRow, CodecError, CredentialRecord, DedicatedProxies,
-    DiskAncestry, DiskLabels, DiskRecord, DiskReplication, ENCODED_BYTES_MAX, Envelope,
-    GroupRecord, GroupReply, GroupRequest, HBlockReply, HBlockRequest, IdempotencyRecord,
-    JoinTokenRecord, LogFetch, LogFetched, NodeRecord, NodeReply, NodeRequest, NodeStatus,
+    AccessKeyRecord, AccessRules, AccountRecord, AdminReply, AdminRequest, AuditRecord,
+    AuthorityRecord, BackupTargetRecord, BlobHeader, BucketConfig, BucketShape, BucketSummary,
+    ClassRecord, ClientsRow, CodecError, CredentialRecord, DedicatedProxies, DiskAncestry,
+    DiskLabels, DiskRecord, DiskReplication, ENCODED_BYTES_MAX, Envelope, GroupRecord, GroupReply,
+    GroupRequest, HBlockReply, HBlockRequest, IdempotencyRecord, JoinTokenRecord, LogFetch,
+    LogFetched, NodeRecord, NodeReply, NodeRequest, NodeStatus, ObjectRequest, ObjectResponse,
     OptionsRow, Placement, QuietAnswers, QuietOffers, RecordRow, RemovedNode, RevocationList,
     RootBatch, RootOutcome, SecurityReport, SettingsRow, ShardBatch, ShardOutcome, ShardTable,
     SnapshotRecord, SplitRecord, StoreStatus, TaskRecord, TenancyReport, TenantRecord, TokenRecord,
@@ -37,7 +38,8 @@ macro_rules! for_each_kind {
             TaskRecord, IdempotencyRecord, AccessRules, DedicatedProxies, TenantRecord,
             ClassRecord, DiskLabels, TenancyReport, AuthorityRecord, JoinTokenRecord,
             CredentialRecord, RevocationList, SecurityReport, WebhookRecord, SnapshotRecord,
-            DiskAncestry, BackupTargetRecord)
+            DiskAncestry, BackupTargetRecord, BucketShape, BucketConfig, AccessKeyRecord,
+            AccountRecord, BucketSummary, ObjectRequest, ObjectResponse)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+
@@ -193,9 +195,10 @@ const RELEASED: &[&str] = &[
     include_str!("../golden/envelopes-2.txt"),
     include_str!("../golden/envelopes-3.txt"),
     include_str!("../golden/envelopes-4.txt"),
+    include_str!("../golden/envelopes-5.txt"),
 ];
 /// Those of the newest level.
-const GOLDEN: &str = include_str!("../golden/envelopes-5.txt");
+const GOLDEN: &str = include_str!("../golden/envelopes-6.txt");
 
 const HEAD: &str = "\
 # Golden vectors of the codec (docs/format/envelope.md). A value as Rust prints it, then its bytes.
@@ -252,7 +255,7 @@ fn every_kind_and_variant_has_a_golden_vector() {
     let mut text = String::from(HEAD);
     for_each_kind!(write_vectors, &mut exemplars, &mut text);
     if std::env::var("HEDGEROW_GOLDEN").as_deref() == Ok("write") {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-5.txt");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-6.txt");
         write_file(path, &text);
         return;
     }
