@@ -99,8 +99,9 @@ impl ObjectService for Node {
         action: ObjectAction,
         data: Bytes,
     ) -> Answer<(ObjectReply, Bytes)> {
-        let held = self.held();
-        Box::pin(async move { held.serve(action, data).await })
+        let (held, env) = (self.held(), self.env.clone());
+        // A check that fails in one of the holder's tasks leaves its request without an answer.
+        Box::pin(async move { env.timeout(DAY, held.serve(action, data)).await.unwrap() })
     }
 
     fn find(&self, _: &str, _: bool) -> Answer<Arc<BucketEntry>> {
@@ -247,7 +248,8 @@ impl Bed {
         self.ask(ObjectAction::Maintain, &[]).await.unwrap();
         self.rest().await;
         let held = self.node.held();
-        let due = held.settle().await.unwrap();
+        let settled = self.node.env.timeout(DAY, held.settle()).await;
+        let due = settled.unwrap().unwrap();
         let audit = self.world().check();
         assert_eq!((audit.garbage, audit.arenas), (vec![], vec![]));
         assert_eq!(held.usage(), Some(audit.usage));
