@@ -33,7 +33,7 @@ pub(super) fn allows_range(request: &Request, etag: &str, modified: WallTime) ->
 }
 
 /// Whether the list of tags in `header` has `etag`; `None` without that header.
-pub(super) fn matches(request: &Request, header: &str, etag: &str) -> Option<bool> {
+fn matches(request: &Request, header: &str, etag: &str) -> Option<bool> {
     Some(tags(request.header(header)?).any(|tag| {
         let weak = tag.strip_prefix("W/").filter(|_| header == "if-none-match");
         tag == "*" || weak.map_or(tag, text::unquote) == etag
@@ -46,6 +46,11 @@ fn tags(list: &str) -> impl Iterator<Item = &str> {
 
 /// What must hold of the object that a PUT or a DELETE replaces.
 pub(super) fn for_change(request: &Request) -> Result<Precondition> {
+    if request.header("if-unmodified-since").is_some() {
+        return Err(Error::unsupported(
+            "If-Unmodified-Since on a PUT or a DELETE",
+        ));
+    }
     let absent = match request.header("if-none-match") {
         None => false,
         Some("*") => true,

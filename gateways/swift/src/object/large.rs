@@ -8,8 +8,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hedgerow_namespace::Bucket;
 use hedgerow_protocol::{LISTED_MAX, ListRange, ObjectHead, VersionChoice};
-use serde::Deserialize;
-use serde_json::Value;
+use serde::de::{self, IgnoredAny};
+use serde::{Deserialize, Deserializer};
 
 use super::manifest::{
     self, DEPTH_MAX, DYNAMIC_NOTE, DYNAMIC_SEGMENTS_MAX, MANIFEST_BYTES_MAX, Reference,
@@ -28,10 +28,37 @@ use crate::text;
 struct Item {
     path: Option<String>,
     etag: Option<String>,
-    /// A number, or a string of digits.
-    size_bytes: Option<Value>,
+    size_bytes: Option<Size>,
     range: Option<String>,
     data: Option<String>,
+}
+
+/// A number, or a string of digits.
+struct Size(u64);
+
+impl<'de> Deserialize<'de> for Size {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> std::result::Result<Self, D::Error> {
+        input.deserialize_any(SizeVisitor).map(Self)
+    }
+}
+
+/// Unlike an untagged enum, it refuses an array before it has buffered all of it.
+struct SizeVisitor;
+
+impl de::Visitor<'_> for SizeVisitor {
+    type Value = u64;
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("a size in bytes")
+    }
+
+    fn visit_u64<E>(self, size: u64) -> std::result::Result<u64, E> {
+        Ok(size)
+    }
+
+    fn visit_str<E: de::Error>(self, digits: &str) -> std::result::Result<u64, E> {
+        text::number(digits).ok_or_else(|| E::custom("size_bytes is not a number"))
+    }
 }
 
 /// A static manifest whose segments were found as it describes them.
@@ -80,12 +107,14 @@ pub(super) async fn verify(session: &Session, place: Place<'_>, json: &[u8]) -> 
 }
 
 fn parse(json: &[u8], place: Place<'_>) -> Result<Vec<Item>> {
-    let items: Vec<Item> = serde_json::from_slice(json)
-        .map_err(|error| Error::bad_request(format!("the manifest is not valid: {error}")))?;
-    if items.len() > STATIC_SEGMENTS_MAX {
+    let not_json = |error| Error::bad_request(format!("the manifest is not valid: {error}"));
+    // Counted first, which takes no memory: an item is far larger than the shortest JSON for it.
+    let counted: Vec<IgnoredAny> = serde_json::from_slice(json).map_err(not_json)?;
+    if counted.len() > STATIC_SEGMENTS_MAX {
         let message = format!("a manifest has at most {STATIC_SEGMENTS_MAX} segments");
         return Err(Error::too_large(message));
     }
+    let items: Vec<Item> = serde_json::from_slice(json).map_err(not_json)?;
     for (index, item) in items.iter().enumerate() {
         let invalid = |reason| Err(Error::bad_request(format!("Index {index}: {reason}")));
         let describes = item.etag.is_some() || item.size_bytes.is_some() || item.range.is_some();
@@ -164,8 +193,6 @@ fn check_object(
     is_last: bool,
 ) -> std::result::Result<Checked, String> {
     let Summary { size, etag, depth } = Summary::as_segment(head);
-    let is_size =
-        |given: &Value| given.as_u64().or_else(|| text::number(given.as_str()?)) == Some(size);
     let faults = [
         (
             head.attributes.notes.contains_key(DYNAMIC_NOTE),
@@ -173,7 +200,7 @@ fn check_object(
         ),
         (depth >= DEPTH_MAX, "Too Deeply Nested"),
         (
-            !item.size_bytes.as_ref().is_none_or(is_size),
+            (item.size_bytes.as_ref()).is_some_and(|given| given.0 != size),
             "Size Mismatch",
         ),
         (

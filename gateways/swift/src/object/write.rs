@@ -49,8 +49,8 @@ pub(super) async fn post(session: &Session, place: Place<'_>) -> Result<Response
     let (request, now) = (&session.request, session.env().wall());
     let edit = |head: &mut ObjectHead| {
         let etag = Summary::as_segment(head).etag;
-        if conditions::matches(request, "if-match", &etag) == Some(false) {
-            return Err(Error::precondition("the object has another tag"));
+        if conditions::evaluate(request, &etag, head.modified).is_some() {
+            return Err(Error::precondition("the object fails a condition"));
         }
         attributes::clear(&mut head.attributes);
         attributes::apply(&mut head.attributes, request, place.key, now)

@@ -78,6 +78,10 @@ async fn a_manifest_that_does_not_fit_its_segments_is_refused() {
         ),
         (r#"[{"path": "box/a", "teag": "0"}]"#, "unknown field"),
         (r#"[{"path": "box/m"}]"#, "its own segment"),
+        (
+            r#"[{"path": "box/a", "size_bytes": [3]}]"#,
+            "a size in bytes",
+        ),
         ("[]", "needs a segment"),
     ] {
         let refusal = put_manifest(&owner, "m", json, 400).await;

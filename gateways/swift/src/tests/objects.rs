@@ -120,6 +120,11 @@ async fn a_copy_merges_metadata_and_a_post_replaces_it() {
     let reply = owner.check("GET /box/%C3%BC", &[], "", 200).await;
     assert_eq!(names.map(|name| reply.header(name)), ["a/b", "", "3", ""]);
     assert_eq!(reply.text(), "data");
+    owner
+        .check("POST /box/%C3%BC", &[("if-match", "x")], "", 412)
+        .await;
+    let since = [("if-unmodified-since", "Thu, 01 Jan 1970 00:00:00 GMT")];
+    owner.check("DELETE /box/%C3%BC", &since, "", 400).await;
 }
 
 #[tokio::test]
