@@ -11,6 +11,7 @@ mod holders;
 mod lifecycle;
 mod logins;
 mod metrics;
+mod objects;
 mod records;
 mod refusals;
 mod replicas;

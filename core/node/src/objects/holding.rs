@@ -181,7 +181,11 @@ impl Holding {
     async fn serve_in_time(&self, action: ObjectAction, data: Bytes) -> Served {
         let serving = Box::pin(self.bucket.serve(action, data));
         let served = self.env.timeout(SERVE_TIMEOUT, serving).await;
-        served.unwrap_or_else(|elapsed| Err(ObjectError::Unknown(elapsed.to_string())))
+        served.unwrap_or_else(|_| {
+            let seconds = SERVE_TIMEOUT.as_secs();
+            let text = format!("not served within {seconds} s; see `hedgerow status`");
+            Err(ObjectError::Unknown(text))
+        })
     }
 
     /// When it was last used, if it has nothing to do.

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::config;
 use crate::Node;
 use crate::admin::AdminService;
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, StoreScale};
 
 /// In virtual time: enough to form a cluster, or to move every replica of a node.
 pub(super) const A_WHILE: Duration = Duration::from_secs(30);
@@ -137,6 +137,8 @@ pub(super) struct Cluster {
     seeds: Arc<dyn Seeds>,
     /// What the nodes speak that are started from now on.
     pub(super) versions: VersionRange,
+    /// Their journals take the largest blob.
+    is_large: bool,
 }
 
 impl Cluster {
@@ -147,18 +149,25 @@ impl Cluster {
             seeds: TestParts::with_network(Arc::new(network.clone())).seeds,
             network,
             versions: VersionRange::SPOKEN,
+            is_large: false,
         }
     }
 
     /// Nodes `n1` to `n3`, which are the seeds.
     pub(super) async fn of_three() -> (Self, [Machine; 3]) {
-        let cluster = Self::empty();
-        let machines = [
-            cluster.add(1).await,
-            cluster.add(2).await,
-            cluster.add(3).await,
-        ];
-        (cluster, machines)
+        Self::empty().with_three().await
+    }
+
+    /// As [`Cluster::of_three`], with journals that take the largest blob.
+    pub(super) async fn of_three_large() -> (Self, [Machine; 3]) {
+        let mut cluster = Self::empty();
+        cluster.is_large = true;
+        cluster.with_three().await
+    }
+
+    async fn with_three(self) -> (Self, [Machine; 3]) {
+        let machines = [self.add(1).await, self.add(2).await, self.add(3).await];
+        (self, machines)
     }
 
     pub(super) async fn add(&self, number: u64) -> Machine {
@@ -187,7 +196,7 @@ impl Cluster {
             ..parts
         });
         let address = |number| format!("n{number}:1");
-        let config = NodeConfig {
+        let mut config = NodeConfig {
             name: format!("n{number}"),
             listen: address(number),
             advertise: address(number),
@@ -195,6 +204,11 @@ impl Cluster {
             versions: self.versions,
             ..config()
         };
+        if self.is_large {
+            config.scale = StoreScale::Trial;
+            config.pools.truncate(1);
+            config.pools[0].capacity_bytes = 512 << 20;
+        }
         let node = Node::start(env, config).await.unwrap();
         self.env.sleep(A_WHILE).await;
         Machine {
