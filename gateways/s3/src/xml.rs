@@ -3,12 +3,38 @@
 //! Invariant: any text survives both ways. Control characters travel as character references, as
 //! they do with Amazon's S3, although XML 1.0 does not allow most of them.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Display, Write as _};
 
 use crate::error::Result;
 
 pub(crate) const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+
+/// Elements that mean something when they are empty, and never have text.
+const CONTAINERS: [&str; 8] = [
+    "AccessControlList",
+    "And",
+    "CreateBucketConfiguration",
+    "Expiration",
+    "Filter",
+    "PublicAccessBlockConfiguration",
+    "Retention",
+    "TagSet",
+];
+/// Elements that hold an integer.
+const NUMBERS: [&str; 10] = [
+    "Days",
+    "DaysAfterInitiation",
+    "MaxAgeSeconds",
+    "NewerNoncurrentVersions",
+    "NoncurrentDays",
+    "ObjectSizeGreaterThan",
+    "ObjectSizeLessThan",
+    "PartNumber",
+    "Size",
+    "Years",
+];
 
 /// A document that is being written.
 pub(crate) struct Xml {
@@ -85,9 +111,60 @@ impl fmt::Write for Escaping<'_> {
 pub(crate) fn parse<T: for<'xml> s3s::xml::Deserialize<'xml>>(document: &[u8]) -> Result<T> {
     let text = std::str::from_utf8(document).ok().and_then(simplify);
     let text = text.ok_or_else(|| error!(MalformedXML, "the XML is not well-formed UTF-8"))?;
+    check_text(&text)?;
     let mut reader = s3s::xml::Deserializer::new(text.as_bytes());
     let parsed = T::deserialize(&mut reader).and_then(|value| reader.expect_eof().map(|()| value));
     parsed.map_err(|cause| error!(MalformedXML, "the XML does not fit the schema: {cause}"))
+}
+
+/// As [`parse`], but also refuses the elements that s3s skips because it does not know them.
+pub(crate) fn parse_whole<T>(document: &[u8]) -> Result<T>
+where
+    T: for<'xml> s3s::xml::Deserialize<'xml> + s3s::xml::Serialize,
+{
+    let value = parse(document)?;
+    let printed = print(&value)?;
+    let understood: BTreeSet<_> = tags(&printed).map(|(tag, _)| name_of(tag)).collect();
+    let sent = simplify(&String::from_utf8_lossy(document)).unwrap_or_default();
+    let opened = tags(&sent).filter(|(tag, _)| tag.starts_with(char::is_alphabetic));
+    // The root, which may have several names, has been checked.
+    let mut names = opened.skip(1).map(|(tag, _)| name_of(tag));
+    match names.find(|name| !understood.contains(name)) {
+        Some(name) => refuse!(MalformedXML, "the element {name} is not known"),
+        None => Ok(value),
+    }
+}
+
+/// What is between each `<` and `>` of a simplified document, with the text after it.
+fn tags(document: &str) -> impl Iterator<Item = (&str, &str)> {
+    let pieces = document.split('<').skip(1);
+    pieces.map(|piece| piece.split_once('>').unwrap_or((piece, "")))
+}
+
+fn name_of(tag: &str) -> &str {
+    tag.split([' ', '\t', '\r', '\n', '/'])
+        .next()
+        .unwrap_or_default()
+}
+
+/// s3s skips text where it expects elements, and reads `1e3` as 1. It would take
+/// `<Filter>logs/</Filter>` for an empty filter, and have a whole bucket expire.
+fn check_text(document: &str) -> Result {
+    let mut tags = tags(document).peekable();
+    while let Some((tag, text)) = tags.next() {
+        let name = name_of(tag);
+        let is_leaf = !name.is_empty()
+            && !tag.ends_with('/')
+            && !CONTAINERS.contains(&name)
+            && tags.peek().is_some_and(|(next, _)| next.starts_with('/'));
+        if !is_leaf && !text.trim_ascii().is_empty() {
+            refuse!(MalformedXML, "no text may follow <{tag}>");
+        }
+        if NUMBERS.contains(&name) && text.parse::<i64>().is_err() {
+            refuse!(MalformedXML, "{name} must be an integer, not {text:?}");
+        }
+    }
+    Ok(())
 }
 
 /// One of s3s's types as a document without a declaration, to be stored.

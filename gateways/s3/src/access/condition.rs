@@ -12,9 +12,12 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 
 use super::policy::strings;
-use super::{Access, Subject};
+use super::{Access, Action, Subject};
 use crate::error::Result;
 use crate::text::{self, is_like};
+
+/// The longest value that is tested, which bounds the work. A key with its bucket is within it.
+const FACT_BYTES_MAX: usize = 2048;
 
 /// Headers that a condition can test, as `s3:NAME`.
 const HEADERS: [&str; 16] = [
@@ -138,13 +141,28 @@ impl Condition {
         })
     }
 
-    pub(super) fn holds(&self, access: &Access<'_>, subject: Subject<'_>) -> bool {
+    /// `None` if the request's value is too long to be tested.
+    pub(super) fn holds(
+        &self,
+        access: &Access<'_>,
+        action: Action,
+        subject: Subject<'_>,
+    ) -> Option<bool> {
+        let exists = self
+            .fact
+            .exists_for(access.call.operation.action(), action, subject);
+        let fact = exists.then(|| self.fact.of(access, subject)).flatten();
         let mut values = self.values.iter();
-        match (self.fact.of(access, subject), self.test) {
+        Some(match (fact, self.test) {
             (fact, Test::Null) => values.any(|value| boolean(value) == Some(fact.is_none())),
             (None, _) => self.if_exists || self.is_negated,
+            (Some(fact), _) if fact.len() > FACT_BYTES_MAX => return None,
             (Some(fact), test) => values.any(|value| test.passes(&fact, value)) != self.is_negated,
-        }
+        })
+    }
+
+    pub(super) fn values(&self) -> &[String] {
+        &self.values
     }
 
     /// Whether only callers from given networks can meet it. As in S3, a wide network does not count.
@@ -190,6 +208,35 @@ impl Fact {
                 }
             },
         )
+    }
+
+    /// A fact exists only where it has an effect. Otherwise a caller could meet a condition by adding,
+    /// say, a prefix to a read. `requested` is the action of the request as a whole.
+    fn exists_for(&self, requested: Action, action: Action, subject: Subject<'_>) -> bool {
+        use Action as A;
+        let lists = matches!(
+            action,
+            A::ListBucket | A::ListBucketVersions | A::ListBucketMultipartUploads
+        );
+        let writes = requested == A::PutObject && !action.is_read();
+        match self {
+            Self::Prefix => lists,
+            Self::Parameter(_) => lists && subject.prefix.is_none(),
+            Self::Header("referer" | "user-agent" | "x-amz-content-sha256") => true,
+            Self::Header("if-match") => writes || requested == A::DeleteObject,
+            Self::Header(name) if *name == "x-amz-acl" || name.starts_with("x-amz-grant-") => {
+                writes || matches!(requested, A::PutObjectAcl | A::PutBucketAcl)
+            }
+            Self::Header(_) | Self::CopySource => writes,
+            Self::RequestTag(_) => writes || requested == A::PutObjectTagging,
+            Self::VersionId => !subject.key.is_empty() && action != A::ListMultipartUploadParts,
+            Self::SourceIp
+            | Self::SecureTransport
+            | Self::CurrentTime
+            | Self::EpochTime
+            | Self::KeyName
+            | Self::ExistingTag(_) => true,
+        }
     }
 
     fn of(&self, access: &Access<'_>, subject: Subject<'_>) -> Option<String> {

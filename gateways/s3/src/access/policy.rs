@@ -23,6 +23,8 @@ pub(crate) const POLICY: &str = "s3.policy";
 pub(crate) const TENANTS: &str = "s3.principals";
 /// As in S3.
 pub(crate) const POLICY_BYTES_MAX: usize = 20 << 10;
+/// Bounds the work of a decision: the sum of [`comparisons`] over resources and conditions.
+const COMPARISONS_MAX: usize = 1024;
 const RESOURCE: &str = "arn:aws:s3:::";
 
 /// What a policy says of a request.
@@ -151,6 +153,16 @@ impl Policy {
 
     /// Checks that it is fit for the bucket, and returns the document [`TENANTS`].
     pub(crate) async fn resolve(&self, access: &Access<'_>) -> Result<String> {
+        let patterns = self.statements.iter().flat_map(|statement| {
+            let values = statement.conditions.iter().flat_map(Condition::values);
+            statement.resources.listed.iter().chain(values)
+        });
+        if patterns.map(|pattern| comparisons(pattern)).sum::<usize>() > COMPARISONS_MAX {
+            refuse!(
+                MalformedPolicy,
+                "the policy has too many values, or too much text after wildcards"
+            );
+        }
         let mut names = BTreeSet::new();
         for statement in &self.statements {
             statement.check_names(access.name())?;
@@ -189,7 +201,7 @@ impl Policy {
         action: Action,
         subject: Subject<'_>,
     ) -> Verdict {
-        let action = action_name(action);
+        let name = action_name(action);
         let resource = match subject.key {
             "" => access.name().to_owned(),
             key => format!("{}/{key}", access.name()),
@@ -200,14 +212,12 @@ impl Policy {
             statement.principals.includes(is_caller)
                 && statement
                     .actions
-                    .includes(|pattern| is_like(pattern, &action))
+                    .includes(|pattern| is_like(pattern, &name))
                 && statement
                     .resources
                     .includes(|pattern| is_like(pattern, &resource))
-                && statement
-                    .conditions
-                    .iter()
-                    .all(|one| one.holds(access, subject))
+                // What cannot be tested counts against the caller.
+&& statement.conditions.iter().all(|one| one.holds(access, action, subject).unwrap_or(statement.is_deny))
         });
         applying.fold(Verdict::Silent, |verdict, statement| match verdict {
             Verdict::Deny { names_keys: true } => verdict,
@@ -234,6 +244,12 @@ impl Policy {
         (is_refused || self.tenants.get(name) == Some(&key.tenant))
             && wanted.as_ref().is_none_or(|wanted| *wanted == key.name)
     }
+}
+
+/// How often a pattern may look at each character of a text.
+fn comparisons(pattern: &str) -> usize {
+    let after_wildcards = pattern.split('*').skip(1);
+    1 + after_wildcards.map(str::len).max().unwrap_or(0)
 }
 
 fn action_name(action: Action) -> String {

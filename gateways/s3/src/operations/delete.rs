@@ -1,5 +1,7 @@
 //! DeleteObject and DeleteObjects.
 
+use std::task::Poll;
+
 use futures_util::{StreamExt as _, stream};
 use hedgerow_protocol::{DeleteObject, ObjectError, Precondition, VersionChoice};
 use s3s::dto::{Delete, ObjectIdentifier};
@@ -89,6 +91,19 @@ async fn listed(access: &Access<'_>, object: &ObjectIdentifier) -> Result<Option
     delete(access, (&object.key, version), precondition).await
 }
 
+async fn after_other_tasks<T>(value: T) -> T {
+    let mut has_yielded = false;
+    let yielding = std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    });
+    yielding.await;
+    value
+}
+
 pub(super) async fn many(access: &Access<'_>, body: Payload) -> Result<Response> {
     let list: Delete = xml::parse(&body.read(LIST_BYTES_MAX).await?)?;
     if list.objects.len() > KEYS_MAX {
@@ -99,10 +114,9 @@ pub(super) async fn many(access: &Access<'_>, body: Payload) -> Result<Response>
         .iter()
         .map(|object| listed(access, object))
         .collect();
-    let outcomes: Vec<_> = stream::iter(deletions)
-        .buffered(DELETIONS_AT_ONCE)
-        .collect()
-        .await;
+    let deletions = stream::iter(deletions).buffered(DELETIONS_AT_ONCE);
+    // A key that is refused never waits for anything, and a policy can take long to refuse it.
+    let outcomes: Vec<_> = deletions.then(after_other_tasks).collect().await;
     let mut xml = Xml::new("DeleteResult");
     for (object, outcome) in list.objects.iter().zip(outcomes) {
         let name = |xml: &mut Xml| {

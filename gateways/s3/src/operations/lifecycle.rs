@@ -50,7 +50,8 @@ pub(super) async fn put(
         }
         if let (Some(expiration), Some(date)) = (&mut rule.expiration, expiry.date) {
             // In UTC, which s3s assumes when it writes a date.
-            expiration.date = Timestamp::parse(TimestampFormat::DateTime, &date.to_string()).ok();
+            let date = Timestamp::parse(TimestampFormat::DateTime, &date.to_string());
+            expiration.date = Some(date.map_err(|_| error!(InvalidArgument, "Date is too late"))?);
         }
     }
     let text = xml::print(&document)?;

@@ -119,8 +119,11 @@ async fn dispatch(access: &Access<'_>, body: Payload) -> Result<Response> {
 }
 
 /// A small XML body.
-async fn setting<T: for<'xml> s3s::xml::Deserialize<'xml>>(body: Payload) -> Result<T> {
-    xml::parse(&body.read(SETTING_BYTES_MAX).await?)
+async fn setting<T>(body: Payload) -> Result<T>
+where
+    T: for<'xml> s3s::xml::Deserialize<'xml> + s3s::xml::Serialize,
+{
+    xml::parse_whole(&body.read(SETTING_BYTES_MAX).await?)
 }
 
 /// One of the bucket's XML documents.

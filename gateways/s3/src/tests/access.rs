@@ -173,6 +173,11 @@ async fn a_policy_that_is_not_fully_understood_is_not_stored() {
         ("Principal", json!({"Service": "logs"}), unsupported),
         ("Conditions", json!({}), malformed),
         (
+            "Resource",
+            json!(format!("arn:aws:s3:::box/*{}", "a".repeat(2000))),
+            malformed,
+        ),
+        (
             "Condition",
             json!({"StringEquals": {"aws:SourceVpc": "v"}}),
             unsupported,
@@ -220,6 +225,10 @@ async fn a_public_access_block_closes_what_was_public() {
         .concat();
     let block =
         format!("<PublicAccessBlockConfiguration>{settings}</PublicAccessBlockConfiguration>");
+    let misspelt = s3
+        .by("OWNER", "PUT /box?publicAccessBlock")
+        .body(&block.replace("Acls", "ACLs"));
+    misspelt.gets("400 MalformedXML").await;
     s3.by("OWNER", "PUT /box?publicAccessBlock")
         .body(&block)
         .gets("200")
@@ -231,5 +240,33 @@ async fn a_public_access_block_closes_what_was_public() {
         allow(),
     ] {
         request.gets(DENIED).await;
+    }
+}
+
+#[tokio::test]
+async fn a_condition_is_not_met_by_what_has_no_effect() {
+    let s3 = with_object().await;
+    let allow_if = |key: &str, pattern: &str| {
+        let mut allow = statement("Allow", "*", "s3:*");
+        allow["Condition"] = json!({"StringLike": {key: pattern}});
+        put_policy(&s3, allow).gets("204")
+    };
+    allow_if("s3:prefix", "open/*").await;
+    s3.by("", "GET /box?prefix=open/").gets("200").await;
+    s3.by("", "GET /box/k?prefix=open/").gets(DENIED).await;
+    s3.by("", "GET /box?policy&prefix=open/").gets(DENIED).await;
+    s3.by("", &format!("GET /box?prefix=open/{}", "a".repeat(3000)))
+        .gets(DENIED)
+        .await;
+    for (key, pattern, header) in [
+        ("s3:x-amz-acl", "private", ("x-amz-acl", "private")),
+        ("s3:RequestObjectTag/a", "b", ("x-amz-tagging", "a=b")),
+    ] {
+        allow_if(key, pattern).await;
+        let request = |line| s3.by("", line).header(header.0, header.1);
+        request("PUT /box/new").gets("200").await;
+        for line in ["GET /box/k", "DELETE /box/k", "DELETE /box?policy"] {
+            request(line).gets(DENIED).await;
+        }
     }
 }

@@ -134,9 +134,19 @@ async fn a_lifecycle_rule_is_taken_whole_or_not_at_all() {
     let transition = "<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>";
     put(transition).gets("501 NotImplemented").await;
     let rule = |filter| format!("<Filter>{filter}</Filter><Expiration><Days>2</Days></Expiration>");
-    put(&rule("<Suffix>.log</Suffix>"))
+    for filter in [
+        "<Suffix>.log</Suffix>",
+        "logs/",
+        "<And>logs/</And>",
+        "<Prefix/>logs/",
+    ] {
+        put(&rule(filter)).gets("400 MalformedXML").await;
+    }
+    put(&rule("").replace('2', "1e3"))
         .gets("400 MalformedXML")
         .await;
+    let too_late = "<Expiration><Date>9999-12-31T23:00:00-01:00</Date></Expiration>";
+    put(too_late).gets("400 InvalidArgument").await;
     put(&rule("<Prefix>a</Prefix><And><Prefix>b</Prefix></And>"))
         .gets("400 MalformedXML")
         .await;
