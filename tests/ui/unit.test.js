@@ -7,9 +7,10 @@ import { SIZE_UNITS, quantity, valueOf } from "../../api/ui/components/quantity.
 import { accessChange, accessValues } from "../../api/ui/dialogs/access-fields.js";
 import { scheduleOf, scheduleValues } from "../../api/ui/dialogs/schedule-fields.js";
 import { path } from "../../api/ui/lib/api.js";
-import { bytes, latency } from "../../api/ui/lib/format.js";
+import { bytes, latency, printable } from "../../api/ui/lib/format.js";
 import { hostCommands } from "../../api/ui/lib/host-commands.js";
 import { dataRanges, foreignFormat } from "../../api/ui/lib/images.js";
+import { folders } from "../../api/ui/lib/objects.js";
 
 const OPEN = { initiators: [], ip_ranges: [], chap_user: null, mutual_chap_user: null };
 
@@ -19,6 +20,12 @@ test("a shell passes a CHAP user to iscsiadm unchanged, whatever its characters"
   const printArguments = `iscsiadm() { printf '%s\\n' "$@"; }\n`;
   const words = execFileSync("sh", ["-c", printArguments + script], { encoding: "utf8" });
   for (const word of [user, "[::1]:3260", "iqn.x:db"]) assert.ok(words.split("\n").includes(word));
+});
+
+test("a key keeps its empty folders, and cannot disguise its ending", () => {
+  const prefixes = folders("/a//b").map(({ prefix }) => prefix);
+  assert.deepEqual(prefixes, ["/", "/a/", "/a//", "/a//b"]);
+  assert.equal(printable("ü \u202egpj.exe\n"), String.raw`ü \u{202e}gpj.exe\u{a}`);
 });
 
 test("nbd-client gets an IPv6 address without brackets", () => {

@@ -105,6 +105,15 @@ export function words(identifier) {
 }
 
 /**
+ * `text` with escapes for the characters that are invisible or reorder what follows them.
+ * @param {string} text
+ */
+export function printable(text) {
+  const escape = (/** @type {string} */ one) => `\\u{${one.charCodeAt(0).toString(16)}}`;
+  return text.replace(/[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu, escape);
+}
+
+/**
  * Quotes one word for a POSIX shell, where it needs that.
  * @param {string} word
  */

@@ -12,7 +12,7 @@ import { runTransfer } from "../components/transfers.js";
 import { UploadObjects } from "../dialogs/upload.js";
 import { path, send, withQuery } from "../lib/api.js";
 import { useFilter } from "../lib/filter.js";
-import { bytes } from "../lib/format.js";
+import { bytes, printable } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { BUFFERED_BYTES_MAX, canStreamToFile } from "../lib/images.js";
 import { folders, objectPath, prepareObjectDownload } from "../lib/objects.js";
@@ -20,6 +20,11 @@ import { link } from "../lib/router.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @typedef {{ key: string, object?: Api.ObjectSummary }} Row A folder has no object. */
+
+/** @param {string} text a key, or a part of one */
+function keyText(text) {
+  return html`<bdi class="object-key">${printable(text)}</bdi>`;
+}
 
 /**
  * @param {string} bucket
@@ -40,7 +45,7 @@ async function download(bucket, object) {
   }
   try {
     const work = await prepareObjectDownload(bucket, object);
-    if (work) await runTransfer(`Download of ${object.key}`, object.size_bytes, work);
+    if (work) await runTransfer(`Download of ${printable(object.key)}`, object.size_bytes, work);
   } catch (error) {
     toast(/** @type {Error} */ (error).message, "bad");
   }
@@ -57,7 +62,7 @@ function actions({ name, versioning, read_only: isReadOnly }, object) {
     confirmAction({
       title: "Delete this object?",
       action: "Delete object",
-      text: html`<bdi class="object-key"><strong>${object.key}</strong></bdi><br />${outcome}`,
+      text: html`<strong>${keyText(object.key)}</strong><br />${outcome}`,
       onSubmit: async () => {
         await send("DELETE", objectPath(name, object.key));
         return "Deleted the object.";
@@ -81,7 +86,7 @@ function actions({ name, versioning, read_only: isReadOnly }, object) {
  */
 function objectTable(bucket, prefix, rows) {
   const name = (/** @type {Row} */ { key, object }) => {
-    const text = html`<bdi class="object-key">${key.slice(prefix.length)}</bdi>`;
+    const text = keyText(key.slice(prefix.length));
     // Some clients mark a folder with an empty object that has its name.
     const own = key === prefix ? html`<span class="muted">This folder's marker</span>` : text;
     return html`<div class="object-name">
@@ -104,9 +109,7 @@ function objectTable(bucket, prefix, rows) {
 function breadcrumbs(bucket, open) {
   const crumb = (/** @type {{ name: string, prefix: string }} */ { name, prefix }) =>
     html`<a key=${prefix} href=${folderLink(bucket, prefix)}
-      aria-current=${prefix === open ? "page" : undefined}>
-      <bdi class="object-key">${name}</bdi>
-    </a>`;
+      aria-current=${prefix === open ? "page" : undefined}>${keyText(name)}</a>`;
   return html`<nav class="breadcrumbs" aria-label="Folders">
     ${[{ name: `${bucket}/`, prefix: "" }, ...folders(open)].map(crumb)}
   </nav>`;

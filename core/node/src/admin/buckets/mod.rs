@@ -10,6 +10,8 @@ mod keys;
 mod objects;
 mod status;
 
+use std::time::Duration;
+
 use futures_util::FutureExt as _;
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
@@ -21,6 +23,9 @@ use hedgerow_protocol::{
 pub(super) use self::disks::{check_no_access_rules, not_for_buckets};
 use super::scope::owns;
 use super::{AdminError, AdminService, GROUP_TIMEOUT, unexpected_answer};
+
+/// A forced deletion waits this long for the holder, which may be dead.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn no_such_bucket(name: &str) -> AdminError {
     let text = format!("no bucket is called {name:?}; `hedgerow bucket list` shows them");
@@ -149,6 +154,11 @@ impl AdminService {
         }
         let entry = self.bucket_seen(owner, seen).await?;
         if force {
+            if !entry.disk.options.protected && !entry.disk.record.attachments.is_empty() {
+                // Else its holder learns of the deletion by being fenced, and logs an error.
+                let released = self.release_bucket(&seen.name).boxed();
+                self.env.timeout(RELEASE_TIMEOUT, released).await.ok();
+            }
             return self.delete(owner, seen.disk).await.map(drop);
         }
         let (store, action) = (self.objects()?, ObjectAction::DeleteBucket);
