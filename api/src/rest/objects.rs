@@ -237,6 +237,12 @@ async fn write_object(
     let (attributes, precondition) = (attributes(&headers)?, precondition(&headers)?);
     let entry = caller.client.authorize_upload(&path.name).await?;
     let (bucket, _permit) = begin(&caller, entry).await?;
+    let lock = bucket.config().documents.get("s3.lock");
+    if lock.is_some_and(|lock| lock.contains("<DefaultRetention>")) {
+        // Only the S3 gateway applies it, and an object without it could be deleted for good.
+        let detail = "the bucket has a default retention, so it is written through S3 only";
+        return Err(Problem::new(StatusCode::CONFLICT, "protected", detail));
+    }
     let staging = bucket.stage(body.size_hint().exact())?;
     let deadline = deadline.map(|deadline| deadline.0);
     let (content, data) = (receive(&caller.env, body, staging, deadline).await?).into_content();

@@ -62,7 +62,9 @@ async fn a_bucket_is_deleted_only_if_it_is_empty_or_by_force() {
     let (full, empty) = (full.unwrap(), empty.unwrap());
     assert_eq!((full.policy.block_size, full.partitions), (4096, 16));
     assert_eq!(code(create(&admin, "full").await), ErrorCode::Exists);
-    assert_eq!(code(create(&admin, "a..b").await), ErrorCode::Invalid);
+    for name in ["a..b", &format!("swift-{}", "0".repeat(40))] {
+        assert_eq!(code(create(&admin, name).await), ErrorCode::Invalid);
+    }
 
     put(&n2, "full", "a").await;
     let quota = form(json!({ "quota_objects": 5 }));
@@ -228,7 +230,7 @@ async fn a_name_has_one_key_and_a_delayed_creation_undoes_no_deletion() {
 #[tokio::test(start_paused = true)]
 async fn below_level_6_buckets_and_keys_need_the_upgrade() {
     let mut cluster = Cluster::empty();
-    cluster.versions.newest = 7;
+    cluster.versions.newest = 3;
     let [_n1, _n2, n3] = [
         cluster.add(1).await,
         cluster.add(2).await,

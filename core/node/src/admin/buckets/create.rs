@@ -13,8 +13,24 @@ use crate::admin::{AdminError, AdminService};
 /// and smaller blocks cost more digests.
 const BLOCK_BYTES_DEFAULT: u32 = 4096;
 
+/// Checks a name that somebody chose. The Swift gateway derives names of one form from its
+/// containers', and whoever took one would keep that container from being created.
+pub(in crate::admin) fn check_chosen_name(name: &str) -> Result<(), String> {
+    check_bucket_name(name)?;
+    let is_digest = |rest: &str| rest.len() == 40 && rest.bytes().all(|b| b.is_ascii_hexdigit());
+    if name.strip_prefix("swift-").is_some_and(is_digest) {
+        return Err(format!(
+            "bucket name {name:?}: this form is reserved for Swift's containers"
+        ));
+    }
+    Ok(())
+}
+
 fn check(new: &NewBucket) -> Result<(), String> {
-    check_bucket_name(&new.name)?;
+    match new.container {
+        Some(_) => check_bucket_name(&new.name)?,
+        None => check_chosen_name(&new.name)?,
+    }
     let partitions = u32::from(new.partitions.unwrap_or(PARTITIONS_DEFAULT));
     if !(1..=PARTITIONS_MAX).contains(&partitions) {
         return Err(format!(

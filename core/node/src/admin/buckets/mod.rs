@@ -20,6 +20,7 @@ use hedgerow_protocol::{
     RootAnswer, RootQuery,
 };
 
+pub(super) use self::create::check_chosen_name;
 pub(super) use self::disks::{check_no_access_rules, not_for_buckets};
 use super::scope::owns;
 use super::{AdminError, AdminService, GROUP_TIMEOUT, unexpected_answer};

@@ -4,12 +4,11 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    BucketShape, DiskEntry, DiskTenancy, NewClone, NewDisk, TAG_READ_ONLY, check_bucket_name,
-    check_data_centre_names,
+    BucketShape, DiskEntry, DiskTenancy, NewClone, NewDisk, TAG_READ_ONLY, check_data_centre_names,
 };
 
 use super::settings;
-use crate::admin::buckets::{check_no_access_rules, not_for_buckets};
+use crate::admin::buckets::{check_chosen_name, check_no_access_rules, not_for_buckets};
 use crate::admin::disks::new_disk;
 use crate::admin::{AdminError, AdminService, check_extensions};
 
@@ -25,7 +24,7 @@ impl AdminService {
         let (edit, record) = (&request.edit, &parent.record);
         check_extensions(&edit.extensions)?;
         if parent.options.is_bucket() {
-            check_bucket_name(&request.name).map_err(AdminError::invalid)?;
+            check_chosen_name(&request.name).map_err(AdminError::invalid)?;
             check_no_access_rules(&request.name, edit)?;
             if size_bytes != record.size_bytes {
                 return Err(not_for_buckets(&record.name, "be cloned to another size"));
