@@ -209,7 +209,7 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         "tenant": null, "class": null, "qos": {"max_iops": null, "max_bytes_per_second": null},
         "access": {"initiators": [], "ip_ranges": [], "chap_user": null, "mutual_chap_user": null},
         "snapshots": 0, "schedule": null, "parent": null, "flattening": "none",
-        "reverting": false, "read_only": false,
+        "reverting": false, "read_only": false, "kind": "block", "bucket": null,
     });
     let keys = expected.as_object_mut().unwrap();
     keys.extend(added.as_object().unwrap().clone());
