@@ -75,7 +75,7 @@ async fn strays(cluster: &Cluster, disks: &[DiskRecord]) -> Result<Vec<Stray>, F
     let mut named: BTreeSet<BlobName> = BTreeSet::new();
     let mut placements: BTreeMap<ContainerId, Placement> = BTreeMap::new();
     for disk in disks {
-        for container in map::containers(disk) {
+        for container in map::containers(cluster, disk, ORACLE).await? {
             let found = map::named(cluster, disk, container, ORACLE).await?;
             named.extend(found.blobs.into_keys());
             placements.extend(found.placements);

@@ -72,7 +72,7 @@ async fn check_all(
     let losses = Losses::of(cluster, lost_disks);
     let mut gone = BTreeSet::new();
     for disk in disks {
-        for container in map::containers(disk) {
+        for container in map::containers(cluster, disk, ORACLE).await? {
             let named = map::named(cluster, disk, container, ORACLE).await?;
             let members = || named.placements.values().flat_map(|one| &one.members);
             if let Err(failure) = check_container(cluster, disks, &named, &losses).await {
@@ -100,7 +100,7 @@ pub async fn lacking_elsewhere(
 ) -> Result<(), Failure> {
     let losses = Losses::of(cluster, lost_disks);
     for disk in disks {
-        for container in map::containers(disk) {
+        for container in map::containers(cluster, disk, ORACLE).await? {
             let named = map::named(cluster, disk, container, ORACLE).await?;
             for view in &named.views {
                 no_writable_member_lacks(cluster, view, &losses)?;

@@ -43,7 +43,11 @@ pub async fn check(
         TIMEOUT
     };
     let give_up_ns = world.now_ns() + u64::try_from(timeout.as_nanos()).expect("minutes");
-    for container in disks.iter().flat_map(map::containers) {
+    let mut containers = Vec::new();
+    for disk in disks {
+        containers.extend(map::containers(cluster, disk, ORACLE).await?);
+    }
+    for container in containers {
         while let bytes @ 1.. = garbage_bytes(cluster, container).await? {
             if world.now_ns() < give_up_ns {
                 world.sleep(LOOK_PAUSE).await;

@@ -79,6 +79,22 @@ async fn look(cluster: &Cluster) -> Result<(), String> {
     Ok(())
 }
 
+/// Succeeds once flattening, prunes and reverts have ended.
+pub(crate) async fn has_no_work(cluster: &Cluster) -> Result<(), String> {
+    match ask_root(cluster, SnapshotQuery::Flattens).await {
+        Ok(SnapshotAnswer::Flattens(clones)) if clones.is_empty() => {}
+        other => return Err(format!("flattening has not ended: {other:?}")),
+    }
+    match ask_root(cluster, SnapshotQuery::ShardWork).await {
+        Ok(SnapshotAnswer::ShardWork { prunes, reverts })
+            if prunes.is_empty() && reverts.is_empty() =>
+        {
+            Ok(())
+        }
+        other => Err(format!("shards have not finished: {other:?}")),
+    }
+}
+
 async fn parent(cluster: &Cluster, disk: VirtualDiskId) -> Result<Option<SnapshotId>, Failure> {
     let family = entries(cluster, SnapshotQuery::Family(disk)).await?;
     let own = family.iter().find(|entry| entry.record.disk == disk);
@@ -92,7 +108,7 @@ pub(crate) async fn snapshots(
     cluster: &Cluster,
     disk: VirtualDiskId,
 ) -> Result<Vec<SnapshotRecord>, Failure> {
-    if !cluster.plan().snapshots {
+    if !cluster.plan().has_clones() {
         return Ok(Vec::new());
     }
     let mut all: Vec<SnapshotRecord> = Vec::new();
@@ -138,7 +154,7 @@ pub(crate) async fn with_retained(
 
 /// Deleted disks that clones keep.
 pub(crate) async fn retained(cluster: &Cluster) -> Result<Vec<DiskEntry>, Failure> {
-    match cluster.plan().snapshots {
+    match cluster.plan().has_clones() {
         true => entries(cluster, SnapshotQuery::Retained).await,
         false => Ok(Vec::new()),
     }

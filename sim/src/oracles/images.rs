@@ -237,7 +237,7 @@ impl Images {
 }
 
 /// The same instants, without overlaps.
-fn joined(mut spans: Instants) -> Instants {
+pub(super) fn joined(mut spans: Instants) -> Instants {
     spans.sort_by_key(|span| span.start);
     spans.dedup_by(|next, kept| {
         let overlaps = next.start <= kept.end;

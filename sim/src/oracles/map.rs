@@ -6,14 +6,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hedgerow_env::{BlobName, ContainerId, ContainerIndex, WriterId};
+use hedgerow_env::{
+    BlobName, ContainerId, ContainerIndex, FamilyId, GroupId, VirtualDiskId, WriterId,
+};
+use hedgerow_net::GroupClient;
+use hedgerow_pages::shard::query::LOOKUP_BLOCKS_MAX;
 use hedgerow_protocol::{
-    DiskRecord, DiskState, HistoryAnswer, HistoryQuery, LayerView, MapTarget, MapView, Placement,
-    ShardRefusal, ShardReply, ShardRequest,
+    BUCKET_ADDRESS_BYTES, DiskRecord, DiskState, HistoryAnswer, HistoryQuery, LayerView, MapTarget,
+    MapView, PARTITIONS_MAX, Placement, RootAnswer, RootQuery, ShardRefusal, ShardReply,
+    ShardRequest,
 };
 
 use super::history;
-use crate::scenario::{Cluster, Failure};
+use crate::scenario::{Cluster, Failure, on_node};
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often everybody is asked, and how long after one another.
@@ -36,19 +41,97 @@ pub(super) struct Named {
     pub(super) views: Vec<MapView>,
 }
 
-/// The containers of `disk`, whether or not anything is in them.
-pub(super) fn containers(disk: &DiskRecord) -> impl Iterator<Item = ContainerId> {
-    let (family, disk, count) = (
-        disk.family,
-        disk.disk,
-        disk.size_bytes.div_ceil(disk.container_bytes),
-    );
-    let count = u32::try_from(count).expect("a small disk");
-    (0..count).map(move |index| ContainerId {
-        family,
-        disk,
+/// Whether `disk` is a bucket: no other has that size.
+pub(crate) fn is_bucket(disk: &DiskRecord) -> bool {
+    disk.size_bytes == BUCKET_ADDRESS_BYTES
+}
+
+pub(super) fn container(disk: &DiskRecord, index: u32) -> ContainerId {
+    ContainerId {
+        family: disk.family,
+        disk: disk.disk,
         index: ContainerIndex(index),
-    })
+    }
+}
+
+/// The containers of `disk`, whether or not anything is in them; of a bucket, those that were used.
+///
+/// # Errors
+/// A shard does not answer: `oracle` could not judge.
+pub(super) async fn containers(
+    cluster: &Cluster,
+    disk: &DiskRecord,
+    oracle: &'static str,
+) -> Result<Vec<ContainerId>, Failure> {
+    if is_bucket(disk) {
+        let used = used_containers(cluster, disk, &[disk.disk]).await;
+        return used.map_err(|text| Failure::liveness(oracle, text));
+    }
+    let count = disk.size_bytes.div_ceil(disk.container_bytes);
+    let count = u32::try_from(count).expect("a small disk");
+    Ok((0..count).map(|index| container(disk, index)).collect())
+}
+
+/// The containers of `bucket`, beyond its partitions, at whose indices any of `users` has one.
+pub(super) async fn used_containers(
+    cluster: &Cluster,
+    bucket: &DiskRecord,
+    users: &[VirtualDiskId],
+) -> Result<Vec<ContainerId>, String> {
+    for _ in 0..ROUNDS {
+        for (_, node) in cluster.nodes() {
+            let (groups, family, users) = (node.groups().clone(), bucket.family, users.to_vec());
+            let asking = async move { used_indices(&groups, family, users).await };
+            if let Some(Some(used)) = on_node(cluster.world(), &node, asking).await {
+                return Ok(used.iter().map(|at| container(bucket, at.0)).collect());
+            }
+        }
+        cluster.world().sleep(ROUND_PAUSE).await;
+    }
+    Err(format!("{}: its containers are not listed", bucket.name))
+}
+
+/// `None` unless every shard answers, and none is split meanwhile.
+async fn used_indices(
+    groups: &GroupClient,
+    family: FamilyId,
+    disks: Vec<VirtualDiskId>,
+) -> Option<BTreeSet<ContainerIndex>> {
+    let table = async || match groups.root_query(RootQuery::Table, ASK_TIMEOUT).await {
+        Ok(RootAnswer::Table(table)) => Some(table),
+        _ => None,
+    };
+    let (before, mut used) = (table().await?, BTreeSet::new());
+    let shards: Vec<GroupId> = before.distinct().into_iter().map(|one| one.group).collect();
+    for &group in &shards {
+        let mut page = Some(ContainerIndex(PARTITIONS_MAX));
+        while let Some(from) = page {
+            let disks = disks.clone();
+            let request = ShardRequest::History(HistoryQuery::Indices {
+                family,
+                disks,
+                from,
+            });
+            let reply = groups.shard(group, request, ASK_TIMEOUT).await.ok()?;
+            let ShardReply::History(HistoryAnswer::Indices { found, next }) = reply else {
+                return None;
+            };
+            used.extend(found);
+            page = next;
+        }
+    }
+    (table().await?.distinct().into_iter().count() == shards.len()).then_some(used)
+}
+
+/// The first block and the length of each look-up that it takes to cover a container of `disk`.
+pub(super) fn pages(disk: &DiskRecord) -> impl Iterator<Item = (u32, u32)> + use<> {
+    let blocks = u32::try_from(disk.container_bytes / 512).expect("a small container");
+    let page = match is_bucket(disk) {
+        true => LOOKUP_BLOCKS_MAX,
+        false => PAGE_BLOCKS,
+    };
+    let firsts = (0..blocks).step_by(page as usize);
+    firsts.map(move |first| (first, page.min(blocks - first)))
 }
 
 /// Everything that one container names, now or in a snapshot.
@@ -61,20 +144,14 @@ pub(super) async fn named(
     container: ContainerId,
     oracle: &'static str,
 ) -> Result<Named, Failure> {
-    let blocks = u32::try_from(disk.container_bytes / 512).expect("a small container");
     let snapshots = history::snapshots(cluster, disk.disk).await?;
     // Of a retained disk only the snapshots count.
     let live = (disk.state == DiskState::Ready).then_some(None);
     let watermarks = snapshots.iter().map(|one| Some(one.id.watermark));
     let mut named = Named::default();
     for watermark in live.into_iter().chain(watermarks) {
-        for at in (0..blocks).step_by(PAGE_BLOCKS as usize) {
-            let request = lookup(
-                disk,
-                container,
-                watermark,
-                (at, PAGE_BLOCKS.min(blocks - at)),
-            );
+        for page in pages(disk) {
+            let request = lookup(disk, container, watermark, page);
             match ask(cluster, container, request).await {
                 Some(
                     ShardReply::View(view) | ShardReply::History(HistoryAnswer::View { view, .. }),

@@ -98,7 +98,7 @@ pub(super) async fn placements(
     oracle: &'static str,
 ) -> Result<BTreeMap<ContainerId, Placement>, Failure> {
     let mut placements = BTreeMap::new();
-    for container in map::containers(disk) {
+    for container in map::containers(cluster, disk, oracle).await? {
         let named = map::named(cluster, disk, container, oracle).await?;
         placements.extend(named.placements);
     }

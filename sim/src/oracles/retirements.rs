@@ -69,7 +69,7 @@ impl Retirements {
         self.stores = Stores::of(cluster, &views);
         let stores = self.stores.and(&before.stores);
         let mut fewest = usize::from(cluster.plan().fewest_copies());
-        if cluster.plan().snapshots {
+        if cluster.plan().has_clones() {
             // Those operators draw the policies of their disks as they go, with two copies or more.
             fewest = fewest.min(2);
         }

@@ -55,7 +55,7 @@ pub async fn check(world: &World, cluster: &Cluster, lost_disks: usize) -> Resul
         policy,
     };
     let disk = new.make(world, cluster).await?;
-    let container = map::containers(&disk).next().expect("it has one");
+    let container = map::container(&disk, 0);
     let any = |random: &mut Random| &proxies[random.index(proxies.len())];
     for round in 0..ROUNDS {
         for _ in 0..=random.below(2) {

@@ -112,6 +112,8 @@ classes! {
     Management = "management",
     /// Disks are snapshotted, cloned, flattened, reverted and deleted under load.
     Snapshots = "snapshots",
+    /// Objects are written, read, listed and deleted in buckets that are snapshotted and cloned.
+    Objects = "objects",
 }
 
 impl Class {
@@ -156,6 +158,7 @@ impl Class {
                 | Self::Maintenance
                 | Self::Management
                 | Self::Snapshots
+                | Self::Objects
         )
     }
 }

@@ -22,6 +22,7 @@ use super::clients::{Agents, run_agents};
 use super::gone::Gone;
 use super::healing::Alarm;
 use super::initiators::{PORTAL_PORT, run_initiators};
+use super::large_io::with_large_blobs;
 use super::other_disks::run_clients;
 use super::plan::Plan;
 use super::survival::{self, Survival};
@@ -103,7 +104,8 @@ impl Manner {
             },
             scale: StoreScale::Simulation,
         };
-        let Some(tunables) = &plan.tunables else {
+        let for_pieces = plan.objects.then(|| with_large_blobs(plan.tunables));
+        let Some(tunables) = for_pieces.or(plan.tunables) else {
             return plain;
         };
         Self {

@@ -43,6 +43,10 @@ impl Console {
         }
     }
 
+    pub(super) fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
     /// What was asked and answered last, or noted.
     pub(super) fn last(&self) -> String {
         self.last.lock().expect("no panic under this lock").clone()

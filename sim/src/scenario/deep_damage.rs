@@ -317,6 +317,7 @@ impl Draw<'_> {
             | Class::Maintenance
             | Class::Management
             | Class::Snapshots
+            | Class::Objects
             | Class::RollingUpgrade => {
                 assert!(!class.is_damage(), "only damage is drawn here");
             }

@@ -44,10 +44,16 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     // 3 to 4 MiB, so the window starts and ends at any block of a unit.
     let quarter = plan.room() / 4;
     plan.hot_blocks = plan.room() - random.below(quarter);
-    let tunables = plan.tunables.get_or_insert(Tunables::USUAL);
+    plan.tunables = Some(with_large_blobs(plan.tunables));
+}
+
+/// The same figures, but with journals that take blobs of 1 MiB.
+pub(super) fn with_large_blobs(usual: Option<Tunables>) -> Tunables {
+    let mut tunables = usual.unwrap_or(Tunables::USUAL);
     tunables.paces.journal_segment_pages = JOURNAL_SEGMENT_PAGES;
     // With segments this large, more of them would never be recycled within a run.
     tunables.journal_segments = 8;
+    tunables
 }
 
 /// The blocks of an operation, if it is a large one; `most` blocks make the largest.

@@ -19,6 +19,7 @@ use super::losses::{self, Loss};
 use super::management;
 use super::mix_up::MixUp;
 use super::nbd_clients;
+use super::objects;
 use super::operators::{self, OperatorAction};
 use super::outage::{self, Outage};
 use super::residences::{self, Flash};
@@ -208,6 +209,9 @@ pub struct Plan {
     /// Whether operators take snapshots and make clones beside the clients.
     #[serde(default)]
     pub snapshots: bool,
+    /// Whether other clients keep objects in buckets.
+    #[serde(default)]
+    pub objects: bool,
 }
 
 fn one() -> u16 {
@@ -264,6 +268,7 @@ impl Plan {
             losses: Vec::new(),
             management: false,
             snapshots: false,
+            objects: false,
         }
     }
 
@@ -271,6 +276,11 @@ impl Plan {
     #[must_use]
     pub fn is_founder(&self, node: NodeIndex) -> bool {
         self.additions.iter().all(|addition| addition.node != node)
+    }
+
+    /// Whether disks or buckets are snapshotted and cloned.
+    pub(crate) fn has_clones(&self) -> bool {
+        self.snapshots || self.objects
     }
 
     /// Where its faults strike.
@@ -456,6 +466,7 @@ impl Plan {
             changes::draw_maintenance(&mut stream(seed, 164), self, wanted);
             management::draw(&mut stream(seed, 171), self, wanted);
             snapshots::draw(&mut stream(seed, 181), self, wanted);
+            objects::draw(&mut stream(seed, 191), self, wanted);
         }
     }
 

@@ -30,6 +30,7 @@ use super::images::{Image, Images};
 use super::last_reads::{final_reads, read_what_is_left};
 use super::management::Management;
 use super::mix_up;
+use super::objects::Objects;
 use super::operating::{self, Operators};
 use super::operations::{ClientOperation, Operations};
 use super::other_disks;
@@ -325,6 +326,7 @@ async fn phases(
     let repairs = Repairs::start(cluster, agents);
     let management = Management::start(cluster);
     let snapshots = Snapshots::start(cluster, agents);
+    let objects = Objects::start(cluster);
     healing::watch(cluster);
     journal.begins(world, FAULTS);
     let rarely = plan
@@ -344,6 +346,7 @@ async fn phases(
     serve(world, cluster, agents, journal, service, None).await?;
     operators.finish().await?;
     management.finish().await?;
+    objects.finish().await?;
     snapshots.finish().await?;
     come_to_rest(world, cluster, agents, &repairs).await?;
     while let Some(loss) = repairs.next() {
@@ -363,6 +366,7 @@ async fn phases(
     }
     journal.begins(world, "judged");
     judge(world, script, cluster, agents, seen).await?;
+    objects.judge().await?;
     snapshots.judge().await?;
     use_anew(world, cluster, plan, &operators).await?;
     let Some(image) = image.filter(|image| cluster.can_do_without(image.node)) else {

@@ -184,6 +184,8 @@ pub enum Feature {
     Management,
     /// No snapshots or clones.
     Snapshots,
+    /// No buckets.
+    Objects,
     /// So many permanent losses at most.
     Losses(usize),
 }
@@ -293,6 +295,7 @@ impl Feature {
             Self::Nbd => plan.nbd = false,
             Self::Management => plan.management = false,
             Self::Snapshots => plan.snapshots = false,
+            Self::Objects => plan.objects = false,
             Self::Flash => {
                 plan.flash = Flash::Nowhere;
                 for policy in plan.policies_mut() {

@@ -383,6 +383,7 @@ fn features(script: &Script) -> Vec<Edit> {
         Feature::Nbd,
         Feature::Management,
         Feature::Snapshots,
+        Feature::Objects,
         Feature::Containers(1),
         Feature::Containers(2),
         Feature::Drift,

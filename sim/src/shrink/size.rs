@@ -42,6 +42,7 @@ impl Size {
             plan.last_disk.is_some(),
             plan.management,
             plan.snapshots,
+            plan.objects,
         ];
         let operators = plan.operators.len() + plan.splits.len() + plan.additions.len();
         let service = usize::try_from(script.service).unwrap_or(usize::MAX);

@@ -193,6 +193,11 @@ fn shape(plan: &Plan) -> String {
         } else {
             ""
         }
+        + if plan.objects {
+            "other clients keep objects in buckets\n"
+        } else {
+            ""
+        }
         + plan.flash.text()
         + &plan
             .specialists

@@ -65,7 +65,7 @@ async fn attach(workload: &Workload, disk: &Disk) -> Option<(Node, VirtualDisk)>
             None => proxy.attach(&name).await,
         }
     };
-    let attached = workload.run_on(&node, PATIENCE, attaching).await;
+    let attached = workload.console.run_on(&node, PATIENCE, attaching).await;
     let holder = match &attached {
         Some(Ok(_)) => Some(node.id()),
         Some(Err(AttachError::Held { holder })) => Some(holder.node),
@@ -88,7 +88,7 @@ pub(super) async fn release(workload: &Workload, disk: &Disk) {
                     proxy.release(attached);
                 }
             };
-            workload.run_on(&node, PATIENCE, releasing).await;
+            workload.console.run_on(&node, PATIENCE, releasing).await;
         }
     }
 }
@@ -114,7 +114,7 @@ pub(super) async fn change(workload: &Workload, disk: &Disk, blocks: Range<u64>,
             _ => (attached.write(offset, contents(blocks, tag), operation)).await,
         }
     };
-    let result = workload.run_on(&node, PATIENCE, changing).await;
+    let result = workload.console.run_on(&node, PATIENCE, changing).await;
     workload.console.note(format!("{what}: {result:?}"));
     match result {
         Some(Ok(())) => {
@@ -145,7 +145,7 @@ async fn import(workload: &Workload, disk: &Disk, block: u64) {
         })
     };
     let (change, _copy) = (begin(), begin());
-    if workload.ask(&request).await.done().is_some() {
+    if workload.console.ask(&request).await.done().is_some() {
         workload.with(|state| state.model.acknowledge(change));
         workload.count("import");
     }
@@ -158,7 +158,7 @@ pub(super) async fn read(workload: &Workload, disk: &Disk, blocks: Range<u64>) -
     };
     let ((offset, length), asked) = (layout::span(&blocks), workload.tick());
     let reading = async move { attached.read(offset, length).await };
-    let bytes = match workload.run_on(&node, PATIENCE, reading).await {
+    let bytes = match workload.console.run_on(&node, PATIENCE, reading).await {
         Some(Ok(bytes)) => bytes,
         other => {
             let text = format!("{}: reading blocks {blocks:?}: {other:?}", disk.name);

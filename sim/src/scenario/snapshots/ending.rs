@@ -4,22 +4,15 @@
 //! can be snapshotted and cloned, prunes, reverts and flattening end, and everything can be read.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use hedgerow_protocol::{DiskRecord, DiskState, SnapshotAnswer, SnapshotQuery};
+use hedgerow_protocol::{DiskRecord, DiskState};
 
 use super::workload::{Disk, PREFIX, Workload, reference};
 use super::{clients, first_disk, layout, operator, readers};
-use crate::oracles::{blobs, history, linearizability};
-use crate::scenario::attendance::Attendance;
+use crate::oracles::{blobs, history, linearizability, map};
 use crate::scenario::failure::Failure;
-use crate::scenario::healing::attend;
 use crate::scenario::operating::disks;
-use crate::scenario::run::nanoseconds;
-
-/// For each step. An actor's last request may take a minute, and flattening backs off after the faults.
-const TIMEOUT: Duration = Duration::from_secs(150);
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
+use crate::scenario::requests::demand;
 
 pub(super) async fn finish(workload: &Workload, have_stopped: &AtomicBool) -> Result<(), Failure> {
     let stopped = async || demand(have_stopped.load(Ordering::Relaxed), "an actor is busy");
@@ -76,30 +69,11 @@ pub(super) async fn judge(workload: &Workload) -> Result<(), Failure> {
     blobs::check(world, cluster, &disks(world, cluster).await?, told.as_ref()).await
 }
 
-fn demand(holds: bool, otherwise: &str) -> Result<(), String> {
-    holds.then_some(()).ok_or_else(|| otherwise.to_owned())
-}
-
-/// Repeats `attempt` until it succeeds, while nodes that stop are started again.
 async fn until(
     workload: &Workload,
-    mut attempt: impl AsyncFnMut() -> Result<(), String>,
+    attempt: impl AsyncFnMut() -> Result<(), String>,
 ) -> Result<(), Failure> {
-    let (cluster, world) = (&workload.cluster, workload.cluster.world());
-    let give_up_ns = world.now_ns() + nanoseconds(TIMEOUT);
-    let mut attendance = Attendance::default();
-    loop {
-        let result = attempt().await;
-        attend(cluster, &mut attendance).await?;
-        match result {
-            Ok(()) => return Ok(()),
-            Err(lack) if world.now_ns() >= give_up_ns => {
-                let text = format!("after {TIMEOUT:?} {lack}; {}", workload.console.last());
-                return Err(Failure::liveness("snapshot-service", text));
-            }
-            Err(_) => world.sleep(LOOK_PAUSE).await,
-        }
-    }
+    workload.console.until("snapshot-service", attempt).await
 }
 
 fn known_disks(workload: &Workload) -> Vec<Disk> {
@@ -137,23 +111,12 @@ async fn settle(workload: &Workload) -> Result<(), String> {
     }
     let mut result = Ok(());
     for record in disks(cluster.world(), cluster).await.map_err(text)? {
-        if record.state == DiskState::Ready {
+        if record.state == DiskState::Ready && !map::is_bucket(&record) {
             result = result.and(tidy(workload, &record).await);
         }
     }
     result?;
-    match history::ask_root(cluster, SnapshotQuery::Flattens).await {
-        Ok(SnapshotAnswer::Flattens(clones)) if clones.is_empty() => {}
-        other => return Err(format!("flattening has not ended: {other:?}")),
-    }
-    match history::ask_root(cluster, SnapshotQuery::ShardWork).await {
-        Ok(SnapshotAnswer::ShardWork { prunes, reverts })
-            if prunes.is_empty() && reverts.is_empty() =>
-        {
-            Ok(())
-        }
-        other => Err(format!("shards have not finished: {other:?}")),
-    }
+    history::has_no_work(cluster).await
 }
 
 /// Succeeds if the disk needed nothing.

@@ -7,10 +7,11 @@ use hedgerow_env::Random;
 use hedgerow_jepsen::check::{OpId, Outcome};
 use hedgerow_protocol::SnapshotRef;
 
-use super::workload::{Workload, any, reference};
+use super::workload::{Workload, reference};
 use super::{ORACLE, readers};
 use crate::scenario::clients::{DISK, fresh_process};
 use crate::scenario::operations::{ClientId, ClientOperation, Op};
+use crate::scenario::requests::any;
 use crate::world::NodeIndex;
 
 const PAUSE_MS_MAX: u64 = 2_000;

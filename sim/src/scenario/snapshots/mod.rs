@@ -26,7 +26,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::join4;
 use hedgerow_env::Random;
 
+pub(super) use self::operator::any_policy;
 use self::workload::Workload;
+pub(super) use self::workload::reference;
 use super::classes::Class;
 use super::clients::{Agents, all_of};
 use super::cluster::Cluster;

@@ -11,9 +11,11 @@ use hedgerow_protocol::{
     RootOutcome, SNAPSHOT_PAGE_MAX, Schedule, SnapshotReply, SnapshotRequest,
 };
 
-use super::workload::{Answer, Disk, PREFIX, Snapshot, Workload, any};
+use super::workload::{Disk, PREFIX, Snapshot, Workload};
 use super::{clients, layout, readers};
 use crate::oracles::images::{ALL_BLOCKS, Content};
+use crate::scenario::plan::Plan;
+use crate::scenario::requests::{Answer, any};
 use crate::scenario::run::ask;
 
 const PAUSE_MS_MAX: u64 = 900;
@@ -60,8 +62,9 @@ async fn step(workload: &Workload, random: &mut Random) -> Option<()> {
     }
 }
 
-fn any_policy(workload: &Workload, random: &mut Random) -> Policy {
-    let first = workload.cluster.plan().policy.replication_factor;
+/// A policy that survives the faults of `plan`.
+pub(in crate::scenario) fn any_policy(plan: &Plan, random: &mut Random) -> Policy {
+    let first = plan.policy.replication_factor;
     let rules = [
         PlacementRule::Agnostic,
         PlacementRule::RackAware,
@@ -83,7 +86,7 @@ pub(super) async fn create_disk(workload: &Workload, random: &mut Random) -> Opt
         name: format!("{PREFIX}{}", workload.number()),
         size_bytes: layout::size_bytes(layout::FIRST_BLOCKS),
         container_bytes: layout::CONTAINER_BYTES,
-        policy: any_policy(workload, random),
+        policy: any_policy(workload.cluster.plan(), random),
         description: String::new(),
     };
     let node = workload.console.any_node()?;
@@ -162,7 +165,7 @@ pub(super) async fn clone(workload: &Workload, random: &mut Random) -> Option<()
     }?;
     let mut edit = DiskEdit::default();
     if random.chance(2, 3) {
-        let policy = any_policy(workload, random);
+        let policy = any_policy(workload.cluster.plan(), random);
         edit.policy.replication_factor = Some(policy.replication_factor);
         edit.policy.placement = Some(policy.placement);
         edit.policy.compression = Some(policy.compression);
@@ -178,7 +181,7 @@ pub(super) async fn clone(workload: &Workload, random: &mut Random) -> Option<()
         extensions: Extensions::default(),
     }));
     let asked = workload.tick();
-    let reply = workload.request(request).await.done()?;
+    let reply = workload.console.snapshots(request).await.done()?;
     let SnapshotReply::Disk(report) = reply else {
         panic!("the answer to a clone's creation: {reply:?}");
     };
@@ -202,7 +205,7 @@ async fn flatten(workload: &Workload, random: &mut Random) -> Option<()> {
     let clone = workload.with(|state| any(random, state.disks.values().filter(is_clone)))?;
     let (name, disk) = (clone.name, clone.id);
     let request = SnapshotRequest::Flatten { name, disk };
-    workload.request(request).await.done()?;
+    workload.console.snapshots(request).await.done()?;
     workload.count("flatten");
     Some(())
 }
@@ -226,7 +229,7 @@ async fn revert_to(workload: &Workload, disk: &Disk, snapshot: &Snapshot) -> Opt
     };
     let content = Content::Image(snapshot.image);
     let change = workload.with(|state| state.model.begin(disk.key, ALL_BLOCKS, content));
-    let mut report = match workload.request(request).await {
+    let mut report = match workload.console.snapshots(request).await {
         Answer::Done(SnapshotReply::Disk(report)) => *report,
         Answer::Done(other) => panic!("the answer to a revert: {other:?}"),
         Answer::Refused(_) => {
@@ -268,7 +271,7 @@ async fn resize(workload: &Workload, random: &mut Random) -> Option<()> {
                 generation: seen.view.record.generation,
                 size_bytes,
             };
-            if let Answer::Done(AdminReply::Disk(_)) = workload.ask(&request).await {
+            if let Answer::Done(AdminReply::Disk(_)) = workload.console.ask(&request).await {
                 break;
             }
         }
@@ -297,7 +300,7 @@ async fn schedule(workload: &Workload, random: &mut Random) -> Option<()> {
         limit: SNAPSHOT_PAGE_MAX,
         with_space: true,
     };
-    let reply = workload.request(request).await.done()?;
+    let reply = workload.console.snapshots(request).await.done()?;
     let SnapshotReply::Page { snapshots, .. } = reply else {
         panic!("the answer to a request for snapshots: {reply:?}");
     };
@@ -324,5 +327,5 @@ pub(super) async fn set_schedule(
         revision: workload.show(disk).await?.revision,
         schedule,
     };
-    workload.request(request).await.done().map(drop)
+    workload.console.snapshots(request).await.done().map(drop)
 }

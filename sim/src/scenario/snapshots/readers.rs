@@ -9,8 +9,9 @@ use bytes::Bytes;
 use hedgerow_env::Random;
 use hedgerow_protocol::{ChangedRange, RefusalKind, SnapshotRef, SnapshotReply, SnapshotRequest};
 
-use super::workload::{Answer, Snapshot, Workload, any};
+use super::workload::{Snapshot, Workload};
 use super::{ORACLE, clients, layout};
+use crate::scenario::requests::{Answer, any};
 
 const PAUSE_MS_MAX: u64 = 500;
 /// Small, so that most diffs have several pages.
@@ -43,7 +44,7 @@ pub(super) async fn bytes_of(
         offset,
         length: u32::try_from(length).expect("a short read"),
     };
-    match workload.request(request).await {
+    match workload.console.snapshots(request).await {
         Answer::Done(SnapshotReply::Data(bytes)) if bytes.len() as u64 == length => {
             workload.count("read-snapshot");
             return Some(bytes);
@@ -105,7 +106,7 @@ async fn diff(workload: &Workload, snapshot: &Snapshot, random: &mut Random) -> 
             offset,
             limit,
         };
-        let reply = workload.request(request).await.done()?;
+        let reply = workload.console.snapshots(request).await.done()?;
         let SnapshotReply::Changes { ranges, next: on } = reply else {
             panic!("the answer to a diff: {reply:?}");
         };

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
 use hedgerow_env::{NodeId, Random, VirtualDiskId};
 use hedgerow_node::Node;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskRecord, DiskReport, RefusalKind, SnapshotId, SnapshotRecord,
-    SnapshotRef, SnapshotReply, SnapshotRequest,
+    AdminRequest, DiskRecord, DiskReport, SnapshotId, SnapshotRecord, SnapshotRef, SnapshotReply,
+    SnapshotRequest,
 };
 
 use super::first_disk::FirstSnapshot;
@@ -19,14 +18,11 @@ use crate::scenario::cluster::Cluster;
 use crate::scenario::console::Console;
 use crate::scenario::failure::Failure;
 use crate::scenario::operations::identity_seed;
-use crate::scenario::run::{LOOK_PAUSE, nanoseconds, on_node};
+use crate::scenario::requests::any;
+use crate::scenario::run::{LOOK_PAUSE, nanoseconds};
 
 /// The names of the workload's disks begin with this, and are never used again.
 pub(super) const PREFIX: &str = "family-";
-/// A node answers an operator within this time, unless it is paused.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-/// After so many requests without an answer an actor turns to something else.
-const ATTEMPTS: u32 = 3;
 
 /// A disk that the workload has created.
 #[derive(Debug, Clone)]
@@ -58,7 +54,7 @@ impl Snapshot {
     }
 }
 
-pub(super) fn reference(disk_name: &str, record: &SnapshotRecord) -> SnapshotRef {
+pub(in crate::scenario) fn reference(disk_name: &str, record: &SnapshotRecord) -> SnapshotRef {
     SnapshotRef {
         id: record.id,
         label: format!("{disk_name}@{}", record.name),
@@ -112,25 +108,6 @@ impl State {
     }
 }
 
-/// How a request ended.
-#[derive(Debug)]
-pub(super) enum Answer<T> {
-    Done(T),
-    /// Nothing was changed.
-    Refused(RefusalKind),
-    /// It may have taken effect, or may yet.
-    Unknown,
-}
-
-impl<T> Answer<T> {
-    pub(super) fn done(self) -> Option<T> {
-        match self {
-            Self::Done(reply) => Some(reply),
-            Self::Refused(_) | Self::Unknown => None,
-        }
-    }
-}
-
 /// What the actors of a run share.
 pub(super) struct Workload {
     pub(super) cluster: Cluster,
@@ -138,15 +115,6 @@ pub(super) struct Workload {
     pub(super) console: Console,
     ends_ns: u64,
     state: Mutex<State>,
-}
-
-/// One of `items`, if there are any.
-pub(super) fn any<'a, T: Clone + 'a>(
-    random: &mut Random,
-    items: impl Iterator<Item = &'a T>,
-) -> Option<T> {
-    let items: Vec<&T> = items.collect();
-    (!items.is_empty()).then(|| items[random.index(items.len())].clone())
 }
 
 impl Workload {
@@ -226,72 +194,9 @@ impl Workload {
         nodes.find_map(|(_, node)| (node.id() == id).then_some(node))
     }
 
-    /// Runs `work` on `node`, where it goes on if it has not ended within `limit`.
-    pub(super) async fn run_on<T: Send + 'static>(
-        &self,
-        node: &Node,
-        limit: Duration,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Option<T> {
-        let world = self.cluster.world();
-        let running = std::pin::pin!(on_node(world, node, work));
-        match select(running, std::pin::pin!(world.sleep(limit))).await {
-            Either::Left((result, _)) => result,
-            Either::Right(_) => None,
-        }
-    }
-
-    /// Asks some node once.
-    pub(super) async fn ask(&self, request: &AdminRequest) -> Answer<AdminReply> {
-        let Some(node) = self.console.any_node() else {
-            return Answer::Unknown;
-        };
-        let (asked, coded) = (node.clone(), request.with_error_codes());
-        let asking = async move { asked.admin(coded).await };
-        let reply = self.run_on(&node, REQUEST_TIMEOUT, asking).await;
-        self.console.note(summary(request, reply.as_ref()));
-        match reply {
-            None
-            | Some(AdminReply::TryAgain(_) | AdminReply::Unknown(_) | AdminReply::Working(_)) => {
-                Answer::Unknown
-            }
-            Some(AdminReply::RefusedWithCode { kind, .. }) => Answer::Refused(kind),
-            Some(AdminReply::Refused(_)) => Answer::Refused(RefusalKind::OTHER),
-            Some(reply) => Answer::Done(reply),
-        }
-    }
-
-    /// Repeats an idempotent request a few times. Once an attempt at a change has gone unanswered,
-    /// the refusal of a later one proves nothing.
-    pub(super) async fn retry(&self, request: &AdminRequest) -> Answer<AdminReply> {
-        for attempt in 0..ATTEMPTS {
-            match self.ask(request).await {
-                Answer::Unknown => self.pause().await,
-                Answer::Refused(_) if attempt > 0 && !request.is_read_only() => break,
-                answer => return answer,
-            }
-        }
-        Answer::Unknown
-    }
-
-    pub(super) async fn request(&self, request: SnapshotRequest) -> Answer<SnapshotReply> {
-        match self.retry(&AdminRequest::Snapshots(request)).await {
-            Answer::Done(AdminReply::Snapshots(reply)) => Answer::Done(*reply),
-            Answer::Done(other) => panic!("the answer to a request on snapshots: {other:?}"),
-            Answer::Refused(kind) => Answer::Refused(kind),
-            Answer::Unknown => Answer::Unknown,
-        }
-    }
-
     /// The disk as the root has it.
     pub(super) async fn show(&self, disk: &Disk) -> Option<DiskReport> {
-        let name = disk.name.clone();
-        match self.ask(&AdminRequest::ReportDisk { name }).await.done()? {
-            AdminReply::DiskReport(report) => {
-                Some(*report).filter(|report| report.view.record.disk == disk.id)
-            }
-            other => panic!("the answer to a request for a disk: {other:?}"),
-        }
+        self.console.show(&disk.name, disk.id).await
     }
 
     /// Snapshots these disks at one instant.
@@ -303,7 +208,7 @@ impl Workload {
             description: String::new(),
             keep_ms: None,
         };
-        match self.request(request).await.done()? {
+        match self.console.snapshots(request).await.done()? {
             SnapshotReply::Snapshots(made) => {
                 Some(made.into_iter().map(|one| one.record).collect())
             }
@@ -317,7 +222,9 @@ impl Workload {
             state.of_first_disk.remove(&snapshot.id);
         });
         let force = false;
-        let answer = self.request(SnapshotRequest::Delete { snapshot, force });
+        let answer = self
+            .console
+            .snapshots(SnapshotRequest::Delete { snapshot, force });
         if answer.await.done().is_some() {
             self.count("delete-snapshot");
         }
@@ -328,22 +235,12 @@ impl Workload {
             state.disks.remove(&disk);
             state.snapshots.retain(|id, _| id.disk != disk);
         });
-        let answer = self.retry(&AdminRequest::DeleteDiskById { disk }).await;
+        let answer = self
+            .console
+            .retry(&AdminRequest::DeleteDiskById { disk })
+            .await;
         if answer.done().is_some() {
             self.count("delete-disk");
         }
-    }
-}
-
-/// A request and its reply, without the contents of disks.
-fn summary(request: &AdminRequest, reply: Option<&AdminReply>) -> String {
-    match (request, reply) {
-        (AdminRequest::Snapshots(SnapshotRequest::Write { name, offset, .. }), _) => {
-            format!("Write {name} at {offset}: {reply:?}")
-        }
-        (AdminRequest::Snapshots(SnapshotRequest::Read { .. }), Some(AdminReply::Snapshots(_))) => {
-            format!("{request:?}: data")
-        }
-        _ => format!("{request:?}: {reply:?}"),
     }
 }

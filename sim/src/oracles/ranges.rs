@@ -1,0 +1,190 @@
+//! A bucket's rows and its block map agree: no name lacks its data, and at rest no range is leaked.
+//!
+//! Both are asked of the shards without a lease, so that looking attaches nothing: what a crashed
+//! holder left must go without a client's help.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use hedgerow_protocol::{
+    BucketEntry, BucketQuery, HistoryAnswer, HistoryQuery, MapTarget, ReadSource, RootAnswer,
+    RootQuery, RowAnswer, RowQuery, RowRead, RowScan, SCAN_ROWS_MAX, ShardReply, ShardRequest,
+    SnapshotAnswer, SnapshotQuery,
+};
+
+use super::census::ASK_TIMEOUT;
+use super::images::joined;
+use super::{history, map};
+use crate::scenario::{Cluster, Failure, on_node};
+
+/// Bytes of a block of the map.
+const BLOCK_BYTES: u64 = 512;
+
+/// Byte ranges of a disk: ascending, and neither overlapping nor adjacent.
+type Ranges = Vec<Range<u64>>;
+/// The rows of each partition.
+type Rows = Vec<Vec<(Bytes, Bytes)>>;
+
+/// A bucket or a snapshot of one, while its rows stood still.
+pub(crate) struct Survey {
+    label: String,
+    rows: Rows,
+    problems: Vec<String>,
+    named: Ranges,
+    mapped: Ranges,
+}
+
+/// Every bucket that is not deleted.
+pub(crate) async fn buckets(cluster: &Cluster) -> Result<Vec<BucketEntry>, String> {
+    let query = RootQuery::Buckets(BucketQuery::Page {
+        tenant: None,
+        after: String::new(),
+        limit: hedgerow_protocol::BUCKET_PAGE_MAX,
+    });
+    for (_, node) in cluster.nodes() {
+        let (groups, query) = (node.groups().clone(), query.clone());
+        let asking = async move { groups.root_query(query, ASK_TIMEOUT).await };
+        if let Some(Ok(RootAnswer::Buckets(page))) = on_node(cluster.world(), &node, asking).await {
+            return Ok(page.buckets);
+        }
+    }
+    Err("the root does not list its buckets".into())
+}
+
+impl Survey {
+    /// Fails, with the reason, if a group does not answer or the rows change meanwhile.
+    pub(crate) async fn take(
+        cluster: &Cluster,
+        bucket: &BucketEntry,
+        snapshot: Option<String>,
+    ) -> Result<Self, String> {
+        let disk = bucket.disk.record.name.clone();
+        let label = (snapshot.as_ref()).map_or(disk.clone(), |name| format!("{disk}@{name}"));
+        let answer = history::ask_root(cluster, SnapshotQuery::Named { disk, snapshot }).await;
+        let Ok(SnapshotAnswer::Source(Some(source))) = answer else {
+            return Err(format!("{label}: the root answers {answer:?}"));
+        };
+        let partitions = bucket.shape.partitions.into();
+        let before = rows(cluster, &source, partitions).await?;
+        let mapped = mapped(cluster, &source).await?;
+        let rows = rows(cluster, &source, partitions).await?;
+        if rows != before {
+            return Err(format!("{label}: its rows still change"));
+        }
+        let audit = hedgerow_namespace::audit(&rows);
+        Ok(Self {
+            label,
+            rows,
+            problems: audit.problems,
+            named: joined(audit.named),
+            mapped,
+        })
+    }
+
+    /// Oracle `names`: the rows are consistent, and every range that they name is mapped.
+    pub(crate) fn check_names(&self) -> Result<(), Failure> {
+        let hole = first_outside(&self.named, &self.mapped);
+        let hole = hole.map(|hole| format!("a row names {hole:?}, which is a hole"));
+        match self.problems.first().or(hole.as_ref()) {
+            Some(text) => Err(Failure::correctness(
+                "names",
+                format!("{}: {text}", self.label),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Succeeds if nothing else is mapped.
+    pub(crate) fn has_no_leak(&self) -> Result<(), String> {
+        match first_outside(&self.mapped, &self.named) {
+            Some(leak) => Err(format!("{}: no row names {leak:?}", self.label)),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the key of some row contains `text`.
+    pub(crate) fn mentions(&self, text: &str) -> bool {
+        let has = |key: &Bytes| key.windows(text.len()).any(|part| part == text.as_bytes());
+        self.rows.iter().flatten().any(|(key, _)| has(key))
+    }
+}
+
+async fn rows(cluster: &Cluster, source: &ReadSource, partitions: u32) -> Result<Rows, String> {
+    let mut rows = Rows::new();
+    for container in (0..partitions).map(|index| map::container(&source.disk, index)) {
+        let (mut own, mut next) = (Vec::new(), Some(Bytes::new()));
+        while let Some(from) = next {
+            let request = ShardRequest::Rows(Box::new(RowQuery {
+                container,
+                chain: source.chain.clone(),
+                generation: None,
+                read: RowRead::Scan(RowScan {
+                    from,
+                    limit: SCAN_ROWS_MAX,
+                    ..RowScan::default()
+                }),
+            }));
+            let reply = map::ask(cluster, container, request).await;
+            let Some(ShardReply::Rows(RowAnswer::Page(page))) = reply else {
+                return Err(format!("{container}: its shard answers {reply:?}"));
+            };
+            own.extend(page.rows);
+            next = page.next;
+        }
+        rows.push(own);
+    }
+    Ok(rows)
+}
+
+/// What reads as data through the views of `source`, be it inherited or not.
+async fn mapped(cluster: &Cluster, source: &ReadSource) -> Result<Ranges, String> {
+    let users: Vec<_> = source.chain.iter().map(|view| view.disk).collect();
+    let mut ranges = Vec::new();
+    for container in map::used_containers(cluster, &source.disk, &users).await? {
+        let base = u64::from(container.index.0) * source.disk.container_bytes;
+        for (first_block, blocks) in map::pages(&source.disk) {
+            let request = ShardRequest::History(HistoryQuery::Lookup {
+                container,
+                chain: source.chain.clone(),
+                first_block,
+                blocks,
+            });
+            let reply = map::ask(cluster, container, request).await;
+            let Some(ShardReply::History(HistoryAnswer::View { view, .. })) = reply else {
+                return Err(format!("{container}: its shard answers {reply:?}"));
+            };
+            for extent in view.extents {
+                let start = base + u64::from(extent.first_block) * BLOCK_BYTES;
+                let range = start..start + u64::from(extent.blocks) * BLOCK_BYTES;
+                ranges.extend((extent.target != MapTarget::Hole).then_some(range));
+            }
+        }
+    }
+    Ok(joined(ranges))
+}
+
+/// The first part of `ranges` that `cover` lacks.
+fn first_outside(ranges: &Ranges, cover: &Ranges) -> Option<Range<u64>> {
+    ranges.iter().find_map(|range| {
+        let covering = cover.iter().find(|one| one.contains(&range.start));
+        let start = covering.map_or(range.start, |one| one.end);
+        let next = cover.iter().find(|one| one.start > start);
+        let end = next.map_or(range.end, |one| one.start.min(range.end));
+        (start < end).then_some(start..end)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_uncovered_part_is_found() {
+        let cover = vec![2..4, 6..9];
+        let outside = |range| first_outside(&vec![2..3, range], &cover);
+        assert_eq!(outside(6..9), None);
+        assert_eq!(outside(3..7), Some(4..6));
+        assert_eq!(outside(5..8), Some(5..6));
+        assert_eq!(outside(7..11), Some(9..11));
+    }
+}

@@ -1,0 +1,95 @@
+//! [`Bodies`]: the bytes of every object that was offered, by its tag. Pure.
+//!
+//! Invariant: a body that is not empty begins with its tag, so no two of them have the same ETag.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use hedgerow_env::Random;
+use hedgerow_protocol::{Attributes, OBJECT_PIECE_BYTES, ObjectHead, ObjectRange};
+
+use crate::scenario::contents::Contents;
+
+/// The note that has an object's tag. Listings have notes, too.
+const TAG_NOTE: &str = "sim.tag";
+const BLOCK_BYTES: usize = 4096;
+/// Staged bodies of one run: each costs as much as a hundred small ones.
+const STAGED_MAX: u32 = 4;
+
+#[derive(Debug, Clone)]
+pub(super) struct Body {
+    pub(super) bytes: Bytes,
+    pub(super) etag: String,
+}
+
+#[derive(Default)]
+pub(super) struct Bodies {
+    by_tag: BTreeMap<u64, Body>,
+    staged: u32,
+}
+
+/// The attributes of the object with this tag.
+pub(super) fn attributes(tag: u64) -> Attributes {
+    Attributes {
+        notes: [(TAG_NOTE.to_owned(), tag.to_string())].into(),
+        ..Attributes::default()
+    }
+}
+
+pub(super) fn bytes(tag: u64, size: u64) -> Bytes {
+    let blocks = 0..size.div_ceil(BLOCK_BYTES as u64);
+    let blocks = blocks.map(|block| Contents::Mixed.block(tag, block, BLOCK_BYTES));
+    slice(&blocks.collect::<Vec<_>>().concat().into(), 0..size)
+}
+
+pub(super) fn slice(bytes: &Bytes, range: Range<u64>) -> Bytes {
+    let place = |offset| usize::try_from(offset).expect("a few megabytes");
+    bytes.slice(place(range.start)..place(range.end))
+}
+
+/// The size of a body that travels with its request: mostly a few blocks, and never empty.
+pub(super) fn small_size(random: &mut Random) -> u64 {
+    match random.below(8) {
+        0 => 512 * (1 + random.below(16)),
+        1 => 8 + random.below(80_000),
+        _ => 8 + random.below(6_000),
+    }
+}
+
+/// The bytes that `range` means in an object of this size.
+pub(super) fn within(range: ObjectRange, size: u64) -> Range<u64> {
+    match range {
+        ObjectRange::Between(from, to) => from.min(size)..to.min(size),
+        ObjectRange::Suffix(length) => size.saturating_sub(length)..size,
+        ObjectRange::All => 0..size,
+        ObjectRange::Part(_) => unreachable!("no client asks for a part"),
+    }
+}
+
+impl Bodies {
+    /// The size of a body of two pieces, unless the run has had enough of those.
+    pub(super) fn staged_size(&mut self, random: &mut Random) -> Option<u64> {
+        self.staged += 1;
+        (self.staged <= STAGED_MAX).then(|| OBJECT_PIECE_BYTES as u64 + 1 + random.below(100_000))
+    }
+
+    pub(super) fn add(&mut self, tag: u64, body: Body) {
+        self.by_tag.insert(tag, body);
+    }
+
+    pub(super) fn get(&self, tag: u64) -> Body {
+        self.by_tag[&tag].clone()
+    }
+
+    /// The tag of a version, if its size and ETag are those of that body.
+    pub(super) fn identify(&self, head: &ObjectHead) -> Result<u64, String> {
+        let tag = head.attributes.notes.get(TAG_NOTE);
+        let is_its = |tag: &u64| {
+            let body = self.by_tag.get(tag);
+            body.is_some_and(|body| body.bytes.len() as u64 == head.size && body.etag == head.etag)
+        };
+        let tag = tag.and_then(|tag| tag.parse().ok()).filter(is_its);
+        tag.ok_or_else(|| format!("nobody wrote {head:?}"))
+    }
+}

@@ -1,0 +1,94 @@
+//! The object workload: buckets under the faults of a run, from `ObjectStore` down.
+//!
+//! `clients` run steps on any node: the `calls` on a few shared keys, which the model in
+//! [`keys`](crate::oracles::keys) judges, multipart `uploads`, and the use of `versions`. `operator`
+//! creates, snapshots, clones, reverts and deletes the buckets. `ending` has the steps after the faults.
+//!
+//! Invariants: a plan without the flag has no bucket and keeps its trace; a change is never repeated;
+//! a bucket or snapshot whose creation has an unknown outcome is not used, and is deleted in the end.
+
+mod bodies;
+mod calls;
+mod clients;
+mod ending;
+mod operator;
+mod uploads;
+mod versions;
+mod workload;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use futures_util::future::join3;
+use hedgerow_env::Random;
+
+use self::workload::Workload;
+use super::classes::Class;
+use super::clients::all_of;
+use super::cluster::Cluster;
+use super::failure::Failure;
+use super::plan::Plan;
+use super::upgrades::Release;
+
+/// The oracle on what clients are told about objects.
+const ORACLE: &str = "objects";
+/// Concurrent clients.
+const CLIENTS: u64 = 3;
+
+/// Two of three mixed seeds of the newest release that have no snapshots have this workload. Both
+/// together cost too much, unless both are asked for.
+pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
+    let is_drawn = random.chance(2, 3) && wanted.is_empty() && !plan.snapshots;
+    let is_due = is_drawn || wanted.contains(&Class::Objects);
+    plan.objects = is_due && plan.release == Release::Newest;
+    plan.snapshots &= !plan.objects || wanted.contains(&Class::Snapshots);
+}
+
+/// The running workload, if the plan has one.
+pub(super) struct Objects(Option<Arc<Workload>>);
+
+impl Objects {
+    /// Starts the actors, which work until the faults end.
+    pub(super) fn start(cluster: &Cluster) -> Self {
+        if !cluster.plan().objects || cluster.plan().release != Release::Newest {
+            return Self(None);
+        }
+        let workload = Arc::new(Workload::new(cluster));
+        let (running, busy) = (Arc::clone(&workload), workload.busy());
+        cluster.spawn("objects", async move {
+            let clients = (0..CLIENTS).map(|number| clients::work(&running, number));
+            let races = operator::race_deletions(&running);
+            join3(all_of(clients), operator::work(&running), races).await;
+            // Now, since a cluster that has lost too much never comes to the later steps.
+            if let Err(failure) = running.check() {
+                running.cluster.alarm().raise(failure);
+            }
+            drop(busy);
+        });
+        Self(Some(workload))
+    }
+
+    /// Waits for the actors and for the work that they left to the healed cluster, and reads all.
+    ///
+    /// # Errors
+    /// An oracle has fired, or something does not end.
+    pub(super) async fn finish(&self) -> Result<(), Failure> {
+        match &self.0 {
+            Some(workload) => ending::finish(workload).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Reads everything once more, and in half of the seeds deletes it.
+    ///
+    /// # Errors
+    /// Contents are wrong, or something is left that nothing needs.
+    pub(super) async fn judge(&self) -> Result<(), Failure> {
+        match &self.0 {
+            Some(workload) => ending::judge(workload).await,
+            None => Ok(()),
+        }
+    }
+}

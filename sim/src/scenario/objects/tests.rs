@@ -1,0 +1,38 @@
+//! Tests of the class: how often it is drawn, and that every step takes place.
+
+use std::time::Duration;
+
+use crate::scenario::{Class, Plan, run_plan};
+use crate::world::Recording;
+
+#[test]
+fn about_one_seed_in_ten_has_buckets_and_no_other_class_brings_them() {
+    let drawn = (0..500).filter(|seed| Plan::draw(*seed).objects).count();
+    assert!((30..=70).contains(&drawn), "{drawn}");
+    assert!((0..50).all(|seed| Plan::draw_with(seed, &[Class::Objects]).objects));
+    assert!((0..50).all(|seed| !Plan::draw_with(seed, &[Class::Management]).objects));
+}
+
+#[test]
+fn without_faults_every_kind_of_step_succeeds() {
+    let plan = Plan {
+        seed: 1,
+        nodes: 3,
+        shards: 2,
+        pause: Duration::from_millis(500),
+        safety: Duration::from_secs(60),
+        objects: true,
+        ..Plan::plain()
+    };
+    let report = run_plan(&plan, Recording::Logs, false);
+    assert_eq!(report.verdict, Ok(()));
+    let mut lines = report.recorded.iter().map(|event| &event.text);
+    let counts = lines.find(|text| text.contains("object workload")).unwrap();
+    let steps = "put put-if precondition-failed get get-range slow-read list delete put-expiring \
+                 replace-part complete-upload abort-upload abandon-upload get-version \
+                 remove-versions list-versions snapshot clone flatten revert delete-snapshot \
+                 delete-bucket";
+    for step in steps.split(' ') {
+        assert!(counts.contains(&format!("{step:?}")), "{step}: {counts}");
+    }
+}

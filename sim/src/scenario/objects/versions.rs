@@ -1,0 +1,102 @@
+//! A versioned bucket keeps every acknowledged version once, until that version is removed.
+//!
+//! Versions of shared keys are never removed. That is done to keys that one step has for itself.
+
+use std::collections::BTreeMap;
+
+use hedgerow_env::Random;
+use hedgerow_protocol::{
+    DeleteObject, LISTED_MAX, ListRange, ObjectError, ObjectRange, Precondition, Stamp,
+    VersionChoice,
+};
+
+use super::bodies;
+use super::calls::{SHARED, Session, name};
+use crate::oracles::keys::ABSENT;
+use crate::scenario::requests::any;
+
+/// Reads a version whole, and demands that it is the body `tag`.
+async fn expect(session: &Session, key: &str, version: VersionChoice, tag: u64) -> Option<()> {
+    let found = match session.bucket.get(key, version, ObjectRange::All).await {
+        Err(
+            ObjectError::NoSuchKey | ObjectError::NoSuchVersion | ObjectError::DeleteMarker { .. },
+        ) => ABSENT,
+        result => {
+            let download = session.answer(("get", key, version), result)?;
+            session.verify(download, ObjectRange::All).await?
+        }
+    };
+    match found == tag {
+        true => Some(()),
+        false => session.fail(&format!("{version:?} of {key} is {found}, not {tag}")),
+    }
+}
+
+pub(super) async fn read_any(session: &Session, random: &mut Random) -> Option<()> {
+    let (key, stamp, tag) = any(random, session.known.versions.iter())?;
+    expect(session, &name(key), VersionChoice::Exactly(stamp), tag).await?;
+    session.done("get-version")
+}
+
+/// Stacks versions and delete markers on a new key, and removes them in any order.
+pub(super) async fn stack(session: &Session, random: &mut Random) -> Option<()> {
+    let (bucket, key) = (
+        &session.bucket,
+        format!("own/{}", session.workload.number()),
+    );
+    let delete = async |version| {
+        let request = DeleteObject {
+            key: key.clone(),
+            version,
+            ..DeleteObject::default()
+        };
+        session.answer(("delete", &key, version), bucket.delete(request).await)
+    };
+    let mut stack: Vec<(Stamp, u64)> = Vec::new();
+    for _ in 0..2 + random.below(2) {
+        if random.chance(1, 4) {
+            let Some(marker) = delete(VersionChoice::Current).await?.marker else {
+                return session.fail(&format!("deleting {key} leaves no marker"));
+            };
+            stack.push((marker.stamp, ABSENT));
+        } else {
+            let (tag, staged) = session.stage(bodies::small_size(random)).await?;
+            let put = bucket.put(
+                &key,
+                staged,
+                bodies::attributes(tag),
+                Precondition::default(),
+            );
+            stack.push((session.answer(("put", &key, tag), put.await)?.stamp, tag));
+        }
+    }
+    while !stack.is_empty() {
+        let (stamp, _) = stack.remove(random.index(stack.len()));
+        delete(VersionChoice::Exactly(stamp)).await?;
+        let newest = stack.last().map_or(ABSENT, |(_, tag)| *tag);
+        expect(session, &key, VersionChoice::Current, newest).await?;
+    }
+    session.done("remove-versions")
+}
+
+/// Lists the versions of the shared keys: none is missing, and no write has made two.
+pub(super) async fn list(session: &Session) -> Option<()> {
+    let listing = session.bucket.versions(ListRange {
+        prefix: SHARED.into(),
+        limit: LISTED_MAX,
+        ..ListRange::default()
+    });
+    let page = session.answer("list versions", listing.await)?;
+    assert!(!page.is_truncated, "a run writes fewer versions");
+    let mut stamps = BTreeMap::new();
+    for head in page.entries.iter().filter(|head| !head.is_delete_marker) {
+        if stamps.insert(session.identify(head)?, head.stamp).is_some() {
+            return session.fail(&format!("one write has made two versions: {head:?}"));
+        }
+    }
+    let mut versions = session.known.versions.iter();
+    match versions.find(|(_, stamp, tag)| stamps.get(tag) != Some(stamp)) {
+        Some(lost) => session.fail(&format!("the version {lost:?} is not listed")),
+        None => session.done("list-versions"),
+    }
+}

@@ -1,0 +1,200 @@
+//! [`Workload`]: what the actors share, and how a step runs on a node.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hedgerow_env::{Random, VirtualDiskId};
+use hedgerow_namespace::ObjectStore;
+use hedgerow_protocol::{SnapshotRecord, Stamp};
+
+use super::ORACLE;
+use super::bodies::Bodies;
+use super::calls::Session;
+use crate::oracles::images::{DiskKey, ImageKey};
+use crate::oracles::keys::Keys;
+use crate::scenario::cluster::Cluster;
+use crate::scenario::console::Console;
+use crate::scenario::failure::Failure;
+use crate::scenario::operations::identity_seed;
+use crate::scenario::requests::any;
+use crate::scenario::run::nanoseconds;
+
+/// An actor then turns to its next step, and this one goes on by itself.
+const PATIENCE: Duration = Duration::from_secs(6);
+
+/// What a bucket is used for. A clone is of its parent's kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Objects also expire in it, and it is reverted.
+    Plain,
+    /// It keeps versions.
+    Versioned,
+    /// Its deletion races with writes; other actors leave it alone.
+    Doomed,
+}
+
+/// A bucket that the workload has created.
+#[derive(Debug, Clone)]
+pub(super) struct Known {
+    pub(super) id: VirtualDiskId,
+    /// Never used again.
+    pub(super) name: String,
+    pub(super) key: DiskKey,
+    pub(super) kind: Kind,
+    pub(super) is_clone: bool,
+    /// The operator needs it detached, so clients leave it alone.
+    pub(super) is_busy: bool,
+    /// The tag that each shared key was last seen to hold.
+    pub(super) seen: BTreeMap<u64, u64>,
+    /// The acknowledged versions of shared keys, if it keeps them: key, stamp and tag.
+    pub(super) versions: Vec<(u64, Stamp, u64)>,
+}
+
+/// A snapshot of such a bucket.
+#[derive(Debug, Clone)]
+pub(super) struct Snapshot {
+    pub(super) record: SnapshotRecord,
+    pub(super) image: ImageKey,
+    /// The bucket as it was known before the request.
+    pub(super) of: Known,
+}
+
+/// A bucket or snapshot is removed from here before the operator asks for its deletion.
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) keys: Keys,
+    pub(super) bodies: Bodies,
+    pub(super) buckets: BTreeMap<VirtualDiskId, Known>,
+    pub(super) snapshots: Vec<Snapshot>,
+    /// How often each kind of step has succeeded.
+    pub(super) counts: BTreeMap<&'static str, u64>,
+    numbers: u64,
+}
+
+impl State {
+    /// The buckets that clients and the operator choose from.
+    pub(super) fn shared(&self) -> impl Iterator<Item = &Known> {
+        (self.buckets.values()).filter(|bucket| bucket.kind != Kind::Doomed)
+    }
+}
+
+/// What the actors of a run share.
+pub(super) struct Workload {
+    pub(super) cluster: Cluster,
+    pub(super) console: Console,
+    ends_ns: u64,
+    state: Mutex<State>,
+    /// Every running task has a clone.
+    tasks: Arc<()>,
+}
+
+impl Workload {
+    pub(super) fn new(cluster: &Cluster) -> Self {
+        Self {
+            cluster: cluster.clone(),
+            console: Console::new(cluster),
+            ends_ns: cluster.world().now_ns() + nanoseconds(cluster.plan().safety),
+            state: Mutex::default(),
+            tasks: Arc::default(),
+        }
+    }
+
+    pub(super) fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
+        act(&mut self.state.lock().expect("no panic under this lock"))
+    }
+
+    /// Reads or changes what is known of a bucket, unless the operator is deleting it.
+    pub(super) fn of<T>(&self, bucket: &Known, act: impl FnOnce(&mut Known) -> T) -> Option<T> {
+        self.with(|state| state.buckets.get_mut(&bucket.id).map(act))
+    }
+
+    pub(super) fn any_bucket(&self, random: &mut Random) -> Option<Known> {
+        self.with(|state| any(random, state.shared().filter(|bucket| !bucket.is_busy)))
+    }
+
+    pub(super) fn buckets(&self) -> Vec<Known> {
+        self.with(|state| state.buckets.values().cloned().collect())
+    }
+
+    /// The model's time.
+    pub(super) fn tick(&self) -> u64 {
+        self.with(|state| state.keys.tick())
+    }
+
+    pub(super) fn count(&self, step: &'static str) {
+        self.with(|state| *state.counts.entry(step).or_default() += 1);
+    }
+
+    /// A number from 1 that is used once in the run: for tags and names.
+    pub(super) fn number(&self) -> u64 {
+        self.with(|state| {
+            state.numbers += 1;
+            state.numbers
+        })
+    }
+
+    /// The choices of one actor.
+    pub(super) fn random(&self, actor: &str, number: u64) -> Random {
+        Random::from_seed(identity_seed(self.cluster.plan().seed, actor, [number]))
+    }
+
+    pub(super) fn nonce(&self) -> u64 {
+        identity_seed(self.cluster.plan().seed, "objects", [self.number()])
+    }
+
+    /// Pauses an actor; false once the faults have ended.
+    pub(super) async fn next_step(&self, random: &mut Random, pause_ms_max: u64) -> bool {
+        let world = self.cluster.world();
+        let pause = Duration::from_millis(1 + random.below(pause_ms_max));
+        world.sleep(pause).await;
+        world.now_ns() < self.ends_ns
+    }
+
+    /// The workload is not idle while this lives.
+    pub(super) fn busy(&self) -> Arc<()> {
+        Arc::clone(&self.tasks)
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        Arc::strong_count(&self.tasks) == 1
+    }
+
+    /// Whether the calls on every key so far are linearizable.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let judged = self.with(|state| state.keys.check());
+        judged.map_err(|text| Failure::correctness(ORACLE, text))
+    }
+
+    /// Runs `step` as a task of some node, as a gateway does a request.
+    pub(super) async fn on_any_node<F>(&self, step: impl FnOnce(ObjectStore) -> F) -> Option<()>
+    where
+        F: Future<Output = Option<()>> + Send + 'static,
+    {
+        let node = self.console.any_node()?;
+        let (step, busy) = (step(node.objects()), self.busy());
+        let task = async move {
+            let _busy = busy;
+            step.await
+        };
+        self.console.run_on(&node, PATIENCE, task).await?
+    }
+
+    /// Looks `bucket` up on some node, and runs `step` there.
+    pub(super) async fn in_session<F>(
+        self: &Arc<Self>,
+        bucket: &Known,
+        step: impl FnOnce(Session) -> F + Send + 'static,
+    ) -> Option<()>
+    where
+        F: Future<Output = Option<()>> + Send + 'static,
+    {
+        let (workload, bucket) = (Arc::clone(self), bucket.clone());
+        let step = async move |store| match Session::open(workload, &store, bucket).await? {
+            Some(session) => step(session).await,
+            None => Some(()),
+        };
+        self.on_any_node(|store| async move { step(store).await })
+            .await
+    }
+}
