@@ -111,6 +111,32 @@ fn verdict(model: &str, lines: &[&str]) -> i32 {
 }
 
 #[test]
+fn a_listing_is_a_read_of_every_key() {
+    let history = |listed: &str| {
+        format!(
+            "{{:process 0 :type :invoke :f :list :value nil}}\n\
+             {{:process 0 :type :ok :f :list :value {{}}}}\n\
+             {{:process 0 :type :invoke :f :write :key 1 :value 5}}\n\
+             {{:process 0 :type :ok :f :write :key 1 :value 5}}\n\
+             {{:process 1 :type :invoke :f :write :key 2 :value 6}}\n\
+             {{:process 0 :type :invoke :f :list :value nil}}\n\
+             {{:process 0 :type :ok :f :list :value {listed}}}\n"
+        )
+    };
+    for (listed, expected) in [
+        ("{1 5}", 0),
+        ("{1 5, 2 6}", 0),
+        ("{2 6}", 1),
+        ("{1 4}", 1),
+        ("{1 5, 3 6}", 1),
+        ("[1 5]", 2),
+    ] {
+        let (code, output) = check("cas-register", None, history(listed).as_bytes(), false);
+        assert_eq!(code, expected, "{listed}: {output}");
+    }
+}
+
+#[test]
 fn registers_counters_and_sets_tell_a_good_history_from_a_bad_one() {
     let write = ["0 :invoke :write 1", "0 :ok :write 1"];
     let read = |value: &str| format!("0 :ok :read {value}");

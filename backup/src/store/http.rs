@@ -73,6 +73,13 @@ impl Client {
         self.idle.lock().expect("no panic under this lock")
     }
 
+    /// Makes sure of an open connection. After an error nothing has been sent.
+    pub(super) async fn prepare(&self) -> Result<(), String> {
+        let connection = self.connection().await?;
+        self.idle().push(connection);
+        Ok(())
+    }
+
     /// The response's status and body. It stops reading a body that is longer than `bytes_max`.
     pub(super) async fn send(
         &self,

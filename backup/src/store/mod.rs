@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env};
 
+pub use self::s3::once::{S3Client, S3ClientError};
 use crate::target::Place;
 use crate::{Result, Target};
 

@@ -4,6 +4,8 @@
 //! headers.
 //! Does not: create the bucket, or look for keys anywhere.
 
+pub(crate) mod once;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 

@@ -41,6 +41,19 @@ pub struct Ends {
     pub portal: String,
 }
 
+/// Waits until `nodes` nodes are one cluster with the one at `address`.
+///
+/// # Errors
+/// The cluster did not form.
+pub async fn await_cluster(
+    env: &Env,
+    rpc: &Rpc,
+    address: &str,
+    nodes: u16,
+) -> Result<(), TargetError> {
+    Formation { env, rpc, address }.wait(nodes).await
+}
+
 /// Makes the clients of a test.
 pub enum Clients {
     /// Of the workload `block`.
@@ -101,8 +114,11 @@ impl Clients {
                 addresses: ends.iter().map(|end| end.rpc.clone()).collect(),
                 replication_factor,
             })),
+            WorkloadPlan::S3(_) => Err(TargetError(
+                "the workload s3 needs real processes".to_owned(),
+            )),
             WorkloadPlan::CasRegister(_) => Err(TargetError(
-                "the cluster has no registers: use --workload block, snapshot or disk-lifecycle"
+                "the cluster has no registers: use --workload block, snapshot, s3 or disk-lifecycle"
                     .to_owned(),
             )),
         }

@@ -20,6 +20,7 @@ mod os;
 mod plan;
 mod processes;
 mod run;
+mod s3;
 mod sim;
 
 use std::path::Path;

@@ -69,7 +69,7 @@ pub struct Options {
     /// How unevenly keys and blocks are chosen, 0 to 95 [default: 30]
     #[arg(long, value_parser = clap::value_parser!(u32).range(..=95))]
     pub(crate) skew: Option<u32>,
-    /// Number of keys or names in the workloads cas-register and disk-lifecycle [default: 5]
+    /// Number of keys or names in the workloads cas-register, disk-lifecycle and s3 [default: 5]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) keys: Option<u32>,
     /// Number of rarely used blocks, in addition to the few contended ones [default: 7]
@@ -139,6 +139,7 @@ pub(crate) enum WorkloadName {
     CasRegister,
     DiskLifecycle,
     Snapshot,
+    S3,
 }
 
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]

@@ -65,6 +65,11 @@ pub(crate) fn plan(host: &dyn Host, options: &Options) -> anyhow::Result<TestPla
 fn workload(options: &Options, random: &mut Random) -> WorkloadPlan {
     let reads_percent = options.reads.unwrap_or(READS_PERCENT);
     let skew = options.skew.unwrap_or(SKEW);
+    let registers = RegisterPlan {
+        keys: options.keys.unwrap_or(KEYS),
+        reads_percent,
+        skew,
+    };
     match options.workload {
         WorkloadName::Block | WorkloadName::Snapshot => {
             let mut block = BlockPlan::draw(random, options.block_size, skew);
@@ -80,11 +85,8 @@ fn workload(options: &Options, random: &mut Random) -> WorkloadPlan {
             block.largest = SNAPSHOT_REQUEST_BLOCKS;
             WorkloadPlan::Snapshot(block)
         }
-        WorkloadName::CasRegister => WorkloadPlan::CasRegister(RegisterPlan {
-            keys: options.keys.unwrap_or(KEYS),
-            reads_percent,
-            skew,
-        }),
+        WorkloadName::CasRegister => WorkloadPlan::CasRegister(registers),
+        WorkloadName::S3 => WorkloadPlan::S3(registers),
         WorkloadName::DiskLifecycle => WorkloadPlan::DiskLifecycle(LifecyclePlan {
             names: options.keys.unwrap_or(KEYS),
         }),
@@ -107,6 +109,7 @@ fn check_workload(options: &Options) -> anyhow::Result<()> {
         WorkloadName::Block => (about_keys.to_vec(), "block"),
         WorkloadName::Snapshot => (about_keys.to_vec(), "snapshot"),
         WorkloadName::CasRegister => (about_blocks.to_vec(), "cas-register"),
+        WorkloadName::S3 => (about_blocks.to_vec(), "s3"),
         WorkloadName::DiskLifecycle => {
             let foreign = [&about_blocks[..], &about_choice[..]];
             (foreign.concat(), "disk-lifecycle")

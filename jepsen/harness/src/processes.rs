@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use hedgerow_env::{BoxFuture, Env};
+use hedgerow_jepsen::run::workload::WorkloadPlan;
 use hedgerow_jepsen::run::{
     Client, Fault, Incident, Struck, Target, TargetError, TestPlan, data_centre_of, node_name,
 };
-use hedgerow_jepsen_clients::{Clients, Ends, Operator};
+use hedgerow_jepsen_clients::{Clients, Ends, Operator, await_cluster};
 use hedgerow_net::{Rpc, admin};
 
 use crate::cluster::{Cluster, IsDefect};
@@ -24,6 +25,7 @@ use crate::control::Control;
 use crate::damage::damage;
 use crate::namespaces::Namespaces;
 use crate::node_process::{Ended, NodeProcess, Start};
+use crate::s3::S3Clients;
 
 /// A store that is refused is refused within this time of the start.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(8);
@@ -55,12 +57,32 @@ pub(crate) struct Processes {
 
 /// What is known once the cluster was set up.
 struct Ready {
-    clients: Clients,
+    clients: Users,
     operator: Operator,
     controls: Vec<Control>,
     is_defect: IsDefect,
     damages: bool,
     drains: bool,
+}
+
+/// The clients of the workload. Those over HTTP are apart, since the simulator cannot run them.
+enum Users {
+    Disks(Clients),
+    S3(S3Clients),
+}
+
+impl Ready {
+    fn disk_clients(&self) -> Option<&Clients> {
+        match &self.clients {
+            Users::Disks(clients) => Some(clients),
+            Users::S3(_) => None,
+        }
+    }
+
+    fn wrong_answers(&self) -> Vec<Incident> {
+        self.disk_clients()
+            .map_or_else(Vec::new, Clients::wrong_answers)
+    }
 }
 
 impl Processes {
@@ -81,6 +103,7 @@ impl Processes {
         let places = self.cluster.places(plan.all_nodes()).await?;
         let (addresses, portals) = (&places.listen, &places.clients);
         std::fs::create_dir_all(self.place.folder.join("logs"))?;
+        let has_s3 = matches!(plan.workload, WorkloadPlan::S3(_));
         let (mut nodes, mut controls) = (Vec::new(), Vec::new());
         for number in 0..plan.all_nodes() {
             let at = usize::from(number);
@@ -88,7 +111,10 @@ impl Processes {
             let ends = (addresses[at].as_str(), portals[at].as_str());
             let seeds = places.advertised.split_at(usize::from(plan.nodes)).0;
             let names = (places.advertised[at].as_str(), seeds);
-            let text = self.configuration(plan, number, ends, names, &control);
+            let mut text = self.configuration(plan, number, ends, names, &control);
+            if has_s3 {
+                text = format!("{text}\n[s3]\nlisten = {:?}\n", places.s3[at]);
+            }
             let start = self.configure(number, &text)?;
             nodes.push(if number < plan.nodes {
                 self.cluster.process(number, start)
@@ -107,8 +133,14 @@ impl Processes {
             })
             .collect();
         let env = &self.cluster.env;
-        let clients = Clients::prepare(env, &self.rpc, (&ends, plan.spares), &plan.workload);
-        let clients = clients.await?;
+        let clients = if has_s3 {
+            await_cluster(env, &self.rpc, &addresses[0], plan.nodes).await?;
+            let endpoints = &places.s3[..usize::from(plan.nodes)];
+            Users::S3(S3Clients::prepare(env, (&self.rpc, &addresses[0]), endpoints).await?)
+        } else {
+            let clients = Clients::prepare(env, &self.rpc, (&ends, plan.spares), &plan.workload);
+            Users::Disks(clients.await?)
+        };
         let operator = Operator::new(env.clone(), self.rpc.clone(), addresses.clone());
         let ready = Ready {
             clients,
@@ -442,11 +474,14 @@ impl Target for Processes {
     }
 
     fn client(&self, process: u64) -> Box<dyn Client> {
-        self.ready().clients.client(process)
+        match &self.ready().clients {
+            Users::Disks(clients) => clients.client(process),
+            Users::S3(clients) => clients.client(process),
+        }
     }
 
     fn used_node(&self) -> Option<u16> {
-        self.ready().clients.used_node()
+        self.ready().disk_clients()?.used_node()
     }
 
     fn says_it_is_whole(&self) -> BoxFuture<'_, bool> {
@@ -470,7 +505,7 @@ impl Target for Processes {
     fn has_defect(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let ready = self.ready();
-            let wrong = !ready.clients.wrong_answers().is_empty();
+            let wrong = !ready.wrong_answers().is_empty();
             self.cluster.has_defect(&ready.is_defect).await || wrong
         })
     }
@@ -485,7 +520,7 @@ impl Target for Processes {
             let ready = self.ready.get();
             let is_defect = ready.map_or(&always, |ready| &ready.is_defect);
             let mut incidents = self.cluster.tear_down(is_defect).await;
-            incidents.extend(ready.iter().flat_map(|ready| ready.clients.wrong_answers()));
+            incidents.extend(ready.iter().flat_map(|ready| ready.wrong_answers()));
             incidents
         })
     }

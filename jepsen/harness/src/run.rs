@@ -66,6 +66,9 @@ fn check_possible(host: &dyn Host, options: &Options, plan: &TestPlan) -> anyhow
                 );
             }
             has_workload(plan)?;
+            if matches!(plan.workload, WorkloadPlan::S3(_)) {
+                bail!("HTTP is not simulated: use --target processes for --workload s3");
+            }
             let asked = options.mutant.as_deref();
             asked.map_or(Ok(()), |name| {
                 sim::check_mutant(options.program.as_deref(), name)
@@ -77,7 +80,7 @@ fn check_possible(host: &dyn Host, options: &Options, plan: &TestPlan) -> anyhow
 /// Whether Hedgerow has what the workload is about.
 fn has_workload(plan: &TestPlan) -> anyhow::Result<()> {
     if matches!(plan.workload, WorkloadPlan::CasRegister(_)) {
-        bail!("the cluster has no registers: use --workload block, snapshot or disk-lifecycle");
+        bail!("the cluster has no registers: use --workload block, snapshot, s3 or disk-lifecycle");
     }
     Ok(())
 }

@@ -64,7 +64,7 @@ pub enum Objects {
 pub enum Model {
     /// `:read`, `:write`.
     Register,
-    /// `:read`, `:write`, `:cas [from to]`.
+    /// `:read`, `:write`, `:cas [from to]`; among calls with keys also `:list {k v ..}`.
     CasRegister,
     /// `:txn [[:r k v] [:w k v]]` on registers, in one step.
     MultiRegister,
@@ -162,7 +162,8 @@ impl Model {
             Objects::One => |_: &str, _: &Value| false,
         };
         let initial = initial.map(Value::canonical);
-        self.judge(initial.as_ref(), &objects(calls, is_keyed)?)
+        let has_listings = self == Self::CasRegister;
+        self.judge(initial.as_ref(), &objects(calls, is_keyed, has_listings)?)
     }
 
     fn judge(self, initial: Option<&Value>, objects: &[Object<'_>]) -> Result<Verdict, ModelError> {

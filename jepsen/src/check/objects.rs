@@ -20,6 +20,8 @@ pub(super) struct Step<'a> {
     pub(super) argument: &'a Value,
     /// Without the key; meaningful if it was answered.
     pub(super) answer: &'a Value,
+    /// It is this object's part of a listing, and so a read.
+    is_listed: bool,
 }
 
 /// What a model sees of a history.
@@ -45,7 +47,10 @@ impl From<HistoryError> for Stop {
 
 impl<'a> Step<'a> {
     pub(super) fn function(&self) -> &'a str {
-        &self.call.function
+        match self.is_listed {
+            true => "read",
+            false => &self.call.function,
+        }
     }
 
     pub(super) fn answered(&self) -> bool {
@@ -103,19 +108,34 @@ fn refuse(call: &history::Call, line: u64, expected: &str, found: &Value) -> His
 /// Whether a value may be `[key value]`, by the call's function.
 pub(super) type IsKeyed = fn(&str, &Value) -> bool;
 
-/// The objects of a history, by key.
+/// The objects of a history, by key. With `has_listings`, a `:list` without a key is a step of each.
 pub(super) fn objects(
     calls: &[history::Call],
     is_keyed: IsKeyed,
+    has_listings: bool,
 ) -> Result<Vec<Object<'_>>, HistoryError> {
-    let with_keys = calls.first().is_some_and(|call| call.key.is_some());
+    let is_listing =
+        |call: &history::Call| has_listings && call.function == "list" && call.key.is_none();
+    let with_keys = (calls.first()).is_some_and(|call| call.key.is_some() || is_listing(call));
     let in_pairs = !with_keys
         && !calls.is_empty()
         && calls
             .iter()
             .all(|call| is_keyed(&call.function, &call.argument));
     let mut objects: BTreeMap<Option<&Value>, Vec<Step<'_>>> = BTreeMap::new();
+    let mut listings = Vec::new();
     for (at, call) in calls.iter().enumerate() {
+        let mut step = Step {
+            at,
+            call,
+            argument: &call.argument,
+            answer: &call.answer,
+            is_listed: false,
+        };
+        if with_keys && is_listing(call) {
+            listings.push(step);
+            continue;
+        }
         if call.key.is_some() != with_keys {
             let expected = [
                 "no key, as in the first call",
@@ -128,12 +148,6 @@ pub(super) fn objects(
             let expected = expected[usize::from(with_keys)];
             return Err(HistoryError::at(call.invoke_line, expected, found));
         }
-        let mut step = Step {
-            at,
-            call,
-            argument: &call.argument,
-            answer: &call.answer,
-        };
         let mut key = call.key.as_ref();
         if in_pairs && let Some((first, second)) = call.argument.pair() {
             key = Some(first);
@@ -147,11 +161,41 @@ pub(super) fn objects(
         }
         objects.entry(key).or_default().push(step);
     }
+    add_listings(&mut objects, &listings)?;
     let object = |(key, steps): (Option<&Value>, _)| Object {
         name: key.map(|key| format!("key {key}")),
         steps,
     };
     Ok(objects.into_iter().map(object).collect())
+}
+
+/// Gives every key what each answered listing says of it: nil, where the listing lacks it.
+fn add_listings<'a>(
+    objects: &mut BTreeMap<Option<&'a Value>, Vec<Step<'a>>>,
+    listings: &[Step<'a>],
+) -> Result<(), HistoryError> {
+    let mut answers = Vec::new();
+    for listing in listings.iter().filter(|listing| listing.answered()) {
+        let Value::Map(found) = listing.answer else {
+            return Err(listing.refuse_answer("a map of keys and values", listing.answer));
+        };
+        for key in found.keys() {
+            objects.entry(Some(key)).or_default();
+        }
+        answers.push((listing, found));
+    }
+    for (key, steps) in objects.iter_mut().filter(|_| !answers.is_empty()) {
+        for &(listing, found) in &answers {
+            let answer = key.and_then(|key| found.get(key)).unwrap_or(&Value::Nil);
+            steps.push(Step {
+                is_listed: true,
+                answer,
+                ..*listing
+            });
+        }
+        steps.sort_by_key(|step| step.at);
+    }
+    Ok(())
 }
 
 /// Judges each object: all are prepared first, so that a history that cannot be read is refused

@@ -17,7 +17,15 @@ use super::target::Operation;
 use crate::history::{Event, EventKind, History, Process, Value, edn};
 
 /// Functions that workloads have.
-const FUNCTIONS: [&str; 6] = ["read", "write", "zero", "cas", "snapshot", "read-snapshot"];
+const FUNCTIONS: [&str; 7] = [
+    "read",
+    "list",
+    "write",
+    "zero",
+    "cas",
+    "snapshot",
+    "read-snapshot",
+];
 /// A client may be gone before a millisecond is over, and has no patience beyond the plan's most.
 const LIMIT_MS: RangeInclusive<u64> = 0..=*bounds::TIMEOUT_MS.end();
 /// How the recorder says that a client gave up.

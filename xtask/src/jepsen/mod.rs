@@ -46,7 +46,7 @@ const fn quick(name: &'static str, size: (u32, u32), arguments: &'static [&'stat
     }
 }
 
-/// About 16 minutes in all, about 5 of them quick. Seeds are fixed, so that the same faults strike
+/// About 17 minutes in all, about 5 of them quick. Seeds are fixed, so that the same faults strike
 /// at the same times every night; what the processes make of it differs.
 const TESTS: &[Test] = &[
     quick(
@@ -83,6 +83,23 @@ const TESTS: &[Test] = &[
             "restart",
             "--seed",
             "109",
+        ],
+    ),
+    quick(
+        "objects over S3",
+        (12, 3),
+        &["--workload", "s3", "--nemesis", "restart", "--seed", "110"],
+    ),
+    test(
+        "objects while nodes die and lose each other",
+        (60, 3),
+        &[
+            "--workload",
+            "s3",
+            "--nemesis",
+            "kill,pause,isolate",
+            "--seed",
+            "111",
         ],
     ),
     test(

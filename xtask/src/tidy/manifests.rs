@@ -97,6 +97,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-net",
             "hedgerow-disk",
             "hedgerow-admin",
+            "hedgerow-backup",
             "hedgerow-node",
             "hedgerow-iscsi",
             "hedgerow-jepsen",

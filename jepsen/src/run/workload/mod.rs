@@ -33,6 +33,8 @@ pub enum WorkloadPlan {
     DiskLifecycle(LifecyclePlan),
     /// Requests to a block device, which is snapshotted meanwhile; the snapshots are read.
     Snapshot(BlockPlan),
+    /// Registers that are the objects of a bucket, which is also listed.
+    S3(RegisterPlan),
 }
 
 /// Hands out a test's operations.
@@ -56,6 +58,7 @@ impl WorkloadPlan {
             Self::CasRegister(_) => "cas-register",
             Self::DiskLifecycle(_) => "disk-lifecycle",
             Self::Snapshot(_) => "snapshot",
+            Self::S3(_) => "s3",
         }
     }
 
@@ -65,7 +68,9 @@ impl WorkloadPlan {
         match self {
             Self::Block(_) => (Model::Block, None),
             Self::Snapshot(_) => (Model::Snapshot, None),
-            Self::CasRegister(_) | Self::DiskLifecycle(_) => (Model::CasRegister, None),
+            Self::CasRegister(_) | Self::DiskLifecycle(_) | Self::S3(_) => {
+                (Model::CasRegister, None)
+            }
         }
     }
 
@@ -76,7 +81,7 @@ impl WorkloadPlan {
     pub fn check(&self) -> Result<(), PlanError> {
         match self {
             Self::Block(plan) | Self::Snapshot(plan) => plan.check(),
-            Self::CasRegister(plan) => plan.check(),
+            Self::CasRegister(plan) | Self::S3(plan) => plan.check(),
             Self::DiskLifecycle(plan) => plan.check(),
         }
     }
@@ -86,7 +91,8 @@ impl WorkloadPlan {
     pub(super) fn takes(&self, operation: &Operation) -> Result<(), PlanError> {
         match self {
             Self::Block(plan) => plan.takes(operation),
-            Self::CasRegister(plan) => plan.takes(operation),
+            Self::S3(_) if *operation == registers::LIST => Ok(()),
+            Self::CasRegister(plan) | Self::S3(plan) => plan.takes(operation),
             Self::DiskLifecycle(plan) => plan.takes(operation),
             Self::Snapshot(plan) => snapshot::takes(plan, operation),
         }
@@ -100,6 +106,7 @@ impl WorkloadPlan {
             Self::CasRegister(plan) => Box::new(registers::Registers::new(*plan)),
             Self::DiskLifecycle(plan) => Box::new(lifecycle::Lifecycle::new(*plan)),
             Self::Snapshot(plan) => Box::new(snapshot::SnapshotGenerator::new(plan)),
+            Self::S3(plan) => Box::new(registers::Registers::with_listings(*plan)),
         }
     }
 }

@@ -13,7 +13,16 @@ use crate::run::bounds::{self, within};
 use crate::run::plan::PlanError;
 use crate::run::target::{Completion, Operation};
 
-/// The workload `cas-register`.
+/// A read of every key; answered with a map of those that have a value.
+pub(super) const LIST: Operation = Operation {
+    function: "list",
+    key: None,
+    argument: Value::Nil,
+};
+/// Where keys can be listed, one read in so many is a listing.
+const LISTING_ONE_IN: u64 = 5;
+
+/// The workloads `cas-register` and `s3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RegisterPlan {
@@ -59,6 +68,7 @@ impl RegisterPlan {
 /// Hands out the operations of a [`RegisterPlan`].
 pub(super) struct Registers {
     plan: RegisterPlan,
+    has_listings: bool,
     next_value: i64,
     seen: BTreeMap<i64, i64>,
 }
@@ -67,8 +77,16 @@ impl Registers {
     pub(super) fn new(plan: RegisterPlan) -> Self {
         Self {
             plan,
+            has_listings: false,
             next_value: 0,
             seen: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn with_listings(plan: RegisterPlan) -> Self {
+        Self {
+            has_listings: true,
+            ..Self::new(plan)
         }
     }
 
@@ -95,7 +113,10 @@ impl Generator for Registers {
         let keys = u64::from(self.plan.keys);
         let key = i64::try_from(skewed(random, keys, self.plan.skew)).expect("32 bits fit");
         if random.chance(u64::from(self.plan.reads_percent), 100) {
-            return operation("read", key, Value::Nil);
+            return match self.has_listings && random.chance(1, LISTING_ONE_IN) {
+                true => LIST,
+                false => operation("read", key, Value::Nil),
+            };
         }
         match self.seen.get(&key).copied() {
             Some(seen) if random.chance(1, 2) => {
@@ -122,7 +143,8 @@ impl Generator for Registers {
 
     fn finale(&mut self) -> Vec<Operation> {
         let keys = 0..i64::from(self.plan.keys);
-        keys.map(|key| operation("read", key, Value::Nil)).collect()
+        let reads = keys.map(|key| operation("read", key, Value::Nil));
+        reads.chain(self.has_listings.then_some(LIST)).collect()
     }
 }
 
