@@ -22,6 +22,10 @@ use crate::names::Tenant;
 use crate::session::{Access, Session};
 use crate::text;
 
+/// What is passed over in search of the first object: the head of a range, and inline data. Nested
+/// manifests can have any amount of that.
+const LITERALS_AHEAD_MAX: usize = 2;
+
 /// Bytes that are still to be produced.
 pub(super) enum Piece {
     Literal(Bytes),
@@ -48,7 +52,9 @@ pub(super) struct Cursor {
 impl Piece {
     pub(super) fn slice(data: &Bytes, range: Range<u64>) -> Self {
         let offset = |at| usize::try_from(at).expect("within bytes in memory");
-        Self::Literal(data.slice(offset(range.start)..offset(range.end)))
+        // Copied, so that a few bytes on their way do not keep all of `data` in memory.
+        let part = &data[offset(range.start)..offset(range.end)];
+        Self::Literal(Bytes::copy_from_slice(part))
     }
 
     pub(super) fn segments(segments: Arc<[Segment]>, range: Range<u64>, depth: u32) -> Self {
@@ -115,7 +121,9 @@ impl Reader {
     /// Opens the first object, so that its failure can still be the response's status.
     pub(super) async fn start(&mut self) -> Result<()> {
         let mut literals = Vec::new();
-        while let Some(piece) = self.pieces.pop_front() {
+        while literals.len() < LITERALS_AHEAD_MAX
+            && let Some(piece) = self.pieces.pop_front()
+        {
             match piece {
                 Piece::Open(_) => {
                     self.pieces.push_front(piece);

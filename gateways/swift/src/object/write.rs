@@ -7,13 +7,14 @@ use base64::engine::general_purpose::STANDARD;
 use hedgerow_http::Body;
 use hedgerow_namespace::{Bucket, Staged, Staging};
 use hedgerow_protocol::{
-    Attributes, BODY_BYTES_MAX, ObjectError, ObjectHead, Precondition, VersionChoice,
+    Attributes, BODY_BYTES_MAX, ObjectError, ObjectHead, Precondition, VersionChoice, Versioning,
 };
 use http_body_util::BodyExt as _;
 use hyper::StatusCode;
 
 use super::manifest::{DYNAMIC_NOTE, MANIFEST_BYTES_MAX, STATIC_NOTE, Summary};
 use super::{Place, attributes, conditions, large};
+use crate::auth::Level;
 use crate::error::{Error, Result};
 use crate::request::Request;
 use crate::response::{self, Headers as _, Response};
@@ -47,13 +48,22 @@ pub(super) async fn put(session: &Session, place: Place<'_>, mut body: Body) -> 
 pub(super) async fn post(session: &Session, place: Place<'_>) -> Result<Response> {
     let bucket = place.open(session, Access::Write).await?;
     let (request, now) = (&session.request, session.env().wall());
+    // Expiry removes a version for good, which a guest's DELETE cannot.
+    let may_expire =
+        bucket.config().versioning == Versioning::Off || session.level(place.tenant) == Level::Full;
     let edit = |head: &mut ObjectHead| {
         let etag = Summary::as_segment(head).etag;
         if conditions::evaluate(request, &etag, head.modified).is_some() {
             return Err(Error::precondition("the object fails a condition"));
         }
         attributes::clear(&mut head.attributes);
-        attributes::apply(&mut head.attributes, request, place.key, now)
+        attributes::apply(&mut head.attributes, request, place.key, now)?;
+        if !may_expire && head.attributes.expires.is_some() {
+            return Err(Error::forbidden(
+                "in a bucket with versioning, only the owner lets an object expire",
+            ));
+        }
+        Ok(())
     };
     (bucket.update(place.key, VersionChoice::Current, true, edit)).await?;
     Ok(response::empty(StatusCode::ACCEPTED))

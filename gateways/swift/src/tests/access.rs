@@ -2,6 +2,7 @@
 
 use hedgerow_env::StreamKind;
 use hedgerow_namespace::ObjectService as _;
+use hedgerow_protocol::Versioning;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 
 use super::{SECRET, Site};
@@ -123,6 +124,19 @@ async fn a_deny_of_s3_is_not_bypassed_even_through_a_manifest() {
     owner.check("GET /other/m", &[], "", 409).await;
     let source = [("x-copy-from", "box/a")];
     owner.check("PUT /other/a", &source, "", 403).await;
+}
+
+#[tokio::test]
+async fn a_guest_cannot_destroy_a_version_by_letting_it_expire() {
+    let (site, owner) = Site::new().await;
+    let (guest, expiry) = (site.login("RIVAL").await, [("x-delete-after", "1")]);
+    let acl = [("x-container-write", "rival:*")];
+    owner.check("POST /box", &acl, "", 204).await;
+    owner.put("/box/a", "1").await;
+    guest.check("POST /box/a", &expiry, "", 202).await;
+    (site.cluster.state().buckets.get_mut("box").unwrap().config).versioning = Versioning::Enabled;
+    guest.check("POST /box/a", &expiry, "", 403).await;
+    owner.check("POST /box/a", &expiry, "", 202).await;
 }
 
 fn set_document(site: &Site, name: &str, document: &str) {

@@ -66,6 +66,23 @@ async fn a_segment_that_has_changed_is_never_served() {
 }
 
 #[tokio::test]
+async fn inline_data_is_not_gathered_before_the_response_begins() {
+    let owner = nested().await;
+    let inline = [r#"{"path": "box/inner", "range": "3-3"}"#; 3].join(",");
+    put_manifest(
+        &owner,
+        "m",
+        &format!(r#"[{inline}, {{"path": "box/b"}}]"#),
+        201,
+    )
+    .await;
+    assert_eq!(owner.get("/box/m").await, "---defg");
+    // Had the gateway read ahead as far as this segment, the status would be 409.
+    owner.check("DELETE /box/b", &[], "", 204).await;
+    assert_eq!(owner.check("GET /box/m", &[], "", 200).await.body, None);
+}
+
+#[tokio::test]
 async fn a_manifest_that_does_not_fit_its_segments_is_refused() {
     let owner = nested().await;
     for (json, reason) in [
