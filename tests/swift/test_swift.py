@@ -1,6 +1,7 @@
 """python-swiftclient against two Swift gateways of one cluster: `cargo xtask e2e swift`."""
 
 import hashlib
+import http.client
 import json
 import os
 import pathlib
@@ -19,14 +20,14 @@ from swiftclient.utils import generate_temp_url
 
 URLS = os.environ["SWIFT_URLS"].split()
 MIB = 1 << 20
-KEYS = [
-    "a b", "a+b", "100%", "%2F", "../up", "a/../b", "a//b", "/lead", "?q#f", "<&\">",
-    "ü/日本語/🌿", "k" * 1024,
-]
+KEYS = ["a b", "a+b", "100%", "%2F", "a..b", "a//b", "/lead", "?q#f", '<&">', "k" * 1024]
+KEYS += ["ü/日本語/🌿"]
+# The client's HTTP library would resolve these before it sends them.
+DOTTED_KEYS = ["../up", "a/../b"]
 
 
 def hedgerow(*arguments):
-    command = [os.environ["HEDGEROW"], "--json", *arguments]
+    command = [os.environ["HEDGEROW"], *arguments, "--json"]
     return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
 
 
@@ -124,16 +125,22 @@ def test_names_come_back_as_they_went_in_and_are_deleted_in_bulk(both):
     for name in KEYS:
         headers, data = second.get_object("names", name)
         assert (data.decode(), headers["x-object-meta-a"]) == (name, "ü")
+    raw = http.client.HTTPConnection(URLS[0].removeprefix("http://"), timeout=30)
+    for name in DOTTED_KEYS:
+        for method, body, answer in [("PUT", name, ""), ("GET", None, name)]:
+            raw.request(method, f"/v1/AUTH_acme/names/{name}", body, {"X-Auth-Token": first.token})
+            assert raw.getresponse().read().decode() == answer
+    keys = KEYS + DOTTED_KEYS
     headers, listing = second.get_container("names", limit=5, full_listing=True)
-    assert [entry["name"] for entry in listing] == sorted(KEYS, key=str.encode)
-    assert headers["x-container-object-count"] == str(len(KEYS))
+    assert [entry["name"] for entry in listing] == sorted(keys, key=str.encode)
+    assert headers["x-container-object-count"] == str(len(keys))
     listing = second.get_container("names", prefix="a/", delimiter="/")[1]
     assert listing == [{"subdir": "a/../"}, {"subdir": "a//"}]
 
-    names = "\n".join(urllib.parse.quote(f"names/{name}") for name in KEYS) + "\nnames"
+    names = "\n".join(urllib.parse.quote(f"names/{name}") for name in keys) + "\nnames"
     accept = {"Accept": "application/json"}
     report = json.loads(second.post_account(accept, query_string="bulk-delete", data=names)[1])
-    assert (report["Number Deleted"], report["Errors"]) == (len(KEYS) + 1, [])
+    assert (report["Number Deleted"], report["Errors"]) == (len(keys) + 1, [])
     assert status_of(first.head_container, "names") == 404
 
 
@@ -169,7 +176,7 @@ def test_temporary_urls_expiry_and_the_end_of_a_key(both):
     assert status_of(doomed.delete_object, "box", "a b") == 403
 
     first.post_object("box", "a b", {"X-Delete-After": "2"})
-    hedgerow("key", "delete", "doomed", "--yes")
+    hedgerow("key", "delete", "doomed")
     eventually(lambda: fails(404, second.head_object, "box", "a b"))
     eventually(lambda: fails(401, doomed.head_container, "box"))
 
@@ -181,7 +188,7 @@ def test_a_storage_policy_is_a_class_and_a_quota_holds(both):
     assert {"Policy-0", "fast"} <= {policy["name"] for policy in policies}
     first.put_container("limited", {"X-Storage-Policy": "Fast", "X-Container-Meta-Quota-Bytes": 10})
     assert second.head_container("limited")["x-storage-policy"] == "fast"
-    assert hedgerow("bucket", "show", "limited")["class"] == "fast"
+    assert hedgerow("bucket", "show", "limited")["bucket"]["class"] == "fast"
     assert status_of(second.put_container, "limited", {"X-Storage-Policy": "Policy-0"}) == 409
     assert status_of(second.put_object, "limited", "a", bytes(11)) == 413
     second.put_object("limited", "a", bytes(10))
