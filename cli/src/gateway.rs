@@ -3,6 +3,7 @@
 //! They are started here and not by the node, because the simulator does not run HTTP.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use hedgerow_env::event;
@@ -16,6 +17,8 @@ use crate::api::{self, Https};
 
 /// The region that clients assume when they are given none.
 pub(crate) const REGION_DEFAULT: &str = "us-east-1";
+/// For asking the root for the feature level; long enough for an election.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The section `[s3]` or `[swift]`.
 #[derive(Debug)]
@@ -84,9 +87,14 @@ pub(crate) async fn serve(
 }
 
 /// Warns if the cluster that `node` has joined is too old for `servers`.
-pub(crate) fn check_level(node: &Node, servers: &[Server]) {
-    let level = node.groups().directory().view().state.feature_level;
-    for server in servers.iter().filter(|_| level < LEVEL_OBJECTS) {
+pub(crate) async fn check_level(node: &Node, servers: &[Server]) {
+    if servers.is_empty() {
+        return;
+    }
+    // The node's own view of the level lags just after it has joined.
+    let level = node.groups().feature_level(LEVEL_TIMEOUT).await;
+    let is_too_old = level.is_ok_and(|level| level < LEVEL_OBJECTS);
+    for server in servers.iter().filter(|_| is_too_old) {
         event!(
             node.env(),
             Warn,

@@ -79,11 +79,11 @@ pub(crate) async fn run(
         () = stop_signal() => {}
         () = async {
             until_serving(&node).await;
-            gateway::check_level(&node, &gateways);
             let mut endpoints = node.endpoints();
             endpoints.extend(server.as_ref().map(|server| ("api", server.url())));
             endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
             out::offer(&serving(&name, &endpoints, in_json));
+            gateway::check_level(&node, &gateways).await;
             std::future::pending().await
         } => {}
     }

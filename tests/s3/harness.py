@@ -16,12 +16,13 @@ from botocore.exceptions import ClientError
 
 HTTP, HTTPS, THIRD = os.environ["S3_URLS"].split()
 DOMAIN = os.environ["S3_DOMAIN"]
+KEY = {"id": os.environ["AWS_ACCESS_KEY_ID"], "secret": os.environ["AWS_SECRET_ACCESS_KEY"]}
 MIB = 1 << 20
 # Only bounds a hang: nothing here depends on how fast the cluster is.
 TIMEOUT_SECONDS = 120
 
 
-def client(url=HTTP, key=None, style="path", **config):
+def client(url=HTTP, key=KEY, style="path", **config):
     """A client that never retries, so that no error is hidden. `key` is from `key create`."""
     if style == "virtual":
         url = url.replace("127.0.0.1", DOMAIN)
@@ -30,8 +31,8 @@ def client(url=HTTP, key=None, style="path", **config):
         "s3",
         endpoint_url=url,
         verify="s3.crt",
-        aws_access_key_id=key and key["id"],
-        aws_secret_access_key=key and key["secret"],
+        aws_access_key_id=key["id"],
+        aws_secret_access_key=key["secret"],
         config=Config(s3={"addressing_style": style}, read_timeout=TIMEOUT_SECONDS, **config),
     )
 

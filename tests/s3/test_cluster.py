@@ -7,6 +7,7 @@ from pathlib import Path
 import swiftclient
 from harness import (
     HTTP,
+    KEY,
     MIB,
     THIRD,
     client,
@@ -63,12 +64,8 @@ def test_a_cloned_snapshot_is_a_bucket(s3, bucket):
 
 
 def test_swift_and_s3_share_their_objects(s3, bucket):
-    swift = swiftclient.Connection(
-        os.environ["SWIFT_URL"] + "/auth/v1.0",
-        os.environ["AWS_ACCESS_KEY_ID"],
-        os.environ["AWS_SECRET_ACCESS_KEY"],
-        retries=0,
-    )
+    url = os.environ["SWIFT_URL"] + "/auth/v1.0"
+    swift = swiftclient.Connection(url, KEY["id"], KEY["secret"], retries=0)
     data = noise(MIB + 1)
     s3.put_object(Bucket=bucket, Key="from s3/ü", Body=data, Metadata={"colour": "green"})
     headers, body = swift.get_object(bucket, "from s3/ü")

@@ -1,12 +1,11 @@
 """Wrong requests get S3's own error, and store nothing."""
 
 import base64
-import os
 import socket
 from urllib.parse import urlsplit
 
 import pytest
-from harness import HTTP, HTTPS, MIB, client, connect, keys, noise, refused, send
+from harness import HTTP, HTTPS, KEY, MIB, client, connect, keys, noise, refused, send
 
 DATA = noise(2 * MIB + 1)
 
@@ -18,10 +17,10 @@ def nothing_is_stored(s3, bucket):
 
 
 def test_a_wrong_key_or_signature(bucket):
-    known = os.environ["AWS_ACCESS_KEY_ID"]
-    for name, code in [(known, "SignatureDoesNotMatch"), ("UNKNOWN", "InvalidAccessKeyId")]:
+    for name, code in [(KEY["id"], "SignatureDoesNotMatch"), ("UNKNOWN", "InvalidAccessKeyId")]:
+        stranger = client(key={"id": name, "secret": "wrong"})
         with refused(code):
-            client(key={"id": name, "secret": "wrong"}).put_object(Bucket=bucket, Key="k", Body=DATA)
+            stranger.put_object(Bucket=bucket, Key="k", Body=DATA)
 
 
 def test_a_wrong_checksum(s3, bucket):
