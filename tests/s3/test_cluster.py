@@ -77,7 +77,11 @@ def test_swift_and_s3_share_their_objects(s3, bucket):
 def test_a_lifecycle_rule_expires_what_it_names(s3, bucket):
     for key in ["logs/a", "other"]:
         s3.put_object(Bucket=bucket, Key=key, Body=b"x")
-    rule = {"Status": "Enabled", "Filter": {"Prefix": "logs/"}, "Expiration": {"Date": "2020-01-01"}}
+    rule = {
+        "Status": "Enabled",
+        "Filter": {"Prefix": "logs/"},
+        "Expiration": {"Date": "2020-01-01"},
+    }
     s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
     wait_until(lambda: keys(s3, bucket) == ["other"])
 

@@ -170,7 +170,9 @@ def test_acls_and_policies_open_only_what_they_name(s3, bucket):
         s3.put_object(Bucket=bucket, Key=key, Body=b"x", ACL=acl)
 
     def anonymous():
-        return [send("GET", f"{HTTP}/{bucket}/{key}").status for key in ["open", "closed", "site/a"]]
+        return [
+            send("GET", f"{HTTP}/{bucket}/{key}").status for key in ["open", "closed", "site/a"]
+        ]
 
     assert anonymous() == [200, 403, 403]
     statement = {
