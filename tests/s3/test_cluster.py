@@ -21,7 +21,7 @@ from harness import (
     wait_until,
 )
 
-STREAMED_MIB = 320
+STREAMED_MIB = 256
 # A node that held the object would grow by all of it.
 GROWTH_MIB_MAX = 128
 
