@@ -16,7 +16,7 @@ fn about_one_seed_in_ten_has_buckets_and_no_other_class_brings_them() {
 #[test]
 fn without_faults_every_kind_of_step_succeeds() {
     let plan = Plan {
-        seed: 1,
+        seed: 5,
         nodes: 3,
         shards: 2,
         pause: Duration::from_millis(500),
