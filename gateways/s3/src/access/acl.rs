@@ -291,6 +291,8 @@ impl Acl {
                 permission,
             ));
         }
+        // Groups come first, as in a canned ACL.
+        grants.sort_by_key(|(grantee, _)| !grantee.is_group());
         Ok(Self { owner, grants })
     }
 
