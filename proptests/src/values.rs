@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, SeqAccess,
-    VariantAccess, Visitor, value::U32Deserializer,
+    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess,
+    SeqAccess, VariantAccess, Visitor, value::U32Deserializer,
 };
 
 /// Elements of a drawn sequence, at most: messages are trees of sequences, and they multiply.
@@ -54,7 +54,7 @@ trait Source {
 /// The value that `words` stand for.
 ///
 /// # Panics
-/// When the type asks for what no message holds, such as a map.
+/// When the type asks for what no message holds, such as a floating-point number.
 #[must_use]
 pub fn draw<T: DeserializeOwned>(words: &[u64]) -> T {
     let mut source = Words { words, at: 0 };
@@ -235,9 +235,22 @@ impl<'de, S: Source> Deserializer<'de> for Maker<'_, S> {
     }
 
     unsupported! {
-        deserialize_any, deserialize_i8, deserialize_i16, deserialize_i32, deserialize_i64,
-        deserialize_f32, deserialize_f64, deserialize_char, deserialize_bytes, deserialize_map,
+        deserialize_any, deserialize_i8, deserialize_i16, deserialize_i32,
+        deserialize_f32, deserialize_f64, deserialize_char, deserialize_bytes,
         deserialize_identifier, deserialize_ignored_any
+    }
+
+    fn deserialize_i64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsupported> {
+        let bits = u64::try_from(self.0.number(64)).expect("no more bits were asked for");
+        visitor.visit_i64(bits.cast_signed())
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsupported> {
+        let left = self.0.length();
+        visitor.visit_map(Elements {
+            source: self.0,
+            left,
+        })
     }
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unsupported> {
@@ -362,6 +375,24 @@ impl<'de, S: Source> SeqAccess<'de> for Elements<'_, S> {
 
     fn size_hint(&self) -> Option<usize> {
         Some(self.left)
+    }
+}
+
+impl<'de, S: Source> MapAccess<'de> for Elements<'_, S> {
+    type Error = Unsupported;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Unsupported> {
+        self.next_element_seed(seed)
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(
+        &mut self,
+        seed: V,
+    ) -> Result<V::Value, Unsupported> {
+        seed.deserialize(Maker(&mut *self.source))
     }
 }
 
