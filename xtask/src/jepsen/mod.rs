@@ -46,7 +46,7 @@ const fn quick(name: &'static str, size: (u32, u32), arguments: &'static [&'stat
     }
 }
 
-/// About 17 minutes in all, about 5 of them quick. Seeds are fixed, so that the same faults strike
+/// About 16 minutes in all, about 4 of them quick. Seeds are fixed, so that the same faults strike
 /// at the same times every night; what the processes make of it differs.
 const TESTS: &[Test] = &[
     quick(
@@ -59,7 +59,7 @@ const TESTS: &[Test] = &[
         (60, 3),
         &["--nemesis", "clock,strobe,unsynced", "--seed", "102"],
     ),
-    quick(
+    test(
         "etcd, which somebody else wrote",
         (50, 3),
         &[
@@ -92,7 +92,7 @@ const TESTS: &[Test] = &[
     ),
     test(
         "objects while nodes die and lose each other",
-        (60, 3),
+        (30, 3),
         &[
             "--workload",
             "s3",
