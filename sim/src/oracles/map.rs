@@ -120,7 +120,7 @@ async fn used_indices(
             page = next;
         }
     }
-    (table().await?.distinct().into_iter().count() == shards.len()).then_some(used)
+    (table().await?.distinct().len() == shards.len()).then_some(used)
 }
 
 /// The first block and the length of each look-up that it takes to cover a container of `disk`.
