@@ -3,12 +3,13 @@
 mod pages;
 mod run;
 
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
-use hedgerow_jepsen::check::Objects;
-use hedgerow_jepsen::command::{self, Asked};
+use hedgerow_jepsen::check::{Checker, CheckerError, Consistency, Objects};
+use hedgerow_jepsen::command::{self, Report};
 use hedgerow_jepsen::history::History;
 
 use crate::out::{self, say};
@@ -34,23 +35,81 @@ pub(crate) enum JepsenCommand {
 /// `hedgerow jepsen check`
 #[derive(Args, Debug)]
 pub(crate) struct Check {
-    /// The model to check the history against
+    /// The model to check the history against, such as cas-register or list-append
     #[arg(long)]
     model: String,
-    /// The initial value
-    #[arg(long, allow_hyphen_values = true)]
-    initial: Option<String>,
-    /// Treat the history as one object, even if every value looks like [key value]
-    #[arg(long)]
-    one_object: bool,
+    #[command(flatten)]
+    criteria: Criteria,
     /// With fewer successful operations than this, the verdict is unknown
     #[arg(long, default_value_t = 0, value_name = "COUNT")]
     at_least: usize,
     /// Print the verdict as JSON
     #[arg(long)]
     json: bool,
-    /// The history: Jepsen's EDN, its log lines, or our binary form
+    /// The history: EDN, JSON, Jepsen's log lines or our binary form, plain or in gzip; `-` for
+    /// standard input
     file: PathBuf,
+}
+
+/// The options of a model.
+#[derive(Args, Debug)]
+struct Criteria {
+    /// The initial value
+    #[arg(long, allow_hyphen_values = true)]
+    initial: Option<String>,
+    /// Treat the history as one object, even if every value looks like [key value]
+    #[arg(long)]
+    one_object: bool,
+    /// For transactions: strict-serializable, serializable, snapshot-isolation or read-committed
+    /// [default: strict-serializable]
+    #[arg(long, alias = "consistency-models", value_name = "NAME", value_parser = consistency)]
+    consistency_model: Option<Consistency>,
+    /// For the model bank: balances may be negative
+    #[arg(long)]
+    negative_balances: bool,
+}
+
+fn consistency(name: &str) -> Result<Consistency, String> {
+    let all = || Consistency::ALL.iter().copied();
+    let names = || Vec::from_iter(all().map(Consistency::name)).join(", ");
+    (all().find(|level| level.name() == name)).ok_or_else(|| format!("there are {}", names()))
+}
+
+impl Criteria {
+    fn checker(&self, model: &str) -> Result<Checker, CheckerError> {
+        let mut checker = Checker::named(model)?;
+        if self.one_object {
+            checker = checker.of(Objects::One);
+        }
+        if self.negative_balances {
+            checker = checker.with_negative_balances()?;
+        }
+        (self.consistency_model).map_or(Ok(checker), |level| checker.under(level))
+    }
+
+    /// Judges `text`, which was read from `file`, and warns if there is nothing to judge.
+    fn judge(&self, model: &str, file: &Path, text: &[u8]) -> Result<Report, String> {
+        let checker = self.checker(model).map_err(|error| error.to_string())?;
+        let report = Report::new(checker, self.initial.as_deref(), text)?;
+        if report.is_empty() {
+            eprintln!(
+                "hedgerow: warning: {}: the history is empty, so nothing was checked",
+                shown(file)
+            );
+        }
+        Ok(report)
+    }
+}
+
+fn is_standard_input(file: &Path) -> bool {
+    file == Path::new("-")
+}
+
+fn shown(file: &Path) -> String {
+    match is_standard_input(file) {
+        true => "standard input".to_owned(),
+        false => file.display().to_string(),
+    }
 }
 
 /// `hedgerow jepsen convert`
@@ -59,7 +118,7 @@ pub(crate) struct Convert {
     /// The output format: EDN with one map a line, jepsen.log lines without times, or binary
     #[arg(long, value_enum)]
     to: Form,
-    /// The history, in any supported format
+    /// The history, in any supported format; `-` for standard input
     file: PathBuf,
 }
 
@@ -87,7 +146,12 @@ pub(crate) fn run(command: JepsenCommand) -> ExitCode {
     reason = "a tool without a node reads its input"
 )]
 pub(crate) fn read(file: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(file).map_err(|error| unreadable(file, &error))
+    let mut bytes = Vec::new();
+    let read = match is_standard_input(file) {
+        true => std::io::stdin().read_to_end(&mut bytes).map(|_| bytes),
+        false => std::fs::read(file),
+    };
+    read.map_err(|error| unreadable(file, &error))
 }
 
 fn unreadable(file: &Path, error: &std::io::Error) -> String {
@@ -96,7 +160,7 @@ fn unreadable(file: &Path, error: &std::io::Error) -> String {
         std::io::ErrorKind::NotFound => "; name the file of a history",
         _ => "",
     };
-    format!("{}: {error}{remedy}", file.display())
+    format!("{}: {error}{remedy}", shown(file))
 }
 
 fn convert(convert: &Convert) -> ExitCode {
@@ -106,7 +170,7 @@ fn convert(convert: &Convert) -> ExitCode {
     };
     let history = match History::parse(&text) {
         Ok(history) => history,
-        Err(error) => return unusable(&format!("{}: {error}", convert.file.display())),
+        Err(error) => return unusable(&format!("{}: {error}", shown(&convert.file))),
     };
     let written = match convert.to {
         Form::Edn => history.to_edn().into_bytes(),
@@ -131,20 +195,12 @@ fn check(check: &Check) -> ExitCode {
         }
         Err(why) => return unusable(&why),
     };
-    let initial = check.initial.as_deref();
-    let asked = Asked {
-        whose: match check.one_object {
-            true => Objects::One,
-            false => Objects::ByKey,
-        },
-        at_least: check.at_least,
+    let (code, output) = match check.criteria.judge(&check.model, &check.file, &text) {
+        Ok(report) => report.at_least(check.at_least).print(check.json),
+        Err(why) if check.json => (command::EXIT_UNUSABLE, command::unusable_json(&why)),
+        Err(why) => return unusable(&format!("{}: unusable: {why}", shown(&check.file))),
     };
-    let (code, output) = command::check_as(asked, &check.model, initial, &text, check.json);
-    if code == i32::from(EXIT_UNUSABLE) && !check.json {
-        eprintln!("hedgerow: {}: {}", check.file.display(), output.trim_end());
-    } else {
-        say!("{}", output.trim_end());
-    }
+    say!("{}", output.trim_end());
     ExitCode::from(u8::try_from(code).unwrap_or(EXIT_UNUSABLE))
 }
 

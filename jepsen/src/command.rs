@@ -3,7 +3,7 @@
 //! Invariants: exit code 0 is valid, 1 invalid, 2 unusable input, 3 unknown; the output ends in a
 //! newline; nothing is read or written elsewhere.
 
-use crate::check::{Model, Objects, Verdict, Witness};
+use crate::check::{Checker, Objects, Verdict, Witness};
 use crate::history::{Call, Ending, History, edn};
 use crate::report;
 use std::fmt::Write as _;
@@ -41,15 +41,10 @@ pub fn check_as(
     text: &[u8],
     json: bool,
 ) -> (i32, String) {
-    match judged(asked.whose, model, initial, text) {
-        Ok(mut report) => {
-            let (succeeded, least) = (report.succeeded(), asked.at_least);
-            if report.verdict == Verdict::Valid && succeeded < least {
-                let why = format!("{succeeded} operations succeeded, {least} were asked for");
-                report.verdict = Verdict::Unknown(why);
-            }
-            report.print(json)
-        }
+    let checker = Checker::named(model).map(|checker| checker.of(asked.whose));
+    let judged = checker.map_err(|error| error.to_string());
+    match judged.and_then(|checker| Report::new(checker, initial, text)) {
+        Ok(report) => report.at_least(asked.at_least).print(json),
         Err(why) if json => (EXIT_UNUSABLE, unusable_json(&why)),
         Err(why) => (EXIT_UNUSABLE, format!("unusable: {why}\n")),
     }
@@ -69,60 +64,73 @@ pub fn page(
     initial: Option<&str>,
     text: &[u8],
 ) -> (i32, String, Option<String>) {
-    match judged(Objects::ByKey, model, initial, text) {
+    let checker = Checker::named(model).map_err(|error| error.to_string());
+    match checker.and_then(|checker| Report::new(checker, initial, text)) {
         Ok(report) => {
             let (code, output) = report.print(false);
-            let Report {
-                model,
-                calls,
-                history,
-                verdict,
-            } = report;
-            let page = report::run::foreign_page(name, model.name(), history, &calls, &verdict);
-            (code, output, Some(page))
+            (code, output, Some(report.page(name)))
         }
         Err(why) => (EXIT_UNUSABLE, format!("unusable: {why}\n"), None),
     }
 }
 
-struct Report {
-    model: Model,
+/// A history with its verdict.
+#[derive(Debug)]
+pub struct Report {
+    checker: Checker,
     calls: Vec<Call>,
     history: History,
     verdict: Verdict,
 }
 
-fn judged(
-    whose: Objects,
-    model: &str,
-    initial: Option<&str>,
-    text: &[u8],
-) -> Result<Report, String> {
-    let model = Model::from_name(model).ok_or_else(|| {
-        format!(
-            "no model is called {model}; there are {}",
-            Model::names().join(", ")
-        )
-    })?;
-    let initial = initial
-        .map(edn::read_one)
-        .transpose()
-        .map_err(|error| format!("the initial value: {error}"))?;
-    let history = History::parse(text).map_err(|error| error.to_string())?;
-    let calls = history.calls().map_err(|error| error.to_string())?;
-    let verdict = model
-        .check_of(whose, initial.as_ref(), &calls)
-        .map_err(|error| error.to_string())?;
-    Ok(Report {
-        model,
-        calls,
-        history,
-        verdict,
-    })
-}
-
 impl Report {
-    fn print(&self, json: bool) -> (i32, String) {
+    /// Reads and judges a history; `initial` is the state before it, as EDN.
+    ///
+    /// # Errors
+    /// Why the initial value or the history is unusable.
+    pub fn new(checker: Checker, initial: Option<&str>, text: &[u8]) -> Result<Self, String> {
+        let initial = initial
+            .map(edn::read_one)
+            .transpose()
+            .map_err(|error| format!("the initial value: {error}"))?;
+        let history = History::parse(text).map_err(|error| error.to_string())?;
+        let calls = history.calls().map_err(|error| error.to_string())?;
+        let verdict = checker.check(initial.as_ref(), &calls);
+        Ok(Self {
+            verdict: verdict.map_err(|error| error.to_string())?,
+            checker,
+            calls,
+            history,
+        })
+    }
+
+    /// Makes a valid history *unknown* if fewer than `least` operations succeeded.
+    #[must_use]
+    pub fn at_least(mut self, least: usize) -> Self {
+        let succeeded = self.succeeded();
+        if self.verdict == Verdict::Valid && succeeded < least {
+            let why = format!("{succeeded} operations succeeded, {least} were asked for");
+            self.verdict = Verdict::Unknown(why);
+        }
+        self
+    }
+
+    /// Whether the history has no call of a client, so that nothing was checked.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.calls.is_empty()
+    }
+
+    /// The HTML page of the history, with the title `name`.
+    #[must_use]
+    pub fn page(self, name: &str) -> String {
+        let model = self.checker.to_string();
+        report::run::foreign_page(name, &model, self.history, &self.calls, &self.verdict)
+    }
+
+    /// The exit code, and text for people or one JSON object.
+    #[must_use]
+    pub fn print(&self, json: bool) -> (i32, String) {
         let code = match self.verdict {
             Verdict::Valid => EXIT_VALID,
             Verdict::Invalid(_) => EXIT_INVALID,
@@ -152,7 +160,7 @@ impl Report {
     }
 
     fn prose(&self, text: &mut String) -> std::fmt::Result {
-        let (model, count) = (self.model.name(), self.calls.len());
+        let (model, count) = (self.checker, self.calls.len());
         match &self.verdict {
             Verdict::Valid => writeln!(text, "valid: {count} operations, model {model}")?,
             Verdict::Unknown(why) => {
@@ -208,8 +216,11 @@ impl Report {
         write!(
             text,
             "{{\"verdict\":\"{name}\",\"model\":\"{}\"",
-            self.model.name()
+            self.checker.name()
         )?;
+        if let Some(consistency) = self.checker.consistency() {
+            write!(text, ",\"consistency_model\":\"{}\"", consistency.name())?;
+        }
         write!(text, ",\"operations\":{}", self.calls.len())?;
         let succeeded = self.succeeded();
         write!(text, ",\"succeeded\":{succeeded}")?;

@@ -7,6 +7,7 @@ use clap::Args;
 use hedgerow_env::Level;
 use hedgerow_jepsen::report::{self, serve::Server};
 
+use super::{Criteria, is_standard_input, shown};
 use crate::out::{self, say};
 use crate::production::{Logging, client_env};
 
@@ -19,13 +20,12 @@ pub(crate) struct Page {
     /// The model to check the history against; not needed for a run's directory
     #[arg(long)]
     model: Option<String>,
-    /// The initial value
-    #[arg(long, allow_hyphen_values = true)]
-    initial: Option<String>,
+    #[command(flatten)]
+    criteria: Criteria,
     /// Where to write the page [default: the history's name and .html]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// A history (Jepsen's EDN, its log lines, or our binary form), or the directory of a run
+    /// A history in any format that `check` reads, `-` for standard input, or the directory of a run
     path: PathBuf,
 }
 
@@ -61,13 +61,17 @@ pub(crate) fn page(page: &Page) -> ExitCode {
         Ok(text) => text,
         Err(why) => return unusable(&why),
     };
-    let name = page.path.file_name().unwrap_or_default().to_string_lossy();
-    let initial = page.initial.as_deref();
-    let (code, output, html) = hedgerow_jepsen::command::page(&name, model, initial, &text);
-    let Some(html) = html else {
-        return unusable(&format!("{}: {}", page.path.display(), output.trim_end()));
+    let report = match page.criteria.judge(model, &page.path, &text) {
+        Ok(report) => report,
+        Err(why) => return unusable(&format!("{}: unusable: {why}", shown(&page.path))),
     };
-    let out = page.out.clone().unwrap_or_else(|| beside(&page.path));
+    let path = match is_standard_input(&page.path) {
+        true => Path::new("history"),
+        false => &page.path,
+    };
+    let (code, output) = report.print(false);
+    let html = report.page(&path.file_name().unwrap_or_default().to_string_lossy());
+    let out = page.out.clone().unwrap_or_else(|| beside(path));
     if let Err(error) = report::files::write(&out, &html) {
         return unusable(&error.to_string());
     }

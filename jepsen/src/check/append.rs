@@ -343,12 +343,7 @@ fn explain(name: &str, cycle: &[(usize, Edge)], txns: usize) -> Refusal {
     let kinds: Vec<&str> = cycle
         .iter()
         .filter(|(node, _)| *node < txns)
-        .map(|(_, edge)| match edge {
-            Edge::WriteWrite => "ww",
-            Edge::WriteRead => "wr",
-            Edge::ReadWrite => "rw",
-            Edge::RealTime => "rt",
-        })
+        .map(|(_, edge)| edge.name())
         .collect();
     (
         hint,

@@ -18,6 +18,18 @@ pub(super) enum Edge {
     RealTime,
 }
 
+impl Edge {
+    /// Its usual abbreviation.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::WriteWrite => "ww",
+            Self::WriteRead => "wr",
+            Self::ReadWrite => "rw",
+            Self::RealTime => "rt",
+        }
+    }
+}
+
 /// A graph over nodes `0..`.
 #[derive(Debug, Default)]
 pub(super) struct Graph {

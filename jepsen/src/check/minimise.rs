@@ -120,7 +120,7 @@ fn minimal<S: Witnessed>(
 }
 
 /// Takes away halves, quarters and so on down to single calls, until none can go.
-fn shrink(mut kept: Vec<usize>, refused: &dyn Fn(&[usize]) -> bool) -> Vec<usize> {
+pub(super) fn shrink(mut kept: Vec<usize>, refused: &dyn Fn(&[usize]) -> bool) -> Vec<usize> {
     let mut size = kept.len().div_ceil(2).max(1);
     loop {
         let mut shrank = false;

@@ -4,11 +4,15 @@
 //! heuristic) and a general search for everything else. A checker answers with a [`Verdict`].
 
 mod append;
+mod bank;
 mod block;
 pub mod brute;
+mod checker;
 mod graph;
+mod isolation;
 pub(crate) mod judge;
 pub mod lists;
+mod long_fork;
 mod minimise;
 mod models;
 mod objects;
@@ -16,6 +20,7 @@ mod queues;
 mod registers;
 mod repeatable;
 pub mod search;
+mod set_full;
 mod sets;
 mod snapshot;
 pub mod spec;
@@ -30,6 +35,8 @@ mod zones;
 mod agreement_tests;
 
 pub use block::{BlockHistory, BlockHistoryError, BlockOp, OpId, Outcome, ZEROS};
+pub use checker::{Checker, CheckerError};
+pub use isolation::Consistency;
 pub use models::{Model, ModelError, Objects};
 pub use zones::{ZoneAnswer, ZoneChecker};
 

@@ -14,6 +14,7 @@ use super::translate::{Interner, counter_op, elements, kv_op, mutex_op, queue_op
 use super::translate::{set_op, text_op};
 use super::{Verdict, append, registers, snapshot};
 use crate::history::{self, HistoryError, Value};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use thiserror::Error;
 
@@ -107,8 +108,11 @@ impl Model {
         NAMES.iter().map(|(name, _)| *name).collect()
     }
 
-    /// The model of this name.
+    /// The model of this name; `list-append` is Elle's name of `append`.
     pub fn from_name(name: &str) -> Option<Self> {
+        if name == "list-append" {
+            return Some(Self::Append);
+        }
         NAMES
             .iter()
             .find(|(known, _)| *known == name)
@@ -146,17 +150,7 @@ impl Model {
         initial: Option<&Value>,
         calls: &[history::Call],
     ) -> Result<Verdict, ModelError> {
-        let equal: Vec<history::Call>;
-        let is_canonical = |call: &history::Call| {
-            let mut values = call.key.iter().chain([&call.argument, &call.answer]);
-            values.all(Value::is_canonical)
-        };
-        let calls = if calls.iter().all(is_canonical) {
-            calls
-        } else {
-            equal = calls.iter().map(history::Call::canonical).collect();
-            &equal
-        };
+        let calls = &*canonical(calls);
         let is_keyed = match whose {
             Objects::ByKey => self.is_keyed(),
             Objects::One => |_: &str, _: &Value| false,
@@ -241,6 +235,18 @@ impl Model {
     }
 }
 
+/// The calls with every value in its canonical form.
+pub(super) fn canonical(calls: &[history::Call]) -> Cow<'_, [history::Call]> {
+    let is_canonical = |call: &history::Call| {
+        let mut values = call.key.iter().chain([&call.argument, &call.answer]);
+        values.all(Value::is_canonical)
+    };
+    match calls.iter().all(is_canonical) {
+        true => Cow::Borrowed(calls),
+        false => calls.iter().map(history::Call::canonical).collect(),
+    }
+}
+
 /// Texts once something is appended, else registers.
 fn kv(initial: Option<&Value>, objects: &[Object<'_>]) -> Result<Verdict, ModelError> {
     let unnamed = objects.iter().filter(|object| object.name.is_none());
@@ -263,14 +269,14 @@ fn kv(initial: Option<&Value>, objects: &[Object<'_>]) -> Result<Verdict, ModelE
     )
 }
 
-fn refused<T>(expected: &str, found: &Value) -> Result<T, ModelError> {
+pub(super) fn refused<T>(expected: &str, found: &Value) -> Result<T, ModelError> {
     Err(ModelError::Initial {
         expected: expected.to_owned(),
         found: found.to_string(),
     })
 }
 
-fn takes_none(initial: Option<&Value>, expected: &str) -> Result<(), ModelError> {
+pub(super) fn takes_none(initial: Option<&Value>, expected: &str) -> Result<(), ModelError> {
     initial.map_or(Ok(()), |found| refused(expected, found))
 }
 

@@ -37,6 +37,12 @@ impl Interner {
         self.numbers.get(value).copied()
     }
 
+    /// The value that has this number. It takes linear time: for messages.
+    pub(super) fn value(&self, number: u64) -> &Value {
+        let found = self.numbers.iter().find(|(_, known)| **known == number);
+        found.expect("the number is one of these").0
+    }
+
     pub(super) fn len(&self) -> usize {
         self.numbers.len()
     }

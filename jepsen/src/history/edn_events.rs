@@ -1,113 +1,150 @@
-//! Histories in EDN: one vector or list of operation maps, or one map after another.
+//! Histories in EDN or JSON: one vector or list of operation maps, or one map after another.
 //!
-//! Invariant: an operation is a map (plain, or tagged such as `#jepsen.history.Op{..}`) with
-//! `:type`, `:process` and `:f`; keys may be keywords, symbols or strings. Fields not named here
-//! are ignored.
+//! Invariants: an operation is a map (plain, or tagged such as `#jepsen.history.Op{..}`) whose keys
+//! may be keywords, symbols or strings; only a field that is judged has to be readable exactly.
+//! Fields not named here are ignored.
 
-use super::edn::Reader;
+use super::edn::{Field, Reader};
 use super::value::Value;
 use super::{Event, EventKind, HistoryError, Process};
 use std::collections::BTreeMap;
 
+/// The function of an operation that names none: Elle's histories need no `:f`.
+const TRANSACTION: &str = "txn";
+
 /// Reads all events of a text.
 pub(super) fn read(text: &str) -> Result<Vec<Event>, HistoryError> {
-    let mut reader = Reader::new(text, 1);
-    let mut events = Vec::new();
-    let close = match reader.peek()? {
-        Some('[') => Some(']'),
-        Some('(') => Some(')'),
-        _ => None,
+    let mut source = Source {
+        reader: Reader::of_history(text),
+        is_anonymous: false,
+        events: Vec::new(),
     };
-    if let Some(close) = close {
-        let open = if close == ']' { '[' } else { '(' };
-        reader.take_if(open)?;
-        while !reader.take_if(close)? {
-            if reader.peek()?.is_none() {
-                let expected = format!("{close} at the end of the history");
-                return Err(HistoryError::at(
-                    reader.line(),
-                    expected,
-                    "the end of the text",
-                ));
+    let close = if source.reader.take_if('[')? {
+        ']'
+    } else if source.reader.take_if('(')? {
+        ')'
+    } else {
+        while source.reader.peek()?.is_some() {
+            source.next_event()?;
+        }
+        return Ok(source.finish());
+    };
+    while !source.reader.take_if(close)? {
+        if source.reader.peek()?.is_none() {
+            let expected = format!("{close} at the end of the history");
+            let line = source.reader.line();
+            return Err(HistoryError::at(line, expected, "the end of the text"));
+        }
+        source.next_event()?;
+    }
+    if let Some(more) = source.reader.peek()? {
+        let (line, expected) = (source.reader.line(), "nothing after the history");
+        return Err(HistoryError::at(line, expected, more.to_string()));
+    }
+    Ok(source.finish())
+}
+
+struct Source<'a> {
+    reader: Reader<'a>,
+    /// The first operation has no `:process`, so all are of one client.
+    is_anonymous: bool,
+    events: Vec<Event>,
+}
+
+impl Source<'_> {
+    fn next_event(&mut self) -> Result<(), HistoryError> {
+        self.reader.peek()?;
+        let line = self.reader.line();
+        let map = self.reader.fields()?;
+        let mut fields = Fields { line, map };
+        let kind = fields.required("type")?;
+        let kind = kind.name().and_then(EventKind::from_name).ok_or_else(|| {
+            let expected = ":type as :invoke, :ok, :fail or :info";
+            HistoryError::at(line, expected, kind.to_string())
+        })?;
+        let process = self.process(&mut fields, kind)?;
+        let is_client = matches!(process, Process::Client(_));
+        let is_judged = is_client && matches!(kind, EventKind::Invoke | EventKind::Ok);
+        let value = fields.take("value", is_judged)?.unwrap_or(Value::Nil);
+        let function = match fields.take("f", is_client)? {
+            None | Some(Value::Nil) => {
+                let is_call = is_client && kind == EventKind::Invoke;
+                if is_call && value.sequence().is_none() {
+                    let expected = "an operation with :f, or a transaction as its :value";
+                    return Err(HistoryError::at(line, expected, value.to_string()));
+                }
+                TRANSACTION.to_owned()
             }
-            events.push(next_event(&mut reader)?);
-        }
-        if let Some(more) = reader.peek()? {
-            let expected = "nothing after the history";
-            return Err(HistoryError::at(reader.line(), expected, more.to_string()));
-        }
-        return Ok(events);
-    }
-    while reader.peek()?.is_some() {
-        events.push(next_event(&mut reader)?);
-    }
-    Ok(events)
-}
-
-fn next_event(reader: &mut Reader<'_>) -> Result<Event, HistoryError> {
-    reader.peek()?;
-    let line = reader.line();
-    match reader.next_value()? {
-        Some(value) => event(line, value),
-        None => Err(HistoryError::at(
+            Some(function) => match function.name() {
+                Some(name) => name.to_owned(),
+                None if !is_client => function.to_string(),
+                None => {
+                    let found = function.to_string();
+                    return Err(HistoryError::at(line, ":f as a keyword", found));
+                }
+            },
+        };
+        self.events.push(Event {
             line,
-            "an operation",
-            "the end of the text",
-        )),
+            kind,
+            process,
+            function,
+            // Porcupine's key-value histories keep the key apart from the value.
+            key: fields.take("key", is_judged)?,
+            value,
+            time_ns: fields.take("time", false)?.and_then(|time| time.int()),
+            error: fields.take("error", false)?,
+        });
+        Ok(())
     }
-}
 
-/// Makes an event of an operation map.
-fn event(line: u64, value: Value) -> Result<Event, HistoryError> {
-    let mut fields = match value {
-        Value::Map(map) => Fields { line, map },
-        Value::Tagged(_, inner) => return event(line, *inner),
-        other => {
-            return Err(HistoryError::at(
-                line,
-                "an operation map",
-                other.to_string(),
-            ));
+    fn process(&mut self, fields: &mut Fields, kind: EventKind) -> Result<Process, HistoryError> {
+        let line = fields.line;
+        let Some(value) = fields.take("process", true)? else {
+            // Without processes, only calls that take turns can be paired with their endings.
+            let last = self.events.last();
+            self.is_anonymous |= last.is_none();
+            let is_open = last.is_some_and(|last| last.kind == EventKind::Invoke);
+            return match self.is_anonymous && is_open != (kind == EventKind::Invoke) {
+                true => Ok(Process::Client(0)),
+                false => Err(fields.lacks("process")),
+            };
+        };
+        if self.is_anonymous {
+            let expected = "no :process, as in the first operation";
+            return Err(HistoryError::at(line, expected, value.to_string()));
         }
-    };
-    let kind = fields.required("type")?;
-    let kind = kind.name().and_then(EventKind::from_name).ok_or_else(|| {
-        HistoryError::at(
-            line,
-            ":type as :invoke, :ok, :fail or :info",
-            kind.to_string(),
-        )
-    })?;
-    let process = process(line, &fields.required("process")?)?;
-    let function = fields.required("f")?;
-    let function = function
-        .name()
-        .ok_or_else(|| HistoryError::at(line, ":f as a keyword", function.to_string()))?
-        .to_owned();
-    let time_ns = match fields.optional("time") {
-        None | Some(Value::Nil) => None,
-        Some(Value::Int(time_ns)) => Some(time_ns),
-        Some(other) => {
-            return Err(HistoryError::at(
-                line,
-                ":time in nanoseconds",
-                other.to_string(),
-            ));
+        // JSON has no keywords. Any other string may be a client, and must not go unjudged.
+        match &value {
+            Value::String(name) => match name.parse() {
+                Ok(number) => Ok(Process::Client(number)),
+                Err(_) if name == "nemesis" => Ok(Process::Named(name.clone())),
+                Err(_) => {
+                    let expected = "a process number, :nemesis or \"nemesis\"";
+                    Err(HistoryError::at(line, expected, value.to_string()))
+                }
+            },
+            other => process(line, other),
         }
-    };
-    let value = fields.optional("value").unwrap_or(Value::Nil);
-    let error = fields.optional("error");
-    Ok(Event {
-        line,
-        kind,
-        process,
-        function,
-        // Porcupine's key-value histories keep the key apart from the value.
-        key: fields.optional("key"),
-        value,
-        time_ns,
-        error,
-    })
+    }
+
+    /// JSON writes the keys of a listing as strings, even where the calls have them as numbers.
+    fn finish(mut self) -> Vec<Event> {
+        let is_number = |event: &Event| matches!(event.key, Some(Value::Int(_)));
+        if !self.reader.is_json() || !self.events.iter().any(is_number) {
+            return self.events;
+        }
+        for event in &mut self.events {
+            if let ("list", Value::Map(listed)) = (event.function.as_str(), &mut event.value) {
+                let entries = std::mem::take(listed).into_iter();
+                listed.extend(entries.map(|(key, value)| {
+                    let number = key.name().and_then(|name| name.parse().ok());
+                    (number.map_or(key, Value::Int), value)
+                }));
+            }
+        }
+        self.events
+    }
 }
 
 /// Reads a process: a number, or a name such as `:nemesis`.
@@ -127,20 +164,29 @@ pub(super) fn process(line: u64, value: &Value) -> Result<Process, HistoryError>
 
 struct Fields {
     line: u64,
-    map: BTreeMap<Value, Value>,
+    map: BTreeMap<Value, Field>,
 }
 
 impl Fields {
-    fn optional(&mut self, name: &str) -> Option<Value> {
-        [Value::Keyword, Value::Symbol, Value::String]
-            .into_iter()
-            .find_map(|form| self.map.remove(&form(name.to_owned())))
+    fn take(&mut self, name: &str, is_judged: bool) -> Result<Option<Value>, HistoryError> {
+        let mut forms = [Value::Keyword, Value::Symbol, Value::String].into_iter();
+        let Some(field) = forms.find_map(|form| self.map.remove(&form(name.to_owned()))) else {
+            return Ok(None);
+        };
+        match field.defect {
+            Some(error) if is_judged => Err(error),
+            _ => Ok(Some(field.value)),
+        }
     }
 
     fn required(&mut self, name: &str) -> Result<Value, HistoryError> {
-        self.optional(name).ok_or_else(|| {
-            let found = Value::Map(self.map.clone()).to_string();
-            HistoryError::at(self.line, format!("an operation with :{name}"), found)
-        })
+        self.take(name, true)?.ok_or_else(|| self.lacks(name))
+    }
+
+    fn lacks(&self, name: &str) -> HistoryError {
+        let entries = self.map.iter();
+        let entries = entries.map(|(key, field)| (key.clone(), field.value.clone()));
+        let found = Value::Map(entries.collect()).to_string();
+        HistoryError::at(self.line, format!("an operation with :{name}"), found)
     }
 }

@@ -112,19 +112,11 @@ fn event(line: u64, columns: &str) -> Result<Event, HistoryError> {
         // What the nemesis says, and why a call is unknown, is prose as often as EDN.
         EventKind::Info => edn::read_one(value).unwrap_or_else(|_| Value::String(value.to_owned())),
         _ => {
-            let mut reader = Reader::new(value, line);
-            let read = reader.next_value()?.unwrap_or(Value::Nil);
-            // Why a call failed may stand behind its value.
-            if kind != EventKind::Fail
-                && let Some(more) = reader.next_value()?
-            {
-                return Err(HistoryError::at(
-                    line,
-                    "the end of the value",
-                    more.to_string(),
-                ));
+            let is_judged = kind != EventKind::Fail && matches!(process, Process::Client(_));
+            match first_value(line, value, kind) {
+                Err(_) if !is_judged => Value::String(value.to_owned()),
+                read => read?,
             }
-            read
         }
     };
     let error = parts
@@ -140,4 +132,17 @@ fn event(line: u64, columns: &str) -> Result<Event, HistoryError> {
         time_ns: None,
         error,
     })
+}
+
+fn first_value(line: u64, text: &str, kind: EventKind) -> Result<Value, HistoryError> {
+    let mut reader = Reader::new(text, line);
+    let read = reader.next_value()?.unwrap_or(Value::Nil);
+    // Why a call failed may stand behind its value.
+    if kind != EventKind::Fail
+        && let Some(more) = reader.next_value()?
+    {
+        let found = more.to_string();
+        return Err(HistoryError::at(line, "the end of the value", found));
+    }
+    Ok(read)
 }

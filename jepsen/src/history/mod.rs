@@ -1,8 +1,8 @@
 //! Histories: what was called, by whom, when, and what came back.
 //!
 //! An [`Event`] is one line of a history (a call being sent, or its ending); a [`Call`] is the
-//! pair of both. Histories come as Jepsen's EDN, as `jepsen.log` lines, or in our own
-//! [`binary`] form; [`History::parse`] tells them apart.
+//! pair of both. Histories come as Jepsen's EDN, as JSON, as `jepsen.log` lines, or in our own
+//! [`binary`] form, each plain or in gzip; [`History::parse`] tells them apart.
 //!
 //! Invariants: events keep the order of the text, which is the order of real time; every refusal
 //! names its line (for the binary form its record) and what was expected there; an ending of
@@ -14,6 +14,7 @@ pub mod binary;
 pub mod edn;
 mod edn_events;
 mod edn_write;
+mod encoding;
 mod log;
 mod pair;
 mod value;
@@ -149,15 +150,11 @@ impl History {
     /// # Errors
     /// The first line that is not what its form demands.
     pub fn parse(text: &[u8]) -> Result<Self, HistoryError> {
-        if binary::is_binary(text) {
-            return binary::read(text);
+        let bytes = encoding::decompressed(text)?;
+        if binary::is_binary(&bytes) {
+            return binary::read(&bytes);
         }
-        let text = std::str::from_utf8(text).map_err(|error| {
-            let valid = &text[..error.valid_up_to()];
-            let line = 1 + valid.split(|&b| b == b'\n').count() as u64 - 1;
-            HistoryError::at(line, "UTF-8 text or our binary form", "other bytes")
-        })?;
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let text = &*encoding::text(&bytes)?;
         let first = text.trim_start().chars().next();
         let events = match first {
             None => Vec::new(),

@@ -2,10 +2,17 @@
 //!
 //! It knows nil, booleans, integers, floats, strings, characters, keywords, symbols, lists,
 //! vectors, maps, sets, tagged literals, comments (`;`) and discards (`#_`). Integers must fit 64
-//! bits; ratios are refused.
+//! bits; ratios are refused, except in a field of an operation that is not judged (`fields`).
+//!
+//! It also reads JSON, as EDN with `null` and with colons for blanks. `serde_json` would round big
+//! integers, refuse Python's `NaN`, and not tell the line of a value.
 //!
 //! Invariants: no recursion deeper than [`DEEPEST`]; every error names its line; the reader never
 //! panics on any text.
+
+mod fields;
+
+pub(crate) use fields::Field;
 
 use super::HistoryError;
 use super::value::{Float, Value};
@@ -21,6 +28,10 @@ pub struct Reader<'a> {
     at: usize,
     line: u64,
     depth: usize,
+    is_json: bool,
+    /// Within a field: what cannot be read is noted as `defect`, and reading goes on.
+    is_lenient: bool,
+    defect: Option<HistoryError>,
 }
 
 /// Reads a text that holds exactly one value.
@@ -50,6 +61,9 @@ impl<'a> Reader<'a> {
             at: 0,
             line,
             depth: 0,
+            is_json: false,
+            is_lenient: false,
+            defect: None,
         }
     }
 
@@ -93,17 +107,31 @@ impl<'a> Reader<'a> {
         self.depth += 1;
         let value = match next {
             '(' => Value::List(self.items(')')?),
-            '[' => Value::Vector(self.items(']')?),
+            '[' => match self.array_class() {
+                Some(class) => class,
+                None => Value::Vector(self.items(']')?),
+            },
             '{' => self.map()?,
             '"' => self.string()?,
-            '\\' => self.character()?,
             '#' => self.dispatch()?,
-            ':' => self.keyword()?,
             ')' | ']' | '}' => return Err(self.error("a value", next.to_string())),
-            _ => self.atom()?,
+            _ => self.scalar(next)?,
         };
         self.depth -= 1;
         Ok(Some(value))
+    }
+
+    fn scalar(&mut self, first: char) -> Result<Value, HistoryError> {
+        let start = self.at;
+        let read = match first {
+            '\\' => self.character(),
+            ':' => self.keyword(),
+            _ => self.atom(),
+        };
+        match read {
+            Err(error) if self.at > start => self.verbatim(start, error),
+            read => read,
+        }
     }
 
     fn rest(&self) -> &'a str {
@@ -130,7 +158,7 @@ impl<'a> Reader<'a> {
     fn skip_blank(&mut self) -> Result<(), HistoryError> {
         loop {
             match self.rest().chars().next() {
-                Some(c) if c.is_whitespace() || c == ',' => {
+                Some(c) if c.is_whitespace() || c == ',' || (c == ':' && self.is_json) => {
                     self.bump();
                 }
                 Some(';') => {
@@ -174,17 +202,22 @@ impl<'a> Reader<'a> {
     fn map(&mut self) -> Result<Value, HistoryError> {
         let items = self.items('}')?;
         if items.len() % 2 != 0 {
-            return Err(self.error("a value for every key of the map", "an odd number of forms"));
+            self.tolerate(self.odd_map())?;
+            return Ok(Value::Vector(items));
         }
         let mut map = BTreeMap::new();
         let mut items = items.into_iter();
         while let (Some(key), Some(value)) = (items.next(), items.next()) {
             if map.contains_key(&key) {
-                return Err(self.error("each key once", key.to_string()));
+                self.tolerate(self.error("each key once", key.to_string()))?;
             }
             map.insert(key, value);
         }
         Ok(Value::Map(map))
+    }
+
+    fn odd_map(&self) -> HistoryError {
+        self.error("a value for every key of the map", "an odd number of forms")
     }
 
     fn string(&mut self) -> Result<Value, HistoryError> {
@@ -194,7 +227,10 @@ impl<'a> Reader<'a> {
         loop {
             match self.bump() {
                 Some('"') => return Ok(Value::String(string)),
-                Some('\\') => string.push(self.escape()?),
+                Some('\\') => match self.escape() {
+                    Ok(char) => string.push(char),
+                    Err(error) => self.tolerate(error)?,
+                },
                 Some(other) => string.push(other),
                 None => {
                     let expected = format!("\" for the string opened in line {opened_at}");
@@ -292,7 +328,7 @@ impl<'a> Reader<'a> {
                 let count = items.len();
                 let set: BTreeSet<Value> = items.into_iter().collect();
                 if set.len() < count {
-                    return Err(self.error("each element of a set once", "a repetition"));
+                    self.tolerate(self.error("each element of a set once", "a repetition"))?;
                 }
                 Ok(Value::Set(set))
             }
@@ -328,7 +364,7 @@ impl<'a> Reader<'a> {
                     .ok_or_else(|| self.ended("a tagged value"))?;
                 Ok(Value::Tagged(tag, Box::new(value)))
             }
-            Some(other) => Err(self.error("a set, a tag or a discard", format!("#{other}"))),
+            Some(other) => self.clojure_form(other),
             None => Err(self.ended("a set, a tag or a discard")),
         }
     }
@@ -337,6 +373,7 @@ impl<'a> Reader<'a> {
         let token = self.token();
         match token {
             "nil" => return Ok(Value::Nil),
+            "null" if self.is_json => return Ok(Value::Nil),
             "true" => return Ok(Value::Bool(true)),
             "false" => return Ok(Value::Bool(false)),
             "" => {
@@ -351,6 +388,9 @@ impl<'a> Reader<'a> {
         }
         let unsigned = token.strip_prefix(['+', '-']).unwrap_or(token);
         if !unsigned.starts_with(|c: char| c.is_ascii_digit()) {
+            if self.is_json {
+                return Err(self.error("a JSON value", token));
+            }
             return Ok(Value::Symbol(token.to_owned()));
         }
         let digits = token.strip_suffix('N').unwrap_or(token);
