@@ -5,6 +5,7 @@ import { Shell } from "./components/shell.js";
 import { html } from "./lib/html.js";
 import { session, startSession } from "./lib/session.js";
 import { useStore } from "./lib/store.js";
+import { isPlugIn, startPlugIn } from "./lib/vsphere.js";
 import { Login } from "./pages/login.js";
 
 function App() {
@@ -13,5 +14,6 @@ function App() {
   return html`<${Login} checking=${checking} error=${error} />`;
 }
 
+if (isPlugIn) startPlugIn();
 startSession();
 render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById("app")));

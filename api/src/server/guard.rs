@@ -28,13 +28,23 @@ const UPLOADS_MAX: usize = 32;
 
 static UPLOADS: Semaphore = Semaphore::const_new(UPLOADS_MAX);
 
+/// A content security policy that lets `$ancestors` frame a page.
+macro_rules! content_policy {
+    ($ancestors:literal) => {
+        concat!(
+            "default-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'self'; \
+             frame-ancestors ",
+            $ancestors
+        )
+    };
+}
+
+/// For the vSphere plug-in's page: vCenter proxies it, so it has the origin of its frame.
+pub(super) const FRAMED_POLICY: &str = content_policy!("'self'");
+
 const RESPONSE_HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
-    (
-        "content-security-policy",
-        "default-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'self'; \
-         frame-ancestors 'none'",
-    ),
+    ("content-security-policy", content_policy!("'none'")),
     ("cross-origin-opener-policy", "same-origin"),
     ("cross-origin-resource-policy", "same-origin"),
     ("referrer-policy", "same-origin"),

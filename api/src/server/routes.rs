@@ -45,6 +45,8 @@ pub(super) fn router(env: &Env, host: Arc<dyn Host>, theme: Bytes) -> Router {
     };
     Router::new()
         .route("/", page("index.html"))
+        .route("/plugin.json", page("vsphere-plugin.json"))
+        .route("/vsphere.html", get(framed_page))
         .route("/ui/{*path}", get(ui_file))
         .route("/theme.css", get(theme))
         .route("/api/docs", page("docs.html"))
@@ -66,6 +68,11 @@ pub(super) fn router(env: &Env, host: Arc<dyn Host>, theme: Bytes) -> Router {
             authenticator,
             rest: TowerToHyperService::new(rest),
         }))
+}
+
+async fn framed_page(headers: HeaderMap) -> Response {
+    let policy = [(header::CONTENT_SECURITY_POLICY, guard::FRAMED_POLICY)];
+    (policy, assets::serve("index.html", &headers)).into_response()
 }
 
 async fn ui_file(uri: Uri, headers: HeaderMap) -> Response {

@@ -8,6 +8,7 @@ import { link, route } from "../lib/router.js";
 import { may, signOut } from "../lib/session.js";
 import { useStore } from "../lib/store.js";
 import { theme } from "../lib/theme.js";
+import { isPlugIn } from "../lib/vsphere.js";
 import { NAVIGATION } from "../pages/index.js";
 import { DialogHost } from "./dialog.js";
 import { Segments } from "./fields.js";
@@ -90,8 +91,8 @@ function Sidebar({ identity, section, onSkip }) {
       </div>
       <nav aria-label="Sections" onClick=${close}>
         ${groups}
-        <div class="nav-group">Developers</div>
-        <a href="/api/docs"><${Icon} name="code" />API reference</a>
+        ${!isPlugIn && html`<div class="nav-group">Developers</div>
+          <a href="/api/docs"><${Icon} name="code" />API reference</a>`}
       </nav>
       <${Account} identity=${identity} />
     </div>

@@ -8,6 +8,9 @@ import { Store } from "./store.js";
 /** Longer than the server works on a request; without it a dead connection would stop polling. */
 const TIMEOUT_MS = 90_000;
 
+/** Relative to this file, because a reverse proxy may serve the UI below a prefix. */
+export const API = new URL("../../api/v1", import.meta.url).href;
+
 /** The bearer token; null when nobody is signed in. */
 export const token = new Store(/** @type {string | null} */ (null));
 
@@ -82,7 +85,7 @@ export async function request(method, target, content, signal) {
   const isRaw = content instanceof Uint8Array;
   if (content) headers.set("Content-Type", `application/${isRaw ? "octet-stream" : "json"}`);
   const body = isRaw ? /** @type {BodyInit} */ (content) : content && JSON.stringify(content);
-  const response = await fetch(`/api/v1${target}`, { method, headers, signal, body }).catch(() => {
+  const response = await fetch(API + target, { method, headers, signal, body }).catch(() => {
     throw unreachable(method);
   });
   if (response.ok) return response;

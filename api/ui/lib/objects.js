@@ -2,7 +2,7 @@
 //
 // Invariant: an object is only ever saved to a file, never shown in the page.
 
-import { ApiError, get, path, problemOf, token, withQuery } from "./api.js";
+import { API, ApiError, get, path, problemOf, token, withQuery } from "./api.js";
 import { prepareSaving } from "./images.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -54,7 +54,7 @@ export function upload(target, file, replace, { signal, advance }) {
     const request = new XMLHttpRequest();
     const abort = () => request.abort();
     let sent = 0;
-    request.open("PUT", `/api/v1${target}`);
+    request.open("PUT", API + target);
     request.setRequestHeader("Authorization", `Bearer ${token.value}`);
     request.setRequestHeader("Content-Type", file.type || "application/octet-stream");
     if (!replace) request.setRequestHeader("If-None-Match", "*");

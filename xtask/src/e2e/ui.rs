@@ -1,4 +1,4 @@
-//! The web UI of `hedgerow dev`, in Chromium. The test itself is `tests/ui/console.test.js`.
+//! The web UI of `hedgerow dev`, in Chromium. The tests themselves are in `tests/ui`.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,12 +17,18 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("install playwright-core", install)?;
     let (mut dev, url, token) = step("start hedgerow dev", || api::start(folder))?;
-    let report = step("create, load and delete a disk in Chromium", || {
+    let run = |file| {
         let mut command = limited(TEST_TIMEOUT, "node");
         command.current_dir(repository::root().join("tests/ui"));
-        command.args(["--test-reporter=tap", "console.test.js"]);
+        command.args(["--test-reporter=tap", file]);
         command.env("HEDGEROW_API", &url);
         expected(command.env("HEDGEROW_TOKEN", &token))
+    };
+    let report = step("create, load and delete a disk in Chromium", || {
+        run("console.test.js")
+    })?;
+    step("snapshot and clone a disk in the plug-in's frame", || {
+        run("vsphere.test.js")
     })?;
     let status = dev.stop("INT", STOP_TIMEOUT)?;
     ensure!(status.success(), "after Ctrl-C: {status}{}", dev.tail());
