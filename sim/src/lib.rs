@@ -14,7 +14,8 @@
 #[cfg(not(madsim))]
 compile_error!(
     "hedgerow-sim needs `--cfg madsim`, which .cargo/config.toml sets: run cargo inside the \
-     checkout and unset RUSTFLAGS (it replaces that setting; pass lints by `cargo clippy -- ...`)"
+     checkout and unset RUSTFLAGS (it replaces that setting; pass lints by `cargo clippy -- ...`). \
+     `cargo install` does not read that file: set RUSTFLAGS='--cfg madsim' for it"
 );
 
 pub mod compare;
