@@ -80,6 +80,24 @@ def test_a_disk_keeps_its_text_and_hides_its_secret():
     admin.refused(404, "not_found", "GET", "/disks/life")
 
 
+def test_one_of_several_hosts_reserves_a_disk():
+    admin.create("/disks", name="reserved", size_bytes=GIB)
+    hosts = [f"iqn.2026-01.test:host-{number}" for number in range(4)]
+
+    def reserve(name):
+        change = {"if_initiators": [], "access": {"initiators": [name]}}
+        return admin.send("PATCH", "/disks/reserved", change).status
+
+    with ThreadPoolExecutor() as pool:
+        statuses = list(pool.map(reserve, hosts))
+    assert sorted(statuses) == [200, 409, 409, 409]
+    winner = hosts[statuses.index(200)]
+    assert admin.get("/disks/reserved")["access"]["initiators"] == [winner]
+    change = {"if_initiators": [winner], "access": {"initiators": []}}
+    admin.expect(200, "PATCH", "/disks/reserved", change)
+    admin.expect(204, "DELETE", "/disks/reserved")
+
+
 def test_concurrent_changes_of_one_disk_all_apply():
     admin.create("/disks", name="shared", size_bytes=GIB)
     changes = [{"description": "ours"}, {"compression": True}, {"qos": {"max_iops": 99}}]

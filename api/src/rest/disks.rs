@@ -25,6 +25,7 @@ use super::idempotency::{IdempotencyKey, Keyed};
 use super::monitoring::RateWindow;
 use super::page::{Page, Paging, list_of};
 use super::reply::Located;
+use super::reservation::Condition;
 use super::schedule::{self, Scheduled};
 use super::{may_retry, tasks};
 use crate::Caller;
@@ -164,8 +165,9 @@ async fn get_disk(
 async fn change_disk(
     caller: Caller,
     Path(path): Path<DiskPath>,
-    Body(body): Body<Value>,
+    Body(mut body): Body<Value>,
 ) -> Result<Response, Problem> {
+    let condition = Condition::take(&mut body)?;
     let Scheduled {
         form: change,
         schedule,
@@ -176,6 +178,7 @@ async fn change_disk(
     }
     let (before, mut after) = loop {
         let seen = client.show_disk(&path.name).await?;
+        condition.check(&seen)?;
         if let Some(schedule) = schedule.filter(|_| change == DiskChange::default()) {
             return Ok(Json(schedule::set(client, seen, schedule).await?).into_response());
         }

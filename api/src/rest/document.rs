@@ -138,6 +138,7 @@ pub(super) fn complete(document: &utoipa::openapi::OpenApi) -> Value {
             add_location(operation);
         }
     }
+    super::reservation::describe(&mut document);
     super::schedule::describe(&mut document);
     tidy_descriptions(&mut document);
     document

@@ -20,6 +20,7 @@ mod objects;
 mod page;
 mod pki;
 mod reply;
+mod reservation;
 mod schedule;
 mod snapshots;
 mod strict;
