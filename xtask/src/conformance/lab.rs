@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use serde_json::Value;
 
 use super::guest::Guest;
@@ -50,7 +51,9 @@ impl Lab {
         let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
         step("three nodes start", || {
             for (index, host) in HOSTS.iter().enumerate() {
-                let mut node = Node::configure(folder, index + 1, &addresses, None)?;
+                let portal = format!("{host}:3260");
+                let mut node = Node::configure(folder, index + 1, &addresses, Some(&portal))?;
+                node.append(&format!("[api]\nlisten = \"{host}:7480\"\n"))?;
                 node.append(&format!("[nfs]\nlisten = \"{host}:2049\"\n"))?;
                 node.start_program(&program(), READY_TIMEOUT)?;
                 lab.nodes.push(node);
@@ -84,6 +87,13 @@ impl Lab {
         step(&format!("hedgerow {line}"), || {
             ask_node(address, &arguments)
         })
+    }
+
+    /// The secret of a new admin token, for the API at `http://HOST:7480`. A job calls it once.
+    pub(super) fn token(&self) -> anyhow::Result<String> {
+        let created = self.ask("token create lab --role admin")?;
+        let secret = created["secret"].as_str().context("a token's secret")?;
+        Ok(secret.to_owned())
     }
 
     /// `kill -9`.
