@@ -155,6 +155,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-jepsen",
         ],
     ),
+    ("hedgerow-volumes", &[]),
     ("xtask", &[]),
 ];
 

@@ -1,0 +1,302 @@
+//! [`Api`]: the client of the cluster's REST API.
+//!
+//! Invariant: callers send only requests that are safe to repeat, because one without an answer is
+//! sent again, to the next node.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use hyper::{Method, Request, StatusCode, Uri};
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsConnector;
+
+use crate::error::{Error, Kind, Result};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longer than a node takes to answer that it has no quorum.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
+/// Each node is asked so often. With the pause, that outlasts an election.
+const ROUNDS: usize = 2;
+const PAUSE: Duration = Duration::from_secs(1);
+/// A page of 500 disks with all their rules.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// Of the files with the token and the authorities.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// How to reach the cluster.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Access {
+    /// The REST API, such as https://10.0.0.1:7480; several nodes are separated by commas
+    #[arg(long, env = "HEDGEROW_API", value_name = "URL", value_delimiter = ',')]
+    api: Vec<String>,
+    /// The file with the token, which is read for each request [default: $HEDGEROW_TOKEN]
+    #[arg(long, env = "HEDGEROW_TOKEN_FILE", value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// The PEM file of the authority that signed the API's certificate [default: the system's]
+    #[arg(long, env = "HEDGEROW_CA_FILE", value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+}
+
+pub(crate) struct Api {
+    nodes: Vec<Node>,
+    /// The index of the node that answered last.
+    current: AtomicUsize,
+    token_file: Option<PathBuf>,
+    tls: TlsConnector,
+}
+
+struct Node {
+    authority: String,
+    host: String,
+    port: u16,
+    is_https: bool,
+}
+
+impl Api {
+    /// Does not connect, so a driver starts while the cluster is down.
+    pub(crate) async fn new(access: Access) -> anyhow::Result<Self> {
+        ensure!(!access.api.is_empty(), "name the REST API with --api URL");
+        let nodes = access.api.iter().map(|url| Node::parse(url.trim()));
+        let api = Self {
+            nodes: nodes.collect::<anyhow::Result<_>>()?,
+            current: AtomicUsize::new(0),
+            token_file: access.token_file,
+            tls: connector(access.ca_file).await?,
+        };
+        api.token().await?;
+        Ok(api)
+    }
+
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        self.call(Method::GET, path, &Value::Null).await
+    }
+
+    /// `path` is below `/api/v1`. A `body` of `null` is not sent, and an empty answer reads as one.
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+    ) -> Result<T> {
+        let (token, first) = (self.token().await?, self.current.load(Relaxed));
+        let count = self.nodes.len();
+        let mut causes = vec![String::new(); count];
+        for attempt in 0..ROUNDS * count {
+            if attempt > 0 && attempt % count == 0 {
+                sleep(PAUSE).await;
+            }
+            let index = (first + attempt) % count;
+            let node = &self.nodes[index];
+            let request = node.request(method.clone(), path, &token, body)?;
+            let answer = match timeout(REQUEST_TIMEOUT, self.send(node, request)).await {
+                Ok(Ok((status, bytes))) => read(status, &bytes),
+                Ok(Err(error)) => Err(Kind::Unavailable.because(format!("{error:#}"))),
+                Err(_) => Err(Kind::Unavailable.because("no answer in time")),
+            };
+            match answer {
+                Err(error) if error.kind == Kind::Unavailable => {
+                    causes[index] = format!("{}: {error}", node.authority);
+                }
+                answer => {
+                    self.current.store(index, Relaxed);
+                    return answer;
+                }
+            }
+        }
+        let causes = causes.join("; ");
+        Err(Kind::Unavailable.because(format!("the Hedgerow cluster is unreachable: {causes}")))
+    }
+
+    async fn token(&self) -> Result<String> {
+        let refused = |cause: String| Kind::Unauthenticated.because(format!("the token: {cause}"));
+        let text = match &self.token_file {
+            Some(path) => (read_text(path).await).map_err(|error| refused(format!("{error:#}")))?,
+            None => std::env::var("HEDGEROW_TOKEN")
+                .map_err(|_| refused("give --token-file, or set HEDGEROW_TOKEN".into()))?,
+        };
+        let token = text.trim();
+        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(refused("it must be one word of ASCII characters".into()));
+        }
+        Ok(token.to_owned())
+    }
+
+    async fn send(
+        &self,
+        node: &Node,
+        request: Request<Full<Bytes>>,
+    ) -> anyhow::Result<(StatusCode, Bytes)> {
+        let connecting = TcpStream::connect((node.host.as_str(), node.port));
+        let stream = timeout(CONNECT_TIMEOUT, connecting).await;
+        let stream = stream.context("no connection in time")??;
+        stream.set_nodelay(true)?;
+        if !node.is_https {
+            return exchange(stream, request).await;
+        }
+        let name = ServerName::try_from(node.host.clone())?;
+        let stream = self.tls.connect(name, stream).await.context("TLS")?;
+        exchange(stream, request).await
+    }
+}
+
+impl Node {
+    fn parse(url: &str) -> anyhow::Result<Self> {
+        let parse = || {
+            let uri: Uri = url.parse().ok()?;
+            let (scheme, authority, host) = (uri.scheme_str()?, uri.authority()?, uri.host()?);
+            let is_https = scheme == "https";
+            let port = match authority.as_str().strip_prefix(host)? {
+                "" if is_https => 443,
+                "" => 80,
+                _ => uri.port_u16()?,
+            };
+            let is_root = matches!(uri.path().trim_end_matches('/'), "" | "/api/v1");
+            (is_root && (is_https || scheme == "http")).then(|| Self {
+                authority: authority.to_string(),
+                host: host.trim_matches(['[', ']']).to_owned(),
+                port,
+                is_https,
+            })
+        };
+        parse().with_context(|| format!("--api {url:?}: use a URL such as https://10.0.0.1:7480"))
+    }
+
+    fn request(
+        &self,
+        method: Method,
+        path: &str,
+        token: &str,
+        body: &Value,
+    ) -> Result<Request<Full<Bytes>>> {
+        let body = (!body.is_null()).then(|| body.to_string());
+        Request::builder()
+            .method(method)
+            .uri(format!("/api/v1{path}"))
+            .header(HOST, &self.authority)
+            .header(AUTHORIZATION, format!("Bearer {token}"))
+            .header(CONTENT_TYPE, "application/json")
+            .body(Full::from(body.unwrap_or_default()))
+            .map_err(|error| Kind::Invalid.because(format!("{path}: {error}")))
+    }
+}
+
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: Request<Full<Bytes>>,
+) -> anyhow::Result<(StatusCode, Bytes)> {
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // It ends when the sender and the response are dropped.
+    tokio::spawn(connection);
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    let body = collect(body).await.map_err(anyhow::Error::msg)?;
+    Ok((head.status, body))
+}
+
+async fn collect(body: hyper::body::Incoming) -> std::result::Result<Bytes, String> {
+    let collected = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+    Ok(collected.map_err(|error| error.to_string())?.to_bytes())
+}
+
+fn read<T: DeserializeOwned>(status: StatusCode, bytes: &[u8]) -> Result<T> {
+    if !status.is_success() {
+        return Err(problem(status, bytes));
+    }
+    serde_json::from_slice(if bytes.is_empty() { b"null" } else { bytes })
+        .map_err(|error| Kind::Unavailable.because(format!("an unreadable answer: {error}")))
+}
+
+/// Only the cluster's own `code` counts: a 404 of a reverse proxy does not say that a disk is gone.
+fn problem(status: StatusCode, bytes: &[u8]) -> Error {
+    let body: Value = serde_json::from_slice(bytes).unwrap_or_default();
+    let (Some(code), Some(detail)) = (body["code"].as_str(), body["detail"].as_str()) else {
+        return Kind::Unavailable.because(format!("HTTP {status}, which is not from the REST API"));
+    };
+    let kind = match code {
+        "unauthenticated" | "too_many_failed_logins" => {
+            let message = format!("the Hedgerow cluster refuses the token: {detail}");
+            return Kind::Unauthenticated.because(message);
+        }
+        "forbidden" => Kind::Forbidden,
+        "malformed" | "invalid" | "body_too_large" => Kind::Invalid,
+        "not_found" => Kind::NotFound,
+        "exists" => Kind::Exists,
+        "in_use" | "force_required" => Kind::InUse,
+        "quota_exceeded" => Kind::Exhausted,
+        "changed" => Kind::Busy,
+        _ if status == StatusCode::CONFLICT => Kind::Refused,
+        _ => Kind::Unavailable,
+    };
+    kind.because(detail)
+}
+
+async fn read_text(path: &std::path::Path) -> anyhow::Result<String> {
+    let reading = async {
+        let (file, mut text) = (tokio::fs::File::open(path).await?, String::new());
+        let bytes = file.take(FILE_BYTES_MAX).read_to_string(&mut text).await?;
+        ensure!((bytes as u64) < FILE_BYTES_MAX, "1 MiB or more is too long");
+        anyhow::Ok(text.trim_start_matches('\u{feff}').to_owned())
+    };
+    reading.await.with_context(|| path.display().to_string())
+}
+
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but builds with a C compiler alone"
+)]
+async fn connector(ca_file: Option<PathBuf>) -> anyhow::Result<TlsConnector> {
+    let mut roots = RootCertStore::empty();
+    if let Some(path) = ca_file {
+        let pem = read_text(&path).await?;
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+        ensure!(!roots.is_empty(), "{}: no PEM certificate", path.display());
+    } else {
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    }
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots);
+    Ok(Arc::new(config.with_no_client_auth()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_cluster_can_say_that_a_disk_is_gone() {
+        let kind = |body: &str| problem(StatusCode::NOT_FOUND, body.as_bytes()).kind;
+        assert_eq!(kind(r#"{"code":"not_found","detail":""}"#), Kind::NotFound);
+        assert_eq!(kind("<h1>Not Found</h1>"), Kind::Unavailable);
+    }
+
+    #[test]
+    fn urls_name_a_node() {
+        let node = Node::parse("https://[fd00::1]:7480/api/v1/").unwrap();
+        assert_eq!((&*node.host, node.port), ("fd00::1", 7480));
+        for url in [
+            "a:7480",
+            "ftp://a",
+            "http://a/ui",
+            "http://a:99999",
+            "http://u:p@a",
+        ] {
+            assert!(Node::parse(url).is_err(), "{url}");
+        }
+    }
+}

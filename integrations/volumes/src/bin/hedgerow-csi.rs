@@ -1,0 +1,5 @@
+//! The CSI driver.
+
+fn main() -> std::process::ExitCode {
+    hedgerow_volumes::csi::main()
+}

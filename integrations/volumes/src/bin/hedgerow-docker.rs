@@ -1,0 +1,5 @@
+//! The Docker volume plugin.
+
+fn main() -> std::process::ExitCode {
+    hedgerow_volumes::docker::main()
+}

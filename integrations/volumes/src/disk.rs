@@ -1,0 +1,191 @@
+//! [`Disk`]: a disk as the API shows it, and the decisions that follow from that alone.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::error::{Error, Kind, Result};
+use crate::names::{self, NOBODY};
+use crate::options::{FIXED, Options};
+
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Disk {
+    pub(crate) name: String,
+    pub(crate) size_bytes: u64,
+    pub(crate) kind: String,
+    pub(crate) description: String,
+    pub(crate) policy: Value,
+    pub(crate) data_centres: Vec<String>,
+    pub(crate) schedule: Option<Value>,
+    pub(crate) parent: Option<Value>,
+    pub(crate) used_bytes: Option<u64>,
+    pub(crate) access: Rules,
+    /// Only of the nodes that answered, in the same order each time.
+    pub(crate) urls: Vec<String>,
+    pub(crate) attached_to: Vec<String>,
+    pub(crate) clients: Option<Vec<Client>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Rules {
+    pub(crate) initiators: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Client {
+    pub(crate) name: String,
+}
+
+/// What the drivers keep in a disk's description, as JSON.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Label {
+    /// The platform's name for it.
+    pub(crate) volume: String,
+    /// A hash of the request that created it, which tells a retry from a conflict.
+    pub(crate) request: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) fs: Option<String>,
+    /// The disk that it was cloned from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) source: Option<String>,
+    /// Since 1970.
+    pub(crate) created_seconds: u64,
+    /// The URL at which all hosts mount this share.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) server: Option<String>,
+}
+
+impl Disk {
+    /// `None` for a disk that was made by hand.
+    pub(crate) fn label(&self) -> Option<Label> {
+        serde_json::from_str(&self.description).ok()
+    }
+
+    pub(crate) fn is_share(&self) -> bool {
+        self.kind == "share"
+    }
+
+    /// The initiators that it is reserved for.
+    pub(crate) fn holders(&self) -> Vec<&str> {
+        let initiators = self.access.initiators.iter().map(String::as_str);
+        initiators.filter(|name| *name != NOBODY).collect()
+    }
+
+    /// The clients that have a session; `None` if that is unknown.
+    pub(crate) fn sessions(&self) -> Option<Vec<&str>> {
+        let clients = self.clients.as_ref()?.iter();
+        Some(clients.map(|client| client.name.as_str()).collect())
+    }
+
+    /// Whether it may be reserved for `initiator`. That must not cut off a host that uses an
+    /// unmasked disk.
+    pub(crate) fn check_free_for(&self, initiator: &str) -> Result<()> {
+        let mut others = self.holders();
+        if self.access.initiators.is_empty() {
+            let unknown = || Kind::Unavailable.because("the disk's clients are unknown");
+            others = self.sessions().ok_or_else(unknown)?;
+        }
+        others.retain(|name| *name != initiator);
+        match others.is_empty() {
+            true => Ok(()),
+            false => Err(self.in_use_by(&others)),
+        }
+    }
+
+    pub(crate) fn in_use_by(&self, initiators: &[&str]) -> Error {
+        let hosts = initiators.iter();
+        let hosts: Vec<&str> = hosts
+            .map(|one| names::host_of(one).unwrap_or(one))
+            .collect();
+        Kind::InUse.because(format!("{} is in use by {}", self.name, hosts.join(", ")))
+    }
+
+    /// The URLs to try, in an order that spreads disks over the nodes (rendezvous hashing).
+    pub(crate) fn portals(&self) -> Result<Vec<String>> {
+        let scheme = if self.is_share() { "nfs" } else { "iscsi" };
+        let mut urls = self.urls.clone();
+        urls.retain(|url| url.starts_with(scheme));
+        urls.sort_by_cached_key(|url| names::hash(url));
+        if urls.is_empty() {
+            let message = format!("no node that is up serves {} over {scheme}", self.name);
+            return Err(Kind::Unavailable.because(message));
+        }
+        Ok(urls)
+    }
+
+    /// The URL of a share. One node serves a share at a time, so hosts stay with the recorded one
+    /// until it is down and has lost the share.
+    pub(crate) fn server(&self) -> Result<String> {
+        let mut urls = self.portals()?;
+        match self.label().and_then(|label| label.server) {
+            Some(url) if urls.contains(&url) => Ok(url),
+            Some(url) if !self.attached_to.is_empty() => {
+                Err(Kind::Unavailable.because(format!("the node of {url} does not answer")))
+            }
+            _ => Ok(urls.swap_remove(0)),
+        }
+    }
+
+    /// Removes from `options` what neither this disk nor its clones can change. Fails if they would.
+    pub(crate) fn take_fixed(&self, options: &mut Options) -> Result<()> {
+        for field in FIXED {
+            let present = match field {
+                "type" if self.is_share() => json!("nfs"),
+                "type" => json!(self.kind),
+                _ => self.policy[field].clone(),
+            };
+            if let Some(wanted) = options.0.remove(field).filter(|wanted| *wanted != present) {
+                return Err(Kind::Invalid.because(format!(
+                    "{} has the {field} {present}, which cannot become {wanted}",
+                    self.name
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn disk(initiators: &[&str], clients: Option<&[&str]>) -> Disk {
+        let client = |name: &&str| Client {
+            name: (*name).into(),
+        };
+        let initiators = initiators.iter().map(|name| (*name).into()).collect();
+        Disk {
+            access: Rules { initiators },
+            clients: clients.map(|names| names.iter().map(client).collect()),
+            ..Disk::default()
+        }
+    }
+
+    #[test]
+    fn a_disk_is_free_unless_another_host_holds_or_uses_it() {
+        let is_free = |initiators, clients| disk(initiators, clients).check_free_for("me").is_ok();
+        assert!(is_free(&[NOBODY], Some(&[])) && is_free(&["me"], Some(&["me"])));
+        assert!(is_free(&[], Some(&[])));
+        assert!(!is_free(&["other"], Some(&[])) && !is_free(&["me", "other"], Some(&[])));
+        assert!(!is_free(&[], Some(&["10.0.0.7"])) && !is_free(&[], None));
+    }
+
+    #[test]
+    fn a_share_keeps_its_server_until_that_has_lost_it() {
+        let label = Label {
+            server: Some("nfs://b/s".into()),
+            ..Label::default()
+        };
+        let mut share = Disk {
+            kind: "share".into(),
+            description: json!(label).to_string(),
+            urls: vec!["nfs://a/s".into(), "nfs://b/s".into()],
+            attached_to: vec!["b".into()],
+            ..Disk::default()
+        };
+        assert_eq!(share.server().unwrap(), "nfs://b/s");
+        share.urls.pop();
+        assert_eq!(share.server().unwrap_err().kind, Kind::Unavailable);
+        share.attached_to.clear();
+        assert_eq!(share.server().unwrap(), "nfs://a/s");
+    }
+}

@@ -1,0 +1,211 @@
+//! [`Plugin`]: what each of Docker's calls does.
+//!
+//! Invariants: a volume is reserved before it is attached, and released only after it is detached.
+//! Its users count only while it is mounted, so a reboot clears them.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::Context as _;
+use serde_json::{Value, json};
+
+use super::users::Users;
+use crate::disk::{Disk, Label};
+use crate::error::{Kind, Result, found};
+use crate::host::mounts::{self, Mount};
+use crate::host::{FileSystem, Host};
+use crate::locks::Locks;
+use crate::names;
+use crate::options::{self, MIB, Options};
+use crate::volumes::{NewDisk, Volumes};
+
+/// Disks are thin, so a generous default costs nothing.
+const SIZE_DEFAULT: &str = "10GiB";
+
+pub(super) struct Plugin {
+    volumes: Volumes,
+    host: Host,
+    prefix: String,
+    /// The folder of the mount points.
+    mounts: String,
+    users: Users,
+    locks: Locks,
+}
+
+impl Plugin {
+    pub(super) fn new(
+        volumes: Volumes,
+        host: Host,
+        prefix: String,
+        state: &Path,
+    ) -> anyhow::Result<Self> {
+        let users = Users::open(state.join("users"))?;
+        let mounts = state.canonicalize()?.join("mounts");
+        Ok(Self {
+            volumes,
+            host,
+            prefix,
+            mounts: mounts.to_str().context("it is not UTF-8")?.to_owned(),
+            users,
+            locks: Locks::default(),
+        })
+    }
+
+    pub(super) async fn create(&self, name: &str, given: &BTreeMap<String, String>) -> Result<()> {
+        let disk = names::disk(&self.prefix, name)?;
+        let options = Options::parse(given, &["size", "fs"])?;
+        let size = given.get("size").map_or(SIZE_DEFAULT, String::as_str);
+        let size_bytes = options::size("size", size)?.next_multiple_of(MIB);
+        let fs = given.get("fs").cloned();
+        if let Some(file_system) = FileSystem::parse(fs.as_deref().unwrap_or_default())? {
+            if options.is_share() {
+                return Err(Kind::Invalid.because("a volume with type=nfs takes no fs"));
+            }
+            file_system.check_size(size_bytes)?;
+        }
+        let _lock = self.locks.lock(&disk).await?;
+        // `docker run -v NAME:...` names a volume without repeating its options.
+        if given.is_empty() && found(self.volumes.get(&disk).await)?.is_some() {
+            return Ok(());
+        }
+        let label = Label {
+            volume: name.to_owned(),
+            request: names::hash(&json!([options.0, size_bytes, fs]).to_string()),
+            fs,
+            ..Label::default()
+        };
+        let new = NewDisk {
+            name: &disk,
+            size_bytes,
+            options,
+            label,
+            source: None,
+        };
+        self.volumes.create(new).await.map(drop)
+    }
+
+    pub(super) async fn remove(&self, name: &str) -> Result<()> {
+        let disk = names::disk(&self.prefix, name)?;
+        let _lock = self.locks.lock(&disk).await?;
+        if !self.ids(&disk)?.is_empty() {
+            return Err(Kind::InUse.because(format!("{name} is mounted on this host")));
+        }
+        self.release_unused(&disk).await?;
+        self.volumes.delete(&disk).await
+    }
+
+    pub(super) async fn get(&self, name: &str) -> Result<Value> {
+        let disk = self.volumes.get(&names::disk(&self.prefix, name)?).await?;
+        let holders = disk.holders().into_iter().filter_map(names::host_of);
+        let status = json!({
+            "disk": disk.name,
+            "size_bytes": disk.size_bytes,
+            "used_bytes": disk.used_bytes,
+            "policy": disk.policy,
+            "hosts": holders.collect::<Vec<_>>(),
+        });
+        Ok(json!({ "Name": name, "Mountpoint": self.path(name)?, "Status": status }))
+    }
+
+    pub(super) async fn list(&self) -> Result<Vec<Value>> {
+        let disks = self.volumes.list(&self.prefix).await?;
+        let names = disks.iter().filter_map(|disk| self.name_of(disk));
+        let entry = |name: String| Ok(json!({ "Name": name, "Mountpoint": self.path(&name)? }));
+        names.map(entry).collect()
+    }
+
+    /// Empty unless it is mounted.
+    pub(super) fn path(&self, name: &str) -> Result<String> {
+        let path = self.mount_point(&names::disk(&self.prefix, name)?);
+        Ok(Mount::at(&path)?.map(|_| path).unwrap_or_default())
+    }
+
+    pub(super) async fn mount(&self, name: &str, id: String) -> Result<String> {
+        let disk = names::disk(&self.prefix, name)?;
+        let _lock = self.locks.lock(&disk).await?;
+        let (details, mut ids) = (self.volumes.get(&disk).await?, self.ids(&disk)?);
+        let is_held = details.is_share() || details.holders() == [&self.host.initiator.name];
+        if ids.is_empty() {
+            // What is left of an earlier mount may be older than another host's writes.
+            self.host.unmount(&disk, &self.mount_point(&disk)).await?;
+            self.users.write(&disk, &[])?;
+            if let Err(error) = self.attach(details).await {
+                // If this fails too, the next sweep repeats it.
+                self.release_unused(&disk).await.ok();
+                return Err(error);
+            }
+        } else if !is_held || self.host.mount_of(&disk, &self.mount_point(&disk)).is_err() {
+            return Err(Kind::Refused.because(format!(
+                "this host has lost {name}; stop the containers that still have it mounted"
+            )));
+        }
+        ids.push(id);
+        self.users.write(&disk, &ids)?;
+        Ok(self.mount_point(&disk))
+    }
+
+    async fn attach(&self, disk: Disk) -> Result<()> {
+        let fs = disk.label().and_then(|label| label.fs).unwrap_or_default();
+        let (name, wanted) = (disk.name.clone(), FileSystem::parse(&fs)?);
+        // This host has no session now. One in its name would be of a host with the same name.
+        let publishing = self.volumes.publish(disk, &self.host.initiator.name, false);
+        let (attachment, path) = (publishing.await?, self.mount_point(&name));
+        (self.host.mount((&name, &attachment), &path, wanted, &[])).await
+    }
+
+    pub(super) async fn unmount(&self, name: &str, id: &str) -> Result<()> {
+        let disk = names::disk(&self.prefix, name)?;
+        let _lock = self.locks.lock(&disk).await?;
+        let mut ids = self.ids(&disk)?;
+        if let Some(index) = ids.iter().position(|one| one == id) {
+            ids.remove(index);
+            self.users.write(&disk, &ids)?;
+        }
+        self.release_unused(&disk).await
+    }
+
+    /// Releases the volumes that a crash, a reboot or an unreachable cluster has left reserved.
+    pub(super) async fn sweep(&self) {
+        for disk in self.users.disks() {
+            let releasing = async {
+                let _lock = self.locks.lock(&disk).await?;
+                self.release_unused(&disk).await
+            };
+            if let Err(error) = releasing.await {
+                eprintln!("releasing {disk}: {:?}", error.message);
+            }
+        }
+    }
+
+    async fn release_unused(&self, disk: &str) -> Result<()> {
+        if self.users.read(disk)?.is_none() || !self.ids(disk)?.is_empty() {
+            return Ok(());
+        }
+        let (path, initiator) = (self.mount_point(disk), &self.host.initiator.name);
+        self.host.unmount(disk, &path).await?;
+        // A session in this host's name that stays is of a host with the same name.
+        self.volumes.unpublish_idle(disk, initiator).await?;
+        mounts::remove_point(&path)?;
+        self.users.remove(disk)
+    }
+
+    fn ids(&self, disk: &str) -> Result<Vec<String>> {
+        match Mount::at(&self.mount_point(disk))? {
+            Some(_) => Ok(self.users.read(disk)?.unwrap_or_default()),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    fn mount_point(&self, disk: &str) -> String {
+        format!("{}/{disk}", self.mounts)
+    }
+
+    /// A disk that was made or cloned by hand is a volume too, under the rest of its name.
+    fn name_of(&self, disk: &Disk) -> Option<String> {
+        let rest = disk.name.strip_prefix(&self.prefix).map(str::to_owned);
+        let names = [disk.label().map(|label| label.volume), rest].into_iter();
+        let is_its =
+            |name: &String| names::disk(&self.prefix, name).is_ok_and(|of| of == disk.name);
+        names.flatten().find(is_its)
+    }
+}

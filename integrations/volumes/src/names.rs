@@ -1,0 +1,118 @@
+//! The names of disks and initiators, derived from the platform's names.
+//!
+//! Invariant: different names give different results. A name that has to be changed gets a dot and
+//! a hash, and one that is kept has no dot.
+
+use sha2::{Digest as _, Sha256};
+
+use crate::error::{Kind, Result};
+
+/// What a free block volume is masked to. An empty list would open it to every host.
+pub(crate) const NOBODY: &str = "iqn.2026-11.io.hedgerow:nobody";
+const HOST: &str = "iqn.2026-11.io.hedgerow.host:";
+
+/// The longest file name, and twice what CSI requires.
+const NAME_BYTES_MAX: usize = 255;
+/// These two leave room for `.snapshot-` in a disk's name of 128 bytes.
+const SLUG_BYTES_MAX: usize = 84;
+const PREFIX_BYTES_MAX: usize = 32;
+const DISK_BYTES_MAX: usize = 128;
+const HASH_BYTES: usize = 10;
+
+/// What the disks of one Docker or Kubernetes installation begin with.
+#[derive(Debug, Clone)]
+pub(crate) struct Prefix(String);
+
+impl Prefix {
+    /// It has no `-`, so that no prefix covers the disks of another.
+    pub(crate) fn parse(text: &str) -> std::result::Result<Self, String> {
+        let is_plain = text.bytes().all(|byte| is_kept(byte) && byte != b'-');
+        if !is_plain || !(1..=PREFIX_BYTES_MAX).contains(&text.len()) {
+            return Err(format!("use 1 to {PREFIX_BYTES_MAX} of a-z and 0-9"));
+        }
+        Ok(Self(text.to_owned()))
+    }
+
+    pub(crate) fn of_volumes(&self) -> String {
+        format!("{}-", self.0)
+    }
+
+    pub(crate) fn of_snapshots(&self) -> String {
+        format!("{}.snapshot-", self.0)
+    }
+}
+
+/// The disk of the volume or snapshot `name`.
+pub(crate) fn disk(prefix: &str, name: &str) -> Result<String> {
+    if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Err(Kind::Invalid.because(format!("a name has 1 to {NAME_BYTES_MAX} bytes")));
+    }
+    Ok(format!("{prefix}{}", slug(name)))
+}
+
+/// Whether a disk can have this name. Such a name is safe in a URL and as a file name.
+pub(crate) fn is_disk(name: &str) -> bool {
+    let is_plain = name.bytes().all(|byte| is_kept(byte) || byte == b'.');
+    is_plain && name.len() <= DISK_BYTES_MAX && name.bytes().any(|byte| byte != b'.')
+}
+
+/// The initiator name that the drivers use on `host`. The machine's own is not used, because
+/// machines that were cloned from one image often share it.
+pub(crate) fn initiator(host: &str) -> String {
+    format!("{HOST}{}", slug(host))
+}
+
+/// The host's part of a name that [`initiator`] made.
+pub(crate) fn host_of(initiator: &str) -> Option<&str> {
+    initiator.strip_prefix(HOST).filter(|host| is_disk(host))
+}
+
+pub(crate) fn hash(text: &str) -> String {
+    let digest = Sha256::digest(text);
+    let digits = digest[..HASH_BYTES].iter();
+    digits.map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn is_kept(byte: u8) -> bool {
+    matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')
+}
+
+fn slug(name: &str) -> String {
+    if name.len() <= SLUG_BYTES_MAX && name.bytes().all(is_kept) {
+        return name.to_owned();
+    }
+    let lower = name.bytes().map(|byte| byte.to_ascii_lowercase());
+    let plain = lower.map(|byte| char::from(if is_kept(byte) { byte } else { b'-' }));
+    let readable: String = plain.take(SLUG_BYTES_MAX - 1 - 2 * HASH_BYTES).collect();
+    format!("{readable}.{}", hash(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn similar_names_get_different_valid_disks() {
+        let prefix = Prefix::parse(&"p".repeat(32)).unwrap().of_snapshots();
+        let (long, longer, copy) = ("a".repeat(254), "a".repeat(255), slug("my_db"));
+        let names = [
+            "my-db", "my_db", "My-db", "my.db", "../ü", &long, &longer, &copy,
+        ];
+        let disks: BTreeSet<String> = names.map(|name| disk(&prefix, name).unwrap()).into();
+        assert_eq!(disks.len(), names.len());
+        assert!(disks.iter().all(|name| is_disk(name)), "{disks:?}");
+        assert_eq!(disk("docker-", "my-db").unwrap(), "docker-my-db");
+        assert!(disk("docker-", "").is_err() && disk("docker-", &"a".repeat(256)).is_err());
+    }
+
+    #[test]
+    fn ids_cannot_leave_their_url() {
+        for id in ["", ".", "..", "a/b", "a?force=true", "A"] {
+            assert!(!is_disk(id), "{id}");
+        }
+        assert_eq!(host_of(&initiator("worker-1")), Some("worker-1"));
+        assert_eq!(host_of(NOBODY), None);
+    }
+}

@@ -1,0 +1,233 @@
+//! [`Options`]: a volume's options, which are named like the flags of `hedgerow disk create`.
+//!
+//! Does not: know the allowed copies, classes or placements. The cluster checks those.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
+
+use crate::error::{Kind, Result};
+
+/// Sizes are multiples of this, which suits every block size.
+pub(crate) const MIB: u64 = 1 << 20;
+/// The cluster's limit.
+const SIZE_BYTES_MAX: u64 = 1 << 60;
+const DAY_SECONDS: u64 = 86_400;
+
+#[derive(Clone, Copy)]
+enum Form {
+    Text,
+    List,
+    Switch,
+    Number,
+    Size,
+    Duration,
+}
+
+/// An option, its field in the API's `DiskSpec`, and the form of its value.
+const OPTIONS: &[(&str, &str, Form)] = &[
+    ("type", "type", Form::Text),
+    ("class", "class", Form::Text),
+    ("tenant", "tenant", Form::Text),
+    ("replication-factor", "replication_factor", Form::Number),
+    ("placement", "placement", Form::Text),
+    ("data-centres", "data_centres", Form::List),
+    ("residence", "residence", Form::Text),
+    ("block-size", "block_size", Form::Size),
+    ("compression", "compression", Form::Switch),
+    ("deduplication", "deduplication", Form::Switch),
+    ("encryption", "encryption", Form::Switch),
+    ("cipher", "cipher", Form::Text),
+    ("client-cache", "client_cache", Form::Switch),
+    ("protect", "protected", Form::Switch),
+    ("allow-ip", "access/ip_ranges", Form::List),
+    ("max-iops", "qos/max_iops", Form::Number),
+    ("max-bandwidth", "qos/max_bytes_per_second", Form::Size),
+    ("snapshot-every", "schedule/every_seconds", Form::Duration),
+    ("snapshot-keep", "schedule/keep_seconds", Form::Duration),
+    ("backup", "backup", Form::Duration),
+];
+
+/// Fields that a disk keeps for life, and that a clone takes from its parent.
+pub(crate) const FIXED: [&str; 4] = ["type", "block_size", "deduplication", "encryption"];
+
+/// Fields of the API's `DiskSpec`.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Options(pub(crate) Map<String, Value>);
+
+impl Options {
+    /// `own` are the options that the caller reads itself.
+    pub(crate) fn parse(given: &BTreeMap<String, String>, own: &[&str]) -> Result<Self> {
+        let mut fields = Map::new();
+        for (key, text) in given.iter().filter(|(key, _)| !own.contains(&key.as_str())) {
+            let Some((_, field, form)) = OPTIONS.iter().find(|option| option.0 == key) else {
+                let names = own.iter().copied().chain(OPTIONS.iter().map(|one| one.0));
+                let names = names.collect::<Vec<_>>().join(", ");
+                let message = format!("unknown option {key:?}; the options are {names}");
+                return Err(Kind::Invalid.because(message));
+            };
+            let value = value(key, text.trim(), *form)?;
+            match field.split_once('/') {
+                Some((outer, inner)) => fields.entry(outer).or_insert(json!({}))[inner] = value,
+                None => drop(fields.insert((*field).to_owned(), value)),
+            }
+        }
+        let mut options = Self(fields);
+        options.combine_encryption()?;
+        options.combine_schedule()?;
+        Ok(options)
+    }
+
+    pub(crate) fn text(&self, field: &str) -> Option<&str> {
+        self.0.get(field)?.as_str()
+    }
+
+    pub(crate) fn is_share(&self) -> bool {
+        self.text("type") == Some("nfs")
+    }
+
+    fn combine_encryption(&mut self) -> Result<()> {
+        let is_on = self.0.get("encryption").and_then(Value::as_bool);
+        let cipher = match (is_on, self.0.remove("cipher")) {
+            (None, None) => return Ok(()),
+            (Some(false), None) => json!("none"),
+            (Some(true), None) => json!("xchacha20-poly1305"),
+            (Some(false), Some(_)) => {
+                return Err(Kind::Invalid.because("cipher contradicts encryption=false"));
+            }
+            (_, Some(cipher)) => cipher,
+        };
+        self.0.insert("encryption".into(), cipher);
+        Ok(())
+    }
+
+    fn combine_schedule(&mut self) -> Result<()> {
+        let schedule = self.0.get("schedule").and_then(Value::as_object);
+        match (schedule.map(Map::len), self.0.remove("backup")) {
+            (None | Some(2), None) => Ok(()),
+            (None, Some(keep)) => {
+                let daily = json!({ "every_seconds": DAY_SECONDS, "keep_seconds": keep });
+                self.0.insert("schedule".into(), daily);
+                Ok(())
+            }
+            _ => Err(Kind::Invalid
+                .because("give either backup, or both snapshot-every and snapshot-keep")),
+        }
+    }
+}
+
+fn value(key: &str, text: &str, form: Form) -> Result<Value> {
+    let (value, advice) = match form {
+        Form::Text => ((!text.is_empty()).then(|| json!(text)), "give a value"),
+        Form::List => {
+            let items: Vec<&str> = text.split(',').map(str::trim).collect();
+            let list = (!items.contains(&"")).then(|| json!(items));
+            (list, "give values separated by commas")
+        }
+        Form::Switch => {
+            // `docker volume create -o compression` sends an empty value.
+            let is_on = text.to_ascii_lowercase().parse().ok();
+            let is_on = is_on.or(text.is_empty().then_some(true));
+            (is_on.map(Value::Bool), "use true or false")
+        }
+        Form::Number => (text.parse::<u32>().ok().map(Value::from), "use a number"),
+        Form::Size => return size(key, text).map(Value::from),
+        Form::Duration => (
+            seconds(text).map(Value::from),
+            "use a time such as 30m, 1h, 7d, 2w or 6mo",
+        ),
+    };
+    value.ok_or_else(|| Kind::Invalid.because(format!("{key}={text:?}: {advice}")))
+}
+
+/// Bytes of `10G`, `10GB`, `10Gi` or `1.5 GiB`, rounded up. All units are binary, as in the CLI.
+pub(crate) fn size(key: &str, text: &str) -> Result<u64> {
+    let bytes = || {
+        let (number, unit) = split_unit(text);
+        let unit = unit.strip_suffix('b').unwrap_or(&unit);
+        let units = ["", "k", "m", "g", "t", "p", "e"];
+        let is_unit = |one: &&str| unit == *one || !one.is_empty() && unit == format!("{one}i");
+        let scale = 1_u128 << (10 * units.iter().position(is_unit)?);
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+        let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+        u64::try_from(digits.checked_mul(scale)?.div_ceil(divisor)).ok()
+    };
+    let bytes = bytes().filter(|bytes| (1..=SIZE_BYTES_MAX).contains(bytes));
+    let advice = "use a size such as 512MiB or 10GiB, above 0 and at most 1EiB";
+    bytes.ok_or_else(|| Kind::Invalid.because(format!("{key}={text:?}: {advice}")))
+}
+
+fn seconds(text: &str) -> Option<u64> {
+    let (number, unit) = split_unit(text);
+    let scale = match unit.as_str() {
+        "s" => 1,
+        "m" => 60,
+        "h" => 3600,
+        "d" => DAY_SECONDS,
+        "w" => 7 * DAY_SECONDS,
+        "mo" => 30 * DAY_SECONDS,
+        "y" => 365 * DAY_SECONDS,
+        _ => return None,
+    };
+    let number: u32 = number.parse().ok().filter(|number| *number > 0)?;
+    Some(u64::from(number) * scale)
+}
+
+fn split_unit(text: &str) -> (&str, String) {
+    let text = text.trim();
+    let end = text.find(|one: char| !one.is_ascii_digit() && one != '.');
+    let (number, unit) = text.split_at(end.unwrap_or(text.len()));
+    (number, unit.trim().to_ascii_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<Value> {
+        let pairs = line.split(' ').map(|pair| pair.split_once('=').unwrap());
+        let given = pairs.map(|(key, value)| (key.into(), value.into()));
+        Ok(Options::parse(&given.collect(), &["size"])?.0.into())
+    }
+
+    #[test]
+    fn options_become_fields_of_the_api() {
+        let line = "size=1G compression= encryption=True backup=2w max-iops=50 max-bandwidth=1.5M \
+                    data-centres=ams,fra";
+        let fields = json!({
+            "compression": true,
+            "encryption": "xchacha20-poly1305",
+            "schedule": { "every_seconds": 86_400, "keep_seconds": 1_209_600 },
+            "qos": { "max_iops": 50, "max_bytes_per_second": 1_572_864 },
+            "data_centres": ["ams", "fra"],
+        });
+        assert_eq!(parse(line).unwrap(), fields);
+    }
+
+    #[test]
+    fn a_wrong_option_is_named() {
+        for (line, cause) in [
+            ("colour=red", "\"colour\"; the options are size, type"),
+            ("compression=yes", "true or false"),
+            ("replication-factor=-1", "a number"),
+            ("snapshot-every=1h", "both"),
+            ("backup=0d", "a time"),
+            ("allow-ip=", "commas"),
+            ("encryption=false cipher=aes-256-gcm", "contradicts"),
+        ] {
+            let error = parse(line).unwrap_err();
+            assert!(error.message.contains(cause), "{line}: {error}");
+        }
+    }
+
+    #[test]
+    fn sizes_are_binary_and_bounded() {
+        for text in ["10G", "10gb", "10Gi", " 10 GiB", "10240M", "10737418240"] {
+            assert_eq!(size("size", text).unwrap(), 10 << 30, "{text}");
+        }
+        for text in ["", "0", "-1G", "G", "1.2.3G", "2E", "1iB", &"9".repeat(60)] {
+            assert!(size("size", text).is_err(), "{text}");
+        }
+    }
+}

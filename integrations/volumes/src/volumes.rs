@@ -1,0 +1,283 @@
+//! [`Volumes`]: the drivers' operations on the cluster. Each is idempotent.
+//!
+//! Invariant: a block volume's list of initiators is its lock. It changes only by compare-and-swap,
+//! and the cluster ends the sessions of every host that is not in it.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use hyper::Method;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::api::Api;
+use crate::disk::{Disk, Label};
+use crate::error::{Kind, Result, found};
+use crate::host::Attachment;
+use crate::names::{self, NOBODY};
+use crate::options::Options;
+use crate::service::Patience;
+
+/// A node ends a masked session within about 1 s, and releases an idle disk after 2 s.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The API's largest page.
+const PAGE_DISKS: usize = 500;
+/// Linux takes no block that is larger than a page.
+const BLOCK_BYTES_MAX: u64 = 4096;
+
+pub(crate) struct Volumes(pub(crate) Api);
+
+/// A disk to be created.
+pub(crate) struct NewDisk<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) size_bytes: u64,
+    pub(crate) options: Options,
+    pub(crate) label: Label,
+    /// What it is a clone of.
+    pub(crate) source: Option<&'a Disk>,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    items: Vec<Disk>,
+    next_cursor: Option<String>,
+}
+
+impl Volumes {
+    pub(crate) async fn get(&self, name: &str) -> Result<Disk> {
+        self.0.get(&path(name)?).await
+    }
+
+    /// The disks whose names begin with `prefix`, by name.
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Disk>> {
+        let (mut disks, mut cursor) = (Vec::new(), String::new());
+        loop {
+            let path = format!("/disks?limit={PAGE_DISKS}&search={prefix}{cursor}");
+            let page: Page = self.0.get(&path).await?;
+            let items = page.items.into_iter();
+            disks.extend(items.filter(|disk| disk.name.starts_with(prefix)));
+            match page.next_cursor {
+                Some(next) => cursor = format!("&cursor={next}"),
+                None => return Ok(disks),
+            }
+        }
+    }
+
+    /// A field of the policy that a new disk with `options` gets; `null` for the default.
+    pub(crate) async fn policy(&self, options: &Options, field: &str) -> Result<Value> {
+        if let Some(value) = options.0.get(field) {
+            return Ok(value.clone());
+        }
+        let Some(name) = options.text("class") else {
+            return Ok(Value::Null);
+        };
+        let path = format!("/classes/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
+        let class: Option<Value> = found(self.0.get(&path).await)?;
+        let unknown = || Kind::Invalid.because(format!("no class is called {name:?}"));
+        Ok(class.ok_or_else(unknown)?["policy"][field].clone())
+    }
+
+    /// The disk that an earlier attempt at `request` made, completed if need be.
+    pub(crate) async fn created(
+        &self,
+        name: &str,
+        request: &str,
+        options: &Options,
+    ) -> Result<Option<Disk>> {
+        let Some(disk) = found(self.get(name).await)? else {
+            return Ok(None);
+        };
+        if disk.label().is_none_or(|label| label.request != request) {
+            return Err(Kind::Exists.because(format!("{name} exists, with other settings")));
+        }
+        self.complete(disk, options).await.map(Some)
+    }
+
+    pub(crate) async fn create(&self, new: NewDisk<'_>) -> Result<Disk> {
+        let (mut options, mut label) = (new.options.clone(), new.label);
+        let is_share = new.source.map_or(options.is_share(), Disk::is_share);
+        let path = if let Some(source) = new.source {
+            source.take_fixed(&mut options)?;
+            options.0.remove("schedule");
+            label.source = Some(source.name.clone());
+            path(&source.name)? + "/clones"
+        } else {
+            let block_bytes = self.policy(&options, "block_size").await?.as_u64();
+            if !is_share && block_bytes > Some(BLOCK_BYTES_MAX) {
+                return Err(Kind::Invalid.because("Linux needs a block-size of 512 or 4096"));
+            }
+            "/disks".to_owned()
+        };
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        label.created_seconds = now.unwrap_or_default().as_secs();
+        let mut body = Value::Object(options.0);
+        body["name"] = json!(new.name);
+        body["size_bytes"] = json!(new.size_bytes);
+        body["description"] = json!(json!(label).to_string());
+        if !is_share {
+            body["access"]["initiators"] = json!([NOBODY]);
+        }
+        match self.0.call(Method::POST, &path, &body).await {
+            Ok(disk) => self.complete(disk, &new.options).await,
+            Err(error) if error.kind == Kind::Exists => {
+                let earlier = self.created(new.name, &label.request, &new.options).await?;
+                earlier.ok_or(error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The cluster sets a schedule in a second step, and for a clone not at all.
+    async fn complete(&self, disk: Disk, options: &Options) -> Result<Disk> {
+        if let (Some(schedule), None) = (options.0.get("schedule"), &disk.schedule) {
+            self.change(&disk, json!({ "schedule": schedule })).await?;
+        }
+        Ok(disk)
+    }
+
+    pub(crate) async fn change(&self, disk: &Disk, change: Value) -> Result<()> {
+        let path = path(&disk.name)?;
+        let changed = self.0.call::<Value>(Method::PATCH, &path, &change).await;
+        changed.map(drop)
+    }
+
+    pub(crate) async fn grow(&self, disk: &Disk, size_bytes: u64) -> Result<()> {
+        let path = path(&disk.name)? + "/resize";
+        let body = json!({ "size_bytes": size_bytes });
+        let grown = self.0.call::<Value>(Method::POST, &path, &body).await;
+        grown.map(drop)
+    }
+
+    /// Refuses a volume that a host holds or uses.
+    pub(crate) async fn delete(&self, name: &str) -> Result<()> {
+        let patience = Patience::new(SETTLE_TIMEOUT);
+        while let Some(disk) = found(self.get(name).await)? {
+            if !disk.holders().is_empty() {
+                return Err(disk.in_use_by(&disk.holders()));
+            }
+            let path = path(name)?;
+            match found(
+                self.0
+                    .call::<Value>(Method::DELETE, &path, &Value::Null)
+                    .await,
+            ) {
+                // The API's advice to use force is not for the users of a driver.
+                Err(error) if error.kind == Kind::InUse && !patience.wait().await => {
+                    return Err(Kind::InUse.because(format!("{name} is in use by a host")));
+                }
+                Err(error) if error.kind == Kind::InUse => {}
+                deleted => return deleted.map(drop),
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets `initiator` attach the volume; a block volume is then reserved for it. Returns when
+    /// all other sessions have ended, and unless it `may_be_connected` also those in its own name.
+    pub(crate) async fn publish(
+        &self,
+        mut disk: Disk,
+        initiator: &str,
+        may_be_connected: bool,
+    ) -> Result<Attachment> {
+        if disk.is_share() {
+            return self.publish_share(&disk).await;
+        }
+        // A volume that no node serves is not reserved.
+        disk.portals()?;
+        let patience = Patience::new(SETTLE_TIMEOUT);
+        let is_own = |name: &&str| may_be_connected && *name == initiator;
+        loop {
+            disk.check_free_for(initiator)?;
+            let is_held = disk.access.initiators == [initiator];
+            if is_held && disk.sessions().is_some_and(|open| open.iter().all(is_own)) {
+                let (urls, is_empty) = (disk.portals()?, self.is_empty(&disk).await?);
+                return Ok(Attachment { urls, is_empty });
+            }
+            let is_swapped = !is_held && self.swap(&disk, initiator).await?;
+            if !is_swapped && !patience.wait().await {
+                let open = disk.sessions().unwrap_or_default().join(", ");
+                let message = format!("{} still has sessions of [{open}]", disk.name);
+                return Err(Kind::Unavailable.because(message));
+            }
+            disk = self.get(&disk.name).await?;
+        }
+    }
+
+    async fn publish_share(&self, share: &Disk) -> Result<Attachment> {
+        let url = share.server()?;
+        if let Some(mut label) = share.label()
+            && label.server.replace(url.clone()).as_ref() != Some(&url)
+        {
+            let description = json!(label).to_string();
+            (self.change(share, json!({ "description": description }))).await?;
+        }
+        Ok(Attachment {
+            urls: vec![url],
+            is_empty: false,
+        })
+    }
+
+    /// Ends the reservation of `initiator`, or of whoever has it. That host is fenced.
+    pub(crate) async fn unpublish(&self, name: &str, initiator: Option<&str>) -> Result<()> {
+        let patience = Patience::new(SETTLE_TIMEOUT);
+        while let Some(disk) = found(self.get(name).await)? {
+            let holders = disk.holders();
+            let is_held = initiator.map_or(!holders.is_empty(), |name| holders == [name]);
+            if !is_held || self.swap(&disk, NOBODY).await? {
+                break;
+            }
+            if !patience.wait().await {
+                return Err(Kind::Busy.because(format!("{name} keeps changing")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the reservation of `initiator` once it has no session, so that nobody is cut off.
+    pub(crate) async fn unpublish_idle(&self, name: &str, initiator: &str) -> Result<()> {
+        let patience = Patience::new(SETTLE_TIMEOUT);
+        while let Some(disk) = found(self.get(name).await)? {
+            let is_idle = disk.sessions().is_some_and(|open| open.is_empty());
+            if disk.holders() != [initiator] || is_idle && self.swap(&disk, NOBODY).await? {
+                break;
+            }
+            if !patience.wait().await {
+                return Err(disk.in_use_by(&[initiator]));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the initiators were still those of `seen`, and so are now `initiator` alone.
+    async fn swap(&self, seen: &Disk, initiator: &str) -> Result<bool> {
+        let change = json!({
+            "if_initiators": seen.access.initiators,
+            "access": { "initiators": [initiator] },
+        });
+        match self.change(seen, change).await {
+            Err(error) if error.kind == Kind::Busy => Ok(false),
+            changed => changed.map(|()| true),
+        }
+    }
+
+    /// Whether no block has data. `used_bytes` may be unknown, and omits what a clone inherits.
+    async fn is_empty(&self, disk: &Disk) -> Result<bool> {
+        match disk.used_bytes {
+            Some(1..) => Ok(false),
+            Some(0) if disk.parent.is_none() => Ok(true),
+            _ => {
+                // Measuring a large disk can time out. That must not keep it from being attached.
+                let space = self.0.get::<Value>(&(path(&disk.name)? + "/space")).await;
+                Ok(space.is_ok_and(|space| space["mapped_bytes"] == 0))
+            }
+        }
+    }
+}
+
+fn path(name: &str) -> Result<String> {
+    match names::is_disk(name) {
+        true => Ok(format!("/disks/{name}")),
+        false => Err(Kind::NotFound.because(format!("no virtual disk is called {name:?}"))),
+    }
+}
