@@ -1,0 +1,175 @@
+# promtool test rules alerts.test.yml
+#
+# In each test the condition begins at minute 10. The alert is silent until its `for` has passed.
+rule_files: [alerts.yml]
+
+tests:
+  - interval: 1m
+    input_series:
+      - series: up{job="hedgerow",instance="node-1:7480"}
+        values: 1x9 0x30
+    alert_rule_test:
+      - { alertname: HedgerowNodeUnreachable, eval_time: 11m }
+      - alertname: HedgerowNodeUnreachable
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", instance: "node-1:7480" }
+            exp_annotations:
+              summary: "Prometheus cannot scrape node-1:7480."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_cluster_up{job="hedgerow",instance="a"}
+        values: 0x40
+      - series: hedgerow_cluster_up{job="hedgerow",instance="b"}
+        values: 1x9 0x30
+    alert_rule_test:
+      - { alertname: HedgerowClusterUnavailable, eval_time: 11m }
+      - alertname: HedgerowClusterUnavailable
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "critical" }
+            exp_annotations:
+              summary: "No node can report the cluster's status."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_cluster_health{job="hedgerow",health="critical"}
+        values: 0x9 1x30
+      - series: hedgerow_cluster_health{job="hedgerow",health="degraded"}
+        values: 1x9 0x30
+    alert_rule_test:
+      - { alertname: HedgerowClusterCritical, eval_time: 10m }
+      - alertname: HedgerowClusterCritical
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "critical" }
+            exp_annotations:
+              summary: "Some data cannot be read or written; see `hedgerow status`."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_cluster_nodes{job="hedgerow",instance="a",state="down"}
+        values: 0x9 1x30
+      - series: hedgerow_cluster_nodes{job="hedgerow",instance="b",state="down"}
+        values: 0x9 1x30
+    alert_rule_test:
+      - { alertname: HedgerowNodeDown, eval_time: 14m }
+      - alertname: HedgerowNodeDown
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning" }
+            exp_annotations:
+              summary: "Nodes that are down: 1."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_raft_has_leader{job="hedgerow",node="a",group="2"}
+        values: 0x40
+      - series: hedgerow_raft_has_leader{job="hedgerow",node="b",group="2"}
+        values: 1x9 0x30
+    alert_rule_test:
+      - { alertname: HedgerowGroupWithoutLeader, eval_time: 10m }
+      - alertname: HedgerowGroupWithoutLeader
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "critical", group: "2" }
+            exp_annotations:
+              summary: "Raft group 2 has no leader."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_pool_up{job="hedgerow",node="node-1",pool="pool-0"}
+        values: 1x9 0x30
+    alert_rule_test:
+      - { alertname: HedgerowPoolFailed, eval_time: 10m }
+      - alertname: HedgerowPoolFailed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", pool: "pool-0" }
+            exp_annotations:
+              summary: "pool-0 of node-1 has failed."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_pool_used_bytes{job="hedgerow",node="node-1",pool="pool-0"}
+        values: 79x9 80x30
+      - series: hedgerow_pool_available_bytes{job="hedgerow",node="node-1",pool="pool-0"}
+        values: 21x9 20x30
+    alert_rule_test:
+      - { alertname: HedgerowPoolNearlyFull, eval_time: 19m }
+      - alertname: HedgerowPoolNearlyFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", pool: "pool-0" }
+            exp_annotations:
+              summary: "pool-0 of node-1 is at least 80 % full."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_cluster_disks_by_health{job="hedgerow",health="degraded"}
+        values: 0x9 4x40
+    alert_rule_test:
+      - { alertname: HedgerowDisksDegraded, eval_time: 39m }
+      - alertname: HedgerowDisksDegraded
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning" }
+            exp_annotations:
+              summary: "Disks that lack copies or cannot meet their policy: 4."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_cluster_damaged_copies{job="hedgerow"}
+        values: 0x9 2x30
+    alert_rule_test:
+      - { alertname: HedgerowDamagedCopies, eval_time: 24m }
+      - alertname: HedgerowDamagedCopies
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning" }
+            exp_annotations:
+              summary: "Damaged copies that are not repaired: 2."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_proxy_errors_total{job="hedgerow",node="node-1",op="write"}
+        values: 3x9 4+1x30
+    alert_rule_test:
+      - { alertname: HedgerowRequestsFail, eval_time: 14m }
+      - alertname: HedgerowRequestsFail
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1" }
+            exp_annotations:
+              summary: "Requests of hosts fail at node-1."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_proxy_latency_seconds_bucket{job="hedgerow",node="node-1",op="write",le="0.5"}
+        values: 0+100x9 900x30
+      - series: hedgerow_proxy_latency_seconds_bucket{job="hedgerow",node="node-1",op="write",le="4"}
+        values: 0+100x40
+      - series: hedgerow_proxy_latency_seconds_bucket{job="hedgerow",node="node-1",op="write",le="+Inf"}
+        values: 0+100x40
+    alert_rule_test:
+      - { alertname: HedgerowSlowWrites, eval_time: 19m }
+      - alertname: HedgerowSlowWrites
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1" }
+            exp_annotations:
+              summary: "One in 100 writes at node-1 takes over 1 s; see `hedgerow why`."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_certificate_expiry_timestamp_seconds{job="hedgerow",node="node-1",certificate="node"}
+        values: 1210170x40
+    alert_rule_test:
+      - { alertname: HedgerowCertificateExpires, eval_time: 14m }
+      - alertname: HedgerowCertificateExpires
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", certificate: "node" }
+            exp_annotations:
+              summary: "The node certificate of node-1 expires soon."

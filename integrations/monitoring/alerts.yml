@@ -1,0 +1,94 @@
+# Prometheus alert rules. Each cluster is one scrape job, whose name starts with `hedgerow`.
+groups:
+  - name: hedgerow
+    rules:
+      - alert: HedgerowNodeUnreachable
+        expr: up{job=~"hedgerow.*"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+
+      - alert: HedgerowClusterUnavailable
+        expr: |
+          max by (job) (hedgerow_cluster_up) == 0
+          or max by (job) (up{job=~"hedgerow.*"}) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node can report the cluster's status."
+
+      - alert: HedgerowClusterCritical
+        expr: max by (job) (hedgerow_cluster_health{health="critical"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Some data cannot be read or written; see `hedgerow status`."
+
+      - alert: HedgerowNodeDown
+        expr: max by (job) (hedgerow_cluster_nodes{state="down"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Nodes that are down: {{ $value }}."
+
+      - alert: HedgerowGroupWithoutLeader
+        expr: max by (job, group) (hedgerow_raft_has_leader) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Raft group {{ $labels.group }} has no leader."
+
+      - alert: HedgerowPoolFailed
+        expr: hedgerow_pool_up == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.pool }} of {{ $labels.node }} has failed."
+
+      - alert: HedgerowPoolNearlyFull
+        expr: |
+          hedgerow_pool_used_bytes
+          / (hedgerow_pool_used_bytes + hedgerow_pool_available_bytes) >= 0.8
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.pool }} of {{ $labels.node }} is at least 80 % full."
+
+      - alert: HedgerowDisksDegraded
+        expr: max by (job) (hedgerow_cluster_disks_by_health{health="degraded"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Disks that lack copies or cannot meet their policy: {{ $value }}."
+
+      - alert: HedgerowDamagedCopies
+        expr: max by (job) (hedgerow_cluster_damaged_copies) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Damaged copies that are not repaired: {{ $value }}."
+
+      - alert: HedgerowRequestsFail
+        expr: sum by (job, node) (rate(hedgerow_proxy_errors_total[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Requests of hosts fail at {{ $labels.node }}."
+
+      - alert: HedgerowSlowWrites
+        expr: |
+          histogram_quantile(0.99,
+            sum by (job, node, le) (rate(hedgerow_proxy_latency_seconds_bucket{op="write"}[2m]))
+          ) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "One in 100 writes at {{ $labels.node }} takes over 1 s; see `hedgerow why`."
+
+      - alert: HedgerowCertificateExpires
+        expr: hedgerow_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.node }} expires soon."
