@@ -6,6 +6,7 @@
 mod bench;
 mod ci;
 mod conformance;
+mod dist;
 mod e2e;
 mod index_scale;
 mod jepsen;
@@ -36,6 +37,10 @@ enum Task {
     E2e(e2e::Options),
     /// Test with the Linux kernel's NFS client, in an emulated guest
     Conformance(conformance::Options),
+    /// Make the tarball and the Debian package
+    Dist(dist::Options),
+    /// Install the last commit with `cargo install --git`, and try the programs
+    GitInstall(e2e::install::GitOptions),
     /// Roll a loaded three-node cluster from the last release to this build
     Upgrade(upgrade::Options),
     /// Test real processes under faults, for about 15 minutes
@@ -67,6 +72,8 @@ fn main() -> ExitCode {
         Task::Tidy => tidy::command(),
         Task::E2e(options) => e2e::command(&options),
         Task::Conformance(options) => conformance::command(&options),
+        Task::Dist(options) => dist::command(&options),
+        Task::GitInstall(options) => e2e::install::from_git(&options),
         Task::Upgrade(options) => upgrade::command(&options),
         Task::Jepsen(options) => jepsen::command(&options),
         Task::Bench(options) => bench::command(&options),
@@ -134,6 +141,8 @@ mod tests {
             "mutants --anew --carry --mutant a --mutant b --jobs 1 --jobs 2 --resume a.json",
             "mutants --clean 9 --twice 1 --median-of 3 --report --markdown a --simulator b",
             "shrinking --mutants a,b --budget 90s --no-build --markdown a --simulator b",
+            "dist --programs target/ci --out a",
+            "git-install --profile ci --target-dir target",
             "trained",
             "upgrade --old a --no-build --write-fixture",
         ] {

@@ -156,6 +156,25 @@ pub(crate) fn require(programs: &[(&str, &str)]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Installs those of these packages that are missing, for a test that few runs include.
+pub(crate) fn install_packages(packages: &[&str]) -> anyhow::Result<()> {
+    if collected(Command::new("dpkg").arg("--status").args(packages))?
+        .status
+        .success()
+    {
+        return Ok(());
+    }
+    if !can_install() {
+        bail!("{}", advice(packages));
+    }
+    shown(apt().arg("update"))?;
+    shown(
+        apt()
+            .args(["install", "-y", "--no-install-recommends"])
+            .args(packages),
+    )
+}
+
 /// The packages that lack, each once.
 fn missing() -> Vec<&'static str> {
     let mut packages: Vec<&str> = PROGRAMS

@@ -34,7 +34,11 @@ pub(super) fn check() -> anyhow::Result<Tally> {
         )?;
     }
     let mut ruff = Command::new(api::python()?);
-    ruff.args(["-m", "ruff", "check", "--no-cache", "tests"]);
+    ruff.args(["-m", "ruff", "check", "--no-cache", "tests", "integrations"]);
     shown(ruff.current_dir(repository::root()))?;
-    Ok(Tally::passed(scripts.len() + 1))
+    let mut mypy = Command::new(api::python()?);
+    mypy.args(["-m", "mypy", "--cache-dir"]);
+    mypy.arg(repository::target().join("mypy"));
+    shown(mypy.current_dir(repository::root().join("integrations")))?;
+    Ok(Tally::passed(scripts.len() + 2))
 }

@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::cluster::{free_ports, program, wait_until};
-use super::{qemu, step};
+use super::{monitoring, qemu, step};
 use crate::run::{Background, expected};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,6 +56,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         let findings = String::from_utf8_lossy(&checked.stderr);
         ensure!(checked.status.success(), "promtool: {findings}");
         check_page(&page)?;
+        monitoring::check(folder, &page)?;
         Ok(page.lines().filter(|line| !line.starts_with('#')).count())
     })?;
     step("top shows the disk, and ends without a terminal", || {

@@ -11,13 +11,16 @@ mod cache;
 mod chap;
 pub(crate) mod cluster;
 mod dev;
+pub(crate) mod drivers;
 pub(crate) mod image;
+pub(crate) mod install;
 mod kms;
 mod lifecycle;
 pub(crate) mod load;
 mod loop_disk;
 mod memory;
 mod metrics;
+mod monitoring;
 mod nbd;
 pub(crate) mod nfs;
 mod nodes;
@@ -201,6 +204,21 @@ const SCENARIOS: &[Scenario] = &[
 
 /// What `cargo xtask ci --long` adds.
 const LONG_SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "install",
+        claim: "the programs of the tarball and of the Debian package work outside the checkout",
+        tell: install::tell,
+    },
+    Scenario {
+        name: "cinder",
+        claim: "Cinder's scheduler and volume service manage volumes through the driver",
+        tell: drivers::cinder,
+    },
+    Scenario {
+        name: "vsphere",
+        claim: "the plug-in is registered and datastores are added, in govmomi's simulator",
+        tell: drivers::vsphere,
+    },
     Scenario {
         name: "secure-running",
         claim: "the manual's commands secure a plaintext cluster node by node",

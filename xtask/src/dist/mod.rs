@@ -1,0 +1,214 @@
+//! `cargo xtask dist`: a tarball for `/usr/local` and a Debian package, with the same files.
+//!
+//! Invariant: each package of the workspace is built by its own cargo command. Built together, the
+//! simulator's feature `mutants` would be turned on in the node.
+
+mod manual;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+
+use crate::ci::packages::require;
+use crate::repository;
+use crate::run::{expected, shown};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The workspace's packages that have programs for users.
+pub(crate) const PACKAGES: [&str; 3] = ["hedgerow", "hedgerow-sim", "hedgerow-volumes"];
+pub(crate) const PROGRAMS: [&str; 4] = [
+    "hedgerow",
+    "hedgerow-sim",
+    "hedgerow-docker",
+    "hedgerow-csi",
+];
+
+/// (a file or folder of the repository, its place below the prefix).
+const COPIED: &[(&str, &str)] = &[
+    ("packaging/sysusers.conf", "lib/sysusers.d/hedgerow.conf"),
+    ("packaging/tmpfiles.conf", "lib/tmpfiles.d/hedgerow.conf"),
+    ("LICENSE", "share/doc/hedgerow/copyright"),
+    ("CHANGELOG.md", "share/doc/hedgerow/CHANGELOG.md"),
+    ("README.md", "share/doc/hedgerow/README.md"),
+    ("docs/", "share/doc/hedgerow/docs/"),
+    ("integrations/cinder/", "share/hedgerow/cinder/"),
+    ("integrations/monitoring/", "share/hedgerow/monitoring/"),
+    ("integrations/vsphere/", "share/hedgerow/vsphere/"),
+];
+
+/// `cargo xtask dist`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Package the programs in this folder, instead of building a release
+    #[arg(long, value_name = "FOLDER")]
+    programs: Option<PathBuf>,
+    /// Where to write the packages [default: target/dist]
+    #[arg(long, value_name = "FOLDER")]
+    out: Option<PathBuf>,
+}
+
+pub(crate) struct Packages {
+    pub(crate) tarball: PathBuf,
+    pub(crate) deb: PathBuf,
+}
+
+pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
+    require_tools()?;
+    if options.programs.is_none() {
+        for package in PACKAGES {
+            shown(repository::cargo().args(["build", "--release", "--locked", "-p", package]))?;
+        }
+    }
+    let or_in_target = |given: &Option<PathBuf>, name| {
+        let folder = given.clone();
+        folder.unwrap_or_else(|| repository::target().join(name))
+    };
+    let packages = make(
+        &or_in_target(&options.programs, "release"),
+        &or_in_target(&options.out, "dist"),
+    )?;
+    println!("{}\n{}", packages.tarball.display(), packages.deb.display());
+    Ok(())
+}
+
+fn require_tools() -> anyhow::Result<()> {
+    require(&[("strip", "binutils"), ("dpkg-shlibdeps", "dpkg-dev")])
+}
+
+/// Writes both packages, and their digests, to `out`.
+pub(crate) fn make(programs: &Path, out: &Path) -> anyhow::Result<Packages> {
+    require_tools()?;
+    fs::create_dir_all(out).with_context(|| out.display().to_string())?;
+    let out = out.canonicalize()?;
+    let stage = out.join(".hedgerow-stage");
+    if stage.exists() {
+        fs::remove_dir_all(&stage)?;
+    }
+    let name = format!("hedgerow-{VERSION}-{}-linux", std::env::consts::ARCH);
+    let (local, usr) = (stage.join(&name), stage.join("deb/usr"));
+    eprintln!("-- stripping the programs, and writing their manual pages");
+    stage_common(programs, &local)?;
+    fs::create_dir_all(&usr)?;
+    expected(Command::new("cp").arg("-alT").args([&local, &usr]))?;
+    stage_for_prefix(&local, "/usr/local", "site-functions")?;
+    let units = stage_for_prefix(&usr, "/usr", "vendor-completions")?;
+    let architecture = stage_control(&stage, &units)?;
+    expected(
+        Command::new("chmod")
+            .args(["-R", "u=rwX,go=rX,a-s"])
+            .arg(&stage),
+    )?;
+
+    eprintln!("-- compressing");
+    let (tarball, deb) = (
+        format!("{name}.tar.gz"),
+        format!("hedgerow_{VERSION}_{architecture}.deb"),
+    );
+    let packages = Packages {
+        tarball: out.join(&tarball),
+        deb: out.join(&deb),
+    };
+    let mut tar = Command::new("tar");
+    tar.args(["--sort=name", "--owner=0", "--group=0", "-czf"]);
+    expected(tar.arg(&packages.tarball).arg(name).current_dir(&stage))?;
+    let mut dpkg = Command::new("dpkg-deb");
+    dpkg.args(["--root-owner-group", "-Zgzip", "-z6", "--build", "deb"]);
+    expected(dpkg.arg(&packages.deb).current_dir(&stage))?;
+    let mut sums = Command::new("sha256sum");
+    let sums = expected(sums.args([tarball, deb]).current_dir(&out))?;
+    fs::write(out.join("SHA256SUMS"), sums)?;
+    fs::remove_dir_all(stage)?;
+    Ok(packages)
+}
+
+fn write(path: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
+    fs::create_dir_all(path.parent().context("a file has a folder")?)?;
+    fs::write(path, content).with_context(|| path.display().to_string())
+}
+
+fn stage_common(programs: &Path, prefix: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(prefix.join("bin"))?;
+    for name in PROGRAMS {
+        let (built, stripped) = (programs.join(name), prefix.join("bin").join(name));
+        ensure!(built.is_file(), "{}: no such program", built.display());
+        expected(Command::new("strip").arg("-o").args([&stripped, &built]))?;
+        let help = |words: &[&str]| expected(Command::new(&stripped).args(words).arg("--help"));
+        for (title, page) in manual::pages(name, VERSION, &help)? {
+            write(&prefix.join(format!("share/man/man1/{title}.1")), page)?;
+        }
+    }
+    expected(
+        Command::new("gzip")
+            .arg("-9nr")
+            .arg(prefix.join("share/man")),
+    )?;
+    let root = repository::root();
+    for file in repository::files(&root)? {
+        for (from, to) in COPIED {
+            if let Some(rest) = file.strip_prefix(from) {
+                write(
+                    &prefix.join(format!("{to}{rest}")),
+                    fs::read(root.join(&file))?,
+                )?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Writes the files that depend on where they are installed. Returns the names of the units.
+fn stage_for_prefix(stage: &Path, prefix: &str, zsh_folder: &str) -> anyhow::Result<Vec<String>> {
+    for (shell, path) in [
+        ("bash", "bash-completion/completions/hedgerow"),
+        ("fish", "fish/vendor_completions.d/hedgerow.fish"),
+        ("zsh", &format!("zsh/{zsh_folder}/_hedgerow")),
+    ] {
+        let mut hedgerow = Command::new(stage.join("bin/hedgerow"));
+        let script = expected(hedgerow.args(["completions", shell]))?;
+        write(&stage.join("share").join(path), script)?;
+    }
+    let (root, mut units) = (repository::root(), Vec::new());
+    for file in repository::files(&root)? {
+        let is_ours = file.starts_with("packaging/") || file.starts_with("integrations/volumes/");
+        if is_ours && (file.ends_with(".service") || file.ends_with(".socket")) {
+            let name = file.rsplit('/').next().unwrap_or_default();
+            let unit = fs::read_to_string(root.join(&file))?;
+            let unit = unit.replace("/usr/bin/hedgerow", &format!("{prefix}/bin/hedgerow"));
+            write(&stage.join("lib/systemd/system").join(name), unit)?;
+            units.push(name.to_owned());
+        }
+    }
+    Ok(units)
+}
+
+/// Fills in the templates of `packaging/debian`. Returns Debian's name of the architecture.
+fn stage_control(stage: &Path, units: &[String]) -> anyhow::Result<String> {
+    let run = |line: &str| {
+        let output = expected(Command::new("sh").args(["-ec", line]).current_dir(stage))?;
+        anyhow::Ok(output.lines().next().unwrap_or_default().to_owned())
+    };
+    // dpkg-shlibdeps wants to be run in a source package.
+    write(&stage.join("debian/control"), "")?;
+    let libraries = run("dpkg-shlibdeps -O deb/usr/bin/*")?;
+    let libraries = libraries.strip_prefix("shlibs:Depends=");
+    let architecture = run("dpkg --print-architecture")?;
+    let kibibytes = run("du -sk --apparent-size deb | cut -f1")?;
+    let values = [
+        ("@VERSION@", VERSION),
+        ("@ARCHITECTURE@", &architecture),
+        ("@LIBRARIES@", libraries.context("dpkg-shlibdeps")?),
+        ("@KIBIBYTES@", &kibibytes),
+        ("@UNITS@", &units.join(" ")),
+    ];
+    for name in ["control", "postinst", "prerm", "postrm"] {
+        let mut text = fs::read_to_string(repository::root().join("packaging/debian").join(name))?;
+        for (mark, value) in values {
+            text = text.replace(mark, value);
+        }
+        write(&stage.join("deb/DEBIAN").join(name), text)?;
+    }
+    run("cd deb; chmod +x DEBIAN/p*; find usr -type f -exec md5sum {} + > DEBIAN/md5sums")?;
+    Ok(architecture)
+}

@@ -1,0 +1,79 @@
+//! The Python integrations against their platforms: Cinder's services, and govmomi's simulator.
+//!
+//! The tests are in `tests/cinder` and `tests/vsphere`. Each runs in a network namespace of its own.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::Context as _;
+
+use super::cluster::program;
+use super::nfs::namespace::isolated;
+use super::{api, step};
+use crate::ci::packages::{install_packages, virtual_environment};
+use crate::repository;
+use crate::run::{expected, limited};
+
+/// Each wait of a test has a limit of its own; this one ends a test that hangs.
+const TEST_TIMEOUT: Duration = Duration::from_secs(1200);
+
+pub(super) fn cinder(folder: &Path) -> anyhow::Result<String> {
+    let python = step("install Cinder and the driver", || install("cinder"))?;
+    isolated(|| {
+        let (dev, url, token) = step("start hedgerow dev", || api::start(folder))?;
+        let variables = [("HEDGEROW_API", url), ("HEDGEROW_TOKEN", token)];
+        pytest(folder, &python, "cinder", &variables).with_context(|| dev.tail())
+    })
+}
+
+pub(super) fn vsphere(folder: &Path) -> anyhow::Result<String> {
+    let python = step("install hedgerow-vsphere", || install("vsphere"))?;
+    let vcenter = folder.join("vcenter");
+    step("build govmomi's simulator", || {
+        install_packages(&["golang-go", "golang-github-vmware-govmomi-dev"])?;
+        let mut go = Command::new("go");
+        go.envs([("GO111MODULE", "off"), ("GOPATH", "/usr/share/gocode")]);
+        go.env("GOCACHE", repository::target().join("go-cache"));
+        go.env("CGO_ENABLED", "0")
+            .args(["build", "-o"])
+            .arg(&vcenter);
+        expected(go.arg(repository::root().join("tests/vsphere/vcenter.go")))
+    })?;
+    let programs = [("HEDGEROW", program()), ("VCENTER", vcenter)];
+    let variables = programs.map(|(name, path)| (name, path.display().to_string()));
+    isolated(|| pytest(folder, &python, "vsphere", &variables))
+}
+
+/// The interpreter of a virtual environment with `integrations/NAME` and what its tests need.
+pub(crate) fn install(name: &str) -> anyhow::Result<PathBuf> {
+    let python = virtual_environment(name)?;
+    let mut pip = Command::new(&python);
+    pip.args(["-m", "pip", "install", "--no-index", "--no-build-isolation"]);
+    expected(pip.arg(repository::root().join("integrations").join(name)))?;
+    Ok(python)
+}
+
+/// A Python that leaves no caches in the checkout.
+pub(crate) fn python_in(folder: &Path, python: &Path) -> Command {
+    let mut command = limited(TEST_TIMEOUT, &python.to_string_lossy());
+    command.current_dir(folder);
+    command.env("PYTHONPYCACHEPREFIX", repository::target().join("pycache"));
+    command
+}
+
+/// Returns pytest's summary.
+fn pytest(
+    folder: &Path,
+    python: &Path,
+    name: &str,
+    variables: &[(&str, String)],
+) -> anyhow::Result<String> {
+    let mut command = python_in(folder, python);
+    command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
+    command.arg(repository::root().join("tests").join(name));
+    command.envs(variables.iter().cloned());
+    let output = step("pytest", || expected(&mut command))?;
+    let summary = output.lines().rfind(|line| line.contains(" passed"));
+    Ok(summary.with_context(|| output.clone())?.to_owned())
+}

@@ -1,0 +1,188 @@
+//! Hedgerow as users get it: from the tarball, from the Debian package, and by `cargo install`.
+//!
+//! Invariant: installed programs run outside the checkout, with an empty environment.
+//! Does not: run the package's scripts or its unit; the guest job `package` does.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+
+use super::cluster::{ask_node, free_ports, program, wait_until, whole};
+use super::nfs::namespace::isolated;
+use super::{qemu, step};
+use crate::ci::packages::install_packages;
+use crate::run::{Background, expected, shown};
+use crate::{dist, repository};
+
+/// Generous, because compressing has just kept the machine busy.
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// An empty folder outside the checkout, which is removed when it is dropped.
+struct Outside(PathBuf);
+
+impl Outside {
+    fn new() -> anyhow::Result<Self> {
+        let path = std::env::temp_dir().join(format!("hedgerow-install-{}", std::process::id()));
+        fs::create_dir(&path).with_context(|| path.display().to_string())?;
+        Ok(Self(path))
+    }
+
+    /// A line of shell, with the programs of `prefix` first in its `PATH`.
+    fn shell(&self, prefix: &str, line: &str) -> Command {
+        let path = format!("{}/bin:/usr/bin:/bin", self.0.join(prefix).display());
+        let mut command = Command::new("/bin/bash");
+        command.args(["-ec", line]).current_dir(&self.0).env_clear();
+        command.env("PATH", path).env("HOME", &self.0);
+        command
+    }
+
+    /// Uses the programs of `prefix`. Returns when the first write had been read back.
+    fn check_programs(&self, prefix: &str) -> anyhow::Result<Instant> {
+        let ports = free_ports(2)?;
+        let line = format!(
+            "exec hedgerow dev --json --dir data/{prefix} --iscsi 127.0.0.1:{} --api 127.0.0.1:{}",
+            ports[0], ports[1]
+        );
+        let mut dev = Background::start("hedgerow dev", &mut self.shell(prefix, &line))?;
+        let ready = format!("{{{}", dev.wait_line("{", READY_TIMEOUT)?);
+        let ready: Value = serde_json::from_str(&ready)?;
+        let text = |pointer| {
+            ready
+                .pointer(pointer)
+                .and_then(Value::as_str)
+                .context(pointer)
+        };
+        qemu::io(text("/ready/0")?, &["write -P 7 0 4k", "read -P 7 0 4k"])?;
+        let first_io = Instant::now();
+        let (api, token) = (text("/endpoints/api")?, text("/token")?);
+        for (path, wanted) in [
+            ("", "ui/main.js"),
+            ("ui/main.js", "startSession"),
+            ("api/v1/disks", "\"demo\""),
+        ] {
+            let line = format!("curl -fsS -H 'Authorization: Bearer {token}' {api}/{path}");
+            let page = expected(&mut self.shell(prefix, &line))?;
+            ensure!(page.contains(wanted), "/{path}: {page}");
+        }
+        let status = dev.stop("INT", READY_TIMEOUT)?;
+        ensure!(status.success(), "after Ctrl-C: {status}{}", dev.tail());
+        let line = "hedgerow jepsen run --target sim --workload block --nemesis none --time 5 \
+                    --seed 1; hedgerow-docker --help; hedgerow-csi --help";
+        expected(&mut self.shell(prefix, line))?;
+        Ok(first_io)
+    }
+
+    /// Checks what the packages have beside the programs. `unit_prefix` is where they belong.
+    fn check_files(&self, prefix: &str, unit_prefix: &str) -> anyhow::Result<()> {
+        let line = format!(
+            "cd {prefix}
+             test -z \"$(readelf -S bin/* | grep -e .symtab -e .debug_)\"
+             grep -q ^ExecStart={unit_prefix}/bin/hedgerow lib/systemd/system/hedgerow.service
+             test -s share/zsh/*/_hedgerow -a -s share/fish/*/hedgerow.fish
+             source share/bash-completion/completions/hedgerow
+             complete -p hedgerow
+             man -w hedgerow hedgerow-sim hedgerow-docker hedgerow-csi
+             man --warnings hedgerow-disk"
+        );
+        let said = expected(self.shell(prefix, &line).env("LC_ALL", "C.UTF-8"))?;
+        let is_whole = said.contains("hedgerow disk create") && said.contains("--placement");
+        ensure!(is_whole && !said.contains("troff:"), "{said}");
+        Ok(())
+    }
+}
+
+impl Drop for Outside {
+    fn drop(&mut self) {
+        // A folder that stays is in the system's temporary one.
+        drop(fs::remove_dir_all(&self.0));
+    }
+}
+
+pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
+    install_packages(&["binutils", "dpkg-dev", "man-db"])?;
+    let programs = program().with_file_name("");
+    let packages = step("make the packages", || dist::make(&programs, folder))?;
+    let outside = Outside::new()?;
+    let mut seconds = Vec::new();
+    let untar = "mkdir local; tar -C local --strip-components=1 -xf \"$0\"";
+    for (package, unpack, prefix, installed) in [
+        (&packages.tarball, untar, "local", "/usr/local"),
+        (&packages.deb, "dpkg-deb -x \"$0\" deb", "deb/usr", "/usr"),
+    ] {
+        step(&format!("use what is installed in {installed}"), || {
+            let began = Instant::now();
+            expected(outside.shell(prefix, unpack).arg(package))?;
+            let first_io = isolated(|| outside.check_programs(prefix))?;
+            seconds.push((first_io - began).as_secs_f64());
+            outside.check_files(prefix, installed)
+        })?;
+    }
+    step("the nodes of the compose file form a cluster", || {
+        isolated(|| compose(folder))
+    })?;
+    Ok(format!(
+        "first I/O {:.1} s after unpacking the tarball, {:.1} s after the Debian package",
+        seconds[0], seconds[1]
+    ))
+}
+
+/// Runs the compose file's three configurations at their addresses, without containers.
+fn compose(folder: &Path) -> anyhow::Result<()> {
+    let mut nodes = Vec::new();
+    for number in 1..=3 {
+        let address = format!("172.28.0.1{number}/32");
+        expected(Command::new("ip").args(["address", "add", &address, "dev", "lo"]))?;
+        let name = format!("node-{number}.toml");
+        let text = fs::read_to_string(repository::root().join("packaging/container").join(&name))?;
+        let (data, config) = (folder.join(number.to_string()), folder.join(&name));
+        let text = text.replace("/var/lib/hedgerow", &data.to_string_lossy());
+        fs::write(&config, text)?;
+        let mut node = Command::new(program());
+        node.args(["node", "--config"]).arg(config);
+        nodes.push(Background::start(&name, &mut node)?);
+    }
+    for node in &mut nodes {
+        node.wait_line("serving node", READY_TIMEOUT)?;
+    }
+    let ask = |arguments: &[&str]| ask_node("172.28.0.11:7100", arguments);
+    let status = || ask(&["status"]);
+    wait_until(READY_TIMEOUT, status, |status| whole(status, nodes.len()))?;
+    ask(&["disk", "create", "db", "1GiB"])?;
+    qemu::io(
+        "nbd://172.28.0.12/db",
+        &["write -P 7 0 4k", "read -P 7 0 4k"],
+    )
+}
+
+/// `cargo xtask git-install`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct GitOptions {
+    /// Cargo's profile
+    #[arg(long, default_value = "release")]
+    profile: String,
+    /// Build there, reusing its libraries and replacing its programs [default: target/git-install]
+    #[arg(long, value_name = "FOLDER")]
+    target_dir: Option<PathBuf>,
+}
+
+/// Installs the last commit with the manual's command, and uses it.
+pub(crate) fn from_git(options: &GitOptions) -> anyhow::Result<()> {
+    let outside = Outside::new()?;
+    let target = options.target_dir.clone();
+    let target = target.unwrap_or_else(|| repository::target().join("git-install"));
+    let mut cargo = Command::new(repository::cargo().get_program());
+    cargo
+        .current_dir(&outside.0)
+        .env("RUSTFLAGS", "--cfg madsim");
+    cargo.args(["install", "--locked", "--root", "cargo", "--git"]);
+    cargo.arg(format!("file://{}", repository::root().display()));
+    cargo.args(["--profile", &options.profile, "--target-dir"]);
+    shown(cargo.arg(std::path::absolute(target)?).args(dist::PACKAGES))?;
+    step("use what cargo installed", || {
+        outside.check_programs("cargo").map(drop)
+    })
+}
