@@ -38,7 +38,7 @@ pub use expire::{ExpiryRule, Removal};
 pub use progress::{Progress, ProgressView};
 pub use repository::Repository;
 pub use restore::RestoredBackup;
-pub use store::{S3Client, S3ClientError};
+pub use store::{BearerClient, S3Client, S3ClientError};
 pub use target::{S3_REGION_DEFAULT, Target};
 pub use verify::{Verification, VerifiedBackup};
 

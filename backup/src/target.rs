@@ -142,7 +142,7 @@ pub(crate) fn authorities(pem: &str) -> std::result::Result<RootCertStore, &'sta
 }
 
 impl Endpoint {
-    fn parse(url: &str) -> Option<Self> {
+    pub(crate) fn parse(url: &str) -> Option<Self> {
         let (scheme, rest) = url.split_once("://")?;
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         let (host, port) = match rest.rsplit_once(':') {

@@ -28,7 +28,7 @@ pub(crate) enum JepsenCommand {
     Page(pages::Page),
     /// Browse a store of runs
     Serve(pages::Serve),
-    /// Test a cluster, of real processes or simulated: exit 0 valid, 1 invalid, 2 not run, 3 unknown
+    /// Test a cluster, a block device or a bucket: exit 0 valid, 1 invalid, 2 not run, 3 unknown
     Run(Box<hedgerow_jepsen_harness::Options>),
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Invariant: "there is none" is reported only on the store's own word, never after a failure.
 
+mod bearer;
 mod directory;
 mod http;
 mod s3;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env};
 
+pub use self::bearer::BearerClient;
 pub use self::s3::once::{S3Client, S3ClientError};
 use crate::target::Place;
 use crate::{Result, Target};

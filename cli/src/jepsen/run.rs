@@ -65,6 +65,8 @@ impl Host for ThisProgram {
     }
 
     fn interrupted(&self) -> BoxFuture<'static, ()> {
+        // A dropped ssh session must not leave faults behind.
+        crate::process::stop_with_terminal();
         Box::pin(crate::node_command::stop_signal())
     }
 

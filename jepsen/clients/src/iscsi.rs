@@ -12,7 +12,7 @@ use hedgerow_jepsen::run::workload::block::{BlockPlan, Request, Span, answer, co
 use hedgerow_jepsen::run::{Client, Completion, Operation};
 
 /// Failures at one portal, without a success between them, before all clients move on.
-const PATIENCE: u32 = 2;
+pub(crate) const PATIENCE: u32 = 2;
 /// One client in so many does not follow the choice while its session works.
 const STAYS_ONE_IN: u64 = 5;
 /// Sense keys that say that nothing was done: ILLEGAL REQUEST and UNIT ATTENTION.
@@ -46,7 +46,7 @@ impl Portals {
         self.state.lock().expect("no panic under this lock").at
     }
 
-    fn succeeded(&self, at: usize) {
+    pub(crate) fn succeeded(&self, at: usize) {
         let mut state = self.state.lock().expect("no panic under this lock");
         if state.at == at {
             state.failures = 0;
@@ -56,7 +56,7 @@ impl Portals {
     }
 
     /// Moves on from a portal that fails: to where another client was served, else to the next.
-    fn failed(&self, at: usize, weight: u32) {
+    pub(crate) fn failed(&self, at: usize, weight: u32) {
         let mut state = self.state.lock().expect("no panic under this lock");
         if state.at != at {
             if state.served == Some(at) {
@@ -227,7 +227,7 @@ fn is_elsewhere(error: &CommandError) -> bool {
 }
 
 /// What an error says about the request's effect.
-fn ending(request: Request, error: &CommandError) -> Completion {
+pub(crate) fn ending(request: Request, error: &CommandError) -> Completion {
     let text = error.to_string();
     let nothing_done = match error {
         CommandError::Busy | CommandError::ReservationConflict => true,
@@ -242,7 +242,7 @@ fn ending(request: Request, error: &CommandError) -> Completion {
     }
 }
 
-fn command(request: Request, block_size: u32) -> Command {
+pub(crate) fn command(request: Request, block_size: u32) -> Command {
     let count = |span: Span| u32::try_from(span.count).expect("a request has few blocks");
     match request {
         Request::Read(span) => Command::Read {

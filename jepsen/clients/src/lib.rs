@@ -5,6 +5,8 @@
 //!
 //! Does not: start or hurt nodes (targets do), or judge (`hedgerow-jepsen` does).
 
+mod device;
+mod device_url;
 mod disks;
 mod formation;
 mod iscsi;
@@ -20,6 +22,8 @@ use hedgerow_jepsen::run::workload::WorkloadPlan;
 use hedgerow_jepsen::run::{Client, Incident, TargetError};
 use hedgerow_net::Rpc;
 
+pub use device::{Device, DeviceAccess, DeviceClient, INITIATOR_NAME};
+pub use device_url::DeviceUrl;
 use disks::{DiskClient, DiskClients};
 use formation::Formation;
 pub use operator::Operator;

@@ -3,7 +3,7 @@
 //!
 //! It starts, signals and damages nodes, cuts their links with proxies or network namespaces, and
 //! hands them to the runner of `hedgerow-jepsen` as a target. For a simulated cluster it starts
-//! `hedgerow-sim`.
+//! `hedgerow-sim`. Storage that already runs is a target too (`remote`).
 //!
 //! Does not: run in the simulator, judge a history, or implement a seam. The program that embeds it
 //! supplies those through [`Host`].
@@ -19,6 +19,7 @@ pub mod orders;
 mod os;
 mod plan;
 mod processes;
+mod remote;
 mod run;
 mod s3;
 mod sim;

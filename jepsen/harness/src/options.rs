@@ -6,6 +6,8 @@ use clap::{Args, ValueEnum};
 use hedgerow_jepsen::run::LEAST_CUT_MS;
 use hedgerow_jepsen_clients::Services;
 
+use crate::remote::{Address, RemoteOptions};
+
 /// The options that a test is drawn by: they contradict a plan that is given.
 const DRAWN_BY: [&str; 20] = [
     "workload",
@@ -33,21 +35,25 @@ const DRAWN_BY: [&str; 20] = [
 /// `hedgerow jepsen run`
 #[derive(Args, Debug)]
 pub struct Options {
-    /// The workload that clients run
-    #[arg(long, value_enum, default_value = "block")]
-    pub(crate) workload: WorkloadName,
+    /// The workload that clients run [default: block; s3 if the target is a bucket]
+    #[arg(long, value_enum)]
+    workload: Option<WorkloadName>,
     /// Faults to inject: a list such as kill,partition, or all, or none. `help` lists them
     #[arg(long, default_value = "none")]
     pub nemesis: String,
-    /// Number of nodes
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=15))]
-    pub(crate) nodes: u16,
+    /// Number of nodes to start [default: 5]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=15))]
+    pub(crate) nodes: Option<u16>,
     /// Duration of the workload and the faults, in seconds
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(5..=86_400))]
     pub(crate) time: u64,
-    /// The system under test
-    #[arg(long, value_enum, default_value = "processes")]
+    /// The system under test. Started by the test: `processes`, `sim` or `etcd`. Already running:
+    /// `cluster`, `iscsi://HOST/TARGET/LUN`, `nbd://HOST/EXPORT`, `s3://BUCKET` or
+    /// `https://HOST/BUCKET`
+    #[arg(long, default_value = "processes", value_parser = TargetName::parse)]
     pub(crate) target: TargetName,
+    #[command(flatten)]
+    pub(crate) remote: RemoteOptions,
     /// How links are cut; auto uses network namespaces where they are available and sufficient
     /// [default: auto]
     #[arg(long, value_enum)]
@@ -139,6 +145,13 @@ pub struct Options {
 }
 
 impl Options {
+    pub(crate) fn workload(&self) -> WorkloadName {
+        self.workload.unwrap_or(match self.target {
+            TargetName::Remote(Address::Bucket { .. }) => WorkloadName::S3,
+            _ => WorkloadName::Block,
+        })
+    }
+
     pub(crate) fn services(&self) -> Services {
         let mut services = Services::default();
         services.deduplication = self.services.contains(&ServiceName::Deduplication);
@@ -164,7 +177,7 @@ pub(crate) enum WorkloadName {
     S3,
 }
 
-#[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TargetName {
     /// Processes of this program
     Processes,
@@ -172,6 +185,21 @@ pub(crate) enum TargetName {
     Sim,
     /// Processes of etcd, for the workload cas-register
     Etcd,
+    /// Storage that already runs
+    Remote(Address),
+}
+
+impl TargetName {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        let known =
+            "there are processes, sim, etcd, cluster, and URLs of iscsi, nbd, s3 and http(s)";
+        match text {
+            "processes" => Ok(Self::Processes),
+            "sim" => Ok(Self::Sim),
+            "etcd" => Ok(Self::Etcd),
+            other => Address::parse(other).ok_or(known)?.map(Self::Remote),
+        }
+    }
 }
 
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]

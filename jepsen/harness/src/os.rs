@@ -22,7 +22,6 @@ pub(crate) enum Signal {
 }
 
 /// Sends `signal` to one process, which must be a child that was not waited for.
-#[expect(unsafe_code, reason = "std sends SIGKILL alone")]
 pub(crate) fn send(pid: u32, signal: Signal) -> std::io::Result<()> {
     let number = match signal {
         Signal::Terminate => libc::SIGTERM,
@@ -30,6 +29,17 @@ pub(crate) fn send(pid: u32, signal: Signal) -> std::io::Result<()> {
         Signal::Continue => libc::SIGCONT,
     };
     let pid = libc::pid_t::try_from(pid).map_err(std::io::Error::other)?;
+    kill(pid, number)
+}
+
+/// Kills the process group of `leader`, which must be a child that was not waited for.
+pub(crate) fn kill_group(leader: u32) -> std::io::Result<()> {
+    let group = libc::pid_t::try_from(leader).map_err(std::io::Error::other)?;
+    kill(-group, libc::SIGKILL)
+}
+
+#[expect(unsafe_code, reason = "std sends SIGKILL alone, and to one process")]
+fn kill(pid: libc::pid_t, number: libc::c_int) -> std::io::Result<()> {
     // SAFETY: plain integers; the child is not reaped, so its number belongs to nobody else.
     if unsafe { libc::kill(pid, number) } == 0 {
         return Ok(());

@@ -11,6 +11,8 @@ use hedgerow_jepsen::run::{ClientPlan, TestPlan, kinds_named};
 use crate::Host;
 use crate::options::{Options, WorkloadName};
 
+/// Nodes, if nobody says how many.
+const NODES: u16 = 5;
 /// Keys or names, if nobody says how many.
 const KEYS: u32 = 5;
 /// Of a hundred operations, so many are reads if nobody says how many.
@@ -21,6 +23,11 @@ const SKEW: u32 = 30;
 const NEW_SEEDS: u64 = 1_000_000;
 
 pub(crate) fn plan(host: &dyn Host, options: &Options) -> anyhow::Result<TestPlan> {
+    plan_for(host, options, options.nodes.unwrap_or(NODES))
+}
+
+/// The plan; one that is drawn has so many `nodes`.
+pub(crate) fn plan_for(host: &dyn Host, options: &Options, nodes: u16) -> anyhow::Result<TestPlan> {
     if let Some(path) = &options.plan {
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
         let mut plan: TestPlan =
@@ -52,8 +59,8 @@ pub(crate) fn plan(host: &dyn Host, options: &Options) -> anyhow::Result<TestPla
         crash_ppm: options.client_crash_ppm,
         timeout_ms: options.timeout_ms,
     };
-    let kinds = kinds_named(&options.nemesis, options.nodes)?;
-    let size = (options.nodes, options.time);
+    let kinds = kinds_named(&options.nemesis, nodes)?;
+    let size = (nodes, options.time);
     let asked = (kinds.as_slice(), options.cuts * 1000);
     let mut plan = TestPlan::draw(seed, size, workload, clients, asked)?.aimed(options.aim);
     plan.small_stores = options.small_stores;
@@ -70,7 +77,7 @@ fn workload(options: &Options, random: &mut Random) -> WorkloadPlan {
         reads_percent,
         skew,
     };
-    match options.workload {
+    match options.workload() {
         WorkloadName::Block | WorkloadName::Snapshot => {
             let mut block = BlockPlan::draw(random, options.block_size, skew);
             if let (Some(blocks), Some(last)) = (options.blocks, block.hot.last_mut()) {
@@ -79,7 +86,7 @@ fn workload(options: &Options, random: &mut Random) -> WorkloadPlan {
             block.stray_one_in = options.stray_one_in;
             block.strays_read = options.strays_read;
             block.reads_percent = reads_percent;
-            if matches!(options.workload, WorkloadName::Block) {
+            if matches!(options.workload(), WorkloadName::Block) {
                 return WorkloadPlan::Block(block);
             }
             block.largest = SNAPSHOT_REQUEST_BLOCKS;
@@ -105,7 +112,7 @@ fn check_workload(options: &Options) -> anyhow::Result<()> {
         ("--stray-one-in", options.stray_one_in > 0),
     ];
     let about_keys = [("--keys", options.keys.is_some())];
-    let (foreign, workload) = match options.workload {
+    let (foreign, workload) = match options.workload() {
         WorkloadName::Block => (about_keys.to_vec(), "block"),
         WorkloadName::Snapshot => (about_keys.to_vec(), "snapshot"),
         WorkloadName::CasRegister => (about_blocks.to_vec(), "cas-register"),

@@ -17,7 +17,7 @@ use crate::namespaces::Namespaces;
 use crate::options::{NetworkName, Options, TargetName};
 use crate::plan::plan;
 use crate::processes::{self, Place, Processes};
-use crate::{Host, sim};
+use crate::{Host, remote, sim};
 
 /// Runs that begin within one second; more is somebody's mistake.
 const RUNS_A_SECOND_MAX: u32 = 1_000;
@@ -28,6 +28,10 @@ const RUNS_A_SECOND_MAX: u32 = 1_000;
 /// # Errors
 /// The options contradict each other, the target cannot be set up, or the run was interrupted.
 pub async fn run(host: &dyn Host, options: &Options) -> anyhow::Result<(Results, PathBuf)> {
+    if let TargetName::Remote(address) = &options.target {
+        return remote::run(host, options, address).await;
+    }
+    options.remote.check(None)?;
     let mut plan = plan(host, options)?;
     check_possible(host, options, &plan)?;
     for left in (0..options.tries.max(1)).rev() {
@@ -46,6 +50,7 @@ fn check_possible(host: &dyn Host, options: &Options, plan: &TestPlan) -> anyhow
         bail!("--services is for --target processes; seeds have `hedgerow-sim --with services`");
     }
     match options.target {
+        TargetName::Remote(_) => unreachable!("it has checks of its own"),
         TargetName::Etcd => {
             if options.mutant.is_some() {
                 bail!("--mutant: no bug is planted in etcd; its own is --serializable-reads");
@@ -180,7 +185,7 @@ fn target(
             };
             Arc::new(Processes::new(env, network, place)?)
         }
-        TargetName::Sim => unreachable!("another program runs it"),
+        TargetName::Sim | TargetName::Remote(_) => unreachable!("another program runs it"),
         TargetName::Etcd => {
             let weak = options.serializable_reads;
             Arc::new(Etcd::new(env, network, program, folder, weak))
@@ -189,7 +194,7 @@ fn target(
 }
 
 /// Makes `store/<test>/<time>/`, or `<time>-2` and so on where other runs began in the same second.
-fn folder(host: &dyn Host, store: &Path, plan: &TestPlan) -> anyhow::Result<PathBuf> {
+pub(crate) fn folder(host: &dyn Host, store: &Path, plan: &TestPlan) -> anyhow::Result<PathBuf> {
     let stamp: String = host
         .wall()
         .to_string()

@@ -1,7 +1,9 @@
 //! Clients of the workload `s3`: each register is an object, and each client stays with one node.
 //!
 //! Invariants: no request is repeated; a body is a function of its value, so a torn or damaged one
-//! reads as a value that nobody wrote; a refusal, or 503, counts as "did not happen".
+//! reads as a value that nobody wrote; a refusal, or Hedgerow's 503, counts as "did not happen".
+
+mod existing;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,6 +22,8 @@ use hedgerow_protocol::{
 };
 use md5::{Digest as _, Md5};
 
+pub(crate) use self::existing::Features;
+
 const BUCKET: &str = "jepsen";
 /// Copies of each object, where there are nodes for them.
 const REPLICATION_FACTOR: u16 = 3;
@@ -35,9 +39,12 @@ pub(crate) struct S3Clients {
     targets: Vec<Target>,
     /// The values that were offered, by their bodies' ETags.
     values: Arc<Mutex<BTreeMap<String, i64>>>,
+    /// The service is another vendor's, whose 503 may follow a change.
+    is_foreign: bool,
 }
 
 struct Registers {
+    is_foreign: bool,
     client: S3Client,
     values: Arc<Mutex<BTreeMap<String, i64>>>,
 }
@@ -76,21 +83,18 @@ impl S3Clients {
         created.await.context("creating the bucket")?;
         let created = insist(env, (rpc, address), BucketRequest::CreateKey(Box::new(key)));
         created.await.context("creating the access key")?;
-        let target = |endpoint| {
-            let access = S3Access {
-                endpoint: Some(format!("http://{endpoint}")),
-                region: S3_REGION_DEFAULT.into(),
-                access_key_id: access_key_id(&secret),
-                secret_access_key: S3Secret(secret.clone()),
-                ..S3Access::default()
-            };
-            Target::new(&format!("s3://{BUCKET}"), Some(access))
+        let access = S3Access {
+            region: S3_REGION_DEFAULT.into(),
+            access_key_id: access_key_id(&secret),
+            secret_access_key: S3Secret(secret),
+            ..S3Access::default()
         };
-        Ok(Self {
-            env: env.clone(),
-            targets: endpoints.iter().map(target).collect::<Result<_, _>>()?,
-            values: Arc::default(),
-        })
+        let urls = Vec::from_iter(
+            endpoints
+                .iter()
+                .map(|endpoint| format!("http://{endpoint}")),
+        );
+        Self::at(env, BUCKET, &urls, &access, false)
     }
 
     /// A new client for `process`: processes are spread over the nodes.
@@ -98,6 +102,7 @@ impl S3Clients {
         let at = usize::try_from(process % self.targets.len() as u64).expect("few nodes");
         let client = S3Client::new(self.env.clone(), &self.targets[at]);
         Box::new(Registers {
+            is_foreign: self.is_foreign,
             client: client.expect("the targets are buckets"),
             values: Arc::clone(&self.values),
         })
@@ -187,7 +192,10 @@ impl Client for Registers {
             };
             let is_refused = match error {
                 S3ClientError::NotSent(_) => true,
-                S3ClientError::Answered { status, .. } => matches!(status, 400..500 | 503),
+                S3ClientError::Answered {
+                    status: 408 | 503, ..
+                } => !self.is_foreign,
+                S3ClientError::Answered { status, .. } => matches!(status, 400..500),
                 S3ClientError::Unknown(_) => false,
             };
             match is_refused || matches!(operation.function, "read" | "list") {

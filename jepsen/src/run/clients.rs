@@ -132,6 +132,8 @@ impl<'a> Slot<'a> {
     /// Performs one operation; the outcome is unknown after `limit`.
     async fn perform(&mut self, operation: &Operation, limit: Duration) -> Completion {
         let shared = self.shared;
+        let substitute = shared.target.substitute(operation);
+        let operation = substitute.as_ref().unwrap_or(operation);
         shared.recorder.invoke(self.process, operation);
         let performing = self.client.perform(operation);
         let completion = match shared.env.timeout(limit, performing).await {

@@ -71,6 +71,11 @@ pub trait Target: Send + Sync {
     /// A new client for `process`; it connects at its first call.
     fn client(&self, process: u64) -> Box<dyn Client>;
 
+    /// What is performed and recorded instead of `operation`, if the target lacks its function.
+    fn substitute(&self, _operation: &Operation) -> Option<Operation> {
+        None
+    }
+
     /// The node that most clients use at present, if they do not use all alike.
     fn used_node(&self) -> Option<u16> {
         None

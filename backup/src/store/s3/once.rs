@@ -71,18 +71,28 @@ impl S3Client {
         self.send(&call, if_match).await.map(drop)
     }
 
-    /// The bucket's keys with their ETags, without quotes, if they fit one page.
+    /// Deletes `key`.
+    ///
+    /// # Errors
+    /// [`S3ClientError`].
+    pub async fn delete(&self, key: &str) -> Result<(), S3ClientError> {
+        let call = self.0.call(Method::DELETE, key);
+        self.send(&call, None).await.map(drop)
+    }
+
+    /// The keys below the target's prefix with their ETags, without quotes, if they fit one page.
     ///
     /// # Errors
     /// [`S3ClientError`].
     pub async fn list(&self) -> Result<Vec<(String, String)>, S3ClientError> {
+        let prefix = self.0.bucket.prefix.as_str();
         let call = Call {
             path: format!("/{}", self.0.bucket.name),
-            query: signature::query(&[("list-type", "2")]),
+            query: signature::query(&[("list-type", "2"), ("prefix", prefix)]),
             ..self.0.call(Method::GET, "")
         };
         let body = self.send(&call, None).await?;
-        let listed = parse_etags(&String::from_utf8_lossy(&body));
+        let listed = parse_etags(&String::from_utf8_lossy(&body), prefix);
         listed.ok_or_else(|| S3ClientError::Unknown("the answer is not a whole list".into()))
     }
 
@@ -109,10 +119,11 @@ impl S3Client {
     }
 }
 
-fn parse_etags(xml: &str) -> Option<Vec<(String, String)>> {
+fn parse_etags(xml: &str, prefix: &str) -> Option<Vec<(String, String)>> {
     let entry = |contents| {
         let etag = element(contents, "ETag")?.replace("&quot;", "");
-        Some((element(contents, "Key")?.to_owned(), etag.replace('"', "")))
+        let key = element(contents, "Key")?.strip_prefix(prefix)?;
+        Some((key.to_owned(), etag.replace("&#34;", "").replace('"', "")))
     };
     let is_whole = element(xml, "IsTruncated") == Some("false")
         && xml.trim_end().ends_with("</ListBucketResult>");

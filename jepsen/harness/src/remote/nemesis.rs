@@ -1,0 +1,174 @@
+//! Runs the commands of a fault file, and remembers which faults have not been undone.
+//!
+//! Invariants: a step is owed its undoing before its command starts, and until the undoing has
+//! succeeded; a command is never abandoned, so its undoing never overtakes it.
+
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use futures_util::future::join_all;
+use hedgerow_env::{Env, event};
+use hedgerow_jepsen::run::Fault;
+use tokio::sync::Mutex;
+
+use super::fault_file::{FaultFile, Step};
+use crate::os;
+
+/// Longer than systemd waits for a service to stop.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+const COMMAND_POLL: Duration = Duration::from_millis(20);
+/// At the end, an undoing that fails is tried so often.
+const UNDO_ATTEMPTS: u32 = 3;
+const UNDO_PAUSE: Duration = Duration::from_secs(2);
+/// In the run's folder, where the report finds it.
+const LOG: &str = "logs/commands.log";
+
+pub(super) struct Nemesis {
+    env: Env,
+    file: FaultFile,
+    log: PathBuf,
+    /// The undoings that are owed, of processes and of links. A lock is held while commands run.
+    owed: [Arc<Mutex<BTreeSet<Step>>>; 2],
+}
+
+impl Nemesis {
+    pub(super) fn new(env: &Env, file: FaultFile, folder: &Path) -> Arc<Self> {
+        Arc::new(Self {
+            env: env.clone(),
+            file,
+            log: folder.join(LOG),
+            owed: Default::default(),
+        })
+    }
+
+    fn lane(fault: &Fault) -> usize {
+        usize::from(matches!(
+            fault,
+            Fault::Partition { .. } | Fault::Links { .. }
+        ))
+    }
+
+    pub(super) async fn begin(self: &Arc<Self>, fault: &Fault) -> anyhow::Result<()> {
+        let steps = self.file.steps(fault).context("no command injects it")?;
+        let mut owed = Arc::clone(&self.owed[Self::lane(fault)]).lock_owned().await;
+        ensure!(owed.is_empty(), "the fault before it has not been undone");
+        owed.extend(steps.iter().map(|step| step.undoing()));
+        let this = Arc::clone(self);
+        let running = async move {
+            let outcomes = this.run_all(&steps).await;
+            let outcome = outcomes.into_iter().try_for_each(|(_, outcome)| outcome);
+            if outcome.is_err() {
+                // It may have taken effect in part. What cannot be undone now stays owed.
+                drop(this.undo(&mut owed).await);
+            }
+            outcome
+        };
+        self.env.to_the_end("fault", running).await
+    }
+
+    pub(super) async fn end(self: &Arc<Self>, fault: &Fault) -> anyhow::Result<()> {
+        self.end_lane(Self::lane(fault)).await
+    }
+
+    async fn end_lane(self: &Arc<Self>, lane: usize) -> anyhow::Result<()> {
+        let mut owed = Arc::clone(&self.owed[lane]).lock_owned().await;
+        let this = Arc::clone(self);
+        let running = async move { this.undo(&mut owed).await };
+        self.env.to_the_end("fault", running).await
+    }
+
+    /// Undoes everything. Returns what stays undone, with the commands to run by hand.
+    pub(super) async fn heal(self: &Arc<Self>) -> Vec<String> {
+        for attempt in 1..=UNDO_ATTEMPTS {
+            // Links first, so that a node that starts finds the others.
+            let (links, processes) = (self.end_lane(1).await, self.end_lane(0).await);
+            if links.and(processes).is_ok() || attempt == UNDO_ATTEMPTS {
+                break;
+            }
+            self.env.sleep(UNDO_PAUSE).await;
+        }
+        let mut left = Vec::new();
+        for owed in &self.owed {
+            left.extend(owed.lock().await.iter().map(|step| {
+                let command = self.file.command(*step).unwrap_or_default();
+                let step = self.file.describe(*step);
+                format!("a fault is not undone, since `{step}` failed: {command}")
+            }));
+        }
+        left
+    }
+
+    async fn undo(&self, owed: &mut BTreeSet<Step>) -> anyhow::Result<()> {
+        let (steps, mut outcome) = (Vec::from_iter(owed.iter().copied()), Ok(()));
+        for (step, undone) in self.run_all(&steps).await {
+            if undone.is_ok() {
+                owed.remove(&step);
+            }
+            outcome = outcome.and(undone);
+        }
+        outcome
+    }
+
+    /// Nodes act at once, and each takes its steps in turn, since sshd limits concurrent logins.
+    async fn run_all(&self, steps: &[Step]) -> Vec<(Step, anyhow::Result<()>)> {
+        let nodes: BTreeSet<u16> = steps.iter().map(|step| step.node).collect();
+        let in_turn = |node: u16| async move {
+            let mut outcomes = Vec::new();
+            for &step in steps {
+                if step.node == node {
+                    let named = || format!("`{}` (see {LOG})", self.file.describe(step));
+                    let outcome = self.run(step).await.with_context(named);
+                    if let Err(error) = &outcome {
+                        event!(self.env, Warn, "nemesis", "{error:#}");
+                    }
+                    outcomes.push((step, outcome));
+                }
+            }
+            outcomes
+        };
+        let outcomes = join_all(nodes.into_iter().map(in_turn)).await;
+        outcomes.into_iter().flatten().collect()
+    }
+
+    /// A file, and no pipe, so that a server that a command starts does not keep us waiting.
+    fn open_log(&self, step: Step) -> std::io::Result<(Stdio, Stdio)> {
+        self.log.parent().map(std::fs::create_dir_all).transpose()?;
+        let mut options = std::fs::OpenOptions::new();
+        let mut log = options.create(true).append(true).open(&self.log)?;
+        let line = format!("{} {}\n", self.env.wall(), self.file.describe(step));
+        log.write_all(line.as_bytes())?;
+        Ok((log.try_clone()?.into(), log.into()))
+    }
+
+    async fn run(&self, step: Step) -> anyhow::Result<()> {
+        // A full disk must not keep a fault from being undone.
+        let unlogged = |_| (Stdio::null(), Stdio::null());
+        let (stdout, stderr) = self.open_log(step).unwrap_or_else(unlogged);
+        let mut child = Command::new("sh")
+            .args(["-c", self.file.command(step)?])
+            .envs(self.file.variables(step))
+            .stdin(Stdio::null())
+            .stdout(stdout)
+            .stderr(stderr)
+            // Ctrl-C goes to the terminal's process group, and must not cut a command short.
+            .process_group(0)
+            .spawn()?;
+        let give_up = self.env.now() + COMMAND_TIMEOUT;
+        while self.env.now() < give_up {
+            if let Some(status) = child.try_wait()? {
+                ensure!(status.success(), "{status}");
+                return Ok(());
+            }
+            self.env.sleep(COMMAND_POLL).await;
+        }
+        os::kill_group(child.id())?;
+        child.wait()?;
+        bail!("no end within {} s", COMMAND_TIMEOUT.as_secs())
+    }
+}
