@@ -144,6 +144,15 @@ fn install_with_apt() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Installs the package of a program that only one long scenario needs, or fails and names it.
+pub(crate) fn provide(program: &str, package: &str) -> anyhow::Result<()> {
+    if !installed(program) && can_install() {
+        shown(apt().arg("update"))?;
+        shown(apt().args(["install", "-y", "--no-install-recommends", package]))?;
+    }
+    require(&[(program, package)])
+}
+
 /// Fails, naming what to install, unless these (program, package) are there.
 /// Installs nothing, since some packages that the benchmark uses start services of their own.
 pub(crate) fn require(programs: &[(&str, &str)]) -> anyhow::Result<()> {

@@ -9,6 +9,7 @@ pub(crate) mod api;
 mod backup;
 mod cache;
 mod chap;
+mod checks;
 pub(crate) mod cluster;
 mod dev;
 pub(crate) mod drivers;
@@ -181,6 +182,11 @@ const SCENARIOS: &[Scenario] = &[
         tell: old_store::tell,
     },
     Scenario {
+        name: "checks",
+        claim: "`jepsen` judges a piped history, qemu-nbd and a running cluster, and sees lost writes",
+        tell: checks::tell,
+    },
+    Scenario {
         name: "chap",
         claim: "an initiator gets in with the secret, and with nothing else",
         tell: chap::tell,
@@ -223,6 +229,16 @@ const LONG_SCENARIOS: &[Scenario] = &[
         name: "secure-running",
         claim: "the manual's commands secure a plaintext cluster node by node",
         tell: secure::tell_running,
+    },
+    Scenario {
+        name: "checks-servers",
+        claim: "`jepsen run` finds tgt and SeaweedFS valid, and invalid once they lose writes",
+        tell: checks::servers::tell,
+    },
+    Scenario {
+        name: "checks-cluster",
+        claim: "`jepsen run` strikes a running cluster with its operator's commands, and undoes them",
+        tell: checks::cluster::tell,
     },
     Scenario {
         name: "tiers",

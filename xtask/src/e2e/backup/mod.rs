@@ -2,7 +2,7 @@
 //! damaged, and one is made through the REST API.
 
 mod rest;
-mod s3;
+pub(super) mod s3;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

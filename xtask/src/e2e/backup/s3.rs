@@ -10,21 +10,21 @@ use crate::ci::seaweedfs;
 use crate::e2e::cluster::{free_ports, wait_until};
 use crate::run::{Background, expected};
 
-pub(super) const ACCESS_KEY: &str = "hedgerow";
-pub(super) const SECRET_KEY: &str = "a/secret+of=the-test";
+pub(in crate::e2e) const ACCESS_KEY: &str = "hedgerow";
+pub(in crate::e2e) const SECRET_KEY: &str = "a/secret+of=the-test";
 /// Its master elects itself, and its volume server and filer register, before it serves.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
 
-pub(super) struct S3 {
+pub(in crate::e2e) struct S3 {
     process: Background,
-    pub(super) http: String,
-    pub(super) https: String,
-    pub(super) certificate: PathBuf,
+    pub(in crate::e2e) http: String,
+    pub(in crate::e2e) https: String,
+    pub(in crate::e2e) certificate: PathBuf,
 }
 
 impl S3 {
     /// Starts it without waiting for it.
-    pub(super) fn start(folder: &Path) -> anyhow::Result<Self> {
+    pub(in crate::e2e) fn start(folder: &Path) -> anyhow::Result<Self> {
         let folder = folder.join("s3");
         std::fs::create_dir(&folder)?;
         let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout s3.key \
@@ -63,7 +63,12 @@ impl S3 {
     }
 
     /// Sends a request that curl signs.
-    pub(super) fn request(&self, method: &str, path: &str, body: &str) -> anyhow::Result<String> {
+    pub(in crate::e2e) fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> anyhow::Result<String> {
         let mut curl = Command::new("curl");
         curl.args(["-fsS", "-m", "10", "--noproxy", "*", "-X", method])
             .args(["--aws-sigv4", "aws:amz:us-east-1:s3"])
@@ -75,7 +80,7 @@ impl S3 {
     }
 
     /// Creates the bucket, and waits until it takes objects.
-    pub(super) fn create_bucket(&mut self, bucket: &str) -> anyhow::Result<()> {
+    pub(in crate::e2e) fn create_bucket(&mut self, bucket: &str) -> anyhow::Result<()> {
         for (path, body) in [(bucket.to_owned(), ""), (format!("{bucket}/probe"), "1")] {
             let put = || self.request("PUT", &path, body).map(|_| Value::Null);
             let done = wait_until(READY_TIMEOUT, put, |_| Some(()));
