@@ -65,13 +65,23 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         "a running cluster is valid, and has the same disks afterwards",
         || {
             let (mut dev, url, token) = api::start(folder)?;
-            let before = names(&dev.ask(&["disk", "list"])?);
+            let disks = || {
+                let mut list = Command::new(program());
+                list.args(["disk", "list", "--json", "--dir", "data"]);
+                anyhow::Ok(names(&serde_json::from_str(&expected(
+                    list.current_dir(folder),
+                )?)?))
+            };
+            let before = disks()?;
             let mut command = run(folder, &format!("--time 5 --target cluster --api {url}"));
             ends(command.env("HEDGEROW_TOKEN", "wrong"), 2, "status 401")?;
             ends(command.env("HEDGEROW_TOKEN", token), 0, "valid: ")?;
-            let after = names(&dev.ask(&["disk", "list"])?);
-            ensure!(after == before, "{before:?} before, {after:?} after");
-            dev.interrupt()
+            let after = disks()?;
+            ensure!(
+                after == before && !before.is_empty(),
+                "{before:?} before, {after:?} after"
+            );
+            dev.stop("INT", WAIT_TIMEOUT).map(drop)
         },
     )?;
     Ok(format!("qemu-nbd: {sound}"))
