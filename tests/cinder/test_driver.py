@@ -172,7 +172,7 @@ def test_the_scheduler_gets_the_capacity(cloud: Cloud, admin: Client) -> None:
         ({"hedgerow:replicas": "2"}, None, "unknown extra spec hedgerow:replicas; known are"),
         ({"hedgerow:compression": "maybe"}, None, "hedgerow:compression is 'maybe'"),
         ({"hedgerow:replication_factor": "two"}, None, "must be a whole number"),
-        ({"hedgerow:residence": "tape"}, None, "unknown variant `tape`"),
+        ({"hedgerow:residence": "tape"}, None, "residence: expected one of hdd, flash, auto"),
         ({"hedgerow:class": "tin"}, None, '"tin"'),
         ({}, {"read_iops_sec": "100"}, "unknown QoS spec read_iops_sec"),
     ],

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a block runs as it is written, but for addresses, directories and the placeholder
 //! `TOKEN`. `sudo` runs its command as the present user, and `systemctl` runs the `ExecStart` of the
-//! manual's unit.
+//! package's unit.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,7 @@ pub(super) const LIMIT: Duration = Duration::from_secs(90);
 pub(super) const SERVERS: [usize; 3] = [1, 2, 3];
 
 const MANUAL: &str = "docs/operations/install.md";
+const UNIT: &str = "packaging/hedgerow.service";
 /// RPC, iSCSI and the API, as the manual has them.
 const PORTS: [u16; 3] = [7100, 3260, 7480];
 const SUDO: &str = r#"sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }"#;
@@ -74,7 +75,7 @@ impl Servers {
         text.replace("10.0.0.", &format!("127.0.2.{}", self.decade))
             .replace("/etc/hedgerow", &home.join("etc").to_string_lossy())
             .replace("/var/lib/hedgerow", &home.join("data").to_string_lossy())
-            .replace("/usr/local/bin/hedgerow", &program().to_string_lossy())
+            .replace("/usr/bin/hedgerow", &program().to_string_lossy())
     }
 
     /// A shell on `server` that runs `script`. Exported variables last from one to the next.
@@ -182,8 +183,8 @@ impl Servers {
 
     /// Starts the node of `server`, without waiting for it or keeping it.
     pub(super) fn spawn(&self, server: usize) -> anyhow::Result<Background> {
-        let unit = self
-            .manual
+        let unit = std::fs::read_to_string(repository::root().join(UNIT))?;
+        let unit = unit
             .lines()
             .find_map(|line| line.strip_prefix("ExecStart="));
         let mut words = unit
