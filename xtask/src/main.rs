@@ -4,6 +4,7 @@
 //! nothing here decides what is correct; it runs those who do and reports what they said.
 
 mod bench;
+mod charts;
 mod ci;
 mod conformance;
 mod dist;
@@ -35,12 +36,14 @@ enum Task {
     Tidy,
     /// Run end-to-end tests with real processes
     E2e(e2e::Options),
-    /// Test with the Linux kernel's NFS client, in an emulated guest
+    /// Test with the Linux kernel's clients, in an emulated guest
     Conformance(conformance::Options),
     /// Make the tarball and the Debian package
     Dist(dist::Options),
     /// Install the last commit with `cargo install --git`, and try the programs
     GitInstall(e2e::install::GitOptions),
+    /// Check the Helm charts with helm lint and a real kube-apiserver
+    Charts,
     /// Roll a loaded three-node cluster from the last release to this build
     Upgrade(upgrade::Options),
     /// Test real processes under faults, for about 15 minutes
@@ -74,6 +77,7 @@ fn main() -> ExitCode {
         Task::Conformance(options) => conformance::command(&options),
         Task::Dist(options) => dist::command(&options),
         Task::GitInstall(options) => e2e::install::from_git(&options),
+        Task::Charts => charts::command(),
         Task::Upgrade(options) => upgrade::command(&options),
         Task::Jepsen(options) => jepsen::command(&options),
         Task::Bench(options) => bench::command(&options),

@@ -71,8 +71,9 @@ pub(super) fn check_user(is_root: bool, skipped: &[&str]) -> anyhow::Result<()> 
 pub(super) fn install() -> anyhow::Result<Tally> {
     install_with_apt()?;
     seaweedfs()?;
+    grpcurl()?;
     object_clients()?;
-    Ok(Tally::passed(PROGRAMS.len() + 3))
+    Ok(Tally::passed(PROGRAMS.len() + 4))
 }
 
 /// The interpreter of a virtual environment with boto3, aws-cli, python-swiftclient and pytest.
@@ -120,6 +121,29 @@ pub(crate) fn seaweedfs() -> anyhow::Result<PathBuf> {
     // The test's flags are those of this version.
     shown(command.args(["-c", "conda-forge", "seaweedfs=4.18"]))?;
     Ok(own)
+}
+
+/// The client of the CSI driver's tests.
+pub(crate) fn grpcurl() -> anyhow::Result<PathBuf> {
+    conda_forge("grpcurl", "grpcurl=1.9.3")
+}
+
+/// The path of `program`, from a package of conda-forge that is installed below the target folder.
+pub(crate) fn conda_forge(program: &str, package: &str) -> anyhow::Result<PathBuf> {
+    let prefix = repository::target().join(package.replace('=', "-"));
+    let path = prefix.join("bin").join(program);
+    if !path.is_file() {
+        if !installed("micromamba") {
+            let path = path.display();
+            bail!(
+                "put {program} at {path}, or install micromamba, which takes it from conda-forge"
+            );
+        }
+        let mut command = Command::new("micromamba");
+        command.args(["create", "-y", "-q", "-p"]).arg(prefix);
+        shown(command.args(["-c", "conda-forge", package]))?;
+    }
+    Ok(path)
 }
 
 fn install_with_apt() -> anyhow::Result<()> {

@@ -41,6 +41,7 @@ mod tenants;
 mod tiers;
 pub(crate) mod ui;
 mod unsynced;
+mod volumes;
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -195,6 +196,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "tenants",
         claim: "masking, dedicated proxies, CHAP for each disk and QoS limits hold for real clients",
         tell: tenants::tell,
+    },
+    Scenario {
+        name: "volumes",
+        claim: "the CSI controller and the Docker plugin are idempotent, and say why they fail",
+        tell: volumes::tell,
     },
     Scenario {
         name: "ui",
