@@ -48,7 +48,7 @@ volumes_scribble() {
 volumes_none() {
     same '' "$(volumes_api /disks | jq -r '.items[].name')"
     same '' "$(ls /sys/class/iscsi_session)"
-    same '' "$(grep -E '^(/dev/sd|10\.0\.2\.)' /proc/mounts)"
+    same '' "$(awk '/^(\/dev\/sd|10\.0\.2\.)/' /proc/mounts)"
 }
 
 # podman_on HOST ARGUMENTS...

@@ -1,0 +1,74 @@
+{{- $sidecars := dict "provisioner" (list "--default-fstype=ext4") "attacher" list }}
+{{- $_ := set $sidecars "resizer" (list "--handle-volume-inuse-error=false") }}
+{{- if .Values.snapshots.enabled }}
+{{- $_ := set $sidecars "snapshotter" list }}
+{{- end }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ .Release.Name }}-controller
+  labels: {{- include "hedgerow-csi.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.controller.replicas }}
+  selector:
+    matchLabels:
+      {{- include "hedgerow-csi.labels" . | nindent 6 }}
+      app.kubernetes.io/component: controller
+  template:
+    metadata:
+      labels:
+        {{- include "hedgerow-csi.labels" . | nindent 8 }}
+        app.kubernetes.io/component: controller
+    spec:
+      serviceAccountName: {{ .Release.Name }}-controller
+      priorityClassName: system-cluster-critical
+      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+      nodeSelector: {{ toJson .Values.controller.nodeSelector }}
+      tolerations: {{ toJson .Values.controller.tolerations }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              {{- include "hedgerow-csi.labels" . | nindent 14 }}
+              app.kubernetes.io/component: controller
+      # One user for all containers, since only its owner can use the socket.
+      securityContext:
+        runAsUser: 7100
+        runAsGroup: 7100
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: driver
+          image: {{ include "hedgerow-csi.image" . }}
+          command: [hedgerow-csi]
+          args:
+            - --controller
+            - --endpoint=/csi/csi.sock
+            - {{ print "--api=" (join "," .Values.api.urls | required "set api.urls") | quote }}
+            - {{ print "--prefix=" .Values.prefix | quote }}
+            - --token-file=/secret/token
+            {{- if .Values.api.ownAuthority }}
+            - --ca-file=/secret/ca.pem
+            {{- end }}
+            {{- if .Values.dataCentres }}
+            - --topology
+            {{- end }}
+          resources: {{ toJson .Values.controller.resources }}
+          securityContext: {{- include "hedgerow-csi.unprivileged" . | nindent 12 }}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+            - {name: secret, mountPath: /secret, readOnly: true}
+        {{- range $name, $arguments := $sidecars }}
+        - name: {{ $name }}
+          image: {{ get $.Values.sidecars $name | quote }}
+          args: {{ concat (list "--csi-address=/csi/csi.sock" "--leader-election" "--timeout=120s") $arguments | toJson }}
+          resources: {{ toJson $.Values.controller.resources }}
+          securityContext: {{- include "hedgerow-csi.unprivileged" $ | nindent 12 }}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+        {{- end }}
+      volumes:
+        - {name: socket, emptyDir: {}}
+        - {name: secret, secret: {secretName: {{ .Values.api.secret | quote }}}}

@@ -1,0 +1,42 @@
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: csi.hedgerow.io
+  labels: {{- include "hedgerow-csi.labels" . | nindent 4 }}
+spec:
+  # Attaching reserves a block volume for one node.
+  attachRequired: true
+  fsGroupPolicy: ReadWriteOnceWithFSType
+  volumeLifecycleModes: [Persistent]
+{{- range $name, $class := .Values.storageClasses }}
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: {{ $name | quote }}
+  labels: {{- include "hedgerow-csi.labels" $ | nindent 4 }}
+  annotations:
+    storageclass.kubernetes.io/is-default-class: {{ $class.default | default false | quote }}
+provisioner: csi.hedgerow.io
+allowVolumeExpansion: true
+reclaimPolicy: {{ $class.reclaimPolicy | default "Delete" }}
+volumeBindingMode: {{ empty $.Values.dataCentres | ternary "Immediate" "WaitForFirstConsumer" }}
+mountOptions: {{ $class.mountOptions | default list | toJson }}
+{{- with $class.parameters }}
+parameters:
+  {{- range $key, $value := . }}
+  {{- /* `quote` alone would write a large number with an exponent. */}}
+  {{ $key | quote }}: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
+  {{- end }}
+{{- end }}
+{{- end }}
+{{- if and .Values.snapshots.enabled (.Capabilities.APIVersions.Has "snapshot.storage.k8s.io/v1") }}
+---
+apiVersion: snapshot.storage.k8s.io/v1
+kind: VolumeSnapshotClass
+metadata:
+  name: {{ .Values.snapshots.className | quote }}
+  labels: {{- include "hedgerow-csi.labels" . | nindent 4 }}
+driver: csi.hedgerow.io
+deletionPolicy: Delete
+{{- end }}

@@ -1,0 +1,54 @@
+# No image is published: build packaging/container/Containerfile and push it to your registry.
+image:
+  repository: localhost/hedgerow
+  # The chart's appVersion by default.
+  tag: ""
+  pullSecrets: []
+
+api:
+  # The REST API of some nodes, such as https://10.0.0.1:7480. Required.
+  urls: []
+  # The Secret with the key `token`.
+  secret: hedgerow-csi
+  # Whether that Secret also has the key `ca.pem`, the authority of the API's certificate.
+  ownAuthority: false
+
+# What the names of the disks begin with. Each Kubernetes cluster needs its own.
+prefix: csi
+
+controller:
+  replicas: 2
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+
+node:
+  kubeletDirectory: /var/lib/kubelet
+  # iscsiadm must be of the same version as the host's iscsid.
+  iscsiadm: nsenter --target 1 --mount --net iscsiadm
+  nodeSelector: {}
+  tolerations:
+    - operator: Exists
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+
+# Turns topology on: for each data centre of the Hedgerow cluster, the labels of the Kubernetes nodes
+# in it. Only those nodes get the driver. For example: ams: {topology.kubernetes.io/zone: eu-1}
+dataCentres: {}
+
+# By name. Each takes `parameters`, `default`, `reclaimPolicy` and `mountOptions`.
+storageClasses:
+  hedgerow: {}
+
+# Needs the snapshot controller and its CRDs, which are not part of this chart.
+snapshots:
+  enabled: false
+  className: hedgerow
+
+sidecars:
+  provisioner: registry.k8s.io/sig-storage/csi-provisioner:v5.3.0
+  attacher: registry.k8s.io/sig-storage/csi-attacher:v4.9.0
+  resizer: registry.k8s.io/sig-storage/csi-resizer:v1.14.0
+  snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.3.0
+  registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.14.0

@@ -1,0 +1,11 @@
+replicas: 5
+pool:
+  storageClass: local
+locations:
+  - {dataCentre: ams, rack: r1}
+  - {dataCentre: fra}
+api:
+  certificateSecret: hedgerow-api
+keySecret: hedgerow-keys
+nodeSelector: {storage: "true"}
+tolerations: [{key: storage, operator: Exists}]
