@@ -7,6 +7,7 @@
 //! Invariants: *valid* and *invalid* are exact; a transaction of unknown outcome has committed if
 //! and only if somebody read its writes; only strict serializability looks at real time.
 
+mod dependencies;
 mod exhaustive;
 mod order;
 mod solver;

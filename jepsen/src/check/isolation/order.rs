@@ -5,7 +5,7 @@
 //! edges are removed newest first, which leaves the order as it is.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use crate::check::graph::Edge;
 
@@ -16,8 +16,8 @@ pub(super) struct Link {
     pub(super) to: usize,
     /// `None` from a transaction's start to its commit.
     pub(super) kind: Option<Edge>,
-    /// The decision that added it, from 1; 0 if it is certain.
-    pub(super) level: usize,
+    /// The place on the solver's trail of the choice that added it; `None` if it is certain.
+    pub(super) choice: Option<usize>,
 }
 
 pub(super) struct Order {
@@ -28,6 +28,8 @@ pub(super) struct Order {
     positions: Vec<usize>,
     /// False between searches.
     reached: Vec<bool>,
+    /// The nodes whose positions have changed since somebody took them.
+    pub(super) moved: BTreeSet<usize>,
     /// Edges looked at so far.
     pub(super) steps: usize,
 }
@@ -41,6 +43,7 @@ impl Order {
             incoming: vec![Vec::new(); nodes],
             positions: (0..nodes).collect(),
             reached: vec![false; nodes],
+            moved: BTreeSet::new(),
             steps: 0,
         }
     }
@@ -76,7 +79,9 @@ impl Order {
             let mut places: Vec<usize> = moved.iter().map(|node| self.positions[*node]).collect();
             places.sort_unstable();
             for (node, place) in moved.into_iter().zip(places) {
-                self.positions[node] = place;
+                if std::mem::replace(&mut self.positions[node], place) != place {
+                    self.moved.insert(node);
+                }
             }
         }
         self.outgoing[link.from].push(self.links.len());
@@ -109,12 +114,12 @@ impl Order {
         nodes
     }
 
-    /// A short cycle through `closing` that rests on the earliest decisions possible.
+    /// A short cycle through `closing` that rests on the earliest choices possible.
     fn cycle(&mut self, closing: Link) -> Vec<Link> {
         let mut came: BTreeMap<usize, Option<usize>> = BTreeMap::new();
-        let mut queue = BinaryHeap::from([Reverse((0, 0, closing.to, None))]);
+        let mut queue = BinaryHeap::from([Reverse((None, 0, closing.to, None))]);
         while !came.contains_key(&closing.from) {
-            let Reverse((level, length, node, by)) = queue.pop().expect("there is a path");
+            let Reverse((latest, length, node, by)) = queue.pop().expect("there is a path");
             if came.contains_key(&node) {
                 continue;
             }
@@ -124,7 +129,12 @@ impl Order {
                 let link = self.links[at];
                 if self.positions[link.to] <= self.positions[closing.from] {
                     let length = length + usize::from(link.kind != Some(Edge::RealTime));
-                    queue.push(Reverse((link.level.max(level), length, link.to, Some(at))));
+                    queue.push(Reverse((
+                        link.choice.max(latest),
+                        length,
+                        link.to,
+                        Some(at),
+                    )));
                 }
             }
         }

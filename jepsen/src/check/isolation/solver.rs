@@ -1,315 +1,294 @@
-//! The search for version orders under which the dependency graph has no forbidden cycle.
+//! The search for version orders under which the dependency graph has no cycle.
 //!
-//! | model | nodes | edges |
-//! | --- | --- | --- |
-//! | read committed | transactions | ww, wr |
-//! | serializable | transactions | ww, wr, rw; if strict also real time |
-//! | snapshot isolation | starts and commits | ww and wr from commit to start, rw from start to commit |
+//! The problem is NP-complete. The search sweeps the graph's topological order for two neighbouring
+//! versions of a key that it does not separate, and chooses which comes first. From each cycle it
+//! learns a set of choices to avoid, as a CDCL SAT solver does.
 //!
-//! The problem is NP-complete, but real histories are close to their order in time. So the search
-//! starts from that order, and decides only about two versions that it does not separate properly.
-//! After a dead end it jumps back to the last decision that had a part in it.
-//!
-//! Invariant: when all neighbouring versions are separated, the topological order is a schedule.
+//! Invariant: a version that is not `unchecked` is separated from the next of its key. Once all
+//! are, the topological order is a schedule that explains every read.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::order::{Link, Order};
+use super::dependencies::Dependencies;
+use super::order::Link;
 use super::versions::{Version, Versions};
 use super::{Call, Consistency, ListTxn, Refusal};
 use crate::check::graph::Edge;
 
-/// Some seconds of a core.
-const STEPS_MAX: usize = 1_000_000_000;
+/// A look-up in a tree costs about as much as following this many edges.
+const LOOK_UP_STEPS: usize = 16;
 /// About 1 GB.
-const EDGES_MAX: usize = 16_000_000;
+const NOGOODS_MAX: usize = 1_000_000;
 
-/// Why the decisions so far cannot stand.
-#[derive(Default)]
-struct Conflict {
-    levels: BTreeSet<usize>,
-    blamed: BTreeSet<usize>,
-    /// One of its cycles, if possible with an rw edge: the others mostly rule out absurd orders.
-    cycle: Vec<Link>,
-    is_of_several: bool,
+/// The first of two versions of a key comes before the second.
+type Choice = (usize, usize);
+/// A choice, and the nogood that forces it, if any.
+type Next = (Choice, Option<usize>);
+
+fn opposite((first, second): Choice) -> Choice {
+    (second, first)
 }
 
-/// One version is put before another.
-struct Decision<'a> {
-    first: &'a Version,
-    second: &'a Version,
+/// Choices that cannot all hold.
+struct Nogood {
+    choices: Vec<Choice>,
+    /// The cycle that they close, or else the nogoods from which this one follows.
+    cycle: Vec<Link>,
+    causes: Vec<usize>,
+}
+
+/// A choice on the trail.
+struct Made {
+    choice: Choice,
+    reason: Option<usize>,
+    /// The number of free choices up to and including it.
+    depth: usize,
     /// The number of edges before it.
     edges: usize,
-    /// Why the opposite order failed, if it was tried.
-    refuted: Option<Conflict>,
+}
+
+/// An unordered version.
+struct Entry<'a> {
+    key: usize,
+    version: &'a Version,
+    /// As in `Solver::sorted`.
+    position: usize,
 }
 
 struct Solver<'a> {
-    level: Consistency,
-    calls: &'a [Call<ListTxn>],
-    order: Order,
-    /// By transaction, its nodes; the same one unless under snapshot isolation.
-    starts: Vec<usize>,
-    commits: Vec<usize>,
-    /// By node, its transaction; `None` for a moment of real time.
-    owners: Vec<Option<usize>>,
-    decisions: Vec<Decision<'a>>,
+    graph: Dependencies<'a>,
+    entries: Vec<Entry<'a>>,
+    /// By transaction, the entries that it wrote or read.
+    touched: Vec<Vec<usize>>,
+    /// Key, position and number of every entry.
+    sorted: BTreeSet<(usize, usize, usize)>,
+    unchecked: BTreeSet<usize>,
+    trail: Vec<Made>,
+    /// The place of each choice on the trail.
+    places: BTreeMap<Choice, usize>,
+    /// How each pair was ordered last.
+    preferred: BTreeSet<Choice>,
+    nogoods: Vec<Nogood>,
+    /// By choice, the learnt nogoods that have it.
+    containing: BTreeMap<Choice, Vec<usize>>,
 }
 
-pub(super) fn solve<'a>(
+pub(super) fn solve(
     level: Consistency,
-    calls: &'a [Call<ListTxn>],
-    keys: &'a [Versions],
+    calls: &[Call<ListTxn>],
+    keys: &[Versions],
 ) -> Result<(), Refusal> {
-    let mut solver = Solver::new(level, calls);
-    for key in keys {
-        solver.add_certain(key)?;
+    let mut graph = Dependencies::new(level, calls);
+    keys.iter().try_for_each(|key| graph.add_certain(key))?;
+    // Any topological order serves as its version order.
+    if level == Consistency::ReadCommitted {
+        return Ok(());
     }
-    // Under read committed any topological order serves as the version order.
-    let mut is_settled = level == Consistency::ReadCommitted;
-    while !is_settled {
-        is_settled = true;
-        for key in keys {
-            is_settled &= solver.settle(key)?;
+    let mut solver = Solver::new(graph, calls.len(), keys);
+    while let Some(choice) = solver.next_choice() {
+        let mut pending = vec![(choice, None)];
+        while let Some(next) = pending.pop() {
+            if let Err(conflict) = solver.make(next, &mut pending) {
+                pending = vec![solver.learn(conflict)?];
+            }
+            solver.graph.check_limits()?;
         }
     }
     Ok(())
 }
 
 impl<'a> Solver<'a> {
-    fn new(level: Consistency, calls: &'a [Call<ListTxn>]) -> Self {
-        let mut events = Vec::new();
-        for (at, call) in calls.iter().enumerate() {
-            events.push((call.invoke, false, at));
-            events.push((call.complete.unwrap_or(call.invoke), true, at));
+    fn new(graph: Dependencies<'a>, transactions: usize, keys: &'a [Versions]) -> Self {
+        let mut entries = Vec::new();
+        for (key, versions) in keys.iter().enumerate() {
+            entries.extend(versions.unordered.iter().map(|version| Entry {
+                key,
+                version,
+                position: graph.position(version),
+            }));
         }
-        events.sort_unstable();
-        let (mut starts, mut commits) = (vec![0; calls.len()], vec![0; calls.len()]);
-        let (mut owners, mut links) = (Vec::new(), Vec::new());
-        // A chain of moments, one after each reply, stands for all edges of real time.
-        let (mut now, mut sent) = (None, vec![None; calls.len()]);
-        for (_, is_end, at) in events {
-            let node = owners.len();
-            if !is_end {
-                sent[at] = now;
-                if level == Consistency::SnapshotIsolation {
-                    starts[at] = node;
-                    owners.push(Some(at));
-                }
-                continue;
+        entries.sort_by_key(|entry| entry.position);
+        let (mut touched, mut sorted) = (vec![Vec::new(); transactions], BTreeSet::new());
+        for (number, entry) in entries.iter().enumerate() {
+            sorted.insert((entry.key, entry.position, number));
+            for &txn in entry.version.readers.iter().chain(&entry.version.writer) {
+                touched[txn].push(number);
             }
-            commits[at] = node;
-            owners.push(Some(at));
-            match level {
-                Consistency::SnapshotIsolation => links.push((starts[at], node, None)),
-                _ => starts[at] = node,
-            }
-            let real_time = Some(Edge::RealTime);
-            links.extend(sent[at].map(|moment| (moment, node, real_time)));
-            if level == Consistency::StrictSerializable && calls[at].complete.is_some() {
-                owners.push(None);
-                links.push((node, node + 1, real_time));
-                links.extend(
-                    now.replace(node + 1)
-                        .map(|last| (last, node + 1, real_time)),
-                );
-            }
-        }
-        let mut order = Order::new(owners.len());
-        for (from, to, kind) in links {
-            let added = order.add(Link {
-                from,
-                to,
-                kind,
-                level: 0,
-            });
-            added.expect("these edges follow the nodes' numbers");
         }
         Self {
-            level,
-            calls,
-            order,
-            starts,
-            commits,
-            owners,
-            decisions: Vec::new(),
+            graph,
+            unchecked: (0..entries.len()).collect(),
+            entries,
+            touched,
+            sorted,
+            trail: Vec::new(),
+            places: BTreeMap::new(),
+            preferred: BTreeSet::new(),
+            nogoods: Vec::new(),
+            containing: BTreeMap::new(),
         }
     }
 
-    fn add_certain(&mut self, key: &Versions) -> Result<(), Refusal> {
-        for version in key.ordered.iter().chain(&key.unordered) {
-            let Some(writer) = version.writer else {
-                continue;
-            };
-            for &reader in &version.readers {
-                let edge = (self.commits[writer], self.starts[reader], Edge::WriteRead);
-                self.add(edge, 0).map_err(|found| self.refusal(found))?;
-            }
+    fn sort_key(&self, number: usize) -> (usize, usize, usize) {
+        let entry = &self.entries[number];
+        (entry.key, entry.position, number)
+    }
+
+    /// Follows the nodes that have moved.
+    fn resort(&mut self) {
+        let moved = std::mem::take(&mut self.graph.order.moved).into_iter();
+        let txns = moved.filter_map(|node| self.graph.owners[node]);
+        let numbers = Vec::from_iter(txns.flat_map(|txn| self.touched[txn].iter().copied()));
+        for number in numbers {
+            let old = self.sort_key(number);
+            self.entries[number].position = self.graph.position(self.entries[number].version);
+            let new = self.sort_key(number);
+            self.sorted.remove(&old);
+            self.sorted.insert(new);
+            let before = [old, new].map(|place| self.sorted.range(..place).next_back());
+            (self.unchecked).extend(before.into_iter().flatten().map(|entry| entry.2));
+            self.unchecked.insert(number);
+            self.graph.order.steps += 5 * LOOK_UP_STEPS;
         }
-        let last = key.ordered.last().expect("there is an initial version");
-        let neighbours = key.ordered.iter().zip(&key.ordered[1..]);
-        for (first, second) in neighbours.chain(key.unordered.iter().map(|next| (last, next))) {
-            let put = self.put_before(first, second, 0);
-            put.map_err(|found| self.refusal(found))?;
-            self.check_limits()?;
+    }
+
+    /// An order for the earliest neighbours that are not separated.
+    fn next_choice(&mut self) -> Option<Choice> {
+        self.resort();
+        loop {
+            let first = *self.unchecked.first()?;
+            let (key, position, _) = self.sort_key(first);
+            let version = self.entries[first].version;
+            self.graph.order.steps += 2 * LOOK_UP_STEPS + version.readers.len();
+            let mut later = self.sorted.range((key, position + 1, 0)..(key + 1, 0, 0));
+            if let Some(&(_, _, second)) = later.next()
+                && !self.graph.is_before(version, self.entries[second].version)
+            {
+                let is_reversed = self.preferred.contains(&(second, first));
+                return Some(if is_reversed {
+                    (second, first)
+                } else {
+                    (first, second)
+                });
+            }
+            self.unchecked.remove(&first);
+        }
+    }
+
+    /// Makes a choice, and adds those that it forces to `pending`. Fails with a nogood that holds.
+    fn make(&mut self, (choice, reason): Next, pending: &mut Vec<Next>) -> Result<(), usize> {
+        if self.places.contains_key(&opposite(choice)) {
+            return Err(reason.expect("versions that were ordered are separated"));
+        }
+        if self.places.contains_key(&choice) {
+            return Ok(());
+        }
+        let place = self.trail.len();
+        self.trail.push(Made {
+            choice,
+            reason,
+            depth: self.trail.last().map_or(0, |last| last.depth) + usize::from(reason.is_none()),
+            edges: self.graph.order.edges(),
+        });
+        self.places.insert(choice, place);
+        self.preferred.remove(&opposite(choice));
+        self.preferred.insert(choice);
+        let [first, second] = [choice.0, choice.1].map(|number| self.entries[number].version);
+        if let Err(cycle) = self.graph.put_before(first, second, Some(place)) {
+            let places: BTreeSet<usize> = cycle.iter().filter_map(|link| link.choice).collect();
+            self.nogoods.push(Nogood {
+                choices: places.iter().map(|at| self.trail[*at].choice).collect(),
+                cycle,
+                causes: Vec::new(),
+            });
+            return Err(self.nogoods.len() - 1);
+        }
+        for &nogood in self.containing.get(&choice).into_iter().flatten() {
+            let choices = &self.nogoods[nogood].choices;
+            self.graph.order.steps += LOOK_UP_STEPS * choices.len();
+            let mut open = choices.iter().filter(|one| !self.places.contains_key(one));
+            match (open.next(), open.next()) {
+                (None, _) => return Err(nogood),
+                (Some(&last), None) => pending.push((opposite(last), Some(nogood))),
+                _ => {}
+            }
         }
         Ok(())
     }
 
-    /// The edges that put `first` before `second`.
-    fn edges(&self, first: &Version, second: &Version) -> Vec<(usize, usize, Edge)> {
-        let next = second.writer.expect("the initial version follows none");
-        let overwrite = |writer: usize| (self.commits[writer], self.starts[next], Edge::WriteWrite);
-        let mut edges = Vec::from_iter(first.writer.map(overwrite));
-        if self.level != Consistency::ReadCommitted {
-            let readers = first.readers.iter().filter(|reader| **reader != next);
-            edges.extend(readers.map(|at| (self.starts[*at], self.commits[next], Edge::ReadWrite)));
-        }
-        edges
+    /// The places on the trail of a nogood's choices.
+    fn held(&self, nogood: usize) -> impl Iterator<Item = usize> {
+        let choices = self.nogoods[nogood].choices.iter();
+        choices.filter_map(|choice| self.places.get(choice).copied())
     }
 
-    fn put_before(
-        &mut self,
-        first: &Version,
-        second: &Version,
-        level: usize,
-    ) -> Result<(), Conflict> {
-        let mut edges = self.edges(first, second).into_iter();
-        let mut added = edges.try_for_each(|edge| self.add(edge, level));
-        if let Err(conflict) = &mut added {
-            conflict.blamed.extend(first.writer);
+    /// Derives a nogood with one choice of the conflict's depth (its first UIP), goes back to where
+    /// all its other choices hold, and returns the opposite of that one.
+    fn learn(&mut self, conflict: usize) -> Result<Next, Refusal> {
+        if self.nogoods.len() > NOGOODS_MAX {
+            let why = format!("the search for an order of the writes met {NOGOODS_MAX} dead ends");
+            return Err(Refusal::TooLarge(why));
         }
-        added
-    }
-
-    fn add(
-        &mut self,
-        (from, to, kind): (usize, usize, Edge),
-        level: usize,
-    ) -> Result<(), Conflict> {
-        let kind = Some(kind);
-        let added = self.order.add(Link {
-            from,
-            to,
-            kind,
-            level,
-        });
-        added.map_err(|cycle| Conflict {
-            levels: (cycle.iter().map(|link| link.level).filter(|at| *at > 0)).collect(),
-            blamed: (cycle.iter().filter_map(|link| self.owners[link.from])).collect(),
+        let (mut places, mut causes) = (BTreeSet::from_iter(self.held(conflict)), vec![conflict]);
+        let (choice, depth) = loop {
+            let last = &self.trail[places.pop_last().expect("a conflict has a choice")];
+            let depth = places.last().map_or(0, |at| self.trail[*at].depth);
+            if last.depth == 0 {
+                return Err(self.refusal(conflict));
+            }
+            let Some(reason) = last.reason.filter(|_| depth == last.depth) else {
+                break (last.choice, depth);
+            };
+            places.extend(self.held(reason));
+            causes.push(reason);
+        };
+        let (others, nogood) = (
+            places.iter().map(|at| self.trail[*at].choice),
+            self.nogoods.len(),
+        );
+        let choices: Vec<Choice> = others.chain([choice]).collect();
+        for choice in &choices {
+            self.containing.entry(*choice).or_default().push(nogood);
+        }
+        self.graph.order.steps += LOOK_UP_STEPS * choices.len() * causes.len();
+        let cycle = Vec::new();
+        self.nogoods.push(Nogood {
+            choices,
             cycle,
-            is_of_several: false,
-        })
+            causes,
+        });
+        while let Some(made) = self.trail.pop_if(|made| made.depth > depth) {
+            self.places.remove(&made.choice);
+            self.graph.order.truncate(made.edges);
+        }
+        Ok((opposite(choice), Some(nogood)))
     }
 
-    /// Decides about the neighbours among a key's unordered versions that the present order does
-    /// not separate. Returns whether there were none.
-    fn settle(&mut self, key: &'a Versions) -> Result<bool, Refusal> {
-        let place = |solver: &Self, version: &Version| {
-            (version.writer).map(|writer| solver.order.position(solver.commits[writer]))
-        };
-        let mut versions: Vec<&Version> = key.unordered.iter().collect();
-        versions.sort_by_key(|version| place(self, version));
-        let mut is_settled = true;
-        for pair in versions.windows(2) {
-            let (first, second) = match place(self, pair[0]) < place(self, pair[1]) {
-                true => (pair[0], pair[1]),
-                false => (pair[1], pair[0]),
-            };
-            let edges = self.edges(first, second);
-            // Sorting and allocating cost about as much as this many edges.
-            self.order.steps += 16 + edges.len();
-            let position = |node: usize| self.order.position(node);
-            if (edges.iter()).any(|&(from, to, _)| position(from) > position(to)) {
-                is_settled = false;
-                self.decide(first, second)?;
+    /// Blames every cycle that a conflict of forced choices rests on, and describes one: if
+    /// possible with an rw edge, since the others mostly rule out absurd orders.
+    fn refusal(&self, conflict: usize) -> Refusal {
+        let (mut open, mut seen, mut blamed) = (vec![conflict], BTreeSet::new(), BTreeSet::new());
+        while let Some(number) = open.pop() {
+            if !seen.insert(number) {
+                continue;
             }
+            let nogood = &self.nogoods[number];
+            open.extend(&nogood.causes);
+            let forced = self.held(number).map(|at| &self.trail[at]);
+            open.extend(forced.filter_map(|made| made.reason));
+            blamed.extend(self.graph.transactions(&nogood.cycle));
+            let firsts = nogood.choices.iter().map(|choice| &self.entries[choice.0]);
+            blamed.extend(firsts.filter_map(|entry| entry.version.writer));
         }
-        self.check_limits().map(|()| is_settled)
-    }
-
-    /// Orders two versions, or else reverses the last decision that prevents both orders.
-    fn decide(&mut self, first: &'a Version, second: &'a Version) -> Result<(), Refusal> {
-        let mut next = Decision {
-            first,
-            second,
-            edges: self.order.edges(),
-            refuted: None,
-        };
-        loop {
-            self.check_limits()?;
-            let level = self.decisions.len() + 1;
-            let Err(mut conflict) = self.put_before(next.first, next.second, level) else {
-                self.decisions.push(next);
-                return Ok(());
-            };
-            conflict.levels.remove(&level);
-            while let Some(earlier) = next.refuted.take() {
-                conflict.merge(earlier);
-                let Some(level) = conflict.levels.pop_last() else {
-                    return Err(self.refusal(conflict));
-                };
-                self.decisions.truncate(level);
-                next = self.decisions.pop().expect("an edge has that level");
-                conflict.blamed.extend(next.first.writer);
-            }
-            self.order.truncate(next.edges);
-            (next.first, next.second) = (next.second, next.first);
-            next.refuted = Some(conflict);
-        }
-    }
-
-    fn check_limits(&self) -> Result<(), Refusal> {
-        if self.order.steps <= STEPS_MAX && self.order.edges() <= EDGES_MAX {
-            return Ok(());
-        }
-        Err(Refusal::TooLarge(format!(
-            "the search for an order of the writes exceeded {STEPS_MAX} steps or {EDGES_MAX} edges"
-        )))
-    }
-
-    /// Names the conflict's cycle as Adya does.
-    fn refusal(&self, conflict: Conflict) -> Refusal {
-        let step = |link: &Link| Some((self.calls[self.owners[link.from]?].id, link.kind?));
-        let mut steps: Vec<(u64, Edge)> = conflict.cycle.iter().filter_map(step).collect();
-        let earliest = (0..steps.len()).min_by_key(|at| steps[*at].0);
-        steps.rotate_left(earliest.unwrap_or(0));
-        let count = |kind: Edge| steps.iter().filter(|step| step.1 == kind).count();
-        let name = match (count(Edge::ReadWrite), count(Edge::WriteRead)) {
-            (0, 0) => "G0",
-            (0, _) => "G1c",
-            (1, _) => "G-single",
-            _ if self.level == Consistency::SnapshotIsolation => "G-nonadjacent",
-            _ => "G2",
-        };
-        let suffix = if count(Edge::RealTime) > 0 {
-            "-realtime"
-        } else {
-            ""
-        };
-        let hops = steps
-            .iter()
-            .map(|(id, kind)| format!("{id} -{}-> ", kind.name()));
-        let (hops, first) = (hops.collect::<String>(), steps[0].0);
-        let mut text = format!("{name}{suffix}: a cycle of operations, {hops}{first}");
-        if conflict.is_of_several {
-            text.push_str("; every other order of their writes has a cycle too");
-        }
-        Refusal::Anomaly(conflict.blamed, text)
-    }
-}
-
-impl Conflict {
-    fn merge(&mut self, other: Self) {
-        self.levels.extend(other.levels);
-        self.blamed.extend(other.blamed);
-        self.is_of_several = true;
-        let weight = |cycle: &[Link]| {
-            let has = |kind| cycle.iter().any(|link| link.kind == Some(kind));
-            (has(Edge::ReadWrite), !has(Edge::RealTime), cycle.len())
-        };
-        if weight(&other.cycle) > weight(&self.cycle) {
-            self.cycle = other.cycle;
-        }
+        let cycles = seen.iter().map(|number| &self.nogoods[*number].cycle);
+        let cycle = cycles
+            .filter(|cycle| !cycle.is_empty())
+            .max_by_key(|cycle| {
+                let has = |kind| cycle.iter().any(|link| link.kind == Some(kind));
+                (has(Edge::ReadWrite), !has(Edge::RealTime), cycle.len())
+            });
+        let text = self.graph.describe(cycle.expect("nogoods begin as cycles"));
+        let text = format!("{text}; every other order of their writes has a cycle too");
+        Refusal::Anomaly(blamed, text)
     }
 }

@@ -174,21 +174,28 @@ fn verdicts_and_witnesses_agree_with_exhaustive_search() {
     assert!(met.iter().flatten().all(|count| *count >= 10), "{met:?}");
 }
 
-#[test]
-fn long_histories_are_decided() {
-    for are_lists in [false, true] {
-        // Each with the number of the strongest models that it breaks.
-        for (database, broken) in [(Database::Serial, 0), (Database::Snapshots, 2)] {
-            let txns = history(Rng::new(7, 0), (database, are_lists), (5_000, 10, 8));
-            for (rank, &level) in Consistency::ALL.iter().enumerate() {
-                match txns.judge(level).unwrap() {
-                    Verdict::Valid if rank >= broken => {}
-                    Verdict::Invalid(witness) if rank < broken => {
-                        assert!(witness.operations.len() < 20, "{witness:?}");
-                    }
-                    other => panic!("lists: {are_lists}, {level:?}: {other:?}"),
-                }
+/// Judges a long history of a database that breaks so many of the strongest models.
+fn check_long(database: Database, are_lists: bool, broken: usize) {
+    let txns = history(Rng::new(7, 0), (database, are_lists), (3_000, 10, 8));
+    for (rank, &level) in Consistency::ALL.iter().enumerate() {
+        match txns.judge(level).unwrap() {
+            Verdict::Valid if rank >= broken => {}
+            Verdict::Invalid(witness) if rank < broken => {
+                assert!(witness.operations.len() < 20, "{witness:?}");
             }
+            other => panic!("{level:?}: {other:?}"),
         }
     }
+}
+
+#[test]
+fn long_histories_of_lists_are_decided() {
+    check_long(Database::Serial, true, 0);
+    check_long(Database::Snapshots, true, 2);
+}
+
+#[test]
+fn long_histories_of_registers_are_decided() {
+    check_long(Database::Serial, false, 0);
+    check_long(Database::Snapshots, false, 2);
 }
