@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
@@ -254,7 +255,8 @@ impl Cluster {
 /// Its socket is named relative to its folder, since a socket's path has at most 107 bytes.
 struct Driver {
     folder: PathBuf,
-    _process: Background,
+    /// In a mutex so that two threads can call the driver.
+    _process: Mutex<Background>,
 }
 
 impl Driver {
@@ -274,7 +276,7 @@ impl Driver {
         process.wait_line("ready", READY_TIMEOUT)?;
         Ok(Self {
             folder: folder.to_owned(),
-            _process: process,
+            _process: Mutex::new(process),
         })
     }
 
