@@ -1,18 +1,44 @@
 //! The job `package`: the guest installs the Debian package, and runs its unit under systemd.
 
+use std::time::Duration;
+
+use serde_json::Value;
+
 use super::lab::Lab;
 use crate::dist;
-use crate::e2e::cluster::program;
-use crate::e2e::step;
+use crate::e2e::cluster::{ask_node, program, wait_until};
+use crate::e2e::{qemu, step};
+
+const NODE: &str = "10.0.2.15:7100";
+const DISK: &str = "nbd://10.0.2.15/db";
+/// A node takes minutes to start under emulation.
+const START_TIMEOUT: Duration = Duration::from_secs(900);
 
 pub(super) fn service(lab: &mut Lab) -> anyhow::Result<()> {
     let (programs, out) = (program().with_file_name(""), lab.folder.join("dist"));
     let packages = step("make the packages", || dist::make(&programs, &out))?;
     lab.give(&packages.deb, "hedgerow.deb")?;
     let mut guest = lab.boot()?;
-    guest.run("start_iscsid; package_start_systemd")?;
-    for step in ["install", "serve", "restart", "purge"] {
-        guest.run(&format!("package_inside package_{step}"))?;
-    }
-    Ok(())
+    guest.run("package_start_systemd")?;
+    guest.run("package_inside package_install")?;
+    guest.run("package_inside package_start")?;
+    until_it_works("create a disk", || {
+        let create = ["disk", "create", "db", "1GiB", "--replication-factor", "1"];
+        let exists = |_| ask_node(NODE, &["disk", "show", "db"]);
+        ask_node(NODE, &create).or_else(exists).map(drop)
+    })?;
+    until_it_works("write", || qemu::io(DISK, &["write -P 7 0 1M"]))?;
+    guest.run("package_inside package_kill")?;
+    until_it_works("read", || qemu::io(DISK, &["read -P 7 0 1M"]))?;
+    guest.run("package_inside package_upgrade")?;
+    guest.run("package_inside package_purge")
+}
+
+fn until_it_works(text: &str, attempt: impl Fn() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let attempt = || {
+        // The guest needs the processor more than the next attempt does.
+        std::thread::sleep(Duration::from_secs(3));
+        attempt().map(|()| Value::Null)
+    };
+    step(text, || wait_until(START_TIMEOUT, attempt, |_| Some(())))
 }
