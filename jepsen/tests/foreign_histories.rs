@@ -13,7 +13,7 @@ const EDN: &str = r#"{:type :invoke, :process 0, :value [["r" 1 nil] ["append" 2
 const JSON_LINES: &str = r#"{"type":"invoke","process":0,"value":[["r",1,null],["append",2,1]]}
 {"type": "invoke", "process": "1", "f": null, "value": [["r", 2, null], ["append", 1, 2]]}
 {"type":"info","process":"nemesis","f":"start","value":true,"time":1.5,"rate":NaN}
-{"type":"ok","process":0,"value":[["r",1,[]],["append",2,1]],"id":99999999999999999999}
+{"type":"ok","process":0.0,"value":[["r",1.0,[]],["append",2,1]],"id":99999999999999999999}
 {"type":"ok","process":1,"f":"txn","value":[["r",2,[]],["append",1,2]],"note":"\ud83d"}
 "#;
 
@@ -124,6 +124,7 @@ fn what_would_go_unjudged_or_be_guessed_is_refused() {
             "a JSON value",
         ),
         ("[{\"type\":\"ok\",\n\"process\":", "line 2: expected }"),
+        ("// exported\n[]", "line 1: expected EDN, JSON or a line"),
     ] {
         let error = refusal(text.as_bytes());
         assert!(error.contains(said), "{error}");

@@ -42,7 +42,13 @@ pub(super) fn read(text: &str) -> Result<Vec<Event>, HistoryError> {
             continue;
         }
         if !is_log {
-            events.push(event(number, line)?);
+            let has_process = line
+                .trim_start()
+                .starts_with(|c: char| c == ':' || c.is_numeric());
+            events.push(event(number, line).map_err(|error| match has_process {
+                true => error,
+                false => HistoryError::at(number, "EDN, JSON or a line of a Jepsen log", line),
+            })?);
         } else if let Some(columns) = columns_of(line) {
             events.push(event(number, columns)?);
         }

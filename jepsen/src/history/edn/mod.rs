@@ -393,7 +393,9 @@ impl<'a> Reader<'a> {
             }
             return Ok(Value::Symbol(token.to_owned()));
         }
-        let digits = token.strip_suffix('N').unwrap_or(token);
+        // JSON has one type of number: pandas writes 1 as 1.0 in a column with gaps.
+        let suffix = if self.is_json { ".0" } else { "N" };
+        let digits = token.strip_suffix(suffix).unwrap_or(token);
         if let Ok(number) = digits.parse::<i64>() {
             return Ok(Value::Int(number));
         }
