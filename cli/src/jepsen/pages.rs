@@ -25,7 +25,7 @@ pub(crate) struct Page {
     /// Where to write the page [default: the history's name and .html]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// A history in any format that `check` reads, `-` for standard input, or the directory of a run
+    /// A history in any format that `check` reads, `-` for standard input, or a run's directory
     path: PathBuf,
 }
 

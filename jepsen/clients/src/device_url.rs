@@ -1,4 +1,4 @@
-//! [`DeviceUrl`]: `iscsi://HOST[:PORT]/TARGET/LUN` and `nbd://HOST[:PORT][/EXPORT]`, as qemu has them.
+//! [`DeviceUrl`]: `iscsi://HOST[:PORT]/TARGET/LUN` and `nbd://HOST[:PORT][/EXPORT]`, as in qemu.
 
 use std::fmt;
 use std::str::FromStr;

@@ -84,7 +84,7 @@ impl Checker {
     pub fn under(mut self, consistency: Consistency) -> Result<Self, CheckerError> {
         if !self.has_transactions() {
             return Err(CheckerError(format!(
-                "--consistency-model is for list-append, rw-register and multi-register, not for {}",
+                "--consistency-model is for append, rw-register and multi-register, not for {}",
                 self.name()
             )));
         }

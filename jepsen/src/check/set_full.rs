@@ -12,7 +12,7 @@ use super::translate::{Interner, set_op};
 use super::{ModelError, Verdict, Witness};
 use crate::history::{self, Ending, Value};
 
-/// Whether there are answered reads and none is `[key set]`: pairs that are added are then elements.
+/// Whether there are answered reads and none is `[key set]`: added pairs are then elements.
 pub(super) fn answers_lack_keys(calls: &[history::Call]) -> bool {
     let is_answer = |call: &&history::Call| call.function == "read" && call.ending == Ending::Ok;
     let is_set = |value: &Value| matches!(value, Value::Nil | Value::Set(_) | Value::Vector(_));

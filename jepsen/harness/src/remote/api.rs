@@ -1,7 +1,7 @@
 //! Requests to the REST API of a running cluster, retried at each of its addresses.
 //!
-//! Invariant: requests are sent one at a time and never abandoned, so after Ctrl-C the deletion of a
-//! disk does not overtake its creation.
+//! Invariant: requests are sent one at a time and never abandoned, so after Ctrl-C the deletion
+//! of a disk does not overtake its creation.
 
 use std::sync::Arc;
 use std::time::Duration;

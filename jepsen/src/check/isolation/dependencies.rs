@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | read committed | transactions | ww, wr |
 //! | serializable | transactions | ww, wr, rw; if strict also real time |
-//! | snapshot isolation | starts and commits | ww and wr from commit to start, rw from start to commit |
+//! | snapshot isolation | starts and commits | ww, wr: commit to start; rw: start to commit |
 //!
 //! Invariant: its topological order begins as the order in time, to which real histories are close.
 

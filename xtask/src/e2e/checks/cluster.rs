@@ -100,7 +100,7 @@ impl<'a> Site<'a> {
             _daemons: daemons,
         };
         site.await_whole()?;
-        site.ask("disk create precious --size 1GiB")?;
+        site.ask("disk create precious 1GiB")?;
         let token = site.ask("token create tester --role operator")?;
         std::fs::write(
             folder.join("token"),
