@@ -140,8 +140,10 @@ def test_a_masked_disk_with_chap_is_formatted_once(site: Site) -> None:
 def test_a_disk_with_data_is_not_formatted(site: Site) -> None:
     Path("image").write_bytes(b"data" * 1024)
     hedgerow("disk import image used --replication-factor 1")
-    site.run(f"add-datastore used --host {CLUSTER}", "used is not empty")
-    assert not site.datastores("used")
+    hedgerow("disk clone used inherited")
+    for name in ("used", "inherited"):
+        site.run(f"add-datastore {name} --host {CLUSTER}", f"{name} is not empty")
+        assert not site.datastores(name)
 
 
 def test_failures_name_their_reason(site: Site) -> None:

@@ -15,8 +15,8 @@ from hedgerow_vsphere import Failure
 from hedgerow_vsphere.node import Json, Node
 
 NFS_PORT = 2049
-# A second apart. A gateway learns of changed access rules within about a second.
-RESCANS_MAX = 8
+# A second apart, because a host may still be logging in when the first one ends.
+RESCANS_MAX = 4
 Hba = vim.host.InternetScsiHba
 
 
@@ -48,7 +48,7 @@ def add(content: Any, node: Node, token: str, request: Request) -> None:
     if admitted := disk["access"]["initiators"]:
         initiators = sorted({*admitted, *(adapter.iScsiName for adapter in adapters)})
         node.request("PATCH", path, token, {"access": {"initiators": initiators}})
-    is_empty = disk["used_bytes"] == 0
+    is_empty = node.request("GET", f"{path}/space", token)["mapped_bytes"] == 0
     for host, adapter in zip(hosts, adapters, strict=True):
         lun = _connect(host, adapter, url, login)
         _report(host, request, _mount_disk(host, lun, request, is_empty))
