@@ -38,7 +38,6 @@ def io(info: Json, initiator: str, command: str) -> bool:
 
 def use(cloud: Cloud, volume: Any, command: str) -> None:
     attachment = cloud.attach(volume, HOST_A)
-    wait(lambda: io(attachment.connection_info, HOST_A, "length"), "the login")
     assert io(attachment.connection_info, HOST_A, command)
     cloud.detach(attachment)
 
@@ -75,7 +74,7 @@ def test_only_attached_hosts_with_the_secret_log_in(cloud: Cloud, admin: Client)
     volume = cloud.create(volume_type=cloud.volume_type(MULTIATTACH))
     first, second = cloud.attach(volume, HOST_A), cloud.attach(volume, HOST_A)
     info = first.connection_info
-    wait(lambda: io(info, HOST_A, "length"), "the login")
+    assert io(info, HOST_A, "length")
     assert not io(info, HOST_B, "length")
     assert not io(info | {"auth_password": "not-the-right-secret"}, HOST_A, "length")
 
@@ -85,7 +84,7 @@ def test_only_attached_hosts_with_the_secret_log_in(cloud: Cloud, admin: Client)
     assert disk(admin, volume)["access"]["initiators"] == [HOST_A, HOST_B]
     cloud.detach(second)
     assert disk(admin, volume)["access"]["initiators"] == [HOST_B]
-    wait(lambda: io(info, HOST_B, "length"), "the other host's login")
+    assert io(info, HOST_B, "length")
     cloud.detach(other)
     wait(lambda: not io(info, HOST_B, "length"), "the refusal")
     assert not io(info, HOST_A, "length")
@@ -136,6 +135,7 @@ def test_a_retyped_or_cloned_disk_is_like_a_new_one_of_its_type(
         return [disk(admin, volume)[key] for key in ("policy", "qos", "class", "data_centres")]
 
     specs = {"hedgerow:class": "bronze", "hedgerow:compression": "true"}
+    specs["hedgerow:placement"] = "rack-aware"
     cheap, plain = cloud.volume_type(specs, {"max_iops": "100"}), cloud.volume_type({})
     models = {one.id: settings(cloud.create(volume_type=one)) for one in (cheap, plain)}
     assert models[cheap.id][0]["replication_factor"] == 1

@@ -76,6 +76,9 @@ def complete(fields: Json, service_class: Json | None) -> tuple[Json, Json]:
         policy |= {name: value for name, value in service_class["policy"].items() if name in SPECS}
         limits |= service_class["qos"]
     policy |= fields | {"qos": limits | fields["qos"]}
+    if policy["placement"] == "rack-aware" and not policy["data_centres"]:
+        # An empty list would spread it over all; without one it keeps or is given a data centre.
+        del policy["data_centres"]
     fixed = {name: policy.pop(name) for name, spec in SPECS.items() if spec.fixed}
     return policy, fixed
 
