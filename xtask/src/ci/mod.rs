@@ -90,7 +90,9 @@ const STEPS: &[Step] = &[
         .on(Lane::Simulated),
     Step::new("repeat", seeds::repeat, None).on(Lane::Simulated),
     Step::new("regressions", tapes::replay, Some(tapes::replay_clean)).on(Lane::Simulated),
-    Step::new("e2e", e2e::all, None).on(Lane::Processes),
+    Step::new("e2e", e2e::usual, None)
+        .or_long(e2e::all)
+        .on(Lane::Processes),
     Step::new("jepsen", jepsen::quick_part, None).on(Lane::Processes),
 ];
 
@@ -100,7 +102,7 @@ pub(crate) struct Options {
     /// About 5 minutes on a warm build: lints, tests, 20 seeds, and the tapes without mutants
     #[arg(long)]
     quick: bool,
-    /// Also seeds 40 to 99, and the sample of mutants that seeds kill
+    /// Also seeds 40 to 99, the long end-to-end tests, and the sample of mutants that seeds kill
     #[arg(long, conflicts_with = "quick")]
     long: bool,
     /// Leave this step out; may be repeated

@@ -55,6 +55,7 @@ struct Scenario {
     tell: fn(&Path) -> anyhow::Result<String>,
 }
 
+/// What every change has to pass.
 const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "dev",
@@ -102,11 +103,6 @@ const SCENARIOS: &[Scenario] = &[
         tell: secure::tell_new,
     },
     Scenario {
-        name: "secure-running",
-        claim: "the manual's commands secure a plaintext cluster node by node",
-        tell: secure::tell_running,
-    },
-    Scenario {
         name: "scrub",
         claim: "a scrub finds and repairs a flipped byte, and names a node that it could not check",
         tell: scrub::tell,
@@ -140,11 +136,6 @@ const SCENARIOS: &[Scenario] = &[
         name: "services",
         claim: "deduplicated, compressed, encrypted data outlives its first writer, a node and a key",
         tell: services::tell,
-    },
-    Scenario {
-        name: "tiers",
-        claim: "a journal moves to flash and back, and containers follow their use",
-        tell: tiers::tell,
     },
     Scenario {
         name: "backup",
@@ -208,6 +199,24 @@ const SCENARIOS: &[Scenario] = &[
     },
 ];
 
+/// What `cargo xtask ci --long` adds.
+const LONG_SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "secure-running",
+        claim: "the manual's commands secure a plaintext cluster node by node",
+        tell: secure::tell_running,
+    },
+    Scenario {
+        name: "tiers",
+        claim: "a journal moves to flash and back, and containers follow their use",
+        tell: tiers::tell,
+    },
+];
+
+fn scenarios() -> impl Iterator<Item = &'static Scenario> {
+    SCENARIOS.iter().chain(LONG_SCENARIOS)
+}
+
 /// `cargo xtask e2e`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
@@ -216,7 +225,7 @@ pub(crate) struct Options {
     no_build: bool,
     /// The scenarios to run [default: all]
     #[arg(value_name = "NAME")]
-    #[arg(value_parser = PossibleValuesParser::new(SCENARIOS.iter().map(|one| one.name)))]
+    #[arg(value_parser = PossibleValuesParser::new(scenarios().map(|one| one.name)))]
     names: Vec<String>,
 }
 
@@ -225,7 +234,8 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
         ci::build()?;
     }
     let names = &options.names;
-    let tally = run(|scenario| names.is_empty() || names.iter().any(|name| name == scenario.name))?;
+    let wanted = |one: &&Scenario| names.is_empty() || names.iter().any(|name| name == one.name);
+    let tally = run(scenarios().filter(wanted))?;
     println!("{} passed, {} failed", tally.passed, tally.failed);
     if tally.failed > 0 {
         bail!("e2e: {} scenarios failed", tally.failed);
@@ -233,14 +243,19 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Every scenario; the programs are built already.
-pub(crate) fn all() -> anyhow::Result<Tally> {
-    run(|_| true)
+/// The scenarios that every change has to pass; the programs are built already.
+pub(crate) fn usual() -> anyhow::Result<Tally> {
+    run(SCENARIOS.iter())
 }
 
-fn run(wanted: impl Fn(&Scenario) -> bool) -> anyhow::Result<Tally> {
+/// Every scenario; the programs are built already.
+pub(crate) fn all() -> anyhow::Result<Tally> {
+    run(scenarios())
+}
+
+fn run(scenarios: impl Iterator<Item = &'static Scenario>) -> anyhow::Result<Tally> {
     let mut tally = Tally::default();
-    for scenario in SCENARIOS.iter().filter(|scenario| wanted(scenario)) {
+    for scenario in scenarios {
         eprintln!("-- {}: {}", scenario.name, scenario.claim);
         let folder = empty_folder(&format!("e2e/{}", scenario.name))?;
         let began = Instant::now();
