@@ -10,6 +10,7 @@
 //!   [`BlockError::OutcomeUnknown`]; it never turns into an error that says "did not happen".
 //! - [`BlockDevice::cancel`] resolves only when the operation can no longer change the disk.
 
+use std::any::Any;
 use std::fmt;
 
 use bytes::Bytes;
@@ -108,6 +109,31 @@ pub struct AllocationExtent {
     pub allocated: bool,
 }
 
+/// How a [`BlockDevice::compare_and_write`] ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Compared {
+    /// The range held what was expected, and now holds the new data.
+    Written,
+    /// It held something else, and nothing was written.
+    Miscompare {
+        /// The first byte that differs, counted from the start of the range.
+        offset_bytes: u32,
+    },
+}
+
+impl Compared {
+    /// The miscompare of two ranges of one length, if they differ.
+    #[must_use]
+    pub fn mismatch(expected: &[u8], found: &[u8]) -> Option<Self> {
+        let mut pairs = (0..).zip(expected.iter().zip(found));
+        let (offset_bytes, _) = pairs.find(|(_, (expected, found))| expected != found)?;
+        Some(Self::Miscompare { offset_bytes })
+    }
+}
+
+/// The longest [`BlockDevice::copy_from`]: it may be held in memory. Callers split longer copies.
+pub const COPY_BYTES_MAX: u32 = 4 << 20;
+
 /// A disk, as one access path sees it.
 ///
 /// Offsets and lengths are in bytes and always whole logical blocks inside the geometry last
@@ -159,6 +185,52 @@ pub trait BlockDevice: Send + Sync {
         _tag: OperationTag,
     ) -> BoxFuture<'static, Result<(), BlockError>> {
         Box::pin(std::future::ready(Err(BlockError::OutOfRange)))
+    }
+
+    /// The longest [`BlockDevice::compare_and_write`], in logical blocks; 0 if it is not supported.
+    fn compare_and_write_blocks_max(&self) -> u8 {
+        0
+    }
+
+    /// Writes `data` if the range holds `expected`, which has the same length. The comparison and
+    /// the write are one atomic step, against every session on every access path.
+    ///
+    /// # Errors
+    /// As [`BlockDevice::write`]; [`BlockError::OutOfRange`] also for more blocks than
+    /// [`BlockDevice::compare_and_write_blocks_max`].
+    fn compare_and_write(
+        &self,
+        _first_byte: u64,
+        _expected: Bytes,
+        _data: Bytes,
+        _tag: OperationTag,
+    ) -> BoxFuture<'static, Result<Compared, BlockError>> {
+        Box::pin(std::future::ready(Err(BlockError::OutOfRange)))
+    }
+
+    /// Copies up to [`COPY_BYTES_MAX`] bytes from `source`, which may be this device, in whole
+    /// blocks of both. Overlapping ranges are copied as if all were read first. Every device
+    /// supports it; the default reads and then writes.
+    ///
+    /// # Errors
+    /// As [`BlockDevice::read`] of `source` and [`BlockDevice::write`] of this device.
+    fn copy_from<'a>(
+        &'a self,
+        source: &'a dyn BlockDevice,
+        (source_byte, first_byte): (u64, u64),
+        length_bytes: u32,
+        tag: OperationTag,
+    ) -> BoxFuture<'a, Result<(), BlockError>> {
+        Box::pin(async move {
+            let data = source.read(source_byte, length_bytes).await?;
+            self.write(first_byte, data, tag).await
+        })
+    }
+
+    /// Lets an implementation recognize its own kind as the source of a copy, and share its data
+    /// instead of storing it again. A wrapper passes it on.
+    fn as_any(&self) -> Option<&dyn Any> {
+        None
     }
 
     /// Makes a range read as zeros; with `unmap` its space may also be given back.

@@ -6,6 +6,8 @@ mod block;
 mod catalog;
 mod peer;
 
-pub use block::{AllocationExtent, BlockDevice, BlockError, Geometry, OperationTag};
+pub use block::{
+    AllocationExtent, BlockDevice, BlockError, COPY_BYTES_MAX, Compared, Geometry, OperationTag,
+};
 pub use catalog::{BlockCatalog, BlockSession, DiskInfo, OpenError};
 pub use peer::Peer;
