@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::login::{DATA_SEGMENT_BYTES, Limits, Login, Next};
-use super::{Command, CommandError, InitiatorConfig, Manner, SessionError};
+use super::{Command, CommandError, InitiatorConfig, Manner, RawCommand, SessionError};
 use crate::codec::request::{self, Attribute};
 use crate::codec::response::Residual;
 use crate::codec::{Counters, Digests, Lun, RawPdu, Request, Response, TAG_NONE, response};
@@ -58,7 +58,8 @@ pub struct Initiator {
     status_sn: u32,
     next_ticket: u64,
     next_task: u32,
-    waiting: VecDeque<(u64, Command, Manner)>,
+    /// Without a command it is a ping.
+    waiting: VecDeque<(u64, Option<RawCommand>, Manner)>,
     running: BTreeMap<u32, Running>,
     /// Commands to be aborted, by the task of the request that says so.
     aborting: BTreeMap<u32, u32>,
@@ -107,6 +108,21 @@ impl Initiator {
 
     /// Sends a command, now or when login and window allow.
     pub fn submit(&mut self, command: Command, manner: Manner, out: &mut Vec<Output>) -> u64 {
+        let raw = (command != Command::Ping).then(|| encode(&command));
+        self.enqueue(raw, manner, out)
+    }
+
+    /// As [`Initiator::submit`], for any CDB.
+    pub fn submit_raw(&mut self, command: RawCommand, out: &mut Vec<Output>) -> u64 {
+        self.enqueue(Some(command), Manner::Usual, out)
+    }
+
+    fn enqueue(
+        &mut self,
+        command: Option<RawCommand>,
+        manner: Manner,
+        out: &mut Vec<Output>,
+    ) -> u64 {
         self.next_ticket += 1;
         self.waiting.push_back((self.next_ticket, command, manner));
         self.send_waiting(out);
@@ -260,7 +276,7 @@ impl Initiator {
             let Some((ticket, command, manner)) = self.waiting.pop_front() else {
                 return;
             };
-            self.send(limits, ticket, &command, manner, out);
+            self.send(limits, ticket, command, manner, out);
         }
     }
 
@@ -268,24 +284,29 @@ impl Initiator {
         &mut self,
         limits: Limits,
         ticket: u64,
-        command: &Command,
+        command: Option<RawCommand>,
         manner: Manner,
         out: &mut Vec<Output>,
     ) {
         self.next_task = (self.next_task + 1) & 0x7fff_ffff;
         let task = self.next_task;
-        let (cdb, data, expected_bytes) = encode(command);
+        let is_ping = command.is_none();
+        let RawCommand {
+            cdb,
+            data,
+            expected_bytes,
+        } = command.unwrap_or_else(|| RawCommand::reading(&[], 0));
         let mut running = Running {
             ticket,
             command_sn: self.command_sn,
             manner,
-            data: data.unwrap_or_default(),
+            data,
             sent_bytes: 0,
             received: BytesMut::new(),
             expected_bytes,
         };
         self.command_sn = self.command_sn.wrapping_add(1);
-        if *command == Command::Ping {
+        if is_ping {
             out.push(Output::Send(Request::NopOut(request::NopOut {
                 immediate: false,
                 lun: Lun(0),
@@ -548,8 +569,7 @@ fn part(data: &Bytes, offset: u32, length: u32) -> Bytes {
     data.slice(start..start + usize::try_from(length).expect("32 bits fit"))
 }
 
-/// CDB, data for the target, and bytes expected from it.
-fn encode(command: &Command) -> ([u8; 16], Option<Bytes>, u32) {
+fn encode(command: &Command) -> RawCommand {
     let mut cdb = [0; 16];
     let mut range = |opcode: u8, first_block: u64, block_count: u32| {
         cdb[0] = opcode;
@@ -608,5 +628,9 @@ fn encode(command: &Command) -> ([u8; 16], Option<Bytes>, u32) {
         }
         Command::TestUnitReady | Command::Ping => (None, 0),
     };
-    (cdb, data, expected)
+    RawCommand {
+        cdb,
+        data: data.unwrap_or_default(),
+        expected_bytes: expected,
+    }
 }

@@ -12,7 +12,9 @@ use hedgerow_env::{BoxFuture, Env, NetworkError, Stream, StreamKind, StreamReade
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Command, CommandError, Initiator, InitiatorConfig, Manner, Output, SessionError};
+use super::{
+    Command, CommandError, Initiator, InitiatorConfig, Manner, Output, RawCommand, SessionError,
+};
 use crate::codec::frame::{Digests, Framer, Gather};
 use crate::port::Geometry;
 
@@ -45,6 +47,7 @@ type Answered = oneshot::Receiver<Result<Bytes, CommandError>>;
 enum Order {
     /// With whoever may abort it.
     Command(Command, Manner, Answer, Option<oneshot::Sender<u64>>),
+    Raw(RawCommand, Answer),
     Abort(u64),
     LogOut(oneshot::Sender<()>),
 }
@@ -100,6 +103,16 @@ impl InitiatorSession {
         manner: Manner,
     ) -> Result<Bytes, CommandError> {
         result_of(self.order(command, manner).await).await
+    }
+
+    /// As [`InitiatorSession::perform`], for any CDB.
+    ///
+    /// # Errors
+    /// As [`InitiatorSession::perform`].
+    pub async fn perform_raw(&self, command: RawCommand) -> Result<Bytes, CommandError> {
+        let (answer, result) = oneshot::channel();
+        drop(self.orders.send(Order::Raw(command, answer)).await);
+        result_of(result).await
     }
 
     /// Performs two commands, of which the target must not begin the second before the first has ended.
@@ -318,6 +331,10 @@ impl Driver {
                 if let Some(told) = told {
                     let _gone = told.send(ticket);
                 }
+            }
+            Order::Raw(command, answer) => {
+                let ticket = self.core.submit_raw(command, &mut self.out);
+                self.answers.insert(ticket, answer);
             }
             Order::Abort(ticket) => self.core.abort(ticket, &mut self.out),
             Order::LogOut(answer) => {

@@ -7,6 +7,7 @@
 //! it may have been done, be done later, or never. Does not: retry or reconnect, for what to do
 //! about an unknown outcome is the caller's business.
 
+mod commands;
 pub mod core;
 pub mod driver;
 mod login;
@@ -16,6 +17,7 @@ mod tests;
 use thiserror::Error;
 
 pub use self::core::{Initiator, Output};
+pub use commands::{RawCommand, ReserveAction, ReserveOut};
 pub use driver::{ConnectError, InitiatorSession};
 
 use crate::port::{ChapAccount, ChapCredentials};
