@@ -162,6 +162,9 @@ impl<'a> Session<'a> {
                 // These end a call, so what follows is a new one. Faults fill the nodes' disks.
                 Err(ClientError::Status(Status::Jukebox | Status::NoSpace)) => self.take_xid(),
                 Err(ClientError::Status(Status::Io)) if self.may_be_damaged() => self.take_xid(),
+                Err(ClientError::Status(_)) if workload.is_in_other_cluster(server) => {
+                    workload.move_on(&self.view, server);
+                }
                 Err(ClientError::Status(status)) => return Some(Err(status)),
                 Err(ClientError::Call(CallError::NoReply(_))) => self.note_stray(call),
                 Err(error) => return self.fail(&format!("{call}: {error}")),

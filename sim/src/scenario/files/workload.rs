@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hedgerow_env::{Random, VirtualDiskId};
+use hedgerow_env::{ClusterId, Random, VirtualDiskId};
+use hedgerow_node::Node;
 use hedgerow_protocol::SnapshotRecord;
 
 use crate::oracles::trees::History;
@@ -59,6 +60,8 @@ pub(super) struct State {
 pub(super) struct Workload {
     pub(super) cluster: Cluster,
     pub(super) console: Console,
+    /// Of the cluster that has the shares.
+    cluster_id: Option<ClusterId>,
     ends_ns: u64,
     state: Mutex<State>,
     /// Every running task has a clone.
@@ -70,6 +73,7 @@ impl Workload {
         Self {
             cluster: cluster.clone(),
             console: Console::new(cluster),
+            cluster_id: (cluster.nodes().iter()).find_map(|(_, node)| cluster_of(node)),
             ends_ns: cluster.world().now_ns() + nanoseconds(cluster.plan().safety),
             state: Mutex::default(),
             tasks: Arc::default(),
@@ -114,6 +118,13 @@ impl Workload {
             }));
         }
         views
+    }
+
+    /// Whether the node is in a second cluster, which seeds found when all have lost their disks.
+    /// It does not know the shares, and rightly calls their handles stale.
+    pub(super) fn is_in_other_cluster(&self, index: NodeIndex) -> bool {
+        let theirs = self.cluster.node(index).and_then(|node| cluster_of(&node));
+        (theirs.zip(self.cluster_id)).is_some_and(|(theirs, ours)| theirs != ours)
     }
 
     /// Sends the share's clients to the next node that runs, unless they have left `from` already.
@@ -173,4 +184,8 @@ impl Workload {
     pub(super) fn is_idle(&self) -> bool {
         Arc::strong_count(&self.tasks) == 1
     }
+}
+
+fn cluster_of(node: &Node) -> Option<ClusterId> {
+    node.stores().first()?.superblock().content().cluster
 }
