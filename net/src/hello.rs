@@ -31,9 +31,11 @@ impl VersionRange {
     /// - 8: it knows feature level 6, and serves the objects of the buckets that it holds.
     /// - 9: it knows feature level 7, and seals a store against a writer.
     /// - 10: it knows feature level 8.
+    /// - 11: it knows feature level 9.
+    /// - 12: it knows feature level 10.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 11,
+        newest: 12,
     };
 }
 

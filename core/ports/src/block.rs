@@ -12,10 +12,15 @@
 
 use std::any::Any;
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use thiserror::Error;
+
+use crate::{
+    AccessState, Paths, ReservationChange, ReservationGuard, ReservationRecord, SpaceThreshold,
+};
 
 /// Names one state-changing operation of one device; unique among those under way on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -276,5 +281,66 @@ pub trait BlockDevice: Send + Sync {
     fn settle(&self, take: bool) -> BoxFuture<'static, Result<(), BlockError>> {
         let _nobody_else_uses_it = take;
         Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// This path's copy of the disk's reservations; cheap, and does not block. It may lag by a
+    /// second on a path that does no I/O, so I/O goes through [`BlockDevice::guarded`]. `None`:
+    /// the device stores no reservations, and the gateway keeps them in its memory.
+    fn reservations(&self) -> Option<ReservationRecord> {
+        None
+    }
+
+    /// The reservations as they are stored now. Also updates this path's copy.
+    ///
+    /// # Errors
+    /// [`BlockError::Unavailable`] or [`BlockError::Gone`].
+    fn read_reservations(&self) -> BoxFuture<'static, Result<ReservationRecord, BlockError>> {
+        Box::pin(std::future::ready(Err(BlockError::Unavailable)))
+    }
+
+    /// Replaces the reservations if they still have `version`, and updates this path's copy. When
+    /// it returns [`ReservationChange::Stored`], no request whose guard rejects the new record can
+    /// take effect any more, on any path.
+    ///
+    /// # Errors
+    /// [`BlockError::Gone`], or [`BlockError::OutcomeUnknown`].
+    fn change_reservations(
+        &self,
+        _version: u64,
+        _bytes: Bytes,
+    ) -> BoxFuture<'static, Result<ReservationChange, BlockError>> {
+        Box::pin(std::future::ready(Err(BlockError::Unavailable)))
+    }
+
+    /// A handle with the same operation tags whose requests run only while `guard` accepts the
+    /// reservations in force. The others end with [`BlockError::Cancelled`], and
+    /// [`BlockDevice::reservations`] then shows why. `None`: the device has no such handles.
+    fn guarded(&self, _guard: ReservationGuard) -> Option<Arc<dyn BlockDevice>> {
+        None
+    }
+
+    /// The disk's ports as last known; cheap, and does not block. `None`: only this one is known.
+    fn paths(&self) -> Option<Arc<Paths>> {
+        None
+    }
+
+    /// This port's state now, which [`BlockDevice::paths`] shows from then on. It asks the disk's
+    /// holder if that is another node. Requests at a standby port fail with
+    /// [`BlockError::Unavailable`].
+    fn access_state(&self) -> BoxFuture<'static, AccessState> {
+        Box::pin(std::future::ready(AccessState::Active))
+    }
+
+    /// Makes this port the active one (SET TARGET PORT GROUPS).
+    ///
+    /// # Errors
+    /// [`BlockError::Unavailable`]: the holder keeps the disk for hosts that have no session here.
+    fn activate(&self) -> BoxFuture<'static, Result<(), BlockError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// The thin-provisioning threshold, if the disk has one; cheap, and does not block.
+    fn space_threshold(&self) -> Option<SpaceThreshold> {
+        None
     }
 }

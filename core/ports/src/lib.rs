@@ -5,9 +5,14 @@
 mod block;
 mod catalog;
 mod peer;
+mod sharing;
 
 pub use block::{
     AllocationExtent, BlockDevice, BlockError, COPY_BYTES_MAX, Compared, Geometry, OperationTag,
 };
 pub use catalog::{BlockCatalog, BlockSession, DiskInfo, OpenError};
 pub use peer::Peer;
+pub use sharing::{
+    AccessState, Paths, RESERVATION_BYTES_MAX, ReservationChange, ReservationGuard,
+    ReservationRecord, SpaceThreshold, TargetPort,
+};
