@@ -7,7 +7,10 @@
 //! Does not: retry, time out, or encrypt.
 
 mod addresses;
+mod netlink;
+mod packets;
 mod resolver;
+mod virtual_address;
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,7 +22,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hedgerow_env::{
-    BoxFuture, Listener, Network, NetworkError, Stream, StreamKind, StreamReader, StreamWriter,
+    AddressAction, BoxFuture, Listener, Network, NetworkError, Stream, StreamKind, StreamReader,
+    StreamWriter, VirtualAddress,
 };
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -99,6 +103,14 @@ impl Network for TcpNetwork {
                 runtime,
             }) as Box<dyn Listener>)
         })
+    }
+
+    fn virtual_address(
+        &self,
+        address: &VirtualAddress,
+        action: AddressAction,
+    ) -> BoxFuture<'static, Result<(), NetworkError>> {
+        virtual_address::act(&self.runtime, address.clone(), action)
     }
 
     fn look_up(&self, address: &str) -> BoxFuture<'static, Result<(), NetworkError>> {

@@ -38,7 +38,8 @@ pub use key_service::{
     KeyError, KeyService, MASTER_KEY_NAME_BYTES_MAX, SECRET_BYTES_MAX, Secret, WRAPPED_BYTES_MAX,
 };
 pub use network::{
-    Listener, Network, NetworkError, Stream, StreamKind, StreamReader, StreamWriter,
+    AddressAction, Listener, Network, NetworkError, Stream, StreamKind, StreamReader, StreamWriter,
+    VirtualAddress,
 };
 pub use phases::{InPhase, Phase};
 pub use random::{Random, Seeds, Witness};

@@ -527,6 +527,10 @@ catalogue! {
     RemovedFileLeaks = "removed-file-leaks",
     /// Every attachment of a share has the same write verifier.
     WriteVerifierConstant = "write-verifier-constant",
+    /// A standby takes over although the active proxy has renewed its lease meanwhile.
+    TakeoverIgnoresRenewal = "takeover-ignores-renewal",
+    /// The active proxy of a pair goes on serving after its lease has lapsed.
+    LapsedProxyServes = "lapsed-proxy-serves",
 }
 
 #[cfg(feature = "mutants")]

@@ -7,7 +7,9 @@
 //! stream ends.
 
 use std::io::IoSlice;
+use std::net::{IpAddr, SocketAddr};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 
@@ -59,6 +61,31 @@ pub enum StreamKind {
     Client,
 }
 
+/// An IP address that moves between the hosts of one link.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VirtualAddress {
+    /// This host's interface on that link.
+    pub interface: String,
+    /// The address.
+    pub ip: IpAddr,
+    /// The length of its network's prefix, in bits.
+    pub prefix_length: u8,
+}
+
+/// What a host does with a [`VirtualAddress`]. Each is idempotent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AddressAction {
+    /// Fails unless the interface is up and has a carrier.
+    Check,
+    /// Has the address for about this long from now, even if this process dies or hangs.
+    Hold(Duration),
+    /// Tells the link that the address is here, and prompts the peers of these connections of
+    /// another host (local end, remote end) to notice that they are dead.
+    Announce(Vec<(SocketAddr, SocketAddr)>),
+    /// Gives the address up. Fails if this process could not hold it.
+    Release,
+}
+
 /// The network seam of one node. Addresses are `host:port`.
 pub trait Network: Send + Sync {
     /// Listens at `address`; port 0 chooses one.
@@ -81,6 +108,14 @@ pub trait Network: Send + Sync {
     /// Why the holder of `certificate` is refused now, if it is. Cheap: asked for every request.
     fn denial(&self, _certificate: &CertificateInfo) -> Option<Denial> {
         None
+    }
+    /// Acts on a virtual address. A network without interfaces has nothing to do.
+    fn virtual_address(
+        &self,
+        _address: &VirtualAddress,
+        _action: AddressAction,
+    ) -> BoxFuture<'static, Result<(), NetworkError>> {
+        Box::pin(async { Ok(()) })
     }
 }
 

@@ -225,6 +225,8 @@ pub enum AdminRequest {
     },
     /// Master keys, and the keys of backups. Since protocol version 10.
     Kms(crate::KmsRequest),
+    /// Pairs of proxies. Since protocol version 12.
+    Pairs(crate::PairRequest),
 }
 
 impl AdminRequest {
@@ -256,6 +258,7 @@ impl AdminRequest {
             | Self::Finalise { .. } => 4,
             Self::SetPolicy(_) | Self::CreateDiskInDataCentres { .. } | Self::Scrub { .. } => 5,
             Self::ReportHealth => 5,
+            Self::Pairs(_) => 12,
             Self::ReportSavings { .. } => 10,
             Self::ReportSettings
             | Self::SetSettings { .. }
@@ -300,6 +303,7 @@ impl AdminRequest {
                 | Self::StatusInFull
                 | Self::ListShards
                 | Self::ShowSplit
+                | Self::Pairs(crate::PairRequest::List)
                 | Self::ReportSettings
                 | Self::ReportNode { .. }
                 | Self::RemoveNode {
@@ -482,6 +486,8 @@ pub enum AdminReply {
     Savings(crate::SavingsReport),
     /// To `Kms`.
     Kms(Box<crate::KmsReply>),
+    /// To `Pairs`.
+    Pairs(Vec<crate::PairStatus>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

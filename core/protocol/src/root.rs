@@ -354,6 +354,8 @@ pub enum RootCommand {
     Keys(crate::KeyCommand),
     /// Reports on a share, or ends its restore.
     Shares(crate::ShareCommand),
+    /// Changes a pair of proxies.
+    Pair(crate::PairCommand),
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -532,6 +534,8 @@ pub enum RootOutcome {
     Splitting(SplitRecord),
     /// See [`crate::SnapshotOutcome`].
     Snapshots(crate::SnapshotOutcome),
+    /// To a heartbeat: the pair, and for a new active member its predecessor's connections.
+    Pair(Box<crate::PairStatus>, crate::PairConnections),
 }
 
 /// A linearizable question to the root.
@@ -578,6 +582,8 @@ pub enum RootQuery {
     Keys(crate::KeyQuery),
     /// Shares.
     Shares(crate::ShareQuery),
+    /// Pairs of proxies, by name.
+    Pairs,
 }
 
 /// A floor or drop that some shards have not applied.
@@ -628,6 +634,8 @@ pub enum RootAnswer {
     Keys(crate::KeyPage),
     /// To [`RootQuery::Shares`].
     Shares(Vec<crate::ShareStatus>),
+    /// To [`RootQuery::Pairs`].
+    Pairs(Vec<crate::PairStatus>),
 }
 
 /// A request to the root's leader.

@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, RwLock};
 
 use hedgerow_env::{
-    BoxFuture, CertificateInfo, CertificateSubject, Denial, Env, Listener, Network, NetworkError,
-    NodeId, Stream, StreamKind, event,
+    AddressAction, BoxFuture, CertificateInfo, CertificateSubject, Denial, Env, Listener, Network,
+    NetworkError, NodeId, Stream, StreamKind, VirtualAddress, event,
 };
 
 use self::config::Configs;
@@ -163,6 +163,14 @@ impl Network for TlsNetwork {
             self.tls.clone(),
             address.to_owned(),
         ))
+    }
+
+    fn virtual_address(
+        &self,
+        address: &VirtualAddress,
+        action: AddressAction,
+    ) -> BoxFuture<'static, Result<(), NetworkError>> {
+        self.plain.network().virtual_address(address, action)
     }
 
     fn denial(&self, certificate: &CertificateInfo) -> Option<Denial> {

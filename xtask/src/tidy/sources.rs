@@ -76,6 +76,8 @@ const SEAMS: &[&str] = &[
     "net/src/tcp.rs",
     "net/src/tcp/addresses.rs",
     "net/src/tcp/resolver.rs",
+    "net/src/tcp/netlink.rs",
+    "net/src/tcp/virtual_address.rs",
 ];
 /// What runs on a machine alone.
 const TESTS: &[&str] = &[

@@ -17,6 +17,7 @@ mod lifecycle;
 mod metrics;
 mod naming;
 mod objects;
+mod pairs;
 pub(crate) mod pki;
 mod policy;
 pub(crate) mod pools;
@@ -228,6 +229,9 @@ impl AdminService {
                 let reply = self.answer_buckets(principal, request).boxed().await?;
                 AdminReply::Buckets(Box::new(reply))
             }
+            AdminRequest::Pairs(request) => {
+                AdminReply::Pairs(self.answer_pairs(request).boxed().await?)
+            }
             AdminRequest::Alerts(request) => {
                 AdminReply::Alerts(Box::new(self.answer_alerts(principal, request).await?))
             }
@@ -427,6 +431,9 @@ impl AdminService {
                 }
             });
         let mut exports: Vec<Export> = join_all(asked).await.into_iter().flatten().collect();
+        // The members of a pair have the same URLs.
+        let mut seen = std::collections::BTreeSet::new();
+        exports.retain(|export| seen.insert((export.disk, export.url.clone())));
         exports.sort_by_key(|export| export.disk);
         exports
     }

@@ -258,6 +258,14 @@ pub(super) fn expire(
     Ok(RootOutcome::Done)
 }
 
+/// Ends a session for good, whether or not it holds anything. Its proxy trusts its lease no more.
+pub(super) fn end(state: &mut dyn Update, index: u64, session: ProxySession) -> Result<(), Stop> {
+    if let Some(renewed_at) = tables::read_number(state, &keys::lease(session))? {
+        expire(state, index, session, renewed_at)?;
+    }
+    Ok(remember_ended(state, index, session)?)
+}
+
 /// The present generation of the disk fences every container, in every shard.
 pub(super) fn floor_pending(state: &mut dyn Update, record: &DiskRecord) -> Result<(), StateError> {
     for group in tables::every_shard(state)? {

@@ -21,6 +21,7 @@ mod lifecycle;
 mod listing;
 mod machine;
 mod options;
+mod pairs;
 mod policy;
 pub mod query;
 mod records;

@@ -32,6 +32,7 @@ pub fn answer(view: &dyn View, query: &RootQuery) -> Result<RootAnswer, StateErr
         RootQuery::PendingDrops => RootAnswer::Pending(pending(view, keys::PENDING_DROP)?),
         RootQuery::Cluster => RootAnswer::Cluster(tables::cluster(view)?),
         RootQuery::Split => RootAnswer::Split(tables::split(view)?),
+        RootQuery::Pairs => RootAnswer::Pairs(super::pairs::all(view)?),
         RootQuery::FeatureLevel => RootAnswer::FeatureLevel(tables::feature_level(view)?),
         RootQuery::Entries { name } => RootAnswer::Entries(entries(view, name.as_deref())?),
         RootQuery::Records(query) => RootAnswer::Records(super::records::page(view, query)?),

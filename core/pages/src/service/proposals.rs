@@ -72,6 +72,8 @@ impl Kind for RootKind {
                 2048 + 256 * clients.iter().flatten().count()
             }
             RootCommand::ReportStores(report) => 2048 + 640 * report.stores.len(),
+            // A full list of connections, in the command or in its outcome.
+            RootCommand::Pair(_) => 48 << 10,
             // By the size of their outcomes, which those of one entry must also keep small.
             RootCommand::Snapshots(SnapshotCommand::Create(new)) => {
                 8192 * new.disks.len().clamp(1, GROUP_DISKS_MAX)

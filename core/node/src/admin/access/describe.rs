@@ -191,6 +191,7 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::Access(request) => return describe_access(request),
         R::Tenancy(request) => return describe_tenancy(request),
         R::Pki(request) => return describe_pki(request),
+        R::Pairs(request) => return describe_pairs(request),
         R::Snapshots(request) => return describe_snapshots(request),
         R::Backup(request) => return describe_backup(request),
         R::Buckets(request) => return describe_buckets(request),
@@ -204,6 +205,15 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         | R::Scrub { action: ScrubAction::Follow { .. } | ScrubAction::Latest, .. }
         | R::ListShards | R::ShowSplit | R::Metrics(_) | R::WithErrorCodes { .. } => return None,
     })
+}
+
+fn describe_pairs(request: &hedgerow_protocol::PairRequest) -> Option<Description> {
+    use hedgerow_protocol::PairRequest as R;
+    match request {
+        R::List => None,
+        R::Failover { pair, .. } => Some(Description::named("pair.failover", pair)),
+        R::Remove { pair } => Some(Description::named("pair.remove", pair)),
+    }
 }
 
 fn describe_access(request: &AccessRequest) -> Option<Description> {

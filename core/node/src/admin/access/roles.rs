@@ -102,6 +102,8 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Tenancy(request) => allowed_tenancy(request),
         R::Snapshots(request) => allowed_snapshots(request),
         R::Pki(request) => allowed_pki(request),
+        R::Pairs(hedgerow_protocol::PairRequest::List) => Allowed::Viewers,
+        R::Pairs(_) => Allowed::Operators,
         R::Metrics(MetricsRequest::Rates { .. } | MetricsRequest::SlowRequests { .. }) => {
             Allowed::Everyone
         }
@@ -281,6 +283,8 @@ mod tests {
             })),
             ("a   ", R::Backup(BackupRequest::RemoveTarget { name: name() })),
             ("a   ", R::Backup(BackupRequest::OpenTarget { name: name() })),
+            ("aov ", R::Pairs(hedgerow_protocol::PairRequest::List)),
+            ("ao  ", R::Pairs(hedgerow_protocol::PairRequest::Failover { pair: name(), epoch: 1 })),
             ("a   ", R::Kms(KmsRequest::Status)),
             ("a   ", R::Kms(KmsRequest::Rotate { key: None, ignore_down: false })),
             ("a   ", R::Kms(KmsRequest::Rewrap { master: name() })),
