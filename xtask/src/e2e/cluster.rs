@@ -249,6 +249,14 @@ impl Node {
         Ok(std::fs::write(&self.config, format!("{keys}{text}"))?)
     }
 
+    /// Replaces its seeds, for a cluster of which only some nodes are founders.
+    pub(crate) fn set_seeds(&self, seeds: &[String]) -> anyhow::Result<()> {
+        let text = std::fs::read_to_string(&self.config)?;
+        let old = text.lines().find(|line| line.starts_with("seeds = "));
+        let text = text.replacen(old.context("no seeds")?, &format!("seeds = {seeds:?}"), 1);
+        Ok(std::fs::write(&self.config, text)?)
+    }
+
     pub(crate) fn pid(&self) -> anyhow::Result<u32> {
         Ok(self.process.as_ref().context("it is not running")?.pid())
     }

@@ -10,6 +10,7 @@ mod backup;
 mod cache;
 mod chap;
 pub(crate) mod cluster;
+mod counter;
 mod dev;
 pub(crate) mod image;
 mod kms;
@@ -201,6 +202,11 @@ const SCENARIOS: &[Scenario] = &[
 
 /// What `cargo xtask ci --long` adds.
 const LONG_SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "counter",
+        claim: "libiscsi keeps a counter exact through two proxies, while every node is killed in turn",
+        tell: counter::tell,
+    },
     Scenario {
         name: "secure-running",
         claim: "the manual's commands secure a plaintext cluster node by node",
