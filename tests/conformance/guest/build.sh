@@ -5,6 +5,9 @@ set -euo pipefail
 packages=$(sed 's/#.*//' "$(dirname "$0")/packages" | xargs | tr ' ' ,)
 cd "$1"
 debootstrap --arch=amd64 --variant=minbase --include="$packages" bookworm root ${MIRROR:-}
+# Drivers for hardware that the emulator lacks are most of the kernel package.
+rm -rf root/lib/modules/*/kernel/{sound,drivers/{gpu,iio,infiniband,media,net/wireless,staging}}
+chroot root depmod "$(ls root/lib/modules)"
 printf '%s\n' virtio_pci virtio_blk virtio_net ext4 >> root/etc/initramfs-tools/modules
 sed -i 's/^MODULES=.*/MODULES=list/' root/etc/initramfs-tools/initramfs.conf
 chroot root update-initramfs -u
@@ -24,5 +27,5 @@ mkdir /job && tar -C /job -xf /dev/vdb && exec bash /job/guest/init.sh
 INIT
 chmod 755 root/sbin/guest-init
 
-truncate -s 3G root.img
+truncate -s 4G root.img
 mkfs.ext4 -q -F -d root root.img

@@ -62,8 +62,11 @@ impl Lab {
     }
 
     /// Copies a file or folder to `/job/NAME` of the guests that boot from now on.
+    /// `/job/bin` is in their `PATH`.
     pub(super) fn give(&self, path: &Path, name: &str) -> anyhow::Result<()> {
-        let copy = self.folder.join("payload").join(name);
+        let payload = self.folder.join("payload");
+        std::fs::create_dir_all(payload.join("bin"))?;
+        let copy = payload.join(name);
         expected(Command::new("cp").arg("-aT").args([path, &copy])).map(drop)
     }
 
