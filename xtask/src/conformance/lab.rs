@@ -50,7 +50,8 @@ impl Lab {
         let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
         step("three nodes start", || {
             for (index, host) in HOSTS.iter().enumerate() {
-                let mut node = Node::configure(folder, index + 1, &addresses, None)?;
+                let portal = format!("{host}:3260");
+                let mut node = Node::configure(folder, index + 1, &addresses, Some(&portal))?;
                 node.append(&format!("[nfs]\nlisten = \"{host}:2049\"\n"))?;
                 node.start_program(&program(), READY_TIMEOUT)?;
                 lab.nodes.push(node);

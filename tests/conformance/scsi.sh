@@ -1,0 +1,197 @@
+# The guest's steps of the SCSI jobs. A step fails at its first failing command.
+
+# scsi_eventually COMMAND...: repeats the command until it succeeds, for about three minutes.
+scsi_eventually() {
+    for _ in $(seq 180); do
+        "$@" > /dev/null 2>&1 && return
+        sleep 1
+    done
+    "$@"
+}
+
+# scsi_path DISK HOST: the block device of one session.
+scsi_path() {
+    echo "/dev/disk/by-path/ip-$2:3260-iscsi-iqn.2026-11.io.hedgerow:$1-lun-0"
+}
+
+# scsi_discover DISK HOST...: discovery at the first host names the portal of each.
+scsi_discover() {
+    local found
+    found=$(iscsiadm -m discovery -t sendtargets -p "$2" | sed -n "s/:3260,.*:$1\$//p" | sort)
+    same "${*:2}" "$(echo $found)"
+}
+
+# scsi_log_in DISK HOST...
+scsi_log_in() {
+    local host
+    for host in "${@:2}"; do
+        iscsiadm -m node -T "iqn.2026-11.io.hedgerow:$1" -p "$host" --login > /dev/null
+        scsi_eventually test -b "$(scsi_path "$1" "$host")"
+    done
+}
+
+# scsi_block TEXT: a block that begins with the text.
+scsi_block() {
+    printf '%-512s' "$1"
+}
+
+# scsi_write DEVICE TEXT: writes the first block, past the kernel's cache and retries.
+scsi_write() {
+    scsi_block "$2" > /tmp/block
+    sg_raw --send=512 --infile=/tmp/block "$1" 2a 00 00 00 00 00 00 00 01 00
+}
+
+# scsi_holds DEVICE TEXT
+scsi_holds() {
+    same "$(scsi_block "$2")" "$(dd if="$1" bs=512 count=1 iflag=direct status=none)"
+}
+
+# scsi_swap DEVICE OLD NEW
+scsi_swap() {
+    { scsi_block "$2"; scsi_block "$3"; } > /tmp/blocks
+    sg_compare_and_write --in=/tmp/blocks --lba=0 --num=1 --xferlen=1024 "$1"
+}
+
+# scsi_compare_and_write DISK HOST HOST: of two hosts that expect the same block, the second fails.
+scsi_compare_and_write() {
+    local one other
+    one=$(scsi_path "$1" "$2") other=$(scsi_path "$1" "$3")
+    scsi_write "$one" free
+    scsi_swap "$other" free 'locked by the second'
+    refused Miscompare scsi_swap "$one" free 'locked by the first'
+    scsi_holds "$one" 'locked by the second'
+    scsi_swap "$one" 'locked by the second' free
+    scsi_holds "$other" free
+}
+
+# scsi_copy SOURCE DESTINATION HOST READER: the target copies 2 MiB to another disk and offset.
+scsi_copy() {
+    local source
+    source=$(scsi_path "$1" "$3")
+    head -c 2M /dev/urandom > /tmp/data
+    dd if=/tmp/data of="$source" bs=1M seek=1 oflag=direct status=none
+    sg_copy_results --params "$source" | grep 'Maximum segment length'
+    sg_xcopy if="$source" of="$(scsi_path "$2" "$3")" bs=512 skip=2048 seek=4096 count=4096
+    dd if="$(scsi_path "$2" "$4")" bs=1M skip=2 count=2 iflag=direct status=none | cmp - /tmp/data
+}
+
+# scsi_persist DEVICE OPTION...: sg_persist, once the unit attentions have been fetched.
+scsi_persist() {
+    scsi_eventually sg_turs "$1"
+    sg_persist --no-inquiry "${@:2}" "$1"
+}
+
+# scsi_keys DEVICE
+scsi_keys() {
+    scsi_persist "$1" --read-keys | sed -n 's/^ *0x//p' | sort | xargs
+}
+
+# scsi_fence DISK HOST HOST: each session stands for a host, and the second fences the first.
+scsi_fence() {
+    local one other
+    one=$(scsi_path "$1" "$2") other=$(scsi_path "$1" "$3")
+    scsi_persist "$one" --out --register --param-sark=a --param-aptpl
+    scsi_persist "$one" --out --reserve --param-rk=a --prout-type=5
+    refused 'Reservation Conflict' scsi_write "$other" 'not registered'
+    scsi_persist "$other" --out --register --param-sark=b --param-aptpl
+    same 'a b' "$(scsi_keys "$one")"
+    scsi_write "$other" registered
+    scsi_persist "$other" --out --preempt-abort --param-rk=b --param-sark=a --prout-type=5
+    scsi_write "$other" survivor
+}
+
+# scsi_is_fenced DISK HOST HOST: what scsi_fence left, at both portals.
+scsi_is_fenced() {
+    local one other device
+    one=$(scsi_path "$1" "$2") other=$(scsi_path "$1" "$3")
+    for device in "$one" "$other"; do
+        same b "$(scsi_keys "$device")"
+        scsi_persist "$device" --read-reservation | grep 'Key=0xb$'
+    done
+    refused 'Reservation Conflict' scsi_write "$one" fenced
+    scsi_holds "$one" survivor
+    scsi_write "$other" survivor
+}
+
+# scsi_kernel_reserves DISK HOST: the kernel's own interface, IOC_PR_REGISTER and IOC_PR_CLEAR.
+scsi_kernel_reserves() {
+    local device
+    device=$(scsi_path "$1" "$2")
+    scsi_ioctl "$device" 401870c8 0 12 0
+    same c "$(scsi_keys "$device")"
+    scsi_ioctl "$device" 401070cd 12 0
+    same '' "$(scsi_keys "$device")"
+}
+
+# scsi_ioctl DEVICE HEXADECIMAL-REQUEST NUMBER...
+scsi_ioctl() {
+    perl -e 'open my $disk, "+<", shift or die $!; my $request = hex shift;
+        my $result = ioctl $disk, $request, my $argument = pack "Q*", @ARGV;
+        defined $result && $result == 0 or die "ioctl: $result $!\n"' "$@"
+}
+
+# scsi_map DISK HOST: the multipath device of a disk.
+scsi_map() {
+    echo "/dev/mapper/$(/lib/udev/scsi_id --whitelisted "$(scsi_path "$1" "$2")")"
+}
+
+# scsi_start_multipath HOST DISK...: without a configuration file, the daemon takes listed disks.
+scsi_start_multipath() {
+    local disk
+    test ! -e /etc/multipath.conf
+    modprobe -a dm_multipath dm_service_time scsi_dh_alua
+    udevadm settle
+    for disk in "${@:2}"; do
+        multipath -a "$(realpath "$(scsi_path "$disk" "$1")")"
+    done
+    multipathd
+    for disk in "${@:2}"; do
+        scsi_eventually test -b "$(scsi_map "$disk" "$1")"
+        ln -s "$(scsi_map "$disk" "$1")" "/tmp/$disk.map"
+    done
+}
+
+# scsi_has_paths COUNT: the kernel and the path checker call so many paths usable.
+scsi_has_paths() {
+    same "$1" "$(multipath -ll | grep -c 'active \(ready\|ghost\) *running')"
+}
+
+# scsi_start_load DISK: writes each number to a block of its own and reads it, until the first error.
+scsi_start_load() {
+    echo 0 > "/tmp/$1.count"
+    (
+        trap 'echo $? > "/tmp/$1.ended"' EXIT
+        local number=0
+        while [ ! -e /tmp/stop ]; do
+            scsi_block $number | dd of="/tmp/$1.map" bs=512 seek=$number oflag=direct status=none
+            dd if="/tmp/$1.map" bs=512 skip=$number count=1 iflag=direct status=none |
+                cmp - <(scsi_block $number)
+            number=$((number + 1))
+            echo $number > "/tmp/$1.next"
+            mv "/tmp/$1.next" "/tmp/$1.count"
+            sleep 0.5
+        done
+    ) > "/tmp/$1.log" 2>&1 &
+}
+
+# scsi_has_reached DISK COUNT: the load has come so far, or has ended.
+scsi_has_reached() {
+    [ -e "/tmp/$1.ended" ] || [ "$(< "/tmp/$1.count")" -ge "$2" ]
+}
+
+# scsi_await_load DISK: three more blocks are written and read.
+scsi_await_load() {
+    scsi_eventually scsi_has_reached "$1" $(($(< "/tmp/$1.count") + 3))
+    [ ! -e "/tmp/$1.ended" ] || { cat "/tmp/$1.log"; multipath -ll; return 1; }
+}
+
+# scsi_check_load DISK: stops the load, and reads all that it wrote.
+scsi_check_load() {
+    local count number
+    touch /tmp/stop
+    scsi_eventually test -s "/tmp/$1.ended"
+    same 0 "$(< "/tmp/$1.ended")"
+    count=$(< "/tmp/$1.count")
+    for ((number = 0; number < count; number++)); do scsi_block $number; done > /tmp/written
+    dd if="/tmp/$1.map" bs=512 count="$count" iflag=direct status=none | cmp - /tmp/written
+}

@@ -1,0 +1,65 @@
+//! The jobs of SCSI: sg3-utils and multipath over open-iscsi, all with their default settings.
+//! Their steps in the guest are in `tests/conformance/scsi.sh`.
+
+use super::guest::Guest;
+use super::lab::{HOSTS, Lab};
+
+/// Served by one proxy at a time.
+const PLAIN: &str = "plain";
+/// Served by all at once.
+const SHARED: &str = "shared";
+
+/// A guest that has sessions with `hosts` for two new disks, which have these further options.
+fn logged_in(lab: &Lab, disks: [(&str, &str); 2], hosts: &[&str]) -> anyhow::Result<Guest> {
+    for (disk, options) in disks {
+        lab.ask(&format!(
+            "disk create {disk} 1GiB --block-size 512{options}"
+        ))?;
+    }
+    let mut guest = lab.boot()?;
+    guest.run("start_iscsid")?;
+    for (disk, _) in disks {
+        guest.run(&format!("scsi_discover {disk} {}", HOSTS.join(" ")))?;
+        guest.run(&format!("scsi_log_in {disk} {}", hosts.join(" ")))?;
+    }
+    Ok(guest)
+}
+
+/// COMPARE AND WRITE, EXTENDED COPY and reservations agree at two portals. A fenced host stays
+/// fenced when both portals have been killed.
+pub(super) fn commands(lab: &mut Lab) -> anyhow::Result<()> {
+    let disks = [SHARED, "copy"].map(|disk| (disk, " --clustered"));
+    let mut guest = logged_in(lab, disks, &HOSTS[..2])?;
+    let hosts = HOSTS[..2].join(" ");
+    guest.run(&format!("scsi_compare_and_write {SHARED} {hosts}"))?;
+    guest.run(&format!("scsi_copy {SHARED} copy {hosts}"))?;
+    guest.run(&format!("scsi_kernel_reserves copy {}", HOSTS[0]))?;
+    guest.run(&format!("scsi_fence {SHARED} {hosts}"))?;
+    guest.run(&format!("scsi_is_fenced {SHARED} {hosts}"))?;
+    (0..2).try_for_each(|node| lab.kill(node))?;
+    (0..2).try_for_each(|node| lab.start_again(node))?;
+    guest.run(&format!("scsi_is_fenced {SHARED} {hosts}"))
+}
+
+/// Each node is killed in turn under load, so also the one whose path is in use. No write or read
+/// fails, and every path returns.
+pub(super) fn multipath(lab: &mut Lab) -> anyhow::Result<()> {
+    let mut guest = logged_in(lab, [(PLAIN, ""), (SHARED, " --clustered")], &HOSTS)?;
+    let on_both = |step: &str| format!("{step} {PLAIN}; {step} {SHARED}");
+    let all_paths = format!("scsi_eventually scsi_has_paths {}", 2 * HOSTS.len());
+    guest.run(&format!(
+        "scsi_start_multipath {} {PLAIN} {SHARED}",
+        HOSTS[0]
+    ))?;
+    guest.run(&all_paths)?;
+    guest.run(&on_both("scsi_start_load"))?;
+    guest.run(&on_both("scsi_await_load"))?;
+    guest.run("multipath -ll")?;
+    for node in 0..HOSTS.len() {
+        lab.kill(node)?;
+        guest.run(&on_both("scsi_await_load"))?;
+        lab.start_again(node)?;
+        guest.run(&all_paths)?;
+    }
+    guest.run(&on_both("scsi_check_load"))
+}
