@@ -163,8 +163,6 @@ fn options_that_contradict_or_mean_nothing_are_refused() {
         &[&sim[..], &["--network", "proxy"]].concat(),
         "--network means nothing",
     );
-    let registers = [&sim[..], &["--workload", "cas-register"]].concat();
-    with(&registers, "the cluster has no registers");
     let s3 = [&sim[..], &["--workload", "s3"]].concat();
     with(&s3, "HTTP is not simulated");
     assert!(!Path::new(&store).exists(), "nothing was begun");

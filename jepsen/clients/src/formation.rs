@@ -53,7 +53,7 @@ impl Formation<'_> {
     pub(crate) async fn create_disk(
         &self,
         name: &str,
-        plan: &BlockPlan,
+        (plan, clustered): (&BlockPlan, bool),
         replication_factor: u8,
         services: crate::Services,
     ) -> Result<(), TargetError> {
@@ -66,6 +66,7 @@ impl Formation<'_> {
                 placement: PlacementRule::RackAware,
                 block_size: plan.block_size,
                 compression: plan.compression,
+                clustered,
                 ..Policy::default()
             }),
             description: "a test's disk".into(),

@@ -3,6 +3,7 @@
 //! Several nodes export the same disk; whoever is used attaches it. All clients share one choice of
 //! the portal, so that they do not take the disk from one another; failures move it on.
 
+use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 
 use hedgerow_env::{BoxFuture, Env};
@@ -85,6 +86,8 @@ pub struct BlockClients {
     /// Who keeps to a portal of its own.
     pub(crate) plan: Arc<BlockPlan>,
     pub(crate) wrong_answers: WrongAnswers,
+    /// Whether the blocks are the registers of the workload `cas-register`.
+    pub(crate) has_registers: bool,
 }
 
 /// Answers that no request of the workload may get, whatever strikes: every request is well-formed,
@@ -96,7 +99,7 @@ pub(crate) struct WrongAnswers(Arc<Mutex<Vec<String>>>);
 const WRONG_ANSWERS: usize = 4;
 
 impl WrongAnswers {
-    fn note(&self, request: Request, error: &CommandError) {
+    fn note(&self, request: impl Debug, error: &CommandError) {
         let mut known = self.0.lock().expect("no panic under this lock");
         if is_wrong(error) && known.len() < WRONG_ANSWERS {
             known.push(format!(
@@ -154,7 +157,7 @@ impl BlockClient {
         Some(usize::try_from(stray % count).expect("less than the nodes"))
     }
 
-    async fn session(&mut self) -> Result<(usize, InitiatorSession), String> {
+    pub(crate) async fn session(&mut self) -> Result<(usize, InitiatorSession), String> {
         let own = self.own_portal();
         let chosen = own.unwrap_or_else(|| self.shared.portals.chosen());
         // Most follow the choice; the others stay where they are for as long as it works, so that
@@ -185,6 +188,14 @@ impl BlockClient {
         Ok((chosen, session))
     }
 
+    /// Keeps an answer that no request may get, and forgets a session that has ended.
+    pub(crate) fn note(&mut self, request: impl Debug, error: &CommandError) {
+        self.shared.wrong_answers.note(request, error);
+        if *error == CommandError::Unknown {
+            self.session = None;
+        }
+    }
+
     async fn request(&mut self, request: Request) -> Completion {
         let (at, session) = match self.session().await {
             Ok(session) => session,
@@ -208,10 +219,7 @@ impl BlockClient {
                 })
             }
             Err(error) => {
-                self.shared.wrong_answers.note(request, &error);
-                if error == CommandError::Unknown {
-                    self.session = None;
-                }
+                self.note(request, &error);
                 let weight = if is_elsewhere(&error) { PATIENCE } else { 1 };
                 self.shared.portals.failed(at, weight);
                 ending(request, &error)
@@ -226,16 +234,19 @@ fn is_elsewhere(error: &CommandError) -> bool {
     matches!(error, CommandError::Sense { key: 0x2, .. })
 }
 
-/// What an error says about the request's effect.
-fn ending(request: Request, error: &CommandError) -> Completion {
-    let text = error.to_string();
-    let nothing_done = match error {
+pub(crate) fn was_not_begun(error: &CommandError) -> bool {
+    match error {
         CommandError::Busy | CommandError::ReservationConflict => true,
         CommandError::Sense { key, .. } => NOTHING_DONE.contains(key),
         _ => false,
-    };
+    }
+}
+
+/// What an error says about the request's effect.
+fn ending(request: Request, error: &CommandError) -> Completion {
+    let text = error.to_string();
     // A read that failed says nothing, whatever the reason.
-    if nothing_done || matches!(request, Request::Read(_)) {
+    if was_not_begun(error) || matches!(request, Request::Read(_)) {
         Completion::Fail(text)
     } else {
         Completion::Unknown(text)

@@ -9,6 +9,7 @@ mod disks;
 mod formation;
 mod iscsi;
 mod operator;
+mod registers;
 mod services;
 mod snapshots;
 
@@ -16,7 +17,7 @@ use std::sync::Arc;
 
 use hedgerow_env::Env;
 use hedgerow_iscsi::target_name;
-use hedgerow_jepsen::run::workload::WorkloadPlan;
+use hedgerow_jepsen::run::workload::{BlockPlan, WorkloadPlan};
 use hedgerow_jepsen::run::{Client, Incident, TargetError};
 use hedgerow_net::Rpc;
 
@@ -26,9 +27,10 @@ pub use operator::Operator;
 pub use services::Services;
 
 use iscsi::{BlockClient, BlockClients, Portals, WrongAnswers};
+use registers::RegisterClient;
 use snapshots::{SnapshotClient, SnapshotClients};
 
-/// The disk of the workloads `block` and `snapshot`.
+/// The disk of the workloads `block`, `snapshot` and `cas-register`.
 pub const DISK: &str = "jepsen";
 
 /// Copies of each block, where there are nodes for them.
@@ -58,7 +60,7 @@ pub async fn await_cluster(
 
 /// Makes the clients of a test.
 pub enum Clients {
-    /// Of the workload `block`.
+    /// Of the workloads `block` and `cas-register`.
     Block(BlockClients),
     /// Of the workload `disk-lifecycle`.
     Disks(DiskClients),
@@ -104,25 +106,32 @@ impl Clients {
             address: &first.rpc,
         };
         formation.wait(nodes).await?;
+        let formation = &formation;
+        let blocks = |block: BlockPlan, has_registers: bool| async move {
+            formation
+                .create_disk(DISK, (&block, has_registers), replication_factor, services)
+                .await?;
+            Ok::<_, TargetError>(BlockClients {
+                env: env.clone(),
+                portals: Portals::new(ends.iter().map(|end| end.portal.clone()).collect()),
+                target_name: Arc::from(target_name(DISK).expect("a plain name")),
+                block_size: block.block_size,
+                plan: Arc::new(block),
+                wrong_answers: WrongAnswers::default(),
+                has_registers,
+            })
+        };
         match workload {
-            WorkloadPlan::Block(block) | WorkloadPlan::Snapshot(block) => {
-                formation
-                    .create_disk(DISK, block, replication_factor, services)
-                    .await?;
-                let portals = ends.iter().map(|end| end.portal.clone()).collect();
-                let blocks = BlockClients {
-                    env: env.clone(),
-                    portals: Portals::new(portals),
-                    target_name: Arc::from(target_name(DISK).expect("a plain name")),
-                    block_size: block.block_size,
-                    plan: Arc::new(block.clone()),
-                    wrong_answers: WrongAnswers::default(),
-                };
-                if matches!(workload, WorkloadPlan::Block(_)) {
-                    return Ok(Self::Block(blocks));
-                }
+            WorkloadPlan::Block(block) => Ok(Self::Block(blocks(block.clone(), false).await?)),
+            WorkloadPlan::CasRegister(plan) => {
+                Ok(Self::Block(blocks(registers::disk_of(*plan), true).await?))
+            }
+            WorkloadPlan::Snapshot(block) => {
                 let snapshots = SnapshotClients::new(env, rpc, ends, block.block_size);
-                Ok(Self::Snapshots(blocks, snapshots))
+                Ok(Self::Snapshots(
+                    blocks(block.clone(), false).await?,
+                    snapshots,
+                ))
             }
             WorkloadPlan::DiskLifecycle(_) => Ok(Self::Disks(DiskClients {
                 env: env.clone(),
@@ -133,10 +142,6 @@ impl Clients {
             })),
             WorkloadPlan::S3(_) => Err(TargetError(
                 "the workload s3 needs real processes".to_owned(),
-            )),
-            WorkloadPlan::CasRegister(_) => Err(TargetError(
-                "the cluster has no registers: use --workload block, snapshot, s3 or disk-lifecycle"
-                    .to_owned(),
             )),
         }
     }
@@ -160,6 +165,7 @@ impl Clients {
     #[must_use]
     pub fn used_node(&self) -> Option<u16> {
         match self {
+            Self::Block(shared) if shared.has_registers => None,
             Self::Block(shared) | Self::Snapshots(shared, _) => {
                 u16::try_from(shared.portals.chosen()).ok()
             }
@@ -171,6 +177,9 @@ impl Clients {
     #[must_use]
     pub fn client(&self, process: u64) -> Box<dyn Client> {
         match self {
+            Self::Block(shared) if shared.has_registers => {
+                Box::new(RegisterClient(BlockClient::new(shared.clone(), process)))
+            }
             Self::Block(shared) => Box::new(BlockClient::new(shared.clone(), process)),
             Self::Disks(shared) => Box::new(DiskClient::new(shared.clone(), process)),
             Self::Snapshots(blocks, shared) => {

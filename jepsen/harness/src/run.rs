@@ -54,7 +54,6 @@ fn check_possible(host: &dyn Host, options: &Options, plan: &TestPlan) -> anyhow
         }
         _ if options.serializable_reads => bail!("--serializable-reads is for --target etcd"),
         TargetName::Processes => {
-            has_workload(plan)?;
             processes::check_build(plan, host.has_test_seams())?;
             let program = options.program.clone();
             let program = program.map_or_else(std::env::current_exe, Ok)?;
@@ -68,7 +67,6 @@ fn check_possible(host: &dyn Host, options: &Options, plan: &TestPlan) -> anyhow
                      leave it out"
                 );
             }
-            has_workload(plan)?;
             if matches!(plan.workload, WorkloadPlan::S3(_)) {
                 bail!("HTTP is not simulated: use --target processes for --workload s3");
             }
@@ -78,14 +76,6 @@ fn check_possible(host: &dyn Host, options: &Options, plan: &TestPlan) -> anyhow
             })
         }
     }
-}
-
-/// Whether Hedgerow has what the workload is about.
-fn has_workload(plan: &TestPlan) -> anyhow::Result<()> {
-    if matches!(plan.workload, WorkloadPlan::CasRegister(_)) {
-        bail!("the cluster has no registers: use --workload block, snapshot, s3 or disk-lifecycle");
-    }
-    Ok(())
 }
 
 async fn test(

@@ -250,7 +250,7 @@ impl SimCluster {
     async fn disk(&self) -> Option<DiskRecord> {
         if !matches!(
             self.plan.workload,
-            WorkloadPlan::Block(_) | WorkloadPlan::Snapshot(_)
+            WorkloadPlan::Block(_) | WorkloadPlan::Snapshot(_) | WorkloadPlan::CasRegister(_)
         ) {
             return None;
         }

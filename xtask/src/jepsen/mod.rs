@@ -103,6 +103,18 @@ const TESTS: &[Test] = &[
         ],
     ),
     test(
+        "COMPARE AND WRITE through every proxy",
+        (60, 3),
+        &[
+            "--workload",
+            "cas-register",
+            "--nemesis",
+            "kill,pause,isolate",
+            "--seed",
+            "112",
+        ],
+    ),
+    test(
         "every way of stopping",
         (105, 5),
         &[
