@@ -531,6 +531,12 @@ catalogue! {
     TakeoverIgnoresRenewal = "takeover-ignores-renewal",
     /// The active proxy of a pair goes on serving after its lease has lapsed.
     LapsedProxyServes = "lapsed-proxy-serves",
+    /// A conditional commit is applied although its range has changed.
+    ConditionUnchecked = "condition-unchecked",
+    /// A holder of a clustered disk answers reads from its metacache.
+    ClusteredUsesMetacache = "clustered-uses-metacache",
+    /// A snapshot of a clustered disk pauses only its first holder.
+    SnapshotPausesOneHolder = "snapshot-pauses-one-holder",
 }
 
 #[cfg(feature = "mutants")]

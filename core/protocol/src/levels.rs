@@ -156,6 +156,7 @@ impl ShardCommand {
             Self::Rows(_) => LEVEL_OBJECTS,
             Self::Staging(_) | Self::Merge(_) => LEVEL_STAGING,
             Self::Dedup(_) => LEVEL_SERVICES,
+            Self::CommitIf(_) => LEVEL_CLUSTERED,
         }
     }
 }

@@ -123,6 +123,7 @@ impl Policy {
     #[must_use]
     pub const fn level(&self) -> u16 {
         match (self.deduplication, self.encryption) {
+            _ if self.clustered => crate::LEVEL_CLUSTERED,
             (false, Encryption::None) => self.residence.level(),
             _ => crate::LEVEL_SERVICES,
         }
@@ -140,6 +141,7 @@ impl Policy {
             return Ok(());
         }
         let service = match (self.deduplication, self.encryption) {
+            _ if self.clustered => "a clustered disk",
             (true, _) => "deduplication",
             (false, Encryption::None) => "residence auto",
             (false, _) => "encryption",
@@ -166,9 +168,6 @@ impl Policy {
                 "block size {}: use 512, 4096 or 65536",
                 self.block_size
             ));
-        }
-        if self.clustered {
-            return Err("clustered disks are not available at feature level 1".into());
         }
         Ok(())
     }

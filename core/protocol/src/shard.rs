@@ -246,6 +246,8 @@ pub enum ShardCommand {
     Merge(Relocate),
     /// Pins, refers to or indexes blobs.
     Dedup(crate::DedupCommand),
+    /// As `Commit`, if a range is unchanged; otherwise as `Void`.
+    CommitIf(Box<crate::ConditionalCommit>),
 }
 
 /// How an attempt ended.

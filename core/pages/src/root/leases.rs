@@ -26,6 +26,10 @@ use crate::{StateError, Update};
 /// restarts of its proxy, would be granted a lease that nobody renews, and lose it again.
 const REMEMBERED_SESSIONS: usize = 32;
 
+/// Holders of one clustered disk: the hosts of the largest vSphere or Windows failover cluster, and
+/// fewer than the writers that a fence admits.
+const HOLDERS_MAX: usize = 96;
+
 fn check_lease_not_ended(state: &dyn Update, session: ProxySession) -> Result<(), Stop> {
     super::lifecycle::check_not_removed(state, session.node)?;
     match state.get(&keys::ended(session))? {
@@ -93,7 +97,7 @@ fn grant(
     }
     let mut others = record.attachments.iter();
     if let Some(other) = others.find(|held| held.session != session)
-        && !record.policy.clustered
+        && !has_room(state, &record, session)?
         && !active(Mutant::HeldDiskGranted)
     {
         return Err(RootRefusal::Held {
@@ -120,6 +124,20 @@ fn grant(
     note_attach(state, disk, session, nonce)?;
     note_renewal(state, index, session)?;
     granted(state, record, writer)
+}
+
+/// Whether `session` may attach the disk beside its other holders. While a cut is being cleared a
+/// clustered disk has one holder too: a second, slower clearing could zero what is written after the
+/// disk has grown again.
+fn has_room(
+    state: &dyn Update,
+    record: &DiskRecord,
+    session: ProxySession,
+) -> Result<bool, StateError> {
+    let others = (record.attachments.iter()).filter(|held| held.session != session);
+    Ok(record.policy.clustered
+        && others.count() < HOLDERS_MAX
+        && tables::read_number(state, &keys::cut(record.disk))?.is_none())
 }
 
 /// A session asks under one nonce at a time, and has its answer: what is still on its way of this attach, or of an

@@ -99,6 +99,7 @@ impl Kind for ShardKind {
     fn weight(command: &ShardCommand) -> usize {
         let more = match command {
             ShardCommand::Commit(commit) => 40 * commit.extents.len(),
+            ShardCommand::CommitIf(one) => 40 * one.commit.extents.len() + 100 * one.expected.len(),
             ShardCommand::Staging(hedgerow_protocol::StagingCommand::Recover {
                 commit, ..
             }) => 40 * commit.extents.len(),

@@ -94,6 +94,7 @@ fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutco
             admitted,
         } => fence::compactor(apply, *container, *generation, *writer, *admitted),
         ShardCommand::Commit(commit) => commit::commit(apply, commit, &[]),
+        ShardCommand::CommitIf(command) => super::condition::commit_if(apply, command),
         ShardCommand::Void {
             container,
             writer,

@@ -343,6 +343,7 @@ pub(super) fn overwrite(
         let overwriter = new.version.writer;
         if retention::keeps(apply, container.disk, &old, overwriter)? {
             let entry = old.part(first, end);
+            let overwriter = retention::first_peer(apply, container, overwriter)?;
             HistoryRow { entry, overwriter }.put(apply, at)?;
         } else if let Some(owner) = old.owner() {
             let lost = mutants::active(mutants::Mutant::OverwriteLosesTail);

@@ -15,6 +15,7 @@ mod apply;
 mod attempt;
 mod blobs;
 mod commit;
+mod condition;
 pub(crate) mod copies;
 pub mod dedup;
 mod drop;

@@ -155,6 +155,25 @@ pub enum ObjectAction {
     Release,
     /// Fill a bucket that was created for a restore. Feature level 8.
     Restore(crate::RestoreStep),
+    /// In place of `Write`: ask for a blob name, to store the piece without the holder. Answered
+    /// [`ObjectReply::Loan`] or [`ObjectReply::Declined`]. Feature level 10, like the next.
+    Lend {
+        /// The stage.
+        stage: TransferId,
+        /// The piece's number, from 0.
+        piece: u32,
+        /// Its length in bytes.
+        length: u32,
+    },
+    /// Commit the blob of that loan; answered [`ObjectReply::Done`] or [`ObjectReply::Declined`].
+    Stored {
+        /// The stage.
+        stage: TransferId,
+        /// The piece's number.
+        piece: u32,
+        /// Where the blob is.
+        receipt: Box<crate::Receipt>,
+    },
 }
 
 /// What [`ObjectAction::Put`] asks for.
@@ -325,6 +344,10 @@ pub enum ObjectReply {
         /// More follow.
         is_truncated: bool,
     },
+    /// The name under which to store the piece.
+    Loan(Box<crate::Loan>),
+    /// Send the piece with [`ObjectAction::Write`].
+    Declined,
 }
 
 impl ObjectAction {
@@ -345,6 +368,8 @@ impl ObjectAction {
             | Self::Usage
             | Self::Begin { .. }
             | Self::Write { .. }
+            | Self::Lend { .. }
+            | Self::Stored { .. }
             | Self::Close(_)
             | Self::Head { .. }
             | Self::Open { .. }

@@ -93,7 +93,7 @@ fn made_with(view: &dyn View, new: &NewSnapshots) -> Result<Option<Vec<SnapshotR
     Ok(Some(made))
 }
 
-/// Whether the holder that paused under `generation` is the only writer that is not fenced.
+/// Whether the holders that paused under `generation` are the only writers that are not fenced.
 fn is_quiescent(
     view: &dyn View,
     disk: &DiskRecord,
@@ -106,7 +106,7 @@ fn is_quiescent(
     let is_paused = disk.generation == generation || active(Mutant::SnapshotIgnoresGeneration);
     Ok(is_paused
         && !is_spent
-        && disk.attachments.len() == 1
+        && (disk.attachments.len() == 1 || disk.policy.clustered && !disk.attachments.is_empty())
         && !summary.ancestry.is_reverting
         && !rows::has(view, PENDING_FLOOR, disk.disk)?
         && view.get(&cut(disk.disk))?.is_none())

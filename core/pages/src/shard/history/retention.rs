@@ -4,7 +4,7 @@
 //! brings no older retention back; a disk that never had a snapshot or a parent has no row.
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{VirtualDiskId, WriterId};
+use hedgerow_env::{ContainerId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{MapTarget, Retention};
 
 use crate::fields::{Put, Take};
@@ -74,4 +74,20 @@ pub(in crate::shard) fn keeps(
     let matters = old.target != MapTarget::Hole || retention.keeps_holes;
     let is_seen = old.version.writer < retention.keep_below;
     Ok(is_seen && matters && !active(Mutant::OverwriteKeepsNoHistory))
+}
+
+/// The overwriter that a history row records for `writer`: the lowest writer above the newest
+/// watermark that is admitted beside it. The holders of a clustered disk overwrite each other in any
+/// order, and the lifetimes of a block's rows must still be disjoint.
+pub(in crate::shard) fn first_peer(
+    apply: &mut Apply<'_>,
+    container: ContainerId,
+    writer: WriterId,
+) -> Result<WriterId, StateError> {
+    let keep_below = apply.retention(container.disk)?.keep_below;
+    let fence = apply.container(container)?.and_then(|row| row.fence);
+    let admitted = fence.filter(|fence| fence.admits(writer));
+    let peers = admitted.into_iter().flat_map(|fence| fence.writers);
+    let above = peers.filter(|peer| *peer >= keep_below);
+    Ok(above.fold(writer, WriterId::min))
 }
