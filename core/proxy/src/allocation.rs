@@ -85,7 +85,7 @@ impl VirtualDisk {
 
 impl Attachment {
     /// The map of `range`, without gaps, as of some moment during the call.
-    async fn map_of(
+    pub(crate) async fn map_of(
         &self,
         container: &Container,
         range: Range<u32>,
@@ -98,7 +98,7 @@ impl Attachment {
             }
             self.ensure_readable(container).await?;
             let cached = container.with(|state| state.cache.look_up(&range));
-            if let Some(extents) = cached.filter(|_| self.lease_holds()) {
+            if let Some(extents) = cached.filter(|_| self.caches_map() && self.lease_holds()) {
                 return Ok(extents);
             }
             if let Some(extents) = self.look_up(container, range.clone()).await? {

@@ -12,17 +12,19 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use futures_util::future::{Either, join_all, select};
+use bytes::Bytes;
+use futures_util::future::join_all;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{BLOB_BYTES_MAX, IoKind, IoStage};
 
+use crate::dedup::Original;
 use crate::disk::{Attachment, BACKOFF_FIRST, IoError, VirtualDisk};
 use crate::inflight::{Operation, OperationTag};
 use crate::metrics::Trace;
 use crate::pieces::{Piece, pieces};
 use crate::proxy::{AttachError, Proxy, Use};
 use crate::range_locks::Sharing;
+use crate::rewrite::{Comparison, Rewrite};
 use crate::write::NO_SPACE_TIMEOUT;
 
 /// How long another attachment is tried for a change whose outcome is unknown. A root that elects
@@ -44,8 +46,10 @@ pub struct WriteRequest {
     length: u64,
     /// None: zeros.
     data: Option<Bytes>,
-    /// It covers a part of one block, whose other bytes stay as they are.
-    partial: bool,
+    /// Set if it depends on what its one block holds.
+    rewrite: Option<Rewrite>,
+    /// Set for a copy by reference, which has no data.
+    original: Option<Arc<Original>>,
     space_timeout: Duration,
     trace: Trace,
 }
@@ -61,7 +65,8 @@ impl WriteRequest {
             offset,
             length: u64::try_from(data.len()).expect("usize fits 64 bits"),
             data: Some(data),
-            partial: false,
+            rewrite: None,
+            original: None,
             space_timeout: NO_SPACE_TIMEOUT,
             trace: Trace::default(),
         }
@@ -71,8 +76,24 @@ impl WriteRequest {
     #[must_use]
     pub fn partial(offset: u64, data: Bytes) -> Self {
         Self {
-            partial: true,
+            rewrite: Some(Rewrite::Partial),
             ..Self::write(offset, data)
+        }
+    }
+
+    /// Writes the block `data` at `offset`, if it holds what `comparison` expects.
+    pub(crate) fn compared(offset: u64, data: Bytes, comparison: Arc<Comparison>) -> Self {
+        Self {
+            rewrite: Some(Rewrite::Compare(comparison)),
+            ..Self::write(offset, data)
+        }
+    }
+
+    /// Makes `length` bytes from `offset` on refer to the blobs of `original`, unless it declines.
+    pub(crate) fn copy(offset: u64, length: u64, original: Arc<Original>) -> Self {
+        Self {
+            original: Some(original),
+            ..Self::zero(offset, length)
         }
     }
 
@@ -83,7 +104,8 @@ impl WriteRequest {
             offset,
             length,
             data: None,
-            partial: false,
+            rewrite: None,
+            original: None,
             space_timeout: NO_SPACE_TIMEOUT,
             trace: Trace::default(),
         }
@@ -123,7 +145,7 @@ impl WriteRequest {
 
     /// The whole blocks of `disk` that it rewrites.
     fn blocks(&self, disk: &VirtualDisk) -> Result<Range<u64>, IoError> {
-        if !self.partial {
+        if self.rewrite.is_none() {
             disk.check(self.offset, self.length)?;
             return Ok(self.range());
         }
@@ -137,39 +159,30 @@ impl WriteRequest {
         Ok(start..start + block_bytes)
     }
 
-    /// Turns a partial write into one of its whole `block`, which the caller has locked. `None` if
-    /// the block holds only zeros before and after, so that a hole stays one.
+    /// What a rewrite makes of its `block`, which holds `before`. `None`: nothing is to be written.
+    fn rewritten(&self, block: &Range<u64>, before: Bytes) -> Option<Bytes> {
+        let within = usize::try_from(self.offset - block.start).expect("within a block");
+        (self.rewrite.as_ref()?).apply(before, within, self.data.as_ref()?)
+    }
+
+    /// Turns a rewrite into a write of its whole `block`, which the caller has locked. `None` if
+    /// nothing is to be written.
     async fn merged(
         self,
         disk: &VirtualDisk,
         block: Range<u64>,
         operation: &Operation,
     ) -> Result<Option<Self>, IoError> {
-        let (true, Some(data)) = (self.partial, &self.data) else {
+        if self.rewrite.is_none() {
             return Ok(Some(self));
-        };
-        let length = block.end - block.start;
-        // Boxed, like the other rare paths, so that the future of a plain write stays small.
-        let reading = Box::pin(disk.read_traced(block.start, length, &operation.trace));
-        let before = match select(std::pin::pin!(operation.cancelled()), reading).await {
-            Either::Left(_) => return Err(IoError::Cancelled),
-            // Nothing has been written, so the outcome is known.
-            Either::Right((Err(IoError::Fenced), _)) => {
-                return Err(IoError::Unavailable("the attachment was lost".into()));
-            }
-            Either::Right((read, _)) => read?,
-        };
-        if before.iter().chain(data).all(|byte| *byte == 0) {
-            return Ok(None);
         }
-        let within = usize::try_from(self.offset - block.start).expect("within a block");
-        let mut after = BytesMut::from(before);
-        after[within..within + data.len()].copy_from_slice(data);
-        Ok(Some(Self {
+        let (before, _) = disk.0.read_before(&block, operation).await?;
+        let after = self.rewritten(&block, before);
+        Ok(after.map(|after| Self {
             offset: block.start,
-            length,
-            data: Some(after.freeze()),
-            partial: false,
+            length: block.end - block.start,
+            data: Some(after),
+            rewrite: None,
             ..self
         }))
     }
@@ -178,6 +191,8 @@ impl WriteRequest {
         let largest = match self.data {
             Some(_) if active(Mutant::BlobLimitIgnored) => container_bytes,
             Some(_) => container_bytes.min(u64::from(BLOB_BYTES_MAX)),
+            // A commit has room for the references of one blob's length.
+            None if self.original.is_some() => container_bytes.min(u64::from(BLOB_BYTES_MAX)),
             None => container_bytes,
         };
         pieces(self.offset, self.length, container_bytes, largest)
@@ -220,6 +235,10 @@ impl Attachment {
         let _under_way = self.begin();
         operation.set_space_timeout(change.space_timeout);
         let cut = change.pieces(self.record.container_bytes);
+        if let Some(original) = &change.original {
+            let parts = (cut.iter()).map(|piece| self.copy_piece(piece, original, operation));
+            return together(Box::pin(join_all(parts)).await);
+        }
         let data = |piece: &Piece| change.data.as_ref().map(|data| piece.slice(data));
         if let [piece] = &cut[..] {
             return self.write_piece(piece, data(piece), operation).await;
@@ -279,6 +298,9 @@ impl Proxy {
         blocks: Range<u64>,
         operation: &Arc<Operation>,
     ) -> Result<(), ChangeError> {
+        if disk.0.is_clustered() {
+            return Box::pin(self.change_shared(disk, change, blocks, operation)).await;
+        }
         let Some(change) = &change.merged(&disk, blocks, operation).await? else {
             return Ok(());
         };
@@ -302,6 +324,40 @@ impl Proxy {
                 Err(_) => return Err(ChangeError::OutcomeUnknown),
             }
         }
+    }
+
+    /// A change of a clustered disk is never done anew: another holder may have seen the first
+    /// attempt, and overwritten it.
+    async fn change_shared(
+        &self,
+        disk: VirtualDisk,
+        change: WriteRequest,
+        blocks: Range<u64>,
+        operation: &Arc<Operation>,
+    ) -> Result<(), ChangeError> {
+        operation.set_space_timeout(change.space_timeout);
+        let result = if change.rewrite.is_some() {
+            let rewrite = |before| change.rewritten(&blocks, before);
+            disk.0.rewrite_shared(&blocks, rewrite, operation).await
+        } else {
+            disk.0.attempt(&change, operation).await
+        };
+        if result != Err(IoError::Fenced) {
+            return Ok(result?);
+        }
+        // The client will retry, perhaps through another holder. Its commit must not follow that.
+        let fencing = async {
+            loop {
+                match (self.attach_exactly(&disk.record().name, disk.id(), Use::Borrowed)).await {
+                    Ok(next) if next.fence_former_writers().await.is_ok() => return,
+                    Err(AttachError::NoSuchDisk(_)) => return,
+                    Ok(_) | Err(_) => self.env().sleep(SUCCESSOR_PAUSE).await,
+                }
+            }
+        };
+        let _wait = operation.trace.wait(IoStage::Attach, || None);
+        let _fenced_or_overdue = self.env().timeout(SUCCESSOR_TIMEOUT, fencing).await;
+        Err(ChangeError::OutcomeUnknown)
     }
 
     /// The attachment after `lost`, once nothing that was begun under `lost` can take effect any

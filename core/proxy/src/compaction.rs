@@ -171,7 +171,8 @@ impl Attachment {
     /// Compacts until the attachment ends.
     pub(crate) async fn compact(self: Arc<Self>, budget: Arc<Budget>) {
         let merging = async {
-            if self.env.tuning().merge_blobs {
+            // A merge gives a block its neighbour's version, which could outrank another holder's write.
+            if self.env.tuning().merge_blobs && !self.is_clustered() {
                 let _stopped_or_fenced = self.keep_merging(&budget).await;
             }
         };

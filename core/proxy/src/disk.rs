@@ -4,7 +4,7 @@
 //! new generation and writer id (`term`). When the shard or the root says that it was fenced it is
 //! *lost* for good: outstanding writes end as [`IoError::Fenced`], whose outcome is unknown, and a
 //! new attachment begins anew. Whoever has to tell an outcome uses [`crate::Proxy::change`], which
-//! sees a write through beyond the loss.
+//! sees a write through beyond the loss. A clustered disk has several attachments (`clustered`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 use crate::budget::Budget;
 use crate::change::WriteRequest;
 use crate::cipher::Keys;
+use crate::clustered::Clustered;
 use crate::commit::Committers;
 use crate::compaction::Compaction;
 use crate::container::Container;
@@ -102,6 +103,8 @@ pub(crate) struct Attachment {
     pub(crate) keys: Arc<Keys>,
     pub(crate) fetcher: Fetcher,
     pub(crate) term: Mutex<Term>,
+    /// Set for a holder of a clustered disk.
+    pub(crate) clustered: Option<Clustered>,
     /// Held by a pause and by a detach, so that a detach names the last writer.
     pub(crate) term_change: Arc<tokio::sync::Mutex<()>>,
     /// Somebody other than a holder request uses it, and will release it.
@@ -165,6 +168,7 @@ impl VirtualDisk {
             committers,
             lease,
             term: Mutex::new(Term::new(&grant, lineage)),
+            clustered: Clustered::of(&grant),
             term_change: Arc::default(),
             is_owned: AtomicBool::new(false),
             is_read_only: OnceLock::new(),
@@ -195,6 +199,9 @@ impl VirtualDisk {
         let (env, shared) = (&self.0.env, Arc::clone(&self.0));
         env.spawn("proxy-fence", async move { shared.fence_existing().await });
         env.spawn("proxy-relocate", Arc::clone(&self.0).compact(budget));
+        if self.0.is_clustered() {
+            env.spawn("proxy-clustered", Arc::clone(&self.0).follow_holders());
+        }
     }
 
     /// The disk as it stood when it was attached.
@@ -590,7 +597,8 @@ impl Attachment {
     /// Once all containers are fenced this attachment knows each one that exists, and while its
     /// lease holds nobody else can add one. A clone's ancestors count as using theirs.
     pub(crate) fn unused_until(&self, offset: u64) -> u64 {
-        if !self.fenced_all.load(Ordering::SeqCst) || self.record.layers.len() > 1 {
+        let knows_all = self.fenced_all.load(Ordering::SeqCst) && !self.is_clustered();
+        if !knows_all || self.record.layers.len() > 1 {
             return offset;
         }
         let container_bytes = self.record.container_bytes;
@@ -651,10 +659,10 @@ impl Attachment {
     /// What a shard's refusal means for the attachment; `Ok` when it may pass.
     pub(crate) fn refused(&self, refusal: &ShardRefusal) -> Result<(), IoError> {
         match refusal {
-            ShardRefusal::StaleGeneration { .. }
-            | ShardRefusal::NotAdmitted
-            | ShardRefusal::FrozenLayer
-            | ShardRefusal::Deleted => {
+            ShardRefusal::StaleGeneration { current } => {
+                self.overtaken(*current, &refusal.to_string())
+            }
+            ShardRefusal::NotAdmitted | ShardRefusal::FrozenLayer | ShardRefusal::Deleted => {
                 self.lose_fenced(&refusal.to_string());
                 Err(IoError::Fenced)
             }

@@ -89,7 +89,7 @@ impl Attachment {
 
     fn fence_command(&self, container: &Container, term: &Term) -> ShardCommand {
         let (container, layer) = (container.id, self.layer());
-        let (generation, writers) = (term.generation, vec![term.writer]);
+        let (generation, writers) = (term.generation, term.writers.clone());
         match &term.lineage {
             None => ShardCommand::Fence {
                 container,
@@ -148,7 +148,7 @@ impl Attachment {
     /// The shards by the root's own word. A container that a walk over an old shard did not find
     /// because it was moved and cleared is in a shard that the root has shown since before that.
     /// None: the attachment is lost.
-    async fn present_shards(&self) -> Option<Vec<GroupId>> {
+    pub(crate) async fn present_shards(&self) -> Option<Vec<GroupId>> {
         let mut pause = BACKOFF_FIRST;
         while !self.is_lost() {
             let asked = self

@@ -220,12 +220,8 @@ impl Hold {
 
     async fn prepare(self) -> Result<HolderReply, HolderReply> {
         let disk = self.attach().await?;
-        let reason = match self
-            .proxy
-            .env()
-            .timeout(SETTLE_TIMEOUT, disk.settled())
-            .await
-        {
+        let fencing = disk.fence_former_writers();
+        let reason = match self.proxy.env().timeout(SETTLE_TIMEOUT, fencing).await {
             Ok(Ok(())) => return Ok(HolderReply::Done),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "some of the disk's containers are not fenced yet".into(),

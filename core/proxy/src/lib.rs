@@ -9,7 +9,8 @@
 //! Drivers: [`Proxy`] (attach, renew, detach; changes that outlast an attachment) and [`VirtualDisk`]
 //! (read, write, zero). [`Volumes`] serves disks to gateways through the block port; [`Compactor`] compacts
 //! detached disks and flattens clones; [`IoMetrics`] counts and times clients' requests.
-//! [`Proxy::hold`] pauses a disk for a snapshot, and [`SnapshotReader`] reads one.
+//! [`Proxy::hold`] pauses a disk for a snapshot, and [`SnapshotReader`] reads one. `clustered` lets
+//! several proxies hold one disk, and `loan` lets other proxies store a holder's blobs.
 //!
 //! Invariants: a write is acknowledged only after its map commit, or under an open range (`staging`);
 //! nothing of a container is read or
@@ -26,6 +27,7 @@ mod budget;
 mod cache;
 mod change;
 mod cipher;
+mod clustered;
 mod commit;
 mod compaction;
 mod compactor;
@@ -46,6 +48,7 @@ mod holder;
 mod in_doubt;
 mod inflight;
 mod lease;
+mod loan;
 mod map_update;
 mod merge;
 mod merge_plan;
@@ -62,6 +65,7 @@ mod range_locks;
 mod read;
 mod reclaim;
 mod relocate;
+mod rewrite;
 mod rows;
 mod sequences;
 mod snapshot_reader;
@@ -85,6 +89,7 @@ pub use disk::{IoError, VirtualDisk};
 pub use flattener::{FlattenProgress, Flattened};
 pub use inflight::OperationTag;
 pub use lease::Lease;
+pub use loan::Borrower;
 pub use metacache::{CommitToken, FillToken, KnownExtent, Metacache};
 pub use metrics::{DiskTotals, IoMetrics};
 pub use pieces::{Piece, pieces};

@@ -5,8 +5,9 @@ use std::ops::Range;
 
 use hedgerow_env::{LayerId, PlacementEpoch, Sequence, StoreId, WriterId};
 use hedgerow_protocol::{
-    BlobHeader, Commit, CommitExtent, CommitTarget, Fill, HistoryCommand, InheritedHole, Move,
-    MovedRange, Relocate, RelocateRows, Retention, ShardCommand, UnitRecord,
+    BlobHeader, Commit, CommitExtent, CommitTarget, ConditionalCommit, Fill, HistoryCommand,
+    InheritedHole, MapExtent, Move, MovedRange, Relocate, RelocateRows, Retention, ShardCommand,
+    UnitRecord,
 };
 
 use crate::dedup::MixedCommit;
@@ -17,6 +18,8 @@ use crate::write::{Attempt, Frame};
 pub(crate) enum MapUpdate {
     /// A client's write of this range: of the frame, or of zeros without one.
     Write(Range<u32>),
+    /// The same, if the map still has these extents.
+    WriteIf(Range<u32>, Vec<MapExtent>),
     /// A client's write with references, holes or repeated chunks. The frame has the rest.
     Mixed(Box<MixedCommit>),
     /// Ranges that refer to other blobs are to refer to the frame, which has the same bytes.
@@ -48,7 +51,7 @@ impl MapUpdate {
     pub(crate) fn ranges(&self) -> Vec<Range<u32>> {
         let range = |one: &Move| one.first_block..one.first_block + one.blocks;
         match self {
-            Self::Write(range) => vec![range.clone()],
+            Self::Write(range) | Self::WriteIf(range, _) => vec![range.clone()],
             Self::Mixed(mixed) => vec![mixed.range.clone()],
             // An ancestor's hole reads the same as its copy, and refers to nothing that may go.
             Self::Relocate(moves) | Self::Merge(moves) | Self::Fill(moves, ..) => {
@@ -84,7 +87,7 @@ impl Attachment {
         let (layer, generation) = (self.layer_of(&attempt.change), self.generation());
         let (writer, sequence) = (self.writer(), attempt.sequence);
         let frame = attempt.frame.as_ref();
-        let stored = frame.map_or(0, |frame| frame.payload.len());
+        let stored = frame.map_or(0, |frame| frame.header.payload_bytes());
         let stored_bytes = u32::try_from(stored).expect("a blob is at most 1 MiB");
         let relocate = |moves: &[Move]| Relocate {
             container,
@@ -112,6 +115,10 @@ impl Attachment {
         };
         match &attempt.change {
             MapUpdate::Write(range) => ShardCommand::Commit(commit(extents_of(range, frame))),
+            MapUpdate::WriteIf(range, expected) => {
+                let (commit, expected) = (commit(extents_of(range, frame)), expected.clone());
+                ShardCommand::CommitIf(Box::new(ConditionalCommit { commit, expected }))
+            }
             MapUpdate::Mixed(mixed) => mixed.command(commit(mixed.extents.clone())),
             MapUpdate::Relocate(moves) => ShardCommand::Relocate(relocate(moves)),
             MapUpdate::Merge(moves) => ShardCommand::Merge(relocate(moves)),

@@ -195,7 +195,7 @@ impl Proxy {
 async fn stop_writes(hold: &Hold) -> Result<Stopped, HolderReply> {
     let lost = || try_again("the attachment was lost");
     let disk = hold.attach().await?;
-    disk.settled().await.map_err(|_| lost())?;
+    disk.fence_former_writers().await.map_err(|_| lost())?;
     let term_change = Arc::clone(&disk.0.term_change).lock_owned().await;
     // Writes first: they may be waiting for compaction.
     let stopped = Stopped {

@@ -260,6 +260,10 @@ impl Proxy {
         compactor
     }
 
+    pub(crate) fn committers(&self) -> &Arc<Committers> {
+        &self.0.committers
+    }
+
     pub(crate) fn rpc(&self) -> &Rpc {
         &self.0.rpc
     }
@@ -445,7 +449,8 @@ impl Proxy {
         let Some((grant, lineage)) = granted else {
             return;
         };
-        if grant.disk.generation.0 == disk.generation().0 + 1 {
+        // The holders of a clustered disk expect others in between, and cache no map.
+        if disk.0.is_clustered() || grant.disk.generation.0 == disk.generation().0 + 1 {
             disk.0.begin_term(Term::new(&grant, lineage));
         } else {
             // Something came between, so nothing that the attachment knows can be trusted.

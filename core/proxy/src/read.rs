@@ -14,7 +14,7 @@ use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, NodeId};
 use hedgerow_protocol::{
-    HistoryAnswer, HistoryQuery, IoStage, MapTarget, ShardReply, ShardRequest,
+    HistoryAnswer, HistoryQuery, IoStage, MapTarget, MapView, ShardReply, ShardRequest,
 };
 
 use crate::container::{Container, known_extents};
@@ -62,6 +62,17 @@ impl Attachment {
         holes: Holes,
         trace: &Trace,
     ) -> Result<Bytes, IoError> {
+        let (bytes, _) = self.read_mapped(piece, holes, trace).await?;
+        Ok(bytes)
+    }
+
+    /// Reads one piece, and also returns the extents that its bytes come from.
+    pub(crate) async fn read_mapped(
+        self: &Arc<Self>,
+        piece: &Piece,
+        holes: Holes,
+        trace: &Trace,
+    ) -> Result<(Bytes, Vec<KnownExtent>), IoError> {
         let container = self.container(piece.index);
         let range = piece.first_block..piece.first_block + piece.blocks;
         let give_up = self.env.now() + READ_TIMEOUT;
@@ -78,7 +89,7 @@ impl Attachment {
                 self.at_shard(trace, IoStage::Placement, &container, fence)
                     .await?;
             }
-            let use_cache = !distrust_cache && self.lease_holds();
+            let use_cache = !distrust_cache && self.caches_map() && self.lease_holds();
             let mut cached = use_cache
                 .then(|| container.with(|state| state.cache.look_up(&range)))
                 .flatten();
@@ -106,7 +117,7 @@ impl Attachment {
                     Ok(bytes) => {
                         let kept = active(Mutant::LeaseUncheckedAfterRead);
                         if !from_cache || kept || self.lease_holds() {
-                            return Ok(bytes);
+                            return Ok((bytes, extents));
                         }
                         continue;
                     }
@@ -210,20 +221,27 @@ impl Attachment {
                 return Ok(None);
             }
         };
-        if view
-            .generation
-            .is_some_and(|generation| generation > self.generation())
-        {
-            self.lose_fenced("the container is fenced under a newer generation");
-            return Err(IoError::Fenced);
+        if !self.is_current(&view)? {
+            return Ok(None);
         }
         for (id, placement) in &view.placements {
             container.learn(*id, placement.clone());
         }
         let extents = known_extents(&view);
-        fill.end(extents.clone());
-        self.save_looked_up(container, &range);
+        if self.caches_map() {
+            fill.end(extents.clone());
+            self.save_looked_up(container, &range);
+        }
         Ok(Some(extents))
+    }
+
+    /// Whether `view` may be used. One of a newer generation may show a revert that is half done.
+    pub(crate) fn is_current(&self, view: &MapView) -> Result<bool, IoError> {
+        let Some(newer) = view.generation.filter(|seen| *seen > self.generation()) else {
+            return Ok(true);
+        };
+        self.overtaken(newer, "the container is fenced under a newer generation")?;
+        Ok(false)
     }
 
     /// Only a clone looks through views: a disk's own snapshots cost its reads nothing.

@@ -290,10 +290,8 @@ impl Attachment {
         container: &Container,
         view: &MapView,
     ) -> Result<Vec<KnownExtent>, IoError> {
-        if view.generation > Some(self.generation()) {
-            self.lose_fenced("the container is fenced under a newer generation");
-            return Err(IoError::Fenced);
-        }
+        // A holder of a clustered disk may go on: its moves are conditional, and fenced.
+        self.is_current(view)?;
         for (id, placement) in &view.placements {
             container.learn(*id, placement.clone());
         }

@@ -1,7 +1,8 @@
 //! [`Term`]: the generation and writer id of an attachment between two snapshots.
 //!
 //! Invariant: the term changes only during a pause, when no write or move has a sequence. Whoever
-//! holds a range lock or an open move therefore sees one term throughout.
+//! holds a range lock or an open move therefore sees one term throughout. Only on a clustered disk
+//! the generation also rises within a term (`clustered`).
 
 use std::sync::Arc;
 
@@ -18,6 +19,8 @@ use crate::disk::Attachment;
 pub(crate) struct Term {
     pub(crate) generation: Generation,
     pub(crate) writer: WriterId,
+    /// Those that `generation` admits: on a clustered disk, the other holders' too.
+    pub(crate) writers: Vec<WriterId>,
     /// `None` for a disk that never had a snapshot or a parent.
     pub(crate) lineage: Option<Arc<Lineage>>,
     /// Of a deduplicating disk; the same in every term.
@@ -32,7 +35,10 @@ impl Term {
             lineage.retention != Retention::default() || !lineage.ancestors.is_empty()
         };
         let lineage = lineage.filter(|lineage| domain.is_none() || has_history(lineage));
+        let holders = grant.disk.attachments.iter().map(|held| held.writer);
+        let is_peer = |writer: &WriterId| grant.disk.policy.clustered && *writer != grant.writer;
         Self {
+            writers: holders.filter(is_peer).chain([grant.writer]).collect(),
             domain: domain.map(DomainId),
             generation: grant.disk.generation,
             writer: grant.writer,
@@ -87,7 +93,7 @@ impl Attachment {
         chain
     }
 
-    /// Goes on under `next`, which directly follows the current term. The disk must be paused.
+    /// Goes on under `next`, the next term of this attachment. The disk must be paused.
     pub(crate) fn begin_term(&self, next: Term) {
         self.with_term(|term| {
             for container in self.known_containers() {

@@ -18,9 +18,9 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Phase, PlacementEpoch, Sequence, StoreId, event};
 use hedgerow_net::{CallOptions, Message, Peer, ServiceId};
 use hedgerow_protocol::{
-    AttemptEnd, BlobHeader, HBlockReply, HBlockRequest, IoStage, Placement, PlacementMember,
-    Quorum, SERVICE_HBLOCK, ShardCommand, ShardOutcome, ShardRefusal, ShardReply, ShardRequest,
-    WriteTarget, decode, encode,
+    AttemptEnd, BlobHeader, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, Placement,
+    PlacementMember, Quorum, SERVICE_HBLOCK, ShardCommand, ShardOutcome, ShardRefusal, ShardReply,
+    ShardRequest, WriteTarget, decode, encode,
 };
 
 use crate::ack_tracker::{AckOutcome, AckTracker, Shortfall};
@@ -108,6 +108,24 @@ impl Default for Rounds {
     }
 }
 
+impl Rounds {
+    /// For a blob that somebody else has stored on a quorum.
+    pub(crate) fn stored(epoch: PlacementEpoch, acknowledged: BTreeSet<StoreId>) -> Self {
+        Self {
+            stored: Some(Stored::Enough(epoch, acknowledged)),
+            ..Self::default()
+        }
+    }
+}
+
+/// How the answer to a VOID says that `sequence` has ended.
+fn end_of(ends: &[(Sequence, AttemptEnd)], sequence: Sequence) -> Option<Ended> {
+    match ends.iter().find(|(ended, _)| *ended == sequence)? {
+        (_, AttemptEnd::Applied) => Some(Ended::Applied),
+        (_, AttemptEnd::Void) => Some(Ended::Void),
+    }
+}
+
 impl Attachment {
     pub(crate) async fn take_sequence(
         &self,
@@ -179,7 +197,8 @@ impl Attachment {
         ended
     }
 
-    async fn store_and_commit(
+    /// As [`Self::resume_attempt`], but caches nothing.
+    pub(crate) async fn store_and_commit(
         &self,
         attempt: &Attempt<'_>,
         mut rounds: Rounds,
@@ -396,6 +415,10 @@ impl Attachment {
                 attempt.container.forget_placement();
                 Ok(ControlFlow::Break(Round::Again))
             }
+            AckOutcome::Fenced(refusal @ HBlockRefusal::StaleGeneration { current }) => {
+                self.overtaken(current, &refusal.to_string())?;
+                Ok(ControlFlow::Break(Round::Again))
+            }
             AckOutcome::Fenced(refusal) => {
                 self.lose_fenced(&refusal.to_string());
                 Err(IoError::Fenced)
@@ -552,6 +575,8 @@ impl Attachment {
                 });
                 return Ok(Some(Ended::Applied));
             }
+            // The condition of a commit has failed.
+            Ok(ShardOutcome::Ended(ends)) => return Ok(end_of(&ends, attempt.sequence)),
             Ok(ShardOutcome::Refused(refusal)) => refusal,
             Ok(_) | Err(_) => return Ok(None),
         };
@@ -584,7 +609,7 @@ impl Attachment {
     }
 
     /// Ends the attempt: the shard says whether it was applied, else it never will be.
-    async fn void(&self, attempt: &Attempt<'_>) -> Result<Ended, IoError> {
+    pub(crate) async fn void(&self, attempt: &Attempt<'_>) -> Result<Ended, IoError> {
         let _phase = self.env.phase(Phase::Void);
         let _wait = attempt.operation.trace.wait(IoStage::Commit, || None);
         let mut pause = BACKOFF_FIRST;
@@ -601,13 +626,8 @@ impl Attachment {
                 };
                 match self.committers.propose(group, command).await {
                     Ok(ShardOutcome::Ended(ends)) => {
-                        let end = ends
-                            .iter()
-                            .find(|(sequence, _)| *sequence == attempt.sequence);
-                        match end {
-                            Some((_, AttemptEnd::Applied)) => return Ok(Ended::Applied),
-                            Some((_, AttemptEnd::Void)) => return Ok(Ended::Void),
-                            None => {}
+                        if let Some(ended) = end_of(&ends, attempt.sequence) {
+                            return Ok(ended);
                         }
                     }
                     Ok(ShardOutcome::Refused(refusal)) => {

@@ -182,7 +182,7 @@ impl Attachment {
         }
         let ended = self.resume_attempt(&attempt, rounds).await;
         let known = match &ended {
-            Ok((Ended::Applied, acknowledged)) if !zeroes_beside => {
+            Ok((Ended::Applied, acknowledged)) if !zeroes_beside && self.caches_map() => {
                 self.known(&attempt, acknowledged)
             }
             _ => Vec::new(),
@@ -229,7 +229,7 @@ impl Attachment {
         }
     }
 
-    fn frame(&self, name: BlobName, ranges: &[Range<u32>], data: Encoded) -> Frame {
+    pub(crate) fn frame(&self, name: BlobName, ranges: &[Range<u32>], data: Encoded) -> Frame {
         let (writer, sequence) = (name.writer, name.sequence);
         let version = Version { writer, sequence };
         let shares_unit = || active(Mutant::BatchSharesFirstUnit);

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, ContainerIndex, WriterId};
 use hedgerow_protocol::{Digest, RowPage, RowScan, Transaction, digest, encode};
-use hedgerow_proxy::{IoError, OperationTag, Transacted, VirtualDisk};
+use hedgerow_proxy::{Borrower, IoError, OperationTag, Transacted, VirtualDisk};
 
 use crate::format::records::Newest;
 use crate::format::sealing::{open_row, seal_rows};
@@ -23,6 +23,9 @@ pub(super) trait BucketDisk: Send + Sync {
     fn scan_rows(&self, partition: ContainerIndex, scan: RowScan) -> Io<'_, RowPage>;
     fn read_data(&self, range: Range<u64>) -> Io<'_, Bytes>;
     fn write(&self, offset: u64, data: Bytes) -> Io<'_, ()>;
+    fn write_lent(&self, _offset_and_length: (u64, u64), _borrower: Borrower) -> Io<'_, bool> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
     fn zero(&self, range: Range<u64>) -> Io<'_, ()>;
     /// As `zero`, but creates no container.
     fn clear(&self, range: Range<u64>) -> Io<'_, ()>;
@@ -108,6 +111,10 @@ impl BucketDisk for VirtualDisk {
 
     fn write(&self, offset: u64, data: Bytes) -> Io<'_, ()> {
         Box::pin(self.write(offset, data, TAG))
+    }
+
+    fn write_lent(&self, offset_and_length: (u64, u64), borrower: Borrower) -> Io<'_, bool> {
+        Box::pin(self.write_lent(offset_and_length, borrower, TAG))
     }
 
     fn zero(&self, range: Range<u64>) -> Io<'_, ()> {

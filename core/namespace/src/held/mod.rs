@@ -11,6 +11,7 @@ mod edit;
 mod expiry;
 mod heads;
 mod io;
+mod lending;
 mod life;
 mod listing;
 mod merge;
@@ -193,7 +194,10 @@ impl HeldBucket {
                 drop(self.0.end_transfer(*transfer));
                 return Ok((ObjectReply::Done, Bytes::new()));
             }
-            ObjectAction::Write { .. } | ObjectAction::Read { .. } => true,
+            ObjectAction::Write { .. }
+            | ObjectAction::Lend { .. }
+            | ObjectAction::Stored { .. }
+            | ObjectAction::Read { .. } => true,
             _ => false,
         };
         match self.admit_and_serve(action, data).await {
@@ -229,7 +233,11 @@ impl HeldBucket {
         }
         let is_staging = matches!(
             action,
-            ObjectAction::Begin { .. } | ObjectAction::Write { .. } | ObjectAction::Restore(_)
+            ObjectAction::Begin { .. }
+                | ObjectAction::Write { .. }
+                | ObjectAction::Lend { .. }
+                | ObjectAction::Stored { .. }
+                | ObjectAction::Restore(_)
         );
         if !action.is_change() && !is_staging {
             return holder.answer(action).await;
@@ -330,6 +338,16 @@ impl Holder {
             ObjectAction::Write { stage, piece } => {
                 self.write_piece(stage, piece, source.data).await.map(done)
             }
+            ObjectAction::Lend {
+                stage,
+                piece,
+                length,
+            } => self.lend_piece(stage, piece, length).await,
+            ObjectAction::Stored {
+                stage,
+                piece,
+                receipt,
+            } => self.commit_piece(stage, piece, *receipt).await,
             ObjectAction::Put(put) => self.put(*put, source).await.map(head),
             ObjectAction::Update(update) => self.update(*update).await.map(head),
             ObjectAction::Delete(delete) => self.delete(&delete).await.map(ObjectReply::Deleted),

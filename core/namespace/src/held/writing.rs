@@ -13,7 +13,9 @@ use tokio::sync::{Mutex, RwLock, oneshot};
 
 use super::Holder;
 use super::account::Promise;
+use super::disk::Io;
 use super::io::holder_gone;
+use super::lending::Loans;
 use super::space::{Allocation, SMALL_LANE, Space};
 use super::transfers::Transfer;
 use crate::format::keys::{FIRST_PARTITION, Table};
@@ -62,6 +64,7 @@ pub(super) struct Stage {
     writing: RwLock<()>,
     /// `None` once it has been taken for publication.
     pieces: Mutex<Option<Pieces>>,
+    pub(super) loans: Loans,
 }
 
 struct Pieces {
@@ -252,7 +255,15 @@ impl Holder {
             size,
             writing: RwLock::new(()),
             pieces: Mutex::new(Some(pieces)),
+            loans: Loans::default(),
         })))
+    }
+
+    pub(super) fn use_stage(&self, id: TransferId) -> Result<Arc<Stage>, ObjectError> {
+        match self.use_transfer(id)? {
+            Transfer::Stage(stage) => Ok(stage),
+            Transfer::Reader(_) => Err(ObjectError::Interrupted),
+        }
     }
 
     pub(super) async fn write_piece(
@@ -261,30 +272,48 @@ impl Holder {
         piece: u32,
         data: Bytes,
     ) -> Result<(), ObjectError> {
-        let Transfer::Stage(stage) = self.use_transfer(id)? else {
-            return Err(ObjectError::Interrupted);
+        self.use_stage(id)?.loans.end(piece);
+        let length = data.len() as u64;
+        let write = |address| -> Io<'_, bool> {
+            let writing = self.disk.write(address, self.pad(&[data]));
+            Box::pin(async move { writing.await.map(|()| true) })
         };
-        let (offset, length) = (u64::from(piece) * PIECE_BYTES, data.len() as u64);
-        if length == 0 || offset + length > stage.size.unwrap_or(BODY_BYTES_MAX) {
-            return Err(invalid("the piece is empty, or lies beyond the body's end"));
+        self.fill_piece(id, piece, length, write).await.map(drop)
+    }
+
+    /// Has `write` put a piece of `length` bytes at its address. Returns whether it is durable.
+    pub(super) async fn fill_piece<'a>(
+        &'a self,
+        id: TransferId,
+        piece: u32,
+        length: u64,
+        write: impl FnOnce(u64) -> Io<'a, bool>,
+    ) -> Result<bool, ObjectError> {
+        let (stage, offset) = (self.use_stage(id)?, u64::from(piece) * PIECE_BYTES);
+        let is_inside = offset + length <= stage.size.unwrap_or(BODY_BYTES_MAX);
+        if !(1..=PIECE_BYTES).contains(&length) || !is_inside {
+            return Err(invalid(
+                "the piece is empty, too long, or lies beyond the body's end",
+            ));
         }
         let _writing = stage.writing.read().await;
         let address = {
             let mut pieces = stage.pieces.lock().await;
             let pieces = pieces.as_mut().ok_or(ObjectError::Interrupted)?;
             match pieces.durable.get(&piece) {
-                Some(durable) if *durable == length => return Ok(()),
+                Some(durable) if *durable == length => return Ok(true),
                 Some(_) => return Err(invalid("the piece was written with another length")),
                 None => self.place(pieces, stage.size, offset, length).await?,
             }
         };
-        let written = self.disk.write(address, self.pad(&[data])).await;
-        written.map_err(|error| self.failed(error))?;
+        if !write(address).await.map_err(|error| self.failed(error))? {
+            return Ok(false);
+        }
         let mut pieces = stage.pieces.lock().await;
         let pieces = pieces.as_mut().expect("not taken during a write");
         pieces.durable.insert(piece, length);
         // The stage may have been closed meanwhile.
-        self.use_transfer(id).map(drop)
+        self.use_transfer(id).map(|_| true)
     }
 
     /// The address for `length` bytes at `offset` of a stage's body.

@@ -94,9 +94,10 @@ pub(crate) fn any_proxy(
 fn without_holder(action: &ObjectAction) -> Option<Outcome> {
     match action {
         ObjectAction::Release | ObjectAction::Close(_) => Some(done()),
-        ObjectAction::Write { .. } | ObjectAction::Read { .. } => {
-            Some(ObjectError::Interrupted.into())
-        }
+        ObjectAction::Write { .. }
+        | ObjectAction::Lend { .. }
+        | ObjectAction::Stored { .. }
+        | ObjectAction::Read { .. } => Some(ObjectError::Interrupted.into()),
         _ => None,
     }
 }

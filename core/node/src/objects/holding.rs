@@ -78,10 +78,16 @@ fn cost(action: &ObjectAction, data: &Bytes) -> Option<(IoKind, u64, u64)> {
     use ObjectAction as A;
     let bytes = data.len() as u64;
     Some(match action {
-        A::Describe { .. } | A::Begin { .. } | A::Close(_) | A::Maintain | A::Release => {
+        A::Describe { .. }
+        | A::Begin { .. }
+        | A::Stored { .. }
+        | A::Close(_)
+        | A::Maintain
+        | A::Release => {
             return None;
         }
         A::Write { .. } => (IoKind::Write, 0, bytes),
+        A::Lend { length, .. } => (IoKind::Write, 0, (*length).into()),
         A::Read { length, .. } => (IoKind::Read, 0, (*length).into()),
         A::Open { .. } => (IoKind::Read, 1, 0),
         _ if bytes > 0 => (IoKind::Write, 1, bytes),

@@ -1,20 +1,25 @@
 //! [`Router`]: gets a request to its bucket's holder, and waits while the holder changes.
 //!
 //! Invariants: a change is repeated only if it certainly was not executed; a remembered holder is
-//! only a hint.
+//! only a hint. The pieces of a large body bypass a holder on another node.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hedgerow_env::metrics::Counter;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, NodeId, VirtualDiskId};
-use hedgerow_protocol::{BucketEntry, ObjectAction, ObjectError, QosLimits};
+use hedgerow_net::Directory;
+use hedgerow_protocol::{
+    BucketEntry, LEVEL_CLUSTERED, ObjectAction, ObjectError, ObjectReply, QosLimits, TransferId,
+};
 
 use super::holder::Holder;
 use super::peers::Peers;
 use super::{Outcome, Parts, RETRY_TIMEOUT, Served, Target};
+use crate::roles::Running;
 
 /// Pause before a request is repeated: about as long as a release takes.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
@@ -31,6 +36,9 @@ pub(super) struct Router {
     holder: Arc<Holder>,
     peers: Peers,
     hints: Mutex<BTreeMap<VirtualDiskId, NodeId>>,
+    running: Arc<Running>,
+    directory: Arc<Directory>,
+    direct_bytes: Counter,
 }
 
 impl Router {
@@ -41,6 +49,13 @@ impl Router {
             holder,
             peers,
             hints: Mutex::default(),
+            running: Arc::clone(parts.running),
+            directory: Arc::clone(parts.groups.directory()),
+            direct_bytes: parts.env.metrics().counter(
+                "hedgerow_object_direct_bytes_total",
+                "Bytes of objects that this proxy stored itself, for buckets that another holds.",
+                &[],
+            ),
         }
     }
 
@@ -75,11 +90,57 @@ impl Router {
         let (disk, name) = (record.disk, record.name.clone());
         let rules = bucket.disk.access_rules();
         let is_limited = rules.is_ok_and(|rules| rules.qos != QosLimits::default());
+        let deduplicates = record.policy.deduplication;
         async move {
             let node = first.or_else(|| this.hints().get(&disk).copied());
             let (node, target) = (node.unwrap_or(this.own), Target { disk, name });
-            this.route(node, (&target, is_limited), action, data).await
+            let to = (&target, is_limited);
+            if let ObjectAction::Write { stage, piece } = action
+                && node != this.own
+                && !deduplicates
+                && Box::pin(this.write_directly(node, to, (stage, piece), &data)).await?
+            {
+                return Ok((ObjectReply::Done, Bytes::new()));
+            }
+            this.route(node, to, action, data).await
         }
+    }
+
+    /// Stores a piece from this node's proxy, under a name that the holder lends and then commits.
+    /// False: the piece is still to be sent to the holder.
+    async fn write_directly(
+        &self,
+        holder: NodeId,
+        to: (&Target, bool),
+        (stage, piece): (TransferId, u32),
+        data: &Bytes,
+    ) -> Result<bool, ObjectError> {
+        let can_lend = self.directory.view().state.feature_level >= LEVEL_CLUSTERED;
+        let proxy = self.running.proxy().filter(|_| can_lend);
+        let (Some(proxy), Ok(length)) = (proxy, u32::try_from(data.len())) else {
+            return Ok(false);
+        };
+        let lend = ObjectAction::Lend {
+            stage,
+            piece,
+            length,
+        };
+        let (ObjectReply::Loan(loan), _) = self.route(holder, to, lend, Bytes::new()).await? else {
+            return Ok(false);
+        };
+        let Some(receipt) = proxy.store_lent(*loan, data.clone()).await.map(Box::new) else {
+            return Ok(false);
+        };
+        let stored = ObjectAction::Stored {
+            stage,
+            piece,
+            receipt,
+        };
+        let is_done = self.route(holder, to, stored, Bytes::new()).await?.0 == ObjectReply::Done;
+        if is_done {
+            self.direct_bytes.add(length.into());
+        }
+        Ok(is_done)
     }
 
     async fn route(

@@ -92,7 +92,7 @@ impl Attachment {
 
     /// Notes the last change that a fence of `container` has found. It must precede `fenced`.
     pub(crate) fn note_fence(&self, container: &Container, group: GroupId, index: u64) {
-        let Some(cache) = self.client_cache() else {
+        let Some(cache) = self.client_cache().filter(|_| self.caches_map()) else {
             return;
         };
         let saved = self.saved_pages(cache, Some(LastChange { group, index }));
@@ -106,7 +106,7 @@ impl Attachment {
     /// Whether look-ups in `container` are saved. It begins to, if the policy has changed since the
     /// fence.
     pub(crate) fn saves_map(&self, container: &Container) -> bool {
-        let Some(cache) = self.client_cache() else {
+        let Some(cache) = self.client_cache().filter(|_| self.caches_map()) else {
             return false;
         };
         container.with(|state| {

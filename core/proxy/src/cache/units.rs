@@ -98,7 +98,7 @@ fn moves_of(change: &MapUpdate) -> Option<&[Move]> {
         | MapUpdate::Merge(moves)
         | MapUpdate::RelocateRows(moves, ..)
         | MapUpdate::Fill(moves, ..) => Some(moves),
-        MapUpdate::Write(_) | MapUpdate::Mixed(_) => None,
+        MapUpdate::Write(_) | MapUpdate::WriteIf(..) | MapUpdate::Mixed(_) => None,
     }
 }
 

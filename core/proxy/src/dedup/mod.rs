@@ -2,7 +2,7 @@
 //!
 //! Pure cores: `chunks` (fingerprints), `cache` (manifests by fingerprint), `matches` (which chunks
 //! earlier blobs have), `layout` (what a write stores and commits), `patience` (when a write waits).
-//! Drivers: `look_up` (hooks and manifests), `pin`, `write`, `publish` (manifests of new blobs),
+//! Drivers: `look_up` (hooks and manifests), `pin`, `write`, `copy`, `publish` (manifests of new blobs),
 //! `spill` (manifests on flash) and `locate` (where other shards' blobs are read).
 //!
 //! Invariants: a reference has the fingerprint of the bytes that it stands for, and a pin under its
@@ -11,6 +11,7 @@
 
 mod cache;
 mod chunks;
+mod copy;
 mod counters;
 mod layout;
 mod locate;
@@ -32,6 +33,7 @@ use hedgerow_net::GroupClient;
 use hedgerow_protocol::{BUCKET_ADDRESS_BYTES, DomainId, ShardRefusal};
 
 use self::cache::{DedupCache, Indexed};
+pub(crate) use self::copy::Original;
 use self::counters::Counters;
 pub(crate) use self::locate::{Freshness, locate};
 use self::patience::{Credit, Rests};

@@ -46,7 +46,7 @@ pub(crate) struct MixedCommit {
     pub(crate) range: Range<u32>,
     /// Its own data, and its holes.
     pub(crate) extents: Vec<CommitExtent>,
-    references: Vec<Reference>,
+    pub(super) references: Vec<Reference>,
 }
 
 impl MixedCommit {

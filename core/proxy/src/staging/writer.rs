@@ -103,6 +103,10 @@ impl Attachment {
         epoch: PlacementEpoch,
         acknowledged: &BTreeSet<StoreId>,
     ) -> Option<StagedWrite> {
+        // Another holder's reads would not wait for the commit.
+        if self.is_clustered() {
+            return None;
+        }
         // While the lease holds, no revert has discarded the range, and no later holder has listed the
         // disk's containers without this one. Nothing else here depends on clocks.
         if !self.env.tuning().parallel_commits || self.is_lost() || !self.lease_holds() {

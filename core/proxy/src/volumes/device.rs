@@ -4,6 +4,7 @@
 //! handle is given are translated, so handles of different scopes never cancel each other's writes;
 //! a request waits for the QoS limits before any of its time-outs starts.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,7 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Either, select};
 use hedgerow_env::event;
-use hedgerow_ports::{AllocationExtent, BlockDevice, BlockError, Geometry, OperationTag};
+use hedgerow_ports::{
+    AllocationExtent, BlockDevice, BlockError, COPY_BYTES_MAX, Compared, Geometry, OperationTag,
+};
 use hedgerow_protocol::{IoKind, IoStage};
 use tokio::sync::Notify;
 
@@ -20,6 +23,7 @@ use super::detachable::Detachable;
 use super::throttle::Queued;
 use super::volume::{ATTACH_PAUSE, ATTACH_TIMEOUT, SessionGuard, Volume};
 use crate::metrics::{Timer, Trace};
+use crate::rewrite::Comparison;
 use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
 
 /// How long a client's write waits for space. Space that a trim has freed comes back within it, and
@@ -279,6 +283,37 @@ impl Device {
     }
 }
 
+impl Device {
+    /// False if the range is still to be copied, all of it.
+    async fn copy_by_reference(
+        &self,
+        source: &Self,
+        (source_byte, first_byte): (u64, u64),
+        length_bytes: u64,
+        tag: OperationTag,
+    ) -> Result<bool, BlockError> {
+        let deduplicates = |device: &Self| device.volume.record().policy.deduplication;
+        // A copy that is declined half-way would already have overwritten its own source.
+        let overlaps = self.volume.id() == source.volume.id()
+            && source_byte.abs_diff(first_byte) < length_bytes;
+        if overlaps || length_bytes == 0 || !deduplicates(self) || !deduplicates(source) {
+            return Ok(false);
+        }
+        let (to, from) = (self.volume.attach().await?, source.volume.attach().await?);
+        if !to.can_refer_to(&from) {
+            return Ok(false);
+        }
+        let timer = (source.volume.meter).begin(IoKind::Other, source_byte, length_bytes);
+        let looking = source.query(timer, move |disk, trace| async move {
+            disk.original((source_byte, length_bytes), &trace).await
+        });
+        let original = looking.await?;
+        let request = WriteRequest::copy(first_byte, length_bytes, Arc::clone(&original));
+        self.change(request, tag).await?;
+        Ok(!original.is_declined())
+    }
+}
+
 impl BlockDevice for Device {
     fn geometry(&self) -> Geometry {
         self.volume.geometry()
@@ -323,6 +358,53 @@ impl BlockDevice for Device {
         tag: OperationTag,
     ) -> BoxFuture<'static, Result<(), BlockError>> {
         self.change(WriteRequest::partial(first_byte, data), tag)
+    }
+
+    fn compare_and_write_blocks_max(&self) -> u8 {
+        // More could span two containers, whose shards cannot commit together.
+        1
+    }
+
+    fn compare_and_write(
+        &self,
+        first_byte: u64,
+        expected: Bytes,
+        data: Bytes,
+        tag: OperationTag,
+    ) -> BoxFuture<'static, Result<Compared, BlockError>> {
+        let block_bytes = self.geometry().block_size_bytes as usize;
+        if (expected.len(), data.len()) != (block_bytes, block_bytes) {
+            return Box::pin(std::future::ready(Err(BlockError::OutOfRange)));
+        }
+        let comparison = Comparison::new(expected);
+        let request = WriteRequest::compared(first_byte, data, Arc::clone(&comparison));
+        let changing = self.change(request, tag);
+        Box::pin(async move { changing.await.map(|()| comparison.result()) })
+    }
+
+    fn copy_from<'a>(
+        &'a self,
+        source: &'a dyn BlockDevice,
+        offsets: (u64, u64),
+        length_bytes: u32,
+        tag: OperationTag,
+    ) -> BoxFuture<'a, Result<(), BlockError>> {
+        Box::pin(async move {
+            if length_bytes > COPY_BYTES_MAX {
+                return Err(BlockError::OutOfRange);
+            }
+            if let Some(own_kind) = source.as_any().and_then(<dyn Any>::downcast_ref::<Self>)
+                && (self.copy_by_reference(own_kind, offsets, length_bytes.into(), tag)).await?
+            {
+                return Ok(());
+            }
+            let data = source.read(offsets.0, length_bytes).await?;
+            self.write(offsets.1, data, tag).await
+        })
+    }
+
+    fn as_any(&self) -> Option<&dyn Any> {
+        Some(self)
     }
 
     fn write_zeroes(
@@ -379,7 +461,8 @@ impl BlockDevice for Device {
                 return Ok(());
             }
             let disk = volume.attach().await?;
-            let settled = volume.env().timeout(ATTACH_TIMEOUT, disk.settled()).await;
+            let fencing = disk.fence_former_writers();
+            let settled = volume.env().timeout(ATTACH_TIMEOUT, fencing).await;
             Ok(settled.map_err(|_| BlockError::Unavailable)??)
         })
     }

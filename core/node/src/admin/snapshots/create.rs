@@ -1,14 +1,15 @@
-//! Takes snapshots: pauses each disk at its holder, has the root grant the watermark, and resumes.
+//! Takes snapshots: pauses each disk at its holders, has the root grant the watermark, and resumes.
 //!
 //! Invariants: nothing is paused for a request that is known to be refused or done; every pause is
 //! followed by a resume, also when the caller has gone; after one proposal with an unknown outcome
 //! the request ends as done or as unknown.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join, try_join_all};
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Generation, TenantId, VirtualDiskId, WallTime};
 use hedgerow_pages::root::DESCRIPTION_BYTES_MAX;
 use hedgerow_protocol::{
@@ -105,6 +106,23 @@ fn failure(holder: &Holder, reply: HolderReply) -> AdminError {
     AdminError::TryAgain(format!("disk {} could not be paused: {cause}", holder.name))
 }
 
+/// The generation under which each disk is paused. Every holder of a clustered disk must have
+/// answered with the one in `generations`, for only then are they all of its writers.
+fn agreed(
+    disks: &[DiskRecord],
+    mut generations: BTreeMap<VirtualDiskId, Generation>,
+    paused: Vec<(VirtualDiskId, Generation)>,
+) -> Result<Vec<(VirtualDiskId, Generation)>, AdminError> {
+    for (disk, generation) in paused {
+        if *generations.entry(disk).or_insert(generation) != generation {
+            let text = "a holder of a clustered disk has come or gone while it was being paused";
+            return Err(AdminError::TryAgain(text.into()));
+        }
+    }
+    let in_order = disks.iter().map(|one| (one.disk, generations[&one.disk]));
+    Ok(in_order.collect())
+}
+
 impl AdminService {
     /// Takes the snapshots, or returns those that an earlier request with this nonce took.
     pub(super) async fn take_snapshots(
@@ -155,9 +173,10 @@ impl AdminService {
             let text = format!("snapshot {}@{} exists", taken.disk, wanted.name);
             return Err(AdminError::Refused(RefusalKind::EXISTS, text));
         }
-        let holders = try_join_all(disks.iter().map(|disk| self.holder_of(disk))).await?;
+        let holders = try_join_all(disks.iter().map(|disk| self.holders_of(disk))).await?;
+        let holders = holders.concat();
         let (this, wanted) = (Arc::clone(self), wanted.clone());
-        let coordinate = async move { this.coordinate(&wanted, holders).await };
+        let coordinate = async move { this.coordinate(&wanted, &disks, holders).await };
         self.env.to_the_end("snapshot", coordinate).await
     }
 
@@ -183,6 +202,7 @@ impl AdminService {
     async fn coordinate(
         &self,
         wanted: &Wanted,
+        disks: &[DiskRecord],
         mut holders: Vec<Holder>,
     ) -> Result<Vec<SnapshotRecord>, AdminError> {
         let prepared = join_all(holders.iter_mut().map(|holder| self.prepare(holder))).await;
@@ -191,9 +211,18 @@ impl AdminService {
             join_all(ready.map(|(holder, _)| self.release_at(holder))).await;
         }
         prepared.into_iter().collect::<Result<(), _>>()?;
+        let mut generations = BTreeMap::new();
+        for disk in disks.iter().filter(|disk| disk.policy.clustered) {
+            // Read again: preparing may have attached it.
+            let (generation, all) = self.all_holders(wanted, disk).await?;
+            holders.retain(|holder| holder.disk != disk.disk);
+            holders.extend(all);
+            generations.insert(disk.disk, generation);
+        }
         let nonce = self.env.random("pause-nonce").bits();
         let paused = join_all(holders.iter().map(|holder| self.pause(holder, nonce))).await;
-        let outcome = match paused.into_iter().collect() {
+        let paused: Result<Vec<_>, _> = paused.into_iter().collect();
+        let outcome = match paused.and_then(|paused| agreed(disks, generations, paused)) {
             Ok(disks) => self.command(wanted.command(disks, self.env.wall())).await,
             Err(error) => Err(error),
         };
@@ -209,6 +238,31 @@ impl AdminService {
             RootOutcome::Refused(refusal) => Err(refusal.into()),
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// The generation of a clustered disk, and every holder that it admits.
+    async fn all_holders(
+        &self,
+        wanted: &Wanted,
+        disk: &DiskRecord,
+    ) -> Result<(Generation, Vec<Holder>), AdminError> {
+        let record = self.find_for(wanted.owner, &disk.name).await?;
+        if record.disk != disk.disk {
+            return Err(no_such_disk(&disk.name));
+        }
+        let mut holders = self.holders_of(&record).await?;
+        // A node answers only for its present process.
+        if holders.len() != record.attachments.len() {
+            return Err(AdminError::TryAgain(format!(
+                "disk {} could not be paused: it was released, or a holder's lease from before \
+                 its restart still runs",
+                disk.name
+            )));
+        }
+        if active(Mutant::SnapshotPausesOneHolder) {
+            holders.truncate(1);
+        }
+        Ok((record.generation, holders))
     }
 
     async fn prepare(&self, holder: &mut Holder) -> Result<(), AdminError> {

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a request that may have reached a proxy and has no answer is `Unknown`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,6 +41,18 @@ impl AdminService {
         };
         let (disk, name) = (record.disk, record.name.clone());
         Ok(Holder { disk, name, node })
+    }
+
+    /// As [`Self::holder_of`], but every node that holds a clustered disk.
+    pub(super) async fn holders_of(&self, record: &DiskRecord) -> Result<Vec<Holder>, AdminError> {
+        let first = self.holder_of(record).await?;
+        let attached = record.attachments.iter().map(|held| held.session.node);
+        let nodes: BTreeSet<NodeId> = attached.chain([first.node]).collect();
+        let at = |node| Holder {
+            node,
+            ..first.clone()
+        };
+        Ok(nodes.into_iter().map(at).collect())
     }
 
     /// At random, so that a retry does not wait for a node that has just died.
