@@ -7,7 +7,7 @@ use crate::client::{ClientOptions, Session};
 use crate::out::say;
 use crate::production::{Logging, client_env};
 use crate::render::Column::Left;
-use crate::{confirm, lifecycle, pki, render, settings};
+use crate::{confirm, lifecycle, pki, render, roll, settings};
 
 /// `hedgerow cluster ...`
 #[derive(Subcommand, Debug)]
@@ -76,6 +76,8 @@ pub(crate) enum Operation {
         /// Do not ask for confirmation (only a terminal is asked)
         #[arg(long, short, conflicts_with = "check")]
         yes: bool,
+        #[command(flatten)]
+        restarts: roll::RollOptions,
     },
 }
 
@@ -107,11 +109,18 @@ async fn operate(session: &Session, command: Operation) -> anyhow::Result<()> {
             off: false,
         } => lifecycle::begin_maintenance(session, &node, duration.as_deref(), force).await,
         Operation::Remove { node, yes } => lifecycle::remove(session, &node, yes).await,
+        Operation::Upgrade { restarts, .. } if restarts.plan => roll::plan(session).await,
         Operation::Upgrade {
             check,
             ignore_down,
             yes,
-        } => upgrade(session, check, ignore_down, yes).await,
+            restarts,
+        } => {
+            if restarts.roll {
+                roll::roll(session, &restarts).await?;
+            }
+            upgrade(session, check, ignore_down, yes).await
+        }
     }
 }
 

@@ -11,6 +11,7 @@ mod kms;
 mod listener;
 mod location;
 mod nfs;
+mod pair;
 mod pools;
 mod tls;
 mod tuning;
@@ -71,6 +72,7 @@ struct File {
     iscsi: Option<Iscsi>,
     nbd: Option<Nbd>,
     nfs: Option<nfs::NfsTable>,
+    pair: Option<pair::PairTable>,
     api: Option<api::ApiTable>,
     s3: Option<gateways::S3Table>,
     swift: Option<gateways::SwiftTable>,
@@ -263,7 +265,7 @@ pub(crate) fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile>
     let home = (&node, &*data_directory);
     options.client_cache = cache::resolve(&mut places, file.cache, home, performance)?;
     let keeper = (node.roles, &*data_directory);
-    Ok(NodeFile {
+    let read = NodeFile {
         options,
         kms: kms::resolve(&mut places, file.kms, keeper, directory)?,
         tls: tls::resolve(&mut places, file.tls, &data_directory, directory)?,
@@ -278,7 +280,8 @@ pub(crate) fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile>
         node,
         #[cfg(feature = "testing")]
         test: file.test,
-    })
+    };
+    pair::resolve(&mut places, file.pair, read)
 }
 
 /// Checks `node`, and the options that depend on it.

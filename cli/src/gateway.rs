@@ -72,7 +72,7 @@ pub(crate) async fn serve(
         tls: api::tls_config(env, name, options.https, credential, drop)?,
     };
     let is_plain = config.tls.is_none();
-    let server = Server::start(env.clone(), config, handler).await;
+    let server = Server::start(node.client_env(), config, handler).await;
     let server = server.with_context(|| format!("the {name} gateway cannot listen"))?;
     if is_plain && !api::is_loopback(server.address()) {
         let url = server.url();

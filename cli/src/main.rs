@@ -36,9 +36,11 @@ mod process;
 mod process_metrics;
 mod production;
 mod progress;
+mod proxy;
 #[cfg(test)]
 mod reference;
 mod render;
+mod roll;
 mod scrub;
 mod secret_file;
 mod settings;
@@ -223,6 +225,13 @@ enum Command {
         #[command(subcommand)]
         command: cluster::ClusterCommand,
     },
+    /// List the proxies and their active/passive pairs, and fail a pair over
+    Proxy {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: proxy::ProxyCommand,
+    },
     /// Check every stored copy now, and repair those that are damaged
     Scrub {
         #[command(flatten)]
@@ -288,6 +297,7 @@ impl Command {
             | Self::Kms { options, .. }
             | Self::Tenant { options, .. }
             | Self::Class { options, .. }
+            | Self::Proxy { options, .. }
             | Self::Status { options }
             | Self::Alert { options, .. }
             | Self::Top { options, .. }
@@ -411,6 +421,7 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
             false => lifecycle::drain(&open(options)?, &node, !undo).await,
         },
         Command::Cluster { options, command } => cluster::run(command, options, logging).await,
+        Command::Proxy { options, command } => proxy::run(&open(options)?, command).await,
         Command::Scrub { options, scrub } => scrub::run(&open(options)?, scrub).await,
         Command::Task { options, command } => task::run(&open(options)?, command).await,
         Command::Token { options, command } => token::run(&open(options)?, command).await,

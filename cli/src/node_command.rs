@@ -97,6 +97,7 @@ pub(crate) async fn run(
         } => {}
     }
     event!(env, Info, "node", "stopping");
+    node.leave_pair().await;
     drop(server);
     gateway::stop(gateways).await;
     node.shutdown().await;

@@ -18,6 +18,7 @@ mod monitoring;
 mod nodes;
 mod objects;
 mod page;
+mod pairs;
 mod pki;
 mod reply;
 mod schedule;
@@ -50,6 +51,7 @@ fn routes() -> OpenApiRouter {
         .merge(buckets::routes())
         .merge(objects::routes())
         .merge(nodes::routes())
+        .merge(pairs::routes())
         .merge(cluster::routes())
         .merge(tenancy::routes())
         .merge(access::routes())

@@ -15,6 +15,7 @@ mod gateways;
 mod metrics;
 mod node;
 mod objects;
+mod pair;
 mod refresh;
 mod removal;
 mod reserve;
@@ -36,6 +37,7 @@ pub use config::flash::PoolFlash;
 pub use config::limits::Limits;
 pub use config::nfs::{NfsConfig, Portmapper};
 pub use config::options::NodeOptions;
+pub use config::pair::PairConfig;
 pub use config::rpc_knobs::RpcKnobs;
 pub use config::{
     Exports, Extremes, GroupTiming, IscsiConfig, NbdConfig, NodeConfig, POOLS_MAX, PoolConfig,

@@ -28,6 +28,7 @@ use crate::error::{self, NodeError, RolesError};
 use crate::gateways;
 use crate::metrics::{self, StatusCache};
 use crate::objects::{self, Objects, Visits};
+use crate::pair::Pair;
 use crate::refresh;
 use crate::removal;
 use crate::reserve;
@@ -115,6 +116,7 @@ impl Node {
     ) -> Result<Self, NodeError> {
         config.check()?;
         options.nfs.iter().try_for_each(|nfs| nfs.check(&config))?;
+        options.pair.iter().try_for_each(|it| it.check(&config))?;
         let _phase = env.phase(Phase::Recovery);
         let (stores, recoveries) = Stores::open_with(&env, &config, &options.pool_flash).await?;
         check_certified(stores.node, options.certified)?;
@@ -147,6 +149,7 @@ impl Node {
         let running = Running::new(env.clone(), rpc.clone(), groups.clone());
         running.set_client_cache(options.client_cache.clone());
         running.set_nfs(options.nfs.clone());
+        running.set_pair(options.pair.map(|pair| Pair::new(&env, pair)));
         let objects = Objects::new(&objects::Parts {
             env: &env,
             rpc: &rpc,
@@ -350,6 +353,7 @@ impl Node {
         admin.signer = Arc::clone(&inner.admin_state.signer);
         admin.objects = Some(inner.objects.store());
         inner.running.start_compaction();
+        inner.running.start_pair();
         inner.admin_state.open(Arc::new(admin));
         event!(
             inner.env,
@@ -544,7 +548,28 @@ impl Node {
     /// The cluster's buckets, for gateways. Requests wait until the node serves.
     #[must_use]
     pub fn objects(&self) -> hedgerow_namespace::ObjectStore {
-        self.0.objects.store()
+        self.0.objects.store_for_clients()
+    }
+
+    /// The seams for a gateway that the caller starts. In a pair, their listeners serve only while
+    /// this node is the active one.
+    #[must_use]
+    pub fn client_env(&self) -> Env {
+        self.0.running.client_env()
+    }
+
+    /// False on a node of a pair, unless it is the active one and its lease holds.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        (self.0.running.pair()).is_none_or(|pair| pair.gate.is_open())
+    }
+
+    /// Hands its clients over to the other node of its pair, for good. Call it before stopping a
+    /// gateway, whose clients would otherwise find a closed port.
+    pub async fn leave_pair(&self) {
+        if let Some(pair) = self.0.running.pair() {
+            Box::pin(pair.leave()).await;
+        }
     }
 
     /// The shares that it offers, for gateways; once its proxy runs.
@@ -628,6 +653,7 @@ impl Node {
 
     /// Stops in order: clients first, then the data service, then the groups, then the stores.
     pub async fn shutdown(&self) {
+        self.leave_pair().await;
         self.0.objects.shutdown().await;
         self.0.running.shutdown().await;
         self.0.rpc.shutdown().await;

@@ -26,6 +26,7 @@ use crate::config::nfs::NfsConfig;
 use crate::config::{Exports, NodeConfig};
 use crate::error::RolesError;
 use crate::gateways::{self, Gateway};
+use crate::pair::Pair;
 use crate::removal;
 use crate::shares::Shares;
 use crate::stores::Stores;
@@ -56,6 +57,7 @@ struct Parts {
     /// Until the proxy starts.
     client_cache: Option<ClientCacheConfig>,
     nfs: Option<NfsConfig>,
+    pair: Option<Arc<Pair>>,
 }
 
 /// What runs at this node now.
@@ -253,6 +255,9 @@ impl Running {
                 stores.node,
                 config.scale.proxy(),
             );
+            if let Some(pair) = self.pair() {
+                proxy.join_pair(pair.gate.clone(), pair.config.lease);
+            }
             if let Some(cache) = self.with(|parts| parts.client_cache.take()) {
                 proxy.start_cache(cache);
             }
@@ -262,7 +267,7 @@ impl Running {
             });
             admin.proxy = Some(proxy.clone());
             let volumes = Volumes::new(proxy.clone());
-            let gateways = gateways::start_all(&self.env, config, &volumes).await?;
+            let gateways = gateways::start_all(&self.client_env(), config, &volumes).await?;
             if !gateways.is_empty() {
                 volumes.start();
                 admin.catalog = Some(volumes.clone());
@@ -283,7 +288,8 @@ impl Running {
         let shares = Shares::new(proxy, exported);
         self.with(|parts| parts.shares = Some(shares.clone()));
         if let Some(nfs) = &nfs {
-            let gateway = Box::pin(gateways::nfs::start(&self.env, config, nfs, &shares)).await?;
+            let env = self.client_env();
+            let gateway = Box::pin(gateways::nfs::start(&env, config, nfs, &shares)).await?;
             self.with(|parts| parts.gateways.push(gateway));
         }
         Ok(())
@@ -395,6 +401,26 @@ impl Running {
 
     pub(crate) fn set_nfs(&self, nfs: Option<NfsConfig>) {
         self.with(|parts| parts.nfs = nfs);
+    }
+
+    pub(crate) fn set_pair(&self, pair: Option<Arc<Pair>>) {
+        self.with(|parts| parts.pair = pair);
+    }
+
+    pub(crate) fn pair(&self) -> Option<Arc<Pair>> {
+        self.with(|parts| parts.pair.clone())
+    }
+
+    /// The seams for the gateways, whose clients only the active proxy of a pair serves.
+    pub(crate) fn client_env(&self) -> Env {
+        (self.pair()).map_or_else(|| self.env.clone(), |pair| pair.client_env.clone())
+    }
+
+    /// Begins to take part in the node's pair, if it has one.
+    pub(crate) fn start_pair(self: &Arc<Self>) {
+        if let (Some(pair), Some(proxy)) = (self.pair(), self.proxy()) {
+            self.env.spawn("pair", pair.run(proxy, Arc::clone(self)));
+        }
     }
 
     pub(crate) fn shares(&self) -> Option<Shares> {

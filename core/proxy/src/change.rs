@@ -313,7 +313,8 @@ impl Proxy {
         }
         loop {
             let wait = operation.trace.wait(IoStage::Attach, || None);
-            disk = Box::pin(self.successor(disk)).await?;
+            let next = crate::Gate::guard(self.gate(), Box::pin(self.successor(disk)));
+            disk = next.await.unwrap_or(Err(ChangeError::OutcomeUnknown))?;
             drop(wait);
             match disk.0.attempt(change, operation).await {
                 Ok(()) => return Ok(()),

@@ -13,16 +13,24 @@ use hedgerow_protocol::LEASE_MS;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Lease {
     until: Option<Instant>,
+    /// Of a proxy in a pair, in place of `LEASE_MS`.
+    term: Option<Duration>,
 }
 
 impl Lease {
+    /// One that each renewal extends by `term`.
+    pub(crate) fn lasting(term: Duration) -> Self {
+        let (until, term) = (None, Some(term));
+        Self { until, term }
+    }
+
     /// A request that was sent at `sent` and answered at `received` has renewed the lease.
     pub fn renewed(&mut self, sent: Instant, received: Instant) {
         // An answer within this time changes nothing: grantors wait longer than the lease.
         let is_slow = received.since(sent) > Duration::from_millis(100);
         let late = is_slow && active(Mutant::LeaseCountedFromReceipt);
         let from = if late { received } else { sent };
-        let until = from + Duration::from_millis(LEASE_MS);
+        let until = from + self.term.unwrap_or(Duration::from_millis(LEASE_MS));
         self.until = Some(self.until.map_or(until, |known| known.max(until)));
     }
 

@@ -1,5 +1,7 @@
 //! [`Proxy`]: the session of one process; attaches disks, keeps the lease, detaches.
 
+mod paired;
+
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -99,6 +101,7 @@ struct Inner {
     metrics: Arc<IoMetrics>,
     config: ProxyConfig,
     heat: UnreportedHeat,
+    gate: OnceLock<crate::Gate>,
     holds: Holds,
     held_keys: HeldKeys,
     pauses: Pauses,
@@ -149,6 +152,7 @@ impl Proxy {
             committers,
             config,
             heat: UnreportedHeat::default(),
+            gate: OnceLock::new(),
             holds: Holds::default(),
             held_keys: HeldKeys::default(),
             pauses: Pauses::default(),
@@ -686,13 +690,12 @@ impl Proxy {
             if state.session != session {
                 return Vec::new();
             }
-            state
-                .lease
-                .lock()
-                .expect("no panic under this lock")
-                .ended();
+            let mut lease = state.lease.lock().expect("no panic under this lock");
+            lease.ended();
+            let next = *lease;
+            drop(lease);
             state.session.incarnation = state.random.bits();
-            state.lease = Arc::default();
+            state.lease = Arc::new(Mutex::new(next));
             // Whatever the root had of it is gone.
             state.in_doubt.clear();
             std::mem::take(&mut state.disks).into_values().collect()

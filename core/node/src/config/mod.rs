@@ -8,6 +8,7 @@ pub(crate) mod knobs;
 pub(crate) mod limits;
 pub(crate) mod nfs;
 pub(crate) mod options;
+pub(crate) mod pair;
 pub(crate) mod rpc_knobs;
 
 use std::time::Duration;

@@ -17,4 +17,6 @@ pub struct NodeOptions {
     pub client_cache: Option<hedgerow_proxy::ClientCacheConfig>,
     /// The NFS server, which needs the proxy role.
     pub nfs: Option<super::nfs::NfsConfig>,
+    /// The pair that its proxy is a member of.
+    pub pair: Option<super::pair::PairConfig>,
 }

@@ -31,6 +31,7 @@ use hedgerow_protocol::{
     AccessKeyRecord, BucketEntry, ClassRecord, NewBucket, ObjectAction, ObjectError, ObjectReply,
     Principal, SERVICE_OBJECTS,
 };
+use hedgerow_proxy::Gate;
 
 use self::catalog::Catalog;
 use self::holder::Holder;
@@ -93,6 +94,8 @@ pub(crate) struct Parts<'a> {
 /// The objects of one node.
 pub(crate) struct Objects {
     store: ObjectStore,
+    /// In a pair, the same behind the proxy's gate.
+    gated: Option<ObjectStore>,
     router: Arc<Router>,
     holder: Arc<Holder>,
 }
@@ -108,8 +111,14 @@ impl Objects {
         let service = Service {
             router: Arc::clone(&router),
             catalog: Arc::new(Catalog::new(parts)),
+            gate: None,
         };
+        let gated = parts.running.pair().map(|pair| {
+            let (gate, service) = (Some(pair.gate.clone()), service.clone());
+            ObjectStore::new(parts.env.clone(), Arc::new(Service { gate, ..service }))
+        });
         Self {
+            gated,
             store: ObjectStore::new(parts.env.clone(), Arc::new(service)),
             router,
             holder,
@@ -120,15 +129,35 @@ impl Objects {
         self.store.clone()
     }
 
+    pub(crate) fn store_for_clients(&self) -> ObjectStore {
+        self.gated.as_ref().unwrap_or(&self.store).clone()
+    }
+
     /// Settles and releases the buckets that are held here, within a bounded time.
     pub(crate) async fn shutdown(&self) {
         self.holder.shutdown().await;
     }
 }
 
+#[derive(Clone)]
 struct Service {
     router: Arc<Router>,
     catalog: Arc<Catalog>,
+    gate: Option<Gate>,
+}
+
+impl Service {
+    /// A deposed proxy must not pass a client's old request on to its successor.
+    fn guarded<T: 'static>(&self, work: Answer<T>) -> Answer<T> {
+        let Some(gate) = self.gate.clone() else {
+            return work;
+        };
+        Box::pin(async move {
+            let ticket = gate.ticket().map_err(unavailable)?;
+            let ended = ticket.guard(work).await;
+            ended.map_err(|error| ObjectError::Unknown(error.to_string()))?
+        })
+    }
 }
 
 impl ObjectService for Service {
@@ -138,7 +167,7 @@ impl ObjectService for Service {
         action: ObjectAction,
         data: Bytes,
     ) -> Answer<(ObjectReply, Bytes)> {
-        Box::pin(self.router.call(bucket, None, action, data))
+        self.guarded(Box::pin(self.router.call(bucket, None, action, data)))
     }
 
     fn find(&self, name: &str, fresh: bool) -> Answer<Arc<BucketEntry>> {
@@ -153,7 +182,9 @@ impl ObjectService for Service {
 
     fn create(&self, principal: Principal, bucket: NewBucket) -> Answer<BucketEntry> {
         let catalog = Arc::clone(&self.catalog);
-        Box::pin(async move { catalog.create(principal, bucket).await })
+        self.guarded(Box::pin(
+            async move { catalog.create(principal, bucket).await },
+        ))
     }
 
     fn access_key(&self, id: &str) -> Answer<Option<Arc<AccessKeyRecord>>> {
@@ -168,7 +199,7 @@ impl ObjectService for Service {
 
     fn set_account(&self, account: Account) -> Answer<()> {
         let catalog = Arc::clone(&self.catalog);
-        Box::pin(async move { catalog.set_account(account).await })
+        self.guarded(Box::pin(async move { catalog.set_account(account).await }))
     }
 
     fn classes(&self) -> Answer<Vec<ClassRecord>> {

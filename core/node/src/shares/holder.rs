@@ -423,6 +423,12 @@ impl Holder {
         drop(traffic);
     }
 
+    pub(super) async fn release_all(&self) {
+        let held = self.holdings();
+        held.iter().for_each(|holding| holding.close());
+        join_all(held.iter().map(|holding| holding.ended())).await;
+    }
+
     pub(super) async fn shutdown(&self) {
         self.state_mut().is_stopping = true;
         let held = self.holdings();

@@ -22,6 +22,7 @@ mod key_rings;
 mod leases;
 mod lifecycle;
 mod options;
+mod pairs;
 mod policy;
 mod records;
 mod snapshots;

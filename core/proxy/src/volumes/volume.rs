@@ -278,6 +278,13 @@ impl Volume {
         if let Some(disk) = self.attached() {
             return Ok(disk);
         }
+        // A command that waits here through a failover is older than what its client has written
+        // through the other proxy since.
+        let attaching = crate::Gate::guard(self.proxy.gate(), Box::pin(self.attach_anew()));
+        attaching.await.unwrap_or(Err(BlockError::Unavailable))
+    }
+
+    async fn attach_anew(&self) -> Result<VirtualDisk, BlockError> {
         // Set before queueing, so that the wait behind other commands counts too.
         let give_up = self.env().now() + ATTACH_TIMEOUT;
         let _one = self.attaching.lock().await;
