@@ -54,6 +54,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     plan.snapshots = false;
     plan.objects = false;
     plan.files = false;
+    (plan.clustered, plan.pair) = (false, false);
     plan.release = Release::default();
     plan.tunables = None;
     plan.abandonment.take_if(|one| one.node.0 >= test.nodes);

@@ -30,6 +30,7 @@ pub mod placement;
 pub(crate) mod plaintext;
 pub(crate) mod ranges;
 pub(crate) mod references;
+pub(crate) mod registers;
 pub mod replicas;
 pub(crate) mod replication;
 pub(crate) mod report;

@@ -120,6 +120,10 @@ classes! {
     Tiers = "tiers",
     /// NFSv3 clients keep files in shares that move between nodes, and are snapshotted and cloned.
     Files = "files",
+    /// Hosts share a clustered disk through every portal, with COMPARE AND WRITE and reservations.
+    Clustered = "clustered",
+    /// Two proxies are an active/passive pair, which is paused and failed over under such hosts.
+    Pair = "pair",
 }
 
 impl Class {
@@ -168,6 +172,8 @@ impl Class {
                 | Self::Services
                 | Self::Tiers
                 | Self::Files
+                | Self::Clustered
+                | Self::Pair
         )
     }
 }

@@ -553,6 +553,7 @@ impl Cluster {
         let mut options = NodeOptions::default();
         options.client_cache = caches::config(&env, &self.0.plan, self.0.agents.is_some());
         options.nfs = (self.0.plan.files).then(|| NfsConfig::new(self.nfs_address(index)));
+        options.pair = super::hosts::pair_of(&self.0.plan, index);
         options.pool_flash = self
             .0
             .plan

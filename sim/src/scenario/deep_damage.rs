@@ -316,6 +316,8 @@ impl Draw<'_> {
             | Class::Services
             | Class::Tiers
             | Class::Files
+            | Class::Clustered
+            | Class::Pair
             | Class::RollingUpgrade => {
                 assert!(!class.is_damage(), "only damage is drawn here");
             }

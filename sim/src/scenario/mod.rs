@@ -33,6 +33,7 @@ mod files;
 mod gone;
 mod group_scenarios;
 mod healing;
+mod hosts;
 mod images;
 mod initiators;
 mod key_server;

@@ -219,6 +219,12 @@ pub struct Plan {
     /// Whether NFS clients keep files in shares.
     #[serde(default)]
     pub files: bool,
+    /// Whether hosts share a clustered disk.
+    #[serde(default)]
+    pub clustered: bool,
+    /// Whether the second and third node are an active/passive pair, which hosts use.
+    #[serde(default)]
+    pub pair: bool,
     /// The nodes' optimisations. `None`: [`Tuning::PLAIN`].
     #[serde(default)]
     pub tuning: Option<Tuning>,
@@ -281,6 +287,8 @@ impl Plan {
             snapshots: false,
             objects: false,
             files: false,
+            clustered: false,
+            pair: false,
             tuning: None,
         }
     }
@@ -296,9 +304,14 @@ impl Plan {
         self.objects || self.files
     }
 
+    /// Whether hosts share a disk.
+    pub(super) fn has_hosts(&self) -> bool {
+        self.clustered || self.pair
+    }
+
     /// Whether disks, buckets or shares are snapshotted and cloned.
     pub(crate) fn has_clones(&self) -> bool {
-        self.snapshots || self.has_rows()
+        self.snapshots || self.has_rows() || self.has_hosts()
     }
 
     /// Where its faults strike.
@@ -489,6 +502,7 @@ impl Plan {
             super::files::draw(&mut stream(seed, 241), self, wanted);
             super::services::draw(&mut stream(seed, 211), self, wanted);
             tiers::draw(&mut stream(seed, 231), self, wanted);
+            super::hosts::draw(&mut stream(seed, 251), self, wanted);
         }
     }
 

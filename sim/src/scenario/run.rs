@@ -27,6 +27,7 @@ use super::convergence::converge;
 use super::failure::{Failure, FailureKind};
 use super::files::Files;
 use super::healing;
+use super::hosts::Hosts;
 use super::images::{Image, Images};
 use super::last_reads::{final_reads, read_what_is_left};
 use super::management::Management;
@@ -329,6 +330,7 @@ async fn phases(
     let snapshots = Snapshots::start(cluster, agents);
     let objects = Objects::start(cluster);
     let files = Files::start(cluster);
+    let hosts = Hosts::start(cluster);
     healing::watch(cluster);
     journal.begins(world, FAULTS);
     let rarely = plan
@@ -349,6 +351,7 @@ async fn phases(
     super::encryption::finish(cluster).await?;
     operators.finish().await?;
     management.finish().await?;
+    hosts.finish().await?;
     files.finish().await?;
     objects.finish().await?;
     snapshots.finish().await?;

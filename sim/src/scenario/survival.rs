@@ -248,7 +248,16 @@ impl Survival {
     pub fn excuses(&self, failure: &Failure) -> bool {
         let stops = failure.kind == FailureKind::Liveness || failure.oracle == "copies";
         // A root whose members forgot what they acknowledged may give away what it gave before.
-        let of_root = ["leases", "operators", "quota", "tokens", "records", "audit"];
+        let of_root = [
+            "leases",
+            "operators",
+            "quota",
+            "tokens",
+            "records",
+            "audit",
+            "reservations",
+            "pair",
+        ];
         let forgets = !self.spares_groups() && of_root.contains(&failure.oracle);
         !self.is_survivable() && (stops || forgets)
     }

@@ -70,6 +70,8 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
         Class::Objects,
         Class::Services,
         Class::Files,
+        Class::Clustered,
+        Class::Pair,
     ];
     let is_unwanted = needs_newest.iter().any(|class| wanted.contains(class));
     if !Class::RollingUpgrade.is_due(random, ONE_UPGRADES_OF, wanted) || is_unwanted {

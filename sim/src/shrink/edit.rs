@@ -196,6 +196,10 @@ pub enum Feature {
     Objects,
     /// No shares.
     Files,
+    /// No clustered disk.
+    Clustered,
+    /// No pair of proxies.
+    Pair,
     /// So many permanent losses at most.
     Losses(usize),
 }
@@ -307,6 +311,8 @@ impl Feature {
             Self::Snapshots => plan.snapshots = false,
             Self::Objects => plan.objects = false,
             Self::Files => plan.files = false,
+            Self::Clustered => plan.clustered = false,
+            Self::Pair => plan.pair = false,
             Self::Flash => {
                 (plan.flash, plan.tiers.auto) = (Flash::Nowhere, false);
                 for policy in plan.policies_mut() {

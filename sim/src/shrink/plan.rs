@@ -389,6 +389,8 @@ fn features(script: &Script) -> Vec<Edit> {
         Feature::Snapshots,
         Feature::Objects,
         Feature::Files,
+        Feature::Clustered,
+        Feature::Pair,
         Feature::Containers(1),
         Feature::Containers(2),
         Feature::Drift,

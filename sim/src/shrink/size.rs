@@ -44,6 +44,8 @@ impl Size {
             plan.snapshots,
             plan.objects,
             plan.files,
+            plan.clustered,
+            plan.pair,
         ];
         let operators = plan.operators.len() + plan.splits.len() + plan.additions.len();
         let service = usize::try_from(script.service).unwrap_or(usize::MAX);

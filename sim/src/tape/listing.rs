@@ -139,6 +139,15 @@ fn push(text: &mut String, line: &str) {
     writeln!(text, "{line}").expect("text takes every line");
 }
 
+fn hosts(plan: &Plan) -> &'static str {
+    match (plan.clustered, plan.pair) {
+        (false, false) => "",
+        (true, false) => "hosts share a clustered disk\n",
+        (false, true) => "hosts share a disk through a pair, the second and third node\n",
+        (true, true) => "hosts share a clustered disk; the second and third node are a pair\n",
+    }
+}
+
 fn plural(count: impl Into<u64>, one: &str) -> String {
     match count.into() {
         1 => format!("1 {one}"),
@@ -199,6 +208,7 @@ fn shape(plan: &Plan) -> String {
         } else {
             ""
         }
+        + hosts(plan)
         + plan.flash.text()
         + &plan.tiers.text()
         + &plan

@@ -1,0 +1,213 @@
+//! Hosts read, write and compare-and-write a few blocks, all at the same moments.
+//!
+//! A host whose portal is silent goes to another, and keeps sending some commands on the old
+//! session. A proxy that wakes up late thus finds commands that are newer than its successor's.
+//!
+//! Invariant: a key is registered once. A preempted host returns under a new name and key.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hedgerow_env::Random;
+use hedgerow_iscsi::initiator::{Command, CommandError, InitiatorConfig, InitiatorSession};
+use hedgerow_iscsi::target_name;
+use tokio::sync::oneshot;
+
+use super::fencing;
+use super::workload::{BLOCKS, DISK, Workload};
+use crate::oracles::registers::{Access, RESERVATIONS};
+use crate::scenario::requests::any;
+use crate::world::NodeIndex;
+
+/// Hosts act at multiples of this time, so that their commands race.
+const BEAT_MS: u64 = 200;
+/// Between two commands of a host in a hurry.
+const HURRIED_MS: u64 = 3;
+/// A host turns to another portal after up to this time; some leases are shorter, some longer.
+const PATIENCE_MS_MAX: u64 = 7_000;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// After it a command's outcome is unknown.
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+/// Commands on a session that was left.
+const LATE_COMMANDS: u32 = 8;
+
+/// A session of the host with this key.
+#[derive(Clone)]
+pub(super) struct Link {
+    pub(super) key: u64,
+    pub(super) session: InitiatorSession,
+}
+
+/// What an answer means for the host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reply {
+    Done,
+    /// A miscompare or a unit attention.
+    Refused,
+    Conflict,
+    /// The portal does not serve.
+    Failed,
+}
+
+pub(super) fn until_beat_ms(now_ns: u64) -> u64 {
+    BEAT_MS - now_ns / 1_000_000 % BEAT_MS
+}
+
+pub(super) async fn connect(workload: &Workload, key: u64, portal: NodeIndex) -> Option<Link> {
+    let name = format!("iqn.2026-11.io.hedgerow.sim:host-{key}");
+    let config = InitiatorConfig::new(&name, &target_name(DISK).expect("a plain name"));
+    let (env, address) = (&workload.env, workload.cluster.portal(portal));
+    let connecting = InitiatorSession::connect(env, &address, config);
+    let session = env.timeout(CONNECT_TIMEOUT, connecting).await.ok()?.ok()?;
+    Some(Link { key, session })
+}
+
+/// A session at any portal, of the registered `key` or else of a new one.
+async fn join(workload: &Workload, key: Option<u64>, random: &mut Random) -> Option<Link> {
+    let portal = any(random, workload.portals().iter())?;
+    let link = connect(workload, key.unwrap_or_else(|| workload.tick()), portal).await?;
+    if key.is_none() {
+        fencing::register(workload, &link).await?;
+    }
+    Some(link)
+}
+
+pub(super) async fn work(workload: Arc<Workload>, number: u64) {
+    let mut random = workload.random("host", number);
+    let (mut key, mut current, mut left) = (None, None::<Link>, None::<(Link, u32)>);
+    while workload.pause(pause_ms(&workload)).await {
+        if let Some((link, commands @ 1..)) = &mut left
+            && random.chance(1, 3)
+        {
+            *commands -= 1;
+            drop(send(&workload, link, &mut random));
+        }
+        let Some(link) = &current else {
+            current = join(&workload, key, &mut random).await;
+            key = current.as_ref().map(|link| link.key).or(key);
+            continue;
+        };
+        let patience = Duration::from_millis(500 + random.below(PATIENCE_MS_MAX));
+        let reply = send(&workload, link, &mut random);
+        match workload.env.timeout(patience, reply).await {
+            Ok(Ok(Reply::Conflict)) if random.chance(1, 3) => (key, current) = (None, None),
+            Ok(Ok(Reply::Done)) if random.chance(1, 100) => current = None,
+            Ok(Ok(Reply::Done | Reply::Refused | Reply::Conflict)) => {}
+            Ok(Ok(Reply::Failed) | Err(_)) => current = None,
+            Err(_) => left = current.take().map(|link| (link, LATE_COMMANDS)),
+        }
+    }
+}
+
+fn pause_ms(workload: &Workload) -> u64 {
+    match workload.with(|state| state.hurry_until_ns) > workload.now_ns() {
+        true => HURRIED_MS,
+        false => until_beat_ms(workload.now_ns()),
+    }
+}
+
+/// Sends some command, whose answer is recorded even if the host does not wait for it.
+fn send(workload: &Arc<Workload>, link: &Link, random: &mut Random) -> oneshot::Receiver<Reply> {
+    let beat = usize::try_from(workload.now_ns() / 1_000_000 / BEAT_MS).expect("a run is short");
+    let block = [beat % BLOCKS, random.index(BLOCKS)][random.index(2)];
+    let access = match random.below(5) {
+        0 | 1 => Access::Read,
+        2 => Access::Write,
+        _ => Access::Swap(workload.with(|state| state.history.last_seen(block))),
+    };
+    let (answer, reply) = oneshot::channel();
+    let (shared, link) = (Arc::clone(workload), link.clone());
+    workload.spawn(async move { answer.send(perform(&shared, &link, block, access).await) });
+    reply
+}
+
+async fn perform(workload: &Workload, link: &Link, block: usize, access: Access) -> Reply {
+    let (number, value) = workload.with(|state| state.history.begin(link.key, block, access));
+    let command = command(workload, link, workload.address(block), access, value);
+    let answer = workload.env.timeout(ANSWER_TIMEOUT, command).await;
+    let (reply, step) = match answer.unwrap_or(Err(CommandError::Unknown)) {
+        Ok(Some(value)) => {
+            workload.with(|state| state.history.succeed(number, value));
+            workload.count(match access {
+                Access::Read => "read",
+                Access::Write => "write",
+                Access::Swap(_) => "swap",
+            });
+            return Reply::Done;
+        }
+        Ok(None) => (Reply::Refused, "miscompare"),
+        Err(CommandError::Sense { key: 6, .. }) => (Reply::Refused, "attention"),
+        Err(CommandError::ReservationConflict) => (Reply::Conflict, "conflict"),
+        Err(CommandError::Busy | CommandError::Sense { key: 2 | 5, .. }) => {
+            (Reply::Failed, "not-begun")
+        }
+        Err(_) => return Reply::Failed,
+    };
+    workload.with(|state| state.history.fail(number));
+    workload.count(step);
+    if reply == Reply::Conflict && !workload.with(|state| state.preempted.contains(&link.key)) {
+        let text = format!("host {} is registered, and has a conflict", link.key);
+        workload.fail(RESERVATIONS, text);
+    }
+    reply
+}
+
+/// Returns what the block held or now holds; nothing after a miscompare.
+async fn command(
+    workload: &Workload,
+    Link { session, .. }: &Link,
+    first_block: u64,
+    access: Access,
+    value: i64,
+) -> Result<Option<i64>, CommandError> {
+    let data = workload.contents(value);
+    match access {
+        Access::Read => {
+            let read = Command::Read {
+                first_block,
+                block_count: 1,
+                block_size_bytes: workload.policy.block_size,
+            };
+            Ok(Some(workload.value(&session.perform(read).await?)))
+        }
+        Access::Write => {
+            let write = Command::Write {
+                first_block,
+                block_count: 1,
+                data: data.into(),
+            };
+            session.perform(write).await.map(|_| Some(value))
+        }
+        Access::Swap(old) => {
+            let old = workload.contents(old);
+            let swapped = session.compare_and_write(first_block, 1, &old, &data);
+            Ok(swapped.await?.then_some(value))
+        }
+    }
+}
+
+/// Reads and swaps every block at each portal, or at the active member of the pair.
+pub(super) async fn visit_portals(workload: &Workload) {
+    let (paired, single): (Vec<_>, Vec<_>) = (workload.portals().into_iter())
+        .partition(|node| super::pair_of(workload.cluster.plan(), *node).is_some());
+    for members in single.chunks(1).chain([&paired[..]]) {
+        for portal in members.iter().cycle() {
+            workload.console.note(format!("a host turns to {portal}"));
+            if visit(workload, *portal).await.is_some() {
+                break;
+            }
+            workload.pause(BEAT_MS).await;
+        }
+    }
+}
+
+async fn visit(workload: &Workload, portal: NodeIndex) -> Option<()> {
+    let link = connect(workload, fencing::KEY, portal).await?;
+    fencing::register(workload, &link).await?;
+    for block in 0..BLOCKS {
+        (perform(workload, &link, block, Access::Read).await == Reply::Done).then_some(())?;
+        let swap = Access::Swap(workload.with(|state| state.history.last_seen(block)));
+        (perform(workload, &link, block, swap).await == Reply::Done).then_some(())?;
+    }
+    Some(())
+}

@@ -1,0 +1,103 @@
+//! One more host reserves the disk for all registrants, and preempts the others under load.
+//!
+//! Oracle `reservations`: beside what the history shows, every portal lists each key that was
+//! registered and not preempted, and no key whose preemption was answered.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use hedgerow_env::Random;
+use hedgerow_iscsi::initiator::{CommandError, ReserveAction, ReserveOut};
+
+use super::clients::{ANSWER_TIMEOUT, Link, connect};
+use super::workload::Workload;
+use crate::oracles::registers::RESERVATIONS;
+use crate::scenario::requests::any;
+
+/// The key of this host, which nobody preempts.
+pub(super) const KEY: u64 = u64::MAX;
+/// Every registrant holds this type, so the fencing host may change portals.
+const WRITE_EXCLUSIVE_ALL_REGISTRANTS: u8 = 7;
+const PAUSE_MS_MAX: u64 = 5_000;
+/// Unit attentions that may be pending for one session.
+const ATTENTIONS_MAX: usize = 8;
+
+/// Repeats a command after each unit attention. Returns nothing unless it succeeds.
+async fn insist<T, F: Future<Output = Result<T, CommandError>>>(
+    workload: &Workload,
+    command: impl Fn() -> F,
+) -> Option<T> {
+    for _ in 0..ATTENTIONS_MAX {
+        match workload.env.timeout(ANSWER_TIMEOUT, command()).await.ok()? {
+            Err(CommandError::Sense { key: 6, .. }) => {}
+            answer => return answer.ok(),
+        }
+    }
+    None
+}
+
+async fn change(workload: &Workload, link: &Link, action: ReserveAction, key: u64) -> Option<()> {
+    let request = ReserveOut {
+        kind: WRITE_EXCLUSIVE_ALL_REGISTRANTS,
+        all_target_ports: action == ReserveAction::RegisterIgnoringKey,
+        ..ReserveOut::new(action, link.key, key)
+    };
+    insist(workload, || link.session.reserve_out(request)).await
+}
+
+/// Registers the link's key at all target ports.
+pub(super) async fn register(workload: &Workload, link: &Link) -> Option<()> {
+    change(workload, link, ReserveAction::RegisterIgnoringKey, link.key).await?;
+    workload.with(|state| state.registered.insert(link.key));
+    Some(())
+}
+
+pub(super) async fn work(workload: Arc<Workload>) {
+    let mut random = workload.random("fencing host", 0);
+    let (mut is_reserved, mut fenced, mut pause_ms) = (false, BTreeSet::new(), 1);
+    while workload.pause(pause_ms).await {
+        pause_ms = 300;
+        let Some(portal) = any(&mut random, workload.portals().iter()) else {
+            continue;
+        };
+        let Some(link) = connect(&workload, KEY, portal).await else {
+            continue;
+        };
+        if is_reserved {
+            fenced.extend(preempt(&workload, &link, &fenced, &mut random).await);
+            pause_ms += random.below(PAUSE_MS_MAX);
+        } else if register(&workload, &link).await.is_some() {
+            is_reserved = (change(&workload, &link, ReserveAction::Reserve, 0).await).is_some();
+        }
+    }
+}
+
+/// Checks the keys and preempts one. Returns it if it is fenced for certain.
+async fn preempt(
+    workload: &Workload,
+    link: &Link,
+    fenced: &BTreeSet<u64>,
+    random: &mut Random,
+) -> Option<u64> {
+    let kept = workload.with(|state| &state.registered - &state.preempted);
+    let (_, keys) = insist(workload, || link.session.read_keys()).await?;
+    let keys = BTreeSet::from_iter(keys);
+    if !keys.is_superset(&kept) || !keys.is_disjoint(fenced) {
+        let text = format!("the keys are {keys:?}; registered {kept:?}, preempted {fenced:?}");
+        workload.fail(RESERVATIONS, text);
+    }
+    let victim = any(random, keys.iter().filter(|key| **key != KEY))?;
+    workload.hurry().await;
+    // A registration that is still open may be ordered after the preemption.
+    let is_registered = workload.with(|state| {
+        state.preempted.insert(victim);
+        state.registered.contains(&victim)
+    });
+    let action = [ReserveAction::Preempt, ReserveAction::PreemptAndAbort][random.index(2)];
+    change(workload, link, action, victim).await?;
+    is_registered.then(|| {
+        workload.with(|state| state.history.fence(victim));
+        workload.count("preempt");
+        victim
+    })
+}

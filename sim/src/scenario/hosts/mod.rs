@@ -1,0 +1,137 @@
+//! The classes `clustered` and `pair`: several hosts use one disk over iSCSI, as a cluster does.
+//!
+//! With `clustered` every node's portal serves the disk at once. With `pair` two nodes are an
+//! active/passive pair, which is paused and failed over. The `clients` read, write and
+//! compare-and-write; `fencing` preempts them; the `operator` takes snapshots and moves the pair.
+//! [`registers`](crate::oracles::registers) judges their history.
+//!
+//! Oracle `pair`: both members are never active at once. Oracle `host-service`: after the faults
+//! every portal, or one member of the pair, serves.
+//!
+//! Invariant: a plan without these classes has no such disk and no pair, and keeps its trace.
+//! Does not: move an address. Hosts try both members, and the standby hangs up.
+
+mod clients;
+mod fencing;
+mod operator;
+mod workload;
+
+#[cfg(test)]
+mod tests;
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use hedgerow_env::{Random, VirtualAddress};
+use hedgerow_node::PairConfig;
+
+use self::workload::Workload;
+use super::classes::Class;
+use super::cluster::Cluster;
+use super::failure::Failure;
+use super::plan::Plan;
+use super::requests::demand;
+use super::run::nanoseconds;
+use super::upgrades::Release;
+use crate::world::{FaultAction, NodeIndex, TimedFault};
+
+/// Concurrent hosts, beside the one that fences.
+const HOSTS: u64 = 3;
+const PAIR: &str = "pair";
+/// Not the first node, whose portal the other initiators need after the faults.
+const MEMBERS: [NodeIndex; 2] = [NodeIndex(1), NodeIndex(2)];
+/// Of so many mixed seeds of the newest release without buckets and shares, one has each class.
+const ONE_SEED_OF: u64 = 5;
+/// A member is paused for up to several leases, and then the pair is left alone for as long.
+const PAUSE_MS_MAX: u64 = 6_000;
+
+pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
+    if plan.release != Release::Newest {
+        return;
+    }
+    let is_free = wanted.is_empty() && !plan.has_rows();
+    let mut is_due = |class| (random.chance(1, ONE_SEED_OF) && is_free) || wanted.contains(&class);
+    (plan.clustered, plan.pair) = (is_due(Class::Clustered), is_due(Class::Pair));
+    if !plan.pair {
+        return;
+    }
+    // These expect every node to answer clients, which a standby does not.
+    (plan.objects, plan.files, plan.management) = (false, false, false);
+    let mut at_ns = 0;
+    loop {
+        let member = MEMBERS[random.index(MEMBERS.len())];
+        let [before, length] = [(); 2].map(|()| 1_000_000 * (500 + random.below(PAUSE_MS_MAX)));
+        if at_ns + before + length >= nanoseconds(plan.safety) {
+            break;
+        }
+        for (after_ns, action) in [
+            (before, FaultAction::Pause(member)),
+            (length, FaultAction::Resume(member)),
+        ] {
+            at_ns += after_ns;
+            plan.faults.push(TimedFault { at_ns, action });
+        }
+    }
+    plan.faults.sort_by_key(|fault| fault.at_ns);
+}
+
+/// The pair of which the node is a member.
+pub(super) fn pair_of(plan: &Plan, index: NodeIndex) -> Option<PairConfig> {
+    let address = VirtualAddress {
+        interface: "eth0".into(),
+        ip: Ipv4Addr::new(192, 0, 2, 1).into(),
+        prefix_length: 24,
+    };
+    (plan.pair && MEMBERS.contains(&index)).then(|| PairConfig::new(PAIR, address))
+}
+
+/// The running workload, if the plan has one.
+pub(super) struct Hosts(Option<Arc<Workload>>);
+
+impl Hosts {
+    /// Starts the actors, which begin steps until the faults end.
+    pub(super) fn start(cluster: &Cluster) -> Self {
+        if !cluster.plan().has_hosts() || cluster.plan().release != Release::Newest {
+            return Self(None);
+        }
+        let workload = Arc::new(Workload::new(cluster));
+        workload.spawn(operator::take_snapshots(Arc::clone(&workload)));
+        workload.spawn(fencing::work(Arc::clone(&workload)));
+        for number in 0..HOSTS {
+            workload.spawn(clients::work(Arc::clone(&workload), number));
+        }
+        if cluster.plan().pair {
+            workload.spawn(operator::fail_over(Arc::clone(&workload)));
+            workload.spawn(operator::watch_pair(Arc::clone(&workload)));
+        }
+        Self(Some(workload))
+    }
+
+    /// Waits for the actors, uses the healed cluster once more, and judges the history.
+    ///
+    /// # Errors
+    /// An oracle has fired, or something does not end.
+    pub(super) async fn finish(&self) -> Result<(), Failure> {
+        let Some(workload) = &self.0 else {
+            return Ok(());
+        };
+        await_idle(workload).await?;
+        let last = Arc::clone(workload);
+        workload.spawn(async move {
+            operator::create_disk(&last).await;
+            clients::visit_portals(&last).await;
+            operator::read_snapshots(&last).await;
+        });
+        await_idle(workload).await?;
+        let counts = workload.with(|state| format!("host workload: {:?}", state.counts));
+        workload.console.note(counts);
+        Ok(())
+    }
+}
+
+/// A wrong answer weighs more than a missing one.
+async fn await_idle(workload: &Workload) -> Result<(), Failure> {
+    let is_idle = async || demand(workload.is_idle(), "a step has not ended");
+    let ended = workload.console.until("host-service", is_idle).await;
+    workload.with(|state| state.history.check()).and(ended)
+}

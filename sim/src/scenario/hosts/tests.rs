@@ -1,0 +1,57 @@
+//! Tests of the two classes: how often they are drawn, and that every step takes place.
+
+use std::time::Duration;
+
+use crate::scenario::{Class, Plan, run_plan};
+use crate::world::Recording;
+
+#[test]
+fn a_few_seeds_have_hosts_and_no_other_class_brings_them() {
+    let plans: Vec<Plan> = (0..1_000).map(Plan::draw).collect();
+    let clustered = plans.iter().filter(|plan| plan.clustered).count();
+    let paired = plans.iter().filter(|plan| plan.pair).count();
+    let drawn = [clustered, paired];
+    assert!(drawn.iter().all(|n| (20..=70).contains(n)), "{drawn:?}");
+    for seed in 0..30 {
+        assert!(Plan::draw_with(seed, &[Class::Clustered]).clustered);
+        assert!(Plan::draw_with(seed, &[Class::Pair]).pair);
+        assert!(!Plan::draw_with(seed, &[Class::Snapshots]).has_hosts());
+    }
+}
+
+/// Without faults the run passes, and has all these steps.
+fn check(plan: Plan, steps: &str) {
+    let plan = Plan {
+        seed: 5,
+        nodes: 3,
+        shards: 2,
+        pause: Duration::from_millis(500),
+        safety: Duration::from_secs(25),
+        ..plan
+    };
+    let report = run_plan(&plan, Recording::Logs, false);
+    assert_eq!(report.verdict, Ok(()));
+    let mut lines = report.recorded.iter().map(|event| &event.text);
+    let counts = lines.find(|text| text.contains("host workload")).unwrap();
+    for step in steps.split(' ') {
+        assert!(counts.contains(&format!("{step:?}")), "{step}: {counts}");
+    }
+}
+
+#[test]
+fn hosts_share_a_clustered_disk_through_every_portal() {
+    let plan = Plan {
+        clustered: true,
+        ..Plan::plain()
+    };
+    check(plan, "read write swap miscompare preempt conflict snapshot");
+}
+
+#[test]
+fn hosts_follow_a_pair_through_planned_failovers() {
+    let plan = Plan {
+        pair: true,
+        ..Plan::plain()
+    };
+    check(plan, "read write swap preempt conflict snapshot failover");
+}

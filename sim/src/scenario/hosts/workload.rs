@@ -1,0 +1,152 @@
+//! [`Workload`]: what the actors share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hedgerow_env::{Env, Random};
+use hedgerow_protocol::Policy;
+
+use super::MEMBERS;
+use super::operator::Snapshot;
+use crate::oracles::registers::Registers;
+use crate::scenario::cluster::Cluster;
+use crate::scenario::console::Console;
+use crate::scenario::failure::Failure;
+use crate::scenario::operations::identity_seed;
+use crate::scenario::run::nanoseconds;
+use crate::scenario::snapshots::any_policy;
+use crate::world::NodeIndex;
+
+pub(super) const DISK: &str = "shared";
+/// The blocks in use: the last two of one container, and the first two of the next.
+pub(super) const BLOCKS: usize = 4;
+pub(super) const CONTAINER_BYTES: u64 = 1 << 20;
+/// Long enough for a snapshot or a preemption on a sound cluster.
+const HURRY: Duration = Duration::from_millis(120);
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) history: Registers,
+    pub(super) has_disk: bool,
+    /// The keys whose registration has been answered.
+    pub(super) registered: BTreeSet<u64>,
+    /// The keys whose preemption has been requested.
+    pub(super) preempted: BTreeSet<u64>,
+    pub(super) snapshots: Vec<Snapshot>,
+    /// Until then hosts do not pause, so that their writes race with another command.
+    pub(super) hurry_until_ns: u64,
+    /// How often each kind of step has succeeded.
+    pub(super) counts: BTreeMap<&'static str, u64>,
+}
+
+pub(super) struct Workload {
+    pub(super) cluster: Cluster,
+    pub(super) console: Console,
+    /// Of the hosts' machine.
+    pub(super) env: Env,
+    pub(super) policy: Policy,
+    ends_ns: u64,
+    state: Mutex<State>,
+    /// Every running task has a clone.
+    tasks: Arc<()>,
+}
+
+impl Workload {
+    pub(super) fn new(cluster: &Cluster) -> Self {
+        let (plan, world) = (cluster.plan(), cluster.world());
+        let mut random = Random::from_seed(identity_seed(plan.seed, "shared disk", [0]));
+        let env = world.env(cluster.machine());
+        Self {
+            cluster: cluster.clone(),
+            console: Console::new(cluster),
+            env: env.expect("the machine of the initiators runs as long as the world"),
+            policy: Policy {
+                clustered: plan.clustered,
+                ..any_policy(plan, &mut random)
+            },
+            ends_ns: world.now_ns() + nanoseconds(plan.safety),
+            state: Mutex::default(),
+            tasks: Arc::default(),
+        }
+    }
+
+    pub(super) fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
+        act(&mut self.state.lock().expect("no panic under this lock"))
+    }
+
+    /// The nodes that may serve the disk.
+    pub(super) fn portals(&self) -> Vec<NodeIndex> {
+        let cluster = &self.cluster;
+        let mut nodes = cluster.indexes();
+        nodes.retain(|node| cluster.has_appeared(*node) && !cluster.is_gone(*node));
+        nodes.retain(|node| cluster.plan().clustered || MEMBERS.contains(node));
+        nodes
+    }
+
+    /// The logical block address of a block in use.
+    pub(super) fn address(&self, block: usize) -> u64 {
+        CONTAINER_BYTES / u64::from(self.policy.block_size) - BLOCKS as u64 / 2 + block as u64
+    }
+
+    /// A block that holds `value`.
+    pub(super) fn contents(&self, value: i64) -> Vec<u8> {
+        (value.to_be_bytes()).repeat(self.policy.block_size as usize / size_of::<i64>())
+    }
+
+    /// The value of a block. A torn one has -1, which nobody writes.
+    pub(super) fn value(&self, block: &[u8]) -> i64 {
+        let first = block.first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
+        (first.filter(|value| self.contents(*value) == block)).unwrap_or(-1)
+    }
+
+    pub(super) fn count(&self, step: &'static str) {
+        self.with(|state| *state.counts.entry(step).or_default() += 1);
+    }
+
+    pub(super) fn fail(&self, oracle: &'static str, text: String) {
+        let failure = Failure::correctness(oracle, text);
+        self.cluster.alarm().raise(failure);
+    }
+
+    /// The history's time, which is also a number that is used once.
+    pub(super) fn tick(&self) -> u64 {
+        self.with(|state| state.history.tick())
+    }
+
+    /// The choices of one actor.
+    pub(super) fn random(&self, actor: &str, number: u64) -> Random {
+        Random::from_seed(identity_seed(self.cluster.plan().seed, actor, [number]))
+    }
+
+    pub(super) fn now_ns(&self) -> u64 {
+        self.cluster.world().now_ns()
+    }
+
+    /// Pauses an actor; false once the faults have ended.
+    pub(super) async fn pause(&self, ms: u64) -> bool {
+        self.cluster.world().sleep(Duration::from_millis(ms)).await;
+        self.now_ns() < self.ends_ns
+    }
+
+    /// Has the hosts write without pauses, and returns when they have begun to.
+    pub(super) async fn hurry(&self) {
+        let beat_ms = super::clients::until_beat_ms(self.now_ns());
+        let until_ns = self.now_ns() + beat_ms * 1_000_000 + nanoseconds(HURRY);
+        self.with(|state| state.hurry_until_ns = until_ns);
+        self.pause(beat_ms + 5).await;
+    }
+
+    /// Runs `task` on the hosts' machine.
+    pub(super) fn spawn<T>(&self, task: impl Future<Output = T> + Send + 'static) {
+        let busy = Arc::clone(&self.tasks);
+        self.cluster.spawn("hosts", async move {
+            task.await;
+            drop(busy);
+        });
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        Arc::strong_count(&self.tasks) == 1
+    }
+}
