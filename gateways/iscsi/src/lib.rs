@@ -7,7 +7,8 @@
 //! Invariants: whatever bytes a peer sends, the process answers, rejects or ends that one session
 //! with a logged reason; ABORT TASK is answered only when the aborted operation can no longer
 //! change the disk; no status GOOD for a write before the port said that it is durable.
-//! Does not: know how blocks are stored, attach disks, or keep anything over a restart.
+//! Does not: know how blocks are stored, or attach disks. What must outlive a restart, the
+//! reservations, is stored through the block port.
 
 mod access;
 pub mod codec;
@@ -26,4 +27,5 @@ pub use port::{
     NameError, OperationTag, Peer, TARGET_NAME_PREFIX, TargetCatalog, TargetDescription,
     target_name,
 };
+pub use scsi::record::{RegistrationSummary, ReservationSummary, describe_reservations};
 pub use server::{IscsiServer, ServerError};

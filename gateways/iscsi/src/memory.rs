@@ -2,13 +2,16 @@
 //!
 //! Keeps what was written until it is dropped; "durable" means nothing here.
 
+mod ports;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use hedgerow_ports::AllocationExtent;
+use hedgerow_ports::{AllocationExtent, Compared};
 
+pub use self::ports::MemoryPorts;
 use crate::port::{
     BlockDevice, BlockError, ChapCredentials, Geometry, LogicalUnit, OperationTag, TargetCatalog,
     TargetDescription,
@@ -174,6 +177,28 @@ impl BlockDevice for MemoryDisk {
         let result = content
             .check(first_byte, length)
             .map(|()| content.write(first_byte, &data));
+        Box::pin(std::future::ready(result))
+    }
+
+    fn compare_and_write_blocks_max(&self) -> u8 {
+        u8::MAX
+    }
+
+    fn compare_and_write(
+        &self,
+        first_byte: u64,
+        expected: Bytes,
+        data: Bytes,
+        _tag: OperationTag,
+    ) -> BoxFuture<'static, Result<Compared, BlockError>> {
+        let mut content = self.lock();
+        let result = content.check(first_byte, data.len() as u64).map(|()| {
+            let found = content.read(first_byte, data.len());
+            Compared::mismatch(&expected, &found).unwrap_or_else(|| {
+                content.write(first_byte, &data);
+                Compared::Written
+            })
+        });
         Box::pin(std::future::ready(result))
     }
 

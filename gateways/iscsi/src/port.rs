@@ -74,9 +74,16 @@ pub struct TargetDescription {
     pub units: BTreeMap<u16, LogicalUnit>,
     /// Without credentials anybody may log in.
     pub chap: Option<ChapCredentials>,
-    /// Addresses (`host:port`) for SendTargets; when empty, the address that the initiator
-    /// connected to.
+    /// This portal's addresses (`host:port`) for SendTargets; when empty, the address that the
+    /// initiator connected to. Those of other portals come from [`BlockDevice::paths`].
     pub portals: Vec<String>,
+}
+
+impl TargetDescription {
+    /// The target's ports, which are those of its first unit.
+    pub(crate) fn paths(&self) -> Option<Arc<hedgerow_ports::Paths>> {
+        self.units.values().next()?.device.paths()
+    }
 }
 
 /// Lists the targets of this portal; disks come and go while it runs.

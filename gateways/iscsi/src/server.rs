@@ -27,7 +27,10 @@ use self::holdings::Holdings;
 use crate::codec::frame::{Digests, Framer, Gather};
 use crate::codec::{HEADER_BYTES, request};
 use crate::port::{BlockError, Peer, TargetCatalog};
-use crate::session::{CloseReason, Effect, Event, Offers, Operate, OperationId, Seed, Session};
+use crate::scsi::job::Outcome;
+use crate::session::{
+    CloseReason, Effect, Errand, Event, Offers, Operate, OperationId, Seed, Session,
+};
 use crate::target::Targets;
 
 /// Most connections at a time, of all targets together.
@@ -122,8 +125,9 @@ impl IscsiServer {
         self.targets.withdraw(target_name);
     }
 
-    /// Withdraws every target that the catalog no longer lists, or lists with other disks. Also
-    /// ends the sessions that a changed mask or CHAP account no longer allows.
+    /// Withdraws every target that the catalog no longer lists, or lists with other disks: its
+    /// sessions answer LOGICAL UNIT NOT SUPPORTED for 30 s, and then end. Also ends the sessions
+    /// that a changed mask or CHAP account no longer allows.
     pub fn withdraw_missing(&self) {
         self.targets.withdraw_missing();
     }
@@ -190,7 +194,7 @@ async fn accept(
     }
 }
 
-type Completion = (OperationId, Result<Bytes, BlockError>);
+type Completion = (OperationId, Result<Outcome, BlockError>);
 type Reading = BoxFuture<'static, (Box<dyn StreamReader>, Result<Arrival, NetworkError>)>;
 type Writing = BoxFuture<'static, (Box<dyn StreamWriter>, Result<(), NetworkError>)>;
 
@@ -306,6 +310,9 @@ impl Connection {
                 self.disconnect();
             }
         }
+        // An unfinished repair would keep the next one from starting.
+        self.settlements.clear();
+        self.session.depart().await;
     }
 
     /// Takes the other operations that have ended, so that their replies share a write.
@@ -437,7 +444,7 @@ impl Connection {
     fn take(&mut self, happening: Happening) {
         match happening {
             Happening::Completed((operation, result)) => {
-                self.handle(Event::Completed { operation, result });
+                self.step(|session, effects| session.complete(operation, result, effects));
             }
             Happening::Settled((ticket, settled)) => {
                 self.handle(Event::Settled { ticket, settled });
@@ -530,12 +537,20 @@ impl Connection {
 
     fn handle(&mut self, event: Event) {
         let now = self.env.now();
+        self.step(|session, effects| session.handle(now, event, effects));
+    }
+
+    fn step(&mut self, step: impl FnOnce(&mut Session, &mut Vec<Effect>)) {
         let mut effects = std::mem::take(&mut self.effects);
-        self.session.handle(now, event, &mut effects);
+        step(&mut self.session, &mut effects);
         for effect in effects.drain(..) {
             self.perform(effect);
         }
         self.effects = effects;
+        for errand in self.session.take_errands() {
+            let memory = self.session.memory_of(errand.operation);
+            self.operations.push(run_errand(errand, memory));
+        }
     }
 
     fn perform(&mut self, effect: Effect) {
@@ -605,6 +620,14 @@ fn operation(operate: Operate, memory: Option<Arc<Grant>>) -> BoxFuture<'static,
     let work = medium.start(&*device, tag);
     Box::pin(async move {
         let _held_even_if_the_task_is_aborted = memory;
-        (operation, work.await)
+        (operation, work.await.map(Outcome::Data))
+    })
+}
+
+fn run_errand(errand: Errand, memory: Option<Arc<Grant>>) -> BoxFuture<'static, Completion> {
+    Box::pin(async move {
+        let _held_even_if_the_task_is_aborted = memory;
+        let result = errand.job.run(&*errand.device, errand.tag).await;
+        (errand.operation, result)
     })
 }

@@ -1,34 +1,32 @@
 //! What the sessions of one target share: its logical units, their reservations, unit attentions
 //! and tasks, and the table of sessions.
 //!
-//! Every method is a short critical section without waiting. Invariants: a state-changing operation
+//! Locks are held briefly, and never while waiting. Invariants: a state-changing operation
 //! stands in its unit's task table from before it starts until its outcome is known, so that resets
 //! and session reinstatement can wait for it; an aborted task starts nothing more; a session leaves
 //! the table only when none of its operations is running.
-//! Does not: keep anything over a restart of the process.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod repair;
+mod state;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tokio::sync::Notify;
 
+pub(crate) use self::repair::Repair;
+pub(crate) use self::state::{UnitState, View};
 use crate::access::Credentials;
 use crate::login_limit::LoginLimit;
 use crate::port::{
-    Admission, BlockDevice, Geometry, LogicalUnit, OperationTag, Peer, TargetCatalog,
-    TargetDescription,
+    Admission, BlockDevice, LogicalUnit, OperationTag, Peer, TargetCatalog, TargetDescription,
 };
-use crate::scsi::mode::ModeParameters;
-use crate::scsi::reservation::Reservations;
-use crate::scsi::sense::attention;
+use crate::scsi::reservation::Nexus;
 
 /// Most sessions of one target: a cluster's nodes times their paths, with room.
 pub(crate) const SESSIONS_MAX: usize = 256;
-
-/// Most unit attentions that wait for one session; the oldest gives way (SAM-5 5.14 allows that).
-const ATTENTIONS_MAX: usize = 8;
 
 /// Names a session for the life of the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -73,84 +71,11 @@ impl Numbers {
     }
 }
 
-/// One session as a logical unit knows it.
-#[derive(Debug)]
-struct Member {
-    port: InitiatorPort,
-    attentions: VecDeque<u16>,
-    block_count: u64,
-}
-
-impl Member {
-    fn attend(&mut self, code: u16) {
-        if self.attentions.contains(&code) {
-            return;
-        }
-        if self.attentions.len() == ATTENTIONS_MAX {
-            self.attentions.pop_front();
-        }
-        self.attentions.push_back(code);
-    }
-}
-
 #[derive(Debug)]
 struct TaskEntry {
     session: SessionId,
     aborted: bool,
     running: Option<OperationTag>,
-}
-
-/// The changing part of a logical unit.
-#[derive(Debug, Default)]
-pub(crate) struct UnitState {
-    pub(crate) reservations: Reservations,
-    pub(crate) mode: ModeParameters,
-    members: BTreeMap<SessionId, Member>,
-    tasks: BTreeMap<TaskId, TaskEntry>,
-}
-
-impl UnitState {
-    /// The next unit attention for a session, and removes it.
-    pub(crate) fn take_attention(&mut self, session: SessionId) -> Option<u16> {
-        self.members.get_mut(&session)?.attentions.pop_front()
-    }
-
-    /// Raises a unit attention for every session but one.
-    pub(crate) fn attend_others(&mut self, session: SessionId, code: u16) {
-        for (id, member) in &mut self.members {
-            if *id != session {
-                member.attend(code);
-            }
-        }
-    }
-
-    /// Raises a unit attention for the sessions of initiator ports, except one session.
-    pub(crate) fn attend_ports(&mut self, ports: &[InitiatorPort], except: SessionId, code: u16) {
-        for (id, member) in &mut self.members {
-            if *id != except && ports.contains(&member.port) {
-                member.attend(code);
-            }
-        }
-    }
-
-    /// Notices a capacity that this session has not been told of.
-    pub(crate) fn notice_capacity(&mut self, session: SessionId, geometry: Geometry) {
-        if let Some(member) = self.members.get_mut(&session)
-            && member.block_count != geometry.block_count
-        {
-            member.block_count = geometry.block_count;
-            member.attend(attention::CAPACITY_CHANGED);
-        }
-    }
-
-    /// The sessions of initiator ports.
-    fn sessions_of(&self, ports: &[InitiatorPort]) -> BTreeSet<SessionId> {
-        let members = self
-            .members
-            .iter()
-            .filter(|(_, member)| ports.contains(&member.port));
-        members.map(|(id, _)| *id).collect()
-    }
 }
 
 /// Operations that must end before an abort may be answered, and whose sessions must look.
@@ -204,23 +129,20 @@ impl Unit {
         )
     }
 
+    pub(crate) fn view(&self) -> View {
+        View::of(&*self.device())
+    }
+
     fn attach(&self, session: SessionId, port: &InitiatorPort) {
-        let block_count = self.device().geometry().block_count;
-        let attentions = VecDeque::from([attention::POWER_ON]);
-        let member = Member {
-            port: port.clone(),
-            attentions,
-            block_count,
-        };
+        let view = self.view();
         let mut state = self.lock();
-        state.members.insert(session, member);
+        state.enter(session, port, &view);
         self.device().sessions_changed(state.members.len());
     }
 
     fn detach(&self, session: SessionId) {
         let mut state = self.lock();
         state.members.remove(&session);
-        state.reservations.session_ended(session);
         let leftover = state
             .tasks
             .values()
@@ -297,26 +219,18 @@ impl Unit {
         self.abort(|_, entry| entry.session == session)
     }
 
-    /// Aborts the tasks of initiator ports (PREEMPT AND ABORT), except those of one session.
-    pub(crate) fn abort_ports(&self, ports: &[InitiatorPort], except: SessionId) -> Aborted {
-        let mut sessions = self.lock().sessions_of(ports);
+    /// Aborts the tasks of registrants (PREEMPT AND ABORT), except those of one session.
+    pub(crate) fn abort_registrants(&self, victims: &[Nexus], except: SessionId) -> Aborted {
+        let view = self.view();
+        let mut sessions = self.lock().sessions_of(victims, &view);
         sessions.remove(&except);
         self.abort(|_, entry| sessions.contains(&entry.session))
     }
 
     /// LOGICAL UNIT RESET (SAM-5 6.3.3): aborts everything and undoes what a reset undoes.
-    pub(crate) fn reset(&self, by: SessionId) -> Aborted {
-        {
-            let mut state = self.lock();
-            state.mode = ModeParameters::default();
-            state.reservations.reset();
-            for (id, member) in &mut state.members {
-                // The requester knows; everybody else hears of it.
-                if *id != by {
-                    member.attend(attention::RESET);
-                }
-            }
-        }
+    /// The other portals learn of it through [`Unit::store`].
+    pub(crate) fn reset(&self) -> Aborted {
+        self.lock().reset();
         self.abort(|_, _| true)
     }
 
@@ -404,6 +318,7 @@ pub(crate) struct Target {
     sessions: Mutex<Sessions>,
     /// Signalled whenever a session left the table.
     session_ended: Notify,
+    is_deleted: AtomicBool,
 }
 
 impl Target {
@@ -414,6 +329,7 @@ impl Target {
             units: Mutex::default(),
             sessions: Mutex::default(),
             session_ended: Notify::new(),
+            is_deleted: AtomicBool::new(false),
         };
         target.refresh(description);
         target
@@ -454,7 +370,13 @@ impl Target {
             .lock()
             .expect("no holder of this lock panics")
             .get(&number)
+            .filter(|_| !self.is_deleted())
             .cloned()
+    }
+
+    /// Whether its disks are gone. Its sessions then stay for a while, to say so.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.is_deleted.load(Ordering::Relaxed)
     }
 
     pub(crate) fn units(&self) -> Vec<Arc<Unit>> {
@@ -593,6 +515,8 @@ impl Target {
 pub(crate) struct Targets {
     catalog: Arc<dyn TargetCatalog>,
     live: Mutex<BTreeMap<String, Arc<Target>>>,
+    /// Deleted targets, which their sessions keep alive.
+    deleted: Mutex<Vec<Weak<Target>>>,
     login_limit: Mutex<LoginLimit>,
     numbers: Numbers,
 }
@@ -602,6 +526,7 @@ impl Targets {
         Self {
             catalog,
             live: Mutex::default(),
+            deleted: Mutex::default(),
             login_limit: Mutex::default(),
             numbers: Numbers::default(),
         }
@@ -645,11 +570,44 @@ impl Targets {
                 return Arc::clone(known);
             }
             // The sessions and reservations of a deleted disk must not pass to its successor.
-            known.close_all(CloseCause::Withdrawn);
+            self.retire(known);
         }
         let target = Arc::new(Target::new(description, self.numbers.clone()));
         live.insert(target.name.clone(), Arc::clone(&target));
         target
+    }
+
+    /// Marks a target as deleted, and has its sessions look.
+    fn retire(&self, target: &Arc<Target>) {
+        target.is_deleted.store(true, Ordering::Relaxed);
+        for entry in target.sessions().entries.values() {
+            entry.wake.notify_one();
+        }
+        let mut deleted = self.deleted.lock().expect("no holder of this lock panics");
+        deleted.retain(|target| target.strong_count() > 0);
+        deleted.push(Arc::downgrade(target));
+    }
+
+    /// The unit that `is_named`, if what `session` proved at its login to `own` would also let it
+    /// log in there.
+    pub(crate) fn reachable(
+        &self,
+        own: &Target,
+        session: SessionId,
+        is_named: impl Fn(&Unit) -> bool,
+    ) -> Option<Arc<Unit>> {
+        let find = |target: &Target| target.units().into_iter().find(|unit| is_named(unit));
+        if let Some(unit) = find(own) {
+            return Some(unit);
+        }
+        let credentials = own.sessions().entries.get(&session)?.credentials.clone();
+        let live = self.live.lock().expect("no holder of this lock panics");
+        let (target, unit) = (live.values()).find_map(|target| Some((target, find(target)?)))?;
+        let described = self
+            .catalog
+            .find(&target.name)
+            .filter(|now| target.is(now))?;
+        (credentials.are_valid(&*self.catalog, &described)).then_some(unit)
     }
 
     /// Ends the sessions of a target that is not exported here any more and forgets its state.
@@ -664,7 +622,7 @@ impl Targets {
         }
     }
 
-    /// Withdraws every target that the catalog no longer lists, or lists with other disks, and ends
+    /// Retires every target that the catalog no longer lists, or lists with other disks, and ends
     /// the sessions that the others no longer allow.
     pub(crate) fn withdraw_missing(&self) {
         let mut live = self.live.lock().expect("no holder of this lock panics");
@@ -672,7 +630,7 @@ impl Targets {
             let described = self.catalog.find(name).filter(|now| target.is(now));
             match &described {
                 Some(described) => target.close_revoked(&*self.catalog, described),
-                None => target.close_all(CloseCause::Withdrawn),
+                None => self.retire(target),
             }
             described.is_some()
         });
@@ -680,12 +638,10 @@ impl Targets {
 
     /// Ends all sessions.
     pub(crate) fn close_all(&self) {
-        for target in self
-            .live
-            .lock()
-            .expect("no holder of this lock panics")
-            .values()
-        {
+        let live = self.live.lock().expect("no holder of this lock panics");
+        let deleted = self.deleted.lock().expect("no holder of this lock panics");
+        let deleted = deleted.iter().filter_map(Weak::upgrade);
+        for target in live.values().cloned().chain(deleted) {
             target.close_all(CloseCause::Withdrawn);
         }
     }

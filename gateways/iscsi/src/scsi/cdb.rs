@@ -69,6 +69,30 @@ pub(crate) enum Operation {
     Unmap {
         length: u32,
     },
+    CompareAndWrite(Blocks),
+    OrWrite(Blocks),
+    ExtendedCopy {
+        length: u32,
+    },
+    CopyStatus {
+        identifier: u8,
+        allocation: u32,
+    },
+    CopyParameters {
+        allocation: u32,
+    },
+    DefectData {
+        long: bool,
+        lists_and_format: u8,
+        allocation: u32,
+    },
+    ReportPortGroups {
+        extended: bool,
+        allocation: u32,
+    },
+    SetPortGroups {
+        length: u32,
+    },
     SynchronizeCache(Blocks),
     Prefetch(Blocks),
     StartStop,
@@ -97,6 +121,35 @@ pub(crate) enum Operation {
         extended: bool,
         allocation: u32,
     },
+}
+
+impl Operation {
+    /// Whether it runs although a unit attention is pending (SAM-5 5.14).
+    pub(crate) fn is_quiet(self) -> bool {
+        matches!(
+            self,
+            Self::RequestSense { .. } | Self::Inquiry { .. } | Self::ReportLuns { .. }
+        )
+    }
+
+    /// Whether a standby port serves it (SPC-4 5.15.2.4.4). READ CAPACITY is an addition: without
+    /// it Linux finds a disk of size 0, which multipath drops.
+    pub(crate) fn works_in_standby(self) -> bool {
+        self.is_quiet()
+            || matches!(
+                self,
+                Self::ReadCapacity10
+                    | Self::ReadCapacity16 { .. }
+                    | Self::ModeSense(_)
+                    | Self::ModeSelect { .. }
+                    | Self::PersistIn { .. }
+                    | Self::PersistOut { .. }
+                    | Self::ReportOpcodes { .. }
+                    | Self::ReportTaskFunctions { .. }
+                    | Self::ReportPortGroups { .. }
+                    | Self::SetPortGroups { .. }
+            )
+    }
 }
 
 /// MODE SENSE's fields (SPC-4 6.11).
@@ -199,6 +252,9 @@ pub(crate) fn parse(cdb: &[u8; 16]) -> Result<(&'static Row, Operation), Sense> 
     }
     let fields = Fields(cdb);
     let operation = match cdb[0] {
+        0x37 | 0xb7 => defect_data(fields),
+        0x83 | 0x84 => copy(fields),
+        0xa3 | 0xa4 => maintenance(fields)?,
         0x08 | 0x0a | 0x28..=0x42 | 0x88..=0x93 | 0xa8..=0xaf => medium(fields)?,
         0x5e | 0x5f | 0x16 | 0x17 | 0x56 | 0x57 => reservation(fields),
         _ => primary(fields)?,
@@ -231,6 +287,12 @@ fn medium(fields: Fields<'_>) -> Result<Operation, Sense> {
             blocks,
             check: fields.unprotected()?.byte_check()?,
         },
+        0x89 => Operation::CompareAndWrite(Blocks {
+            count: u64::from(fields.unprotected()?.0[13]),
+            count_byte: 13,
+            ..blocks
+        }),
+        0x8b => Operation::OrWrite(fields.unprotected()?.blocks()),
         0x34 | 0x90 => Operation::Prefetch(blocks),
         0x35 | 0x91 => Operation::SynchronizeCache(blocks),
         0x41 | 0x93 => {
@@ -254,6 +316,51 @@ fn medium(fields: Fields<'_>) -> Result<Operation, Sense> {
             }
         }
         _ => return Err(Sense::INVALID_OPCODE),
+    })
+}
+
+fn defect_data(fields: Fields<'_>) -> Operation {
+    let long = fields.0[0] == 0xb7;
+    Operation::DefectData {
+        long,
+        lists_and_format: fields.0[if long { 1 } else { 2 }] & 0x1f,
+        allocation: if long { fields.u32(6) } else { fields.u16(7) },
+    }
+}
+
+fn copy(fields: Fields<'_>) -> Operation {
+    let length = fields.u32(10);
+    match (fields.0[0], fields.0[1] & 0x1f) {
+        (0x83, _) => Operation::ExtendedCopy { length },
+        (_, 0) => Operation::CopyStatus {
+            identifier: fields.0[2],
+            allocation: length,
+        },
+        _ => Operation::CopyParameters { allocation: length },
+    }
+}
+
+/// MAINTENANCE IN and OUT.
+fn maintenance(fields: Fields<'_>) -> Result<Operation, Sense> {
+    let (cdb, allocation) = (fields.0, fields.u32(6));
+    Ok(match (cdb[0], cdb[1] & 0x1f) {
+        (0xa4, _) => Operation::SetPortGroups { length: allocation },
+        (_, 0x0a) if cdb[1] >> 5 > 1 => return Err(Sense::invalid_cdb_field(1, Some(7))),
+        (_, 0x0a) => Operation::ReportPortGroups {
+            extended: fields.bit(1, 5),
+            allocation,
+        },
+        (_, 0x0c) => Operation::ReportOpcodes {
+            options: cdb[2] & 0x07,
+            opcode: cdb[3],
+            action: u16::from_be_bytes([cdb[4], cdb[5]]),
+            timeouts: fields.bit(2, 7),
+            allocation,
+        },
+        _ => Operation::ReportTaskFunctions {
+            extended: fields.bit(2, 7),
+            allocation,
+        },
     })
 }
 
@@ -340,17 +447,6 @@ fn primary(fields: Fields<'_>) -> Result<Operation, Sense> {
         },
         0xa0 => Operation::ReportLuns {
             select: cdb[2],
-            allocation: fields.u32(6),
-        },
-        0xa3 if cdb[1] & 0x1f == 0x0c => Operation::ReportOpcodes {
-            options: cdb[2] & 0x07,
-            opcode: cdb[3],
-            action: u16::from_be_bytes([cdb[4], cdb[5]]),
-            timeouts: fields.bit(2, 7),
-            allocation: fields.u32(6),
-        },
-        0xa3 => Operation::ReportTaskFunctions {
-            extended: fields.bit(2, 7),
             allocation: fields.u32(6),
         },
         _ => return Err(Sense::INVALID_OPCODE),

@@ -9,21 +9,31 @@ use futures_util::future::BoxFuture;
 use hedgerow_env::mutants::{Mutant, active};
 
 use super::cdb::{self, Blocks, ByteCheck, Operation};
+use super::control::{Control, Request};
 use super::execution::{Execution, Range, Work};
+use super::gate::Gate;
+use super::job::Job;
 use super::sense::Sense;
-use super::table::Access;
-use super::write_same_blocks_max;
-use super::{TRANSFER_BYTES_MAX, inquiry, opcodes, parameters, persist, provisioning, status};
+use super::{TRANSFER_BYTES_MAX, alua, copy, inquiry, opcodes, parameters, persist};
+use super::{provisioning, status, write_same_blocks_max};
 use crate::port::{BlockDevice, BlockError, Geometry, OperationTag};
-use crate::target::{InitiatorPort, SessionId, Target, Unit};
+use crate::target::{InitiatorPort, SessionId, Target, Targets, Unit};
 
 /// Who sends a command, and to what.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
+    pub(crate) targets: &'a Targets,
     pub(crate) target: &'a Target,
     pub(crate) unit: Option<&'a Unit>,
     pub(crate) session: SessionId,
     pub(crate) port: &'a InitiatorPort,
+}
+
+impl<'a> Context<'a> {
+    pub(super) fn existing_unit(self) -> &'a Unit {
+        self.unit
+            .expect("commands without a unit are answered at their beginning")
+    }
 }
 
 /// The end of a command.
@@ -45,6 +55,10 @@ impl Reply {
             sense: None,
             data,
         }
+    }
+
+    pub(super) fn conflict() -> Self {
+        Self::status(status::RESERVATION_CONFLICT)
     }
 
     pub(crate) fn status(status: u8) -> Self {
@@ -149,13 +163,14 @@ impl MediumOperation {
 }
 
 /// What a command does next.
-#[derive(Debug)]
 pub(crate) enum Step {
     Operate(MediumOperation),
+    Run(Job),
     Reply(Reply),
 }
 
 /// What became of a command at its beginning.
+#[expect(clippy::large_enum_variant, reason = "it is taken apart at once")]
 pub(crate) enum Begun {
     Reply(Reply),
     Execution(Execution),
@@ -172,33 +187,30 @@ pub(crate) fn begin(context: Context<'_>, cdb: &[u8; 16]) -> Begun {
     let Some(unit) = context.unit else {
         return without_unit(context, cdb);
     };
-    let geometry = unit.device().geometry();
-    let parsed = cdb::parse(cdb);
-    let quiet = matches!(cdb[0], 0x03 | 0x12 | 0xa0); // REQUEST SENSE, INQUIRY, REPORT LUNS
-    {
-        let mut state = unit.lock();
-        state.notice_capacity(context.session, geometry);
-        if !quiet && let Some(code) = state.take_attention(context.session) {
-            return Sense::attention(code).into();
+    let view = unit.view();
+    let (row, operation) = match cdb::parse(cdb) {
+        Ok(parsed) => parsed,
+        Err(sense) => {
+            let mut state = unit.lock();
+            state.notice(context.session, &view);
+            // REQUEST SENSE, INQUIRY and REPORT LUNS leave a unit attention pending.
+            let is_quiet = matches!(cdb[0], 0x03 | 0x12 | 0xa0);
+            let pending = (!is_quiet).then(|| state.take_attention(context.session));
+            return pending.flatten().map_or(sense, Sense::attention).into();
         }
-        if let Ok((row, operation)) = &parsed {
-            // Letting the medium go is always allowed; keeping it is not (SPC-4 table 64).
-            let access = match operation {
-                Operation::PreventAllow { prevent: true } => Access::Read,
-                _ => row.access,
-            };
-            if state
-                .reservations
-                .conflicts(access, context.session, context.port)
-            {
-                return Begun::Reply(Reply::status(status::RESERVATION_CONFLICT));
-            }
-        }
-    }
-    match parsed.and_then(|(_, operation)| dispatch(context, unit, geometry, operation)) {
-        Ok(begun) => begun,
-        Err(sense) => sense.into(),
-    }
+    };
+    let gate = match Gate::new(context, &view, row.access, operation) {
+        Ok(gate) => gate,
+        Err(reply) => return Begun::Reply(reply),
+    };
+    let execution = match dispatch(unit, view.geometry, operation) {
+        Ok(Some(execution)) => execution,
+        Ok(None) if gate.question().is_none() => return Begun::Reply(answer(context, operation)),
+        Ok(None) => Execution::new(Work::Answer(operation), view.geometry),
+        Err(_) if gate.conflicts => return Begun::Reply(Reply::conflict()),
+        Err(sense) => return sense.into(),
+    };
+    Begun::Execution(execution.behind(gate))
 }
 
 /// Commands to a logical unit that does not exist (SPC-4 6.6.2, SAM-5 4.7.4).
@@ -232,57 +244,59 @@ fn without_unit(context: Context<'_>, cdb: &[u8; 16]) -> Begun {
     }
 }
 
+/// The work of a command; none if state alone answers it.
 fn dispatch(
-    context: Context<'_>,
     unit: &Unit,
     geometry: Geometry,
     operation: Operation,
-) -> Result<Begun, Sense> {
-    match operation {
+) -> Result<Option<Execution>, Sense> {
+    let control = |request| Execution::new(Work::Control(Control::new(request)), geometry);
+    Ok(Some(match operation {
         Operation::Read(_)
         | Operation::Write { .. }
         | Operation::Verify { .. }
         | Operation::WriteSame { .. }
         | Operation::Unmap { .. }
-        | Operation::SynchronizeCache(_)
-        | Operation::Prefetch(_) => medium(unit, geometry, operation),
+        | Operation::CompareAndWrite(_)
+        | Operation::OrWrite(_)
+        | Operation::SynchronizeCache(_) => medium(unit, geometry, operation)?,
+        // Reading ahead is a hint; the range must still exist (SBC-3 5.9).
+        Operation::Prefetch(blocks) => return whole_range(blocks, geometry).map(|_| None),
         Operation::LbaStatus { first, allocation } => {
             let range = provisioning::range(first, geometry)?;
-            let work = Work::LbaStatus { range, allocation };
-            Ok(Begun::Execution(Execution::new(work, geometry)))
+            Execution::new(Work::LbaStatus { range, allocation }, geometry)
         }
         Operation::ModeSelect { long, length } => {
-            let execution = Execution::new(Work::ModeSelect { long }, geometry);
-            execution.with_parameters(length).map(Begun::Execution)
+            Execution::new(Work::ModeSelect { long }, geometry).with_parameters(length)?
         }
+        Operation::ExtendedCopy { length } => Execution::copy(geometry).with_parameters(length)?,
         Operation::PersistOut {
             action,
             scope_and_kind,
             length,
-        } => {
-            if unit.lock().reservations.classic_blocks(context.session) {
-                return Ok(Begun::Reply(Reply::status(status::RESERVATION_CONFLICT)));
-            }
-            let work = Work::PersistOut {
-                action,
-                scope_and_kind,
-            };
-            Execution::new(work, geometry)
-                .with_parameters(length)
-                .map(Begun::Execution)
+        } => control(Request::PersistOut {
+            action,
+            scope_and_kind,
+        })
+        .with_parameters(length)?,
+        Operation::Reserve => control(Request::Reserve),
+        Operation::Release => control(Request::Release),
+        Operation::SetPortGroups { length } => {
+            control(Request::SetPortGroups).with_parameters(length)?
         }
-        _ => immediate(context, unit, geometry, operation).map(Begun::Reply),
-    }
+        _ => return Ok(None),
+    }))
 }
 
-/// Commands that are answered from state alone.
-fn immediate(
-    context: Context<'_>,
-    unit: &Unit,
-    geometry: Geometry,
-    operation: Operation,
-) -> Result<Reply, Sense> {
-    let session = context.session;
+/// The reply to a command that is answered from state alone.
+pub(super) fn answer(context: Context<'_>, operation: Operation) -> Reply {
+    immediate(context, operation).unwrap_or_else(Reply::from)
+}
+
+fn immediate(context: Context<'_>, operation: Operation) -> Result<Reply, Sense> {
+    let (session, unit) = (context.session, context.existing_unit());
+    let view = unit.view();
+    let geometry = view.geometry;
     Ok(match operation {
         Operation::RequestSense {
             descriptor,
@@ -310,25 +324,23 @@ fn immediate(
             let mode = unit.lock().mode;
             Reply::parameters(mode.sense(request, geometry)?, request.allocation)
         }
-        Operation::Reserve | Operation::Release => {
-            let reservations = &mut unit.lock().reservations;
-            let outcome = if operation == Operation::Reserve {
-                reservations.reserve_classic(session)
-            } else {
-                reservations.release_classic(session)
-            };
-            outcome.map_or_else(
-                |_| Reply::status(status::RESERVATION_CONFLICT),
-                |()| Reply::good(),
-            )
-        }
         Operation::PersistIn { action, allocation } => {
             let state = unit.lock();
-            if state.reservations.classic_blocks(session) {
-                return Ok(Reply::status(status::RESERVATION_CONFLICT));
+            let reservations = state.reservations(&view);
+            if reservations.blocks(&view.nexus(context.port)) {
+                return Ok(Reply::conflict());
             }
-            Reply::parameters(persist::answer(action, &state.reservations)?, allocation)
+            let data = persist::answer(action, &reservations, state.is_stored)?;
+            Reply::parameters(data, allocation)
         }
+        Operation::ReportPortGroups {
+            extended,
+            allocation,
+        } => Reply::parameters(alua::report(view.paths.as_deref(), extended), allocation),
+        Operation::CopyStatus {
+            identifier,
+            allocation,
+        } => Reply::parameters(copy::report_status(context, identifier)?, allocation),
         _ => return constant(geometry, operation),
     })
 }
@@ -354,6 +366,16 @@ fn constant(geometry: Geometry, operation: Operation) -> Result<Reply, Sense> {
             extended,
             allocation,
         } => Reply::parameters(opcodes::task_functions(extended), allocation),
+        Operation::CopyParameters { allocation } => Reply::parameters(
+            copy::operating_parameters(geometry.block_size_bytes),
+            allocation,
+        ),
+        Operation::DefectData {
+            long,
+            lists_and_format,
+            allocation,
+        } => Reply::parameters(parameters::defect_data(long, lists_and_format), allocation),
+        Operation::Prefetch(_) => Reply::good(),
         // The medium is always there and never leaves.
         Operation::TestUnitReady | Operation::StartStop | Operation::PreventAllow { .. } => {
             Reply::good()
@@ -363,15 +385,19 @@ fn constant(geometry: Geometry, operation: Operation) -> Result<Reply, Sense> {
 }
 
 /// Commands which name blocks.
-fn medium(unit: &Unit, geometry: Geometry, operation: Operation) -> Result<Begun, Sense> {
+fn medium(unit: &Unit, geometry: Geometry, operation: Operation) -> Result<Execution, Sense> {
     let writes = matches!(
         operation,
-        Operation::Write { .. } | Operation::WriteSame { .. } | Operation::Unmap { .. }
+        Operation::Write { .. }
+            | Operation::WriteSame { .. }
+            | Operation::Unmap { .. }
+            | Operation::CompareAndWrite(_)
+            | Operation::OrWrite(_)
     );
     if writes && (geometry.read_only || unit.lock().mode.write_protect) {
         return Err(Sense::WRITE_PROTECTED);
     }
-    Ok(Begun::Execution(match operation {
+    Ok(match operation {
         Operation::Read(blocks) => Execution::read(transfer_range(blocks, geometry)?, geometry),
         Operation::Write { blocks, verify } => {
             Execution::write(transfer_range(blocks, geometry)?, verify, geometry)
@@ -400,13 +426,26 @@ fn medium(unit: &Unit, geometry: Geometry, operation: Operation) -> Result<Begun
             whole_range(blocks, geometry)?;
             Execution::new(Work::Flush, geometry)
         }
-        // Reading ahead is a hint; the range must still exist (SBC-3 5.9).
-        Operation::Prefetch(blocks) => {
-            whole_range(blocks, geometry)?;
-            return Ok(Begun::Reply(Reply::good()));
+        Operation::CompareAndWrite(blocks) if blocks.count > compared_blocks_max(unit)? => {
+            return Err(Sense::invalid_cdb_field(blocks.count_byte, Some(7)));
+        }
+        Operation::CompareAndWrite(blocks) => {
+            Execution::compare_and_write(whole_range(blocks, geometry)?, geometry)
+        }
+        Operation::OrWrite(blocks) => {
+            let blocks_max = compared_blocks_max(unit)?;
+            Execution::or_write(transfer_range(blocks, geometry)?, blocks_max, geometry)
         }
         _ => return Err(Sense::INVALID_OPCODE),
-    }))
+    })
+}
+
+/// The longest compare-and-write of the unit's device, if it has one.
+fn compared_blocks_max(unit: &Unit) -> Result<u64, Sense> {
+    match unit.device().compare_and_write_blocks_max() {
+        0 => Err(Sense::INVALID_OPCODE),
+        blocks => Ok(blocks.into()),
+    }
 }
 
 /// The bytes of a range of blocks inside the disk.

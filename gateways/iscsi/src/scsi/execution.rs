@@ -4,18 +4,27 @@
 //! checked at its beginning; its reply is its last step, and never says that nothing was done once the
 //! medium has changed.
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_ports::Compared;
 
-use super::cdb::ByteCheck;
-use super::execute::{Context, MediumOperation, Reply, Step};
+use super::cdb::{ByteCheck, Operation};
+use super::control::Control;
+use super::copy::ExtendedCopy;
+use super::execute::{self, Context, MediumOperation, Reply, Step};
+use super::gate::Gate;
+use super::job::{Job, Outcome};
+use super::or_write::OrWrite;
+use super::reservation::Nexus;
 use super::sense::{Sense, attention};
-use super::{PARAMETER_BYTES_MAX, parameters, persist, status};
-use crate::port::{BlockError, Geometry};
-use crate::target::InitiatorPort;
+use super::{PARAMETER_BYTES_MAX, parameters, status};
+use crate::port::{BlockDevice, BlockError, Geometry};
+use crate::target::Unit;
 
-/// Size of the pieces in which long verifications and patterns are worked off.
-const PIECE_BYTES: u64 = 1 << 20;
+/// Size of the pieces in which long verifications, patterns and copies are worked off.
+pub(super) const PIECE_BYTES: u64 = 1 << 20;
 
 /// How often a command that has changed the medium repeats a step that the device could not begin.
 /// BUSY would be untrue by then, and not every initiator retries ABORTED COMMAND. The device itself
@@ -29,7 +38,6 @@ pub(super) struct Range {
     pub(super) length: u64,
 }
 
-#[derive(Debug)]
 pub(super) enum Work {
     Read(Range),
     /// `written` once the medium has the data and the verification follows.
@@ -62,10 +70,12 @@ pub(super) enum Work {
     ModeSelect {
         long: bool,
     },
-    PersistOut {
-        action: u8,
-        scope_and_kind: u8,
-    },
+    CompareAndWrite(Range),
+    OrWrite(OrWrite),
+    Copy(ExtendedCopy),
+    Control(Control),
+    /// A command that state alone answers, once its gate has let it pass.
+    Answer(Operation),
     Flush,
     LbaStatus {
         range: Range,
@@ -75,15 +85,15 @@ pub(super) enum Work {
 }
 
 /// A command that needs the medium, or data from the initiator.
-#[derive(Debug)]
 pub(crate) struct Execution {
     work: Work,
     geometry: Geometry,
     data_out: u32,
     data_in: u32,
     retries: u32,
-    /// The command's task must abort these ports' tasks when it is done (PREEMPT AND ABORT).
-    pub(crate) abort_ports: Option<Vec<InitiatorPort>>,
+    gate: Option<Gate>,
+    /// The data-out buffer, while the gate has questions.
+    held: Option<Bytes>,
 }
 
 impl Execution {
@@ -94,7 +104,42 @@ impl Execution {
             data_out: 0,
             data_in: 0,
             retries: 0,
-            abort_ports: None,
+            gate: None,
+            held: None,
+        }
+    }
+
+    pub(super) fn behind(self, gate: Gate) -> Self {
+        Self {
+            gate: Some(gate),
+            ..self
+        }
+    }
+
+    pub(super) fn compare_and_write(range: Range, geometry: Geometry) -> Self {
+        Self {
+            data_out: 2 * transfer_length(range),
+            ..Self::new(Work::CompareAndWrite(range), geometry)
+        }
+    }
+
+    pub(super) fn or_write(range: Range, piece_blocks: u64, geometry: Geometry) -> Self {
+        let piece_bytes = piece_blocks * u64::from(geometry.block_size_bytes);
+        let work = OrWrite::new(
+            range,
+            usize::try_from(piece_bytes).expect("255 blocks at most"),
+        );
+        Self {
+            data_out: transfer_length(range),
+            data_in: transfer_length(range),
+            ..Self::new(Work::OrWrite(work), geometry)
+        }
+    }
+
+    pub(super) fn copy(geometry: Geometry) -> Self {
+        Self {
+            data_in: u32::try_from(PIECE_BYTES).expect("a small number"),
+            ..Self::new(Work::Copy(ExtendedCopy::default()), geometry)
         }
     }
 
@@ -175,7 +220,7 @@ impl Execution {
         self.data_out
     }
 
-    /// Bytes that the CDB offers to the initiator.
+    /// Bytes that it reads from the medium at a time.
     pub(crate) fn data_in_bytes(&self) -> u32 {
         self.data_in
     }
@@ -188,6 +233,10 @@ impl Execution {
         match &mut self.work {
             Work::WriteSame { no_data: false, .. } if expected_bytes != self.data_out => {
                 Err(Sense::INFORMATION_UNIT)
+            }
+            // Which half is which would be a guess.
+            Work::CompareAndWrite(_) if expected_bytes != self.data_out => {
+                Err(Sense::invalid_cdb_field(13, Some(7)))
             }
             Work::Write { .. } if active(Mutant::ShortWriteKeepsLength) => Ok(()),
             _ if expected_bytes >= self.data_out => Ok(()),
@@ -202,8 +251,28 @@ impl Execution {
         }
     }
 
+    /// The device for its next operation.
+    pub(crate) fn device(&self, unit: &Unit) -> Arc<dyn BlockDevice> {
+        match (&self.gate, &self.work) {
+            (None, _) | (_, Work::Control(_)) => unit.device(),
+            (Some(gate), _) => gate.device(unit),
+        }
+    }
+
+    /// Those whose tasks must be aborted before the reply is sent (PREEMPT AND ABORT).
+    pub(crate) fn take_victims(&mut self) -> Option<Vec<Nexus>> {
+        match &mut self.work {
+            Work::Control(control) => control.take_victims(),
+            _ => None,
+        }
+    }
+
     /// Starts with the whole data-out buffer.
-    pub(crate) fn start(&mut self, context: Context<'_>, data: Bytes) -> Step {
+    pub(crate) fn start(&mut self, context: Context<'_>, mut data: Bytes) -> Step {
+        if let Some(question) = self.gate.as_ref().and_then(Gate::question) {
+            self.held = Some(data);
+            return Step::Run(question);
+        }
         match &mut self.work {
             Work::Write { data: slot, .. }
             | Work::Verify { data: slot, .. }
@@ -223,23 +292,51 @@ impl Execution {
                 let long = *long;
                 Step::Reply(self.mode_select(context, long, &data))
             }
-            Work::PersistOut {
-                action,
-                scope_and_kind,
-            } => {
-                let (action, scope_and_kind) = (*action, *scope_and_kind);
-                Step::Reply(self.persist_out(context, action, scope_and_kind, &data))
+            Work::CompareAndWrite(range) if range.length == 0 => Step::Reply(Reply::good()),
+            Work::CompareAndWrite(range) => Step::Run(Job::CompareAndWrite {
+                first_byte: range.first,
+                expected: data.split_to(data.len() / 2),
+                data,
+            }),
+            Work::OrWrite(work) => {
+                work.bits = data;
+                work.next()
             }
+            Work::Copy(copy) => copy.start(context, &data),
+            Work::Control(control) => control.start(context, data),
+            Work::Answer(operation) => Step::Reply(execute::answer(context, *operation)),
             Work::Read(_) | Work::Flush | Work::LbaStatus { .. } => self.next(),
         }
     }
 
-    /// Goes on after an operation that [`Step::Operate`] named.
-    pub(crate) fn complete(&mut self, completion: Result<Bytes, BlockError>) -> Step {
-        let bytes = match completion {
-            Ok(bytes) => bytes,
-            Err(error) => return self.failed(&error),
-        };
+    /// Goes on after what [`Step::Operate`] or [`Step::Run`] named.
+    pub(crate) fn complete(
+        &mut self,
+        context: Context<'_>,
+        result: Result<Outcome, BlockError>,
+    ) -> Step {
+        if let (Some(data), Some(gate)) = (self.held.take(), &mut self.gate) {
+            return match gate.answered(context, &result) {
+                Ok(()) => self.start(context, data),
+                Err(reply) => Step::Reply(reply),
+            };
+        }
+        match (&mut self.work, result) {
+            (Work::Control(control), result) => control.complete(context, result),
+            (Work::Copy(copy), Ok(_)) => copy.advance(),
+            (Work::Copy(copy), Err(error)) => Step::Reply(copy.failure(&error)),
+            (_, Err(error)) => self.failed(context, &error),
+            (Work::OrWrite(work), Ok(outcome)) => work.complete(outcome),
+            (_, Ok(Outcome::Data(bytes))) => self.operated(bytes),
+            (_, Ok(Outcome::Compared(Compared::Miscompare { offset_bytes }))) => {
+                Step::Reply(Sense::miscompare(offset_bytes.into()).into())
+            }
+            (_, Ok(_)) => Step::Reply(Reply::good()),
+        }
+    }
+
+    /// Goes on after a medium operation that succeeded.
+    fn operated(&mut self, bytes: Bytes) -> Step {
         match &mut self.work {
             Work::Read(range) => {
                 assert_eq!(
@@ -254,7 +351,11 @@ impl Execution {
             }
             Work::Write { verify: None, .. }
             | Work::ModeSelect { .. }
-            | Work::PersistOut { .. }
+            | Work::Answer(_)
+            | Work::Control(_)
+            | Work::CompareAndWrite(_)
+            | Work::OrWrite(_)
+            | Work::Copy(_)
             | Work::Flush => Step::Reply(Reply::good()),
             Work::Write {
                 written: written @ false,
@@ -301,7 +402,12 @@ impl Execution {
     }
 
     /// Goes on after an operation that the device refused or failed.
-    fn failed(&mut self, error: &BlockError) -> Step {
+    fn failed(&mut self, context: Context<'_>, error: &BlockError) -> Step {
+        if !self.has_changed_medium()
+            && let Some(reply) = (self.gate.as_mut()).and_then(|gate| gate.explain(context, error))
+        {
+            return Step::Reply(reply);
+        }
         if !self.has_changed_medium() || !means_no_effect(error) {
             return Step::Reply(failure(error, self.writing()));
         }
@@ -316,19 +422,21 @@ impl Execution {
 
     /// Whether an earlier operation of this command changed the medium.
     fn has_changed_medium(&self) -> bool {
-        match self.work {
-            Work::Write { written, .. } => written,
-            Work::WriteSame { done, .. } => done > 0,
-            Work::Unmap { done, .. } => done > 0,
+        match &self.work {
+            Work::Write { written, .. } => *written,
+            Work::WriteSame { done, .. } => *done > 0,
+            Work::Unmap { done, .. } => *done > 0,
+            Work::OrWrite(work) => work.has_written,
             _ => false,
         }
     }
 
     /// Whether the operation under way changes the medium.
     fn writing(&self) -> bool {
-        match self.work {
+        match &self.work {
             Work::Write { written, .. } => !written,
-            Work::WriteSame { .. } | Work::Unmap { .. } => true,
+            Work::WriteSame { .. } | Work::Unmap { .. } | Work::CompareAndWrite(_) => true,
+            Work::OrWrite(work) => work.is_writing(),
             _ => false,
         }
     }
@@ -361,6 +469,7 @@ impl Execution {
     fn next(&mut self) -> Step {
         let operation = match &mut self.work {
             Work::Read(range) if range.length > 0 => Some(read(*range)),
+            Work::OrWrite(work) => return work.next(),
             Work::Flush => Some(MediumOperation::Flush),
             Work::LbaStatus { range, .. } => Some(allocation(*range)),
             Work::Write { range, .. } if range.length == 0 => None,
@@ -425,8 +534,7 @@ impl Execution {
     }
 
     fn mode_select(&self, context: Context<'_>, long: bool, list: &[u8]) -> Reply {
-        let unit = context.unit.expect("only units run executions");
-        let mut state = unit.lock();
+        let mut state = context.existing_unit().lock();
         match state.mode.select(long, list, self.geometry) {
             Ok(mode) if mode == state.mode => Reply::good(),
             Ok(mode) => {
@@ -437,42 +545,13 @@ impl Execution {
             Err(sense) => sense.into(),
         }
     }
-
-    fn persist_out(
-        &mut self,
-        context: Context<'_>,
-        action: u8,
-        scope_and_kind: u8,
-        list: &[u8],
-    ) -> Reply {
-        let unit = context.unit.expect("only units run executions");
-        let mut state = unit.lock();
-        let port = context.port;
-        match persist::perform(&mut state.reservations, port, action, scope_and_kind, list) {
-            Ok(concerned) => {
-                let preempted = match action {
-                    3 => attention::RESERVATIONS_PREEMPTED,
-                    _ => attention::REGISTRATIONS_PREEMPTED,
-                };
-                let released = attention::RESERVATIONS_RELEASED;
-                state.attend_ports(&concerned.preempted, context.session, preempted);
-                state.attend_ports(&concerned.released, context.session, released);
-                if action == 5 {
-                    self.abort_ports = Some(concerned.preempted);
-                }
-                Reply::good()
-            }
-            Err(persist::Failure::Conflict) => Reply::status(status::RESERVATION_CONFLICT),
-            Err(persist::Failure::Sense(sense)) => sense.into(),
-        }
-    }
 }
 
 fn transfer_length(range: Range) -> u32 {
     u32::try_from(range.length).expect("transfers are limited")
 }
 
-fn read(range: Range) -> MediumOperation {
+pub(super) fn read(range: Range) -> MediumOperation {
     let length_bytes = u32::try_from(range.length).expect("transfers are limited");
     MediumOperation::Read {
         first_byte: range.first,

@@ -1,5 +1,7 @@
 //! INQUIRY: standard data and vital product data pages (SPC-4 6.6, 7.8; SBC-3 6.6).
 
+use hedgerow_ports::Paths;
+
 use super::sense::Sense;
 use super::{TRANSFER_BYTES_MAX, UNMAP_BYTES_MAX, UNMAP_DESCRIPTORS_MAX, write_same_blocks_max};
 use crate::port::{Geometry, LogicalUnit};
@@ -7,8 +9,26 @@ use crate::port::{Geometry, LogicalUnit};
 const VENDOR: &[u8; 8] = b"HEDGEROW";
 const PRODUCT: &[u8; 16] = b"Virtual Disk    ";
 
-/// The only target portal group.
-pub(crate) const PORTAL_GROUP: u16 = 1;
+/// The number of a port that knows no others, and that of its groups.
+pub(crate) const ONLY_PORT: u16 = 1;
+
+/// Designator types (SPC-4 7.8.6.1), with association 0: the logical unit.
+const EUI_64: u8 = 0x02;
+const NAA: u8 = 0x03;
+
+/// The iSCSI target portal group tag of the portal that has these `paths`.
+pub(crate) fn group_tag(paths: Option<&Paths>) -> u16 {
+    paths.map_or(ONLY_PORT, |paths| paths.own.group_tag)
+}
+
+/// Whether a designator of this association and type names the unit that has `identity`.
+pub(super) fn designates(identity: [u8; 16], kind: u8, value: &[u8]) -> bool {
+    match kind {
+        NAA => value == locally_assigned(identity),
+        EUI_64 => value == identity,
+        _ => false,
+    }
+}
 
 /// The first byte of every answer for a logical unit that is not there: qualifier 3, type 1Fh.
 const NO_DEVICE: u8 = 0x7f;
@@ -26,6 +46,13 @@ pub(crate) fn standard(unit: Option<&LogicalUnit>) -> Vec<u8> {
     data[2] = 0x06; // SPC-4
     data[3] = 0x12; // HISUP, response data format 2
     data[4] = 91;
+    if let Some(unit) = unit {
+        data[5] = 0x08; // 3PC
+        if unit.device.paths().is_some() {
+            data[5] |= 0x30; // TPGS: implicit and explicit
+            data[6] = 0x10; // MULTIP
+        }
+    }
     data[7] = 0x02; // CMDQUE
     data[8..16].copy_from_slice(VENDOR);
     data[16..32].copy_from_slice(PRODUCT);
@@ -68,7 +95,7 @@ pub(crate) fn page(
         0x00 => PAGES.to_vec(),
         0x80 => hexadecimal(&unit.identity).into_bytes(),
         0x83 => identification(unit, target_name),
-        0xb0 => block_limits(geometry),
+        0xb0 => block_limits(geometry, unit.device.compare_and_write_blocks_max()),
         0xb1 => characteristics(),
         0xb2 => provisioning(geometry),
         _ => return Err(Sense::invalid_cdb_field(2, Some(7))),
@@ -85,7 +112,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
 }
 
 /// Device identification (SPC-4 7.8.6): the unit as NAA 3, EUI-64 based and T10 vendor designator;
-/// the target port by relative number, portal group and iSCSI name.
+/// the target port by relative number, target port group and iSCSI name.
 fn identification(unit: &LogicalUnit, target_name: &str) -> Vec<u8> {
     let mut page = Vec::new();
     let mut designator = |protocol_and_set: u8, kind: u8, value: &[u8]| {
@@ -93,8 +120,8 @@ fn identification(unit: &LogicalUnit, target_name: &str) -> Vec<u8> {
         page.extend_from_slice(&[protocol_and_set, kind, 0, length]);
         page.extend_from_slice(value);
     };
-    designator(0x01, 0x03, &locally_assigned(unit.identity));
-    designator(0x01, 0x02, &unit.identity);
+    designator(0x01, NAA, &locally_assigned(unit.identity));
+    designator(0x01, EUI_64, &unit.identity);
 
     let mut vendor = VENDOR.to_vec();
     vendor.extend_from_slice(hexadecimal(&unit.identity).as_bytes());
@@ -108,13 +135,15 @@ fn identification(unit: &LogicalUnit, target_name: &str) -> Vec<u8> {
     designator(0x02, 0x01, &vendor);
 
     // Association 1 with PIV: the target port, protocol iSCSI (5).
-    let [high, low] = PORTAL_GROUP.to_be_bytes();
-    designator(0x51, 0x94, &[0, 0, 0, 1]);
-    designator(0x51, 0x95, &[0, 0, high, low]);
+    let paths = unit.device.paths();
+    let port = u32::from(paths.as_ref().map_or(ONLY_PORT, |paths| paths.own.id));
+    let tag = group_tag(paths.as_deref());
+    designator(0x51, 0x94, &port.to_be_bytes());
+    designator(0x51, 0x95, &port.to_be_bytes());
     designator(
         0x53,
         0x98,
-        &padded_name(&format!("{target_name},t,0x{PORTAL_GROUP:04x}")),
+        &padded_name(&format!("{target_name},t,0x{tag:04x}")),
     );
     // Association 2: the target device.
     designator(0x53, 0xa8, &padded_name(target_name));
@@ -147,12 +176,13 @@ fn blocks(bytes: u64, geometry: Geometry) -> u32 {
 }
 
 /// Block limits (SBC-3 6.6.4).
-fn block_limits(geometry: Geometry) -> Vec<u8> {
+fn block_limits(geometry: Geometry, compared_blocks_max: u8) -> Vec<u8> {
     let mut page = vec![0_u8; 60];
     let granularity = blocks(u64::from(geometry.optimal_io_bytes), geometry).max(1);
     let narrow = u16::try_from(granularity).unwrap_or(u16::MAX);
     let mut put =
         |at: usize, bytes: &[u8]| page[at - 4..at - 4 + bytes.len()].copy_from_slice(bytes);
+    put(5, &[compared_blocks_max]);
     put(6, &narrow.to_be_bytes()); // optimal transfer length granularity
     put(8, &blocks(TRANSFER_BYTES_MAX, geometry).to_be_bytes());
     put(12, &blocks(OPTIMAL_TRANSFER_BYTES, geometry).to_be_bytes());

@@ -7,15 +7,22 @@
 //! against the geometry before the first medium operation; reservations and unit attentions are
 //! judged before a command has any effect. Does not: move data over the wire, or keep task order.
 
+mod alua;
 pub(crate) mod cdb;
+mod control;
+pub(crate) mod copy;
 pub(crate) mod execute;
 pub(crate) mod execution;
+mod gate;
 pub(crate) mod inquiry;
+pub(crate) mod job;
 pub(crate) mod mode;
 pub(crate) mod opcodes;
+mod or_write;
 pub(crate) mod parameters;
 pub(crate) mod persist;
 mod provisioning;
+pub(crate) mod record;
 pub(crate) mod reservation;
 pub(crate) mod sense;
 pub(crate) mod table;
@@ -33,6 +40,10 @@ pub(crate) mod status {
     /// No room for the task.
     pub(crate) const TASK_SET_FULL: u8 = 0x28;
 }
+
+/// How often a compare-and-set is tried. Each failure is another's success, so this is reached only
+/// under more contention than the hosts of a cluster make.
+pub(crate) const CONTENTION_RETRIES_MAX: u32 = 64;
 
 /// The longest transfer of one READ, WRITE or VERIFY, in bytes (block limits VPD page): bounds what
 /// one command can hold in memory; initiators reach full speed well below it.
@@ -56,5 +67,5 @@ pub(crate) const UNMAP_BYTES_MAX: u64 = 512 << 20;
 /// Most descriptors of one UNMAP command.
 pub(crate) const UNMAP_DESCRIPTORS_MAX: u32 = 256;
 
-/// Most parameter data that a command may bring (MODE SELECT, PERSISTENT RESERVE OUT, UNMAP).
+/// Most parameter data that a command may bring; UNMAP has the longest list.
 pub(crate) const PARAMETER_BYTES_MAX: u32 = 8 + 16 * UNMAP_DESCRIPTORS_MAX;

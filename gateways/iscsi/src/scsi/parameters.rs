@@ -29,9 +29,17 @@ pub(crate) fn capacity16(geometry: Geometry) -> Vec<u8> {
     data
 }
 
+/// READ DEFECT DATA (SBC-3 5.17, 5.18): the lists that were asked for are valid, and empty.
+pub(crate) fn defect_data(long: bool, lists_and_format: u8) -> Vec<u8> {
+    let mut data = vec![0; if long { 8 } else { 4 }];
+    data[1] = lists_and_format;
+    data
+}
+
 /// REPORT LUNS (SPC-4 6.33).
 pub(crate) fn luns(select: u8, target: &Target) -> Result<Vec<u8>, Sense> {
     let luns: Vec<u64> = match select {
+        0x00 | 0x02 if target.is_deleted() => Vec::new(),
         0x00 | 0x02 => {
             let units = target.units();
             units

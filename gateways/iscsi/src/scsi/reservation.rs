@@ -1,18 +1,36 @@
 //! Reservations of one logical unit: persistent (SPC-4 5.13) and the old RESERVE/RELEASE (SPC-2).
 //!
-//! Registrations belong to an I_T nexus named by the initiator port, so they outlive a session, as
-//! SPC-4 wants; they do not outlive the process (PTPL is not offered). RESERVE belongs to a session
-//! and ends with it. At most one of the two kinds is in use at a time.
+//! Both belong to an I_T nexus. Registrations outlive a session; RESERVE ends with it. This is all
+//! that the portals of a disk share, so it also carries their unit attentions.
 //!
-//! Invariant: a holder is always registered.
+//! Invariants: a holder is always registered; an initiator port is registered for all target ports
+//! or for single ones, never both.
 
 use std::collections::BTreeMap;
 
 use super::table::Access;
-use crate::target::{InitiatorPort, SessionId};
+use crate::target::InitiatorPort;
 
 /// Most registrations of one unit: a cluster's nodes times a few paths.
 pub(crate) const REGISTRATIONS_MAX: usize = 256;
+
+/// The target port of a registration that was made with ALL_TG_PT. No real port has this number.
+pub(crate) const ALL_PORTS: u16 = 0;
+
+/// An I_T nexus, or all those of one initiator port.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Nexus {
+    pub(crate) initiator: InitiatorPort,
+    /// The relative target port identifier, or [`ALL_PORTS`].
+    pub(crate) target_port: u16,
+}
+
+impl Nexus {
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        [ALL_PORTS, other.target_port].contains(&self.target_port)
+            && self.initiator == other.initiator
+    }
+}
 
 /// Reservation types (SPC-4 table 65).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +91,7 @@ impl Kind {
 pub(crate) struct Held {
     pub(crate) kind: Kind,
     /// Who made it; with an all-registrants kind everybody registered holds it.
-    pub(crate) holder: InitiatorPort,
+    pub(crate) holder: Nexus,
 }
 
 /// Why a service action was refused.
@@ -93,42 +111,109 @@ pub(crate) enum Refusal {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Concerned {
     /// Lost their registration.
-    pub(crate) preempted: Vec<InitiatorPort>,
+    pub(crate) preempted: Vec<Nexus>,
     /// Still registered, and the reservation they shared is gone or changed.
-    pub(crate) released: Vec<InitiatorPort>,
+    pub(crate) released: Vec<Nexus>,
 }
 
-/// All reservation state of a logical unit.
-#[derive(Debug, Default)]
+/// A unit attention for a registrant, which each portal raises when it sees this version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Notice {
+    pub(crate) audience: Nexus,
+    pub(crate) code: u16,
+    pub(crate) version: u64,
+}
+
+/// All reservation state of a logical unit. Methods that take a `port` want the result of
+/// [`Reservations::registrant`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Reservations {
     pub(crate) generation: u32,
-    pub(crate) registrations: BTreeMap<InitiatorPort, u64>,
+    pub(crate) registrations: BTreeMap<Nexus, u64>,
     pub(crate) held: Option<Held>,
+    /// APTPL, as last registered.
+    pub(crate) persists: bool,
     /// RESERVE (6) and (10).
-    classic: Option<SessionId>,
+    pub(crate) classic: Option<Nexus>,
+    /// The version that the last logical unit reset made.
+    pub(crate) reset_version: u64,
+    /// Oldest first.
+    pub(crate) notices: Vec<Notice>,
+    /// The stored record has an unknown format.
+    pub(crate) is_unreadable: bool,
 }
 
 impl Reservations {
     /// Whether a command of this kind must be refused with RESERVATION CONFLICT.
-    pub(crate) fn conflicts(
-        &self,
-        access: Access,
-        session: SessionId,
-        port: &InitiatorPort,
-    ) -> bool {
-        if matches!(access, Access::Always | Access::Reservation) {
-            return false;
-        }
-        if self.classic.is_some_and(|owner| owner != session) {
-            return true;
+    pub(crate) fn conflicts(&self, access: Access, nexus: &Nexus) -> bool {
+        match access {
+            Access::Always | Access::Reservation => return false,
+            _ if self.blocks(nexus) => return true,
+            Access::Status => return false,
+            Access::Read | Access::Write => {}
         }
         let Some(held) = &self.held else { return false };
-        let admitted = self.is_holder(port)
-            || (held.kind.admits_registrants() && self.registrations.contains_key(port));
+        let admitted = held.holder.covers(nexus)
+            || (held.kind.admits_registrants()
+                && self.registrations.keys().any(|it| it.covers(nexus)));
         !admitted && (access == Access::Write || held.kind.excludes_reads())
     }
 
-    pub(crate) fn is_holder(&self, port: &InitiatorPort) -> bool {
+    /// The name under which `nexus` is registered, or would be.
+    pub(crate) fn registrant(&self, nexus: &Nexus) -> Nexus {
+        let found = self.registrations.keys().find(|it| it.covers(nexus));
+        found.unwrap_or(nexus).clone()
+    }
+
+    /// Records a unit attention for `audience` in the coming `version`.
+    pub(crate) fn notify(&mut self, audience: &[Nexus], code: u16, version: u64) {
+        self.notices
+            .retain(|old| old.code != code || !audience.contains(&old.audience));
+        self.notices.extend(audience.iter().map(|nexus| Notice {
+            audience: nexus.clone(),
+            code,
+            version,
+        }));
+        let excess = self.notices.len().saturating_sub(REGISTRATIONS_MAX);
+        self.notices.drain(..excess);
+    }
+
+    /// The unit attentions for `nexus` of the versions after `version`.
+    pub(crate) fn notices_since(&self, version: u64, nexus: &Nexus) -> impl Iterator<Item = u16> {
+        let new = self.notices.iter().filter(move |it| it.version > version);
+        new.filter(|it| it.audience.covers(nexus)).map(|it| it.code)
+    }
+
+    /// Prepares what a portal has kept in memory for being stored. Until then all portals were one
+    /// port; now this one is `target_port`.
+    pub(crate) fn migrate(&mut self, target_port: u16) {
+        for nexus in self.registrations.clone().keys() {
+            self.widen(nexus);
+        }
+        if let Some(owner) = &mut self.classic {
+            owner.target_port = target_port;
+        }
+        self.notices.clear();
+    }
+
+    /// ALL_TG_PT: merges the registrations of the initiator port of `port` into one for all target
+    /// ports, which is returned.
+    pub(crate) fn widen(&mut self, port: &Nexus) -> Nexus {
+        let wide = Nexus {
+            target_port: ALL_PORTS,
+            ..port.clone()
+        };
+        let own = self.registrations.extract_if(.., |it, _| wide.covers(it));
+        if let Some((_, key)) = own.last() {
+            self.registrations.insert(wide.clone(), key);
+        }
+        if let Some(held) = self.held.as_mut().filter(|held| wide.covers(&held.holder)) {
+            held.holder = wide.clone();
+        }
+        wide
+    }
+
+    pub(crate) fn is_holder(&self, port: &Nexus) -> bool {
         self.held.as_ref().is_some_and(|held| {
             held.holder == *port
                 || (held.kind.is_all_registrants() && self.registrations.contains_key(port))
@@ -136,46 +221,61 @@ impl Reservations {
     }
 
     /// RESERVE (6) or (10). Refused while anybody is registered (SPC-3 5.6.3).
-    pub(crate) fn reserve_classic(&mut self, session: SessionId) -> Result<(), Refusal> {
-        if !self.registrations.is_empty() || self.classic.is_some_and(|owner| owner != session) {
+    pub(crate) fn reserve_classic(&mut self, nexus: &Nexus) -> Result<(), Refusal> {
+        if !self.registrations.is_empty() || self.blocks(nexus) {
             return Err(Refusal::Conflict);
         }
-        self.classic = Some(session);
+        self.classic = Some(nexus.clone());
         Ok(())
     }
 
     /// RELEASE (6) or (10): of somebody else's reservation it does nothing, successfully.
-    pub(crate) fn release_classic(&mut self, session: SessionId) -> Result<(), Refusal> {
+    pub(crate) fn release_classic(&mut self, nexus: &Nexus) -> Result<(), Refusal> {
         if !self.registrations.is_empty() {
             return Err(Refusal::Conflict);
         }
-        if self.classic == Some(session) {
-            self.classic = None;
-        }
+        self.classic.take_if(|owner| owner == nexus);
         Ok(())
     }
 
-    /// The session ended.
-    pub(crate) fn session_ended(&mut self, session: SessionId) {
-        if self.classic == Some(session) {
-            self.classic = None;
+    /// Whether even PERSISTENT RESERVE commands conflict, as under another's RESERVE.
+    pub(crate) fn blocks(&self, nexus: &Nexus) -> bool {
+        self.is_unreadable || self.classic.as_ref().is_some_and(|owner| owner != nexus)
+    }
+
+    /// REGISTER AND MOVE (SPC-4 5.13.8): registers `to` and hands it the reservation.
+    pub(crate) fn hand_over(
+        &mut self,
+        (port, key): (&Nexus, u64),
+        (to, new_key): (&Nexus, u64),
+        unregisters: bool,
+    ) -> Result<(), Refusal> {
+        self.check_key(port, key)?;
+        let held = self.held.as_ref().filter(|held| held.holder == *port);
+        let kind = held
+            .map(|held| held.kind)
+            .filter(|kind| !kind.is_all_registrants());
+        let kind = kind.ok_or(Refusal::Conflict)?;
+        if new_key == 0 {
+            return Err(Refusal::ZeroKey);
         }
-    }
-
-    /// LOGICAL UNIT RESET or a target reset: persistent reservations stay (SPC-4 5.13.1).
-    pub(crate) fn reset(&mut self) {
-        self.classic = None;
-    }
-
-    /// Whether RESERVE by somebody else blocks PERSISTENT RESERVE commands.
-    pub(crate) fn classic_blocks(&self, session: SessionId) -> bool {
-        self.classic.is_some_and(|owner| owner != session)
+        // A nexus that is registered already keeps its key.
+        let new_key = self.registrations.get(to).copied().unwrap_or(new_key);
+        self.register(to, 0, new_key, true)?;
+        self.held = Some(Held {
+            kind,
+            holder: to.clone(),
+        });
+        if unregisters {
+            self.registrations.remove(port);
+        }
+        Ok(())
     }
 
     /// REGISTER, and with `ignore` REGISTER AND IGNORE EXISTING KEY. A key of zero unregisters.
     pub(crate) fn register(
         &mut self,
-        port: &InitiatorPort,
+        port: &Nexus,
         key: u64,
         new_key: u64,
         ignore: bool,
@@ -199,7 +299,7 @@ impl Reservations {
         Ok(concerned)
     }
 
-    fn unregister(&mut self, port: &InitiatorPort) -> Concerned {
+    fn unregister(&mut self, port: &Nexus) -> Concerned {
         let was_holder = self.held.as_ref().is_some_and(|held| held.holder == *port);
         self.registrations.remove(port);
         let mut concerned = Concerned::default();
@@ -221,7 +321,7 @@ impl Reservations {
         concerned
     }
 
-    fn check_key(&self, port: &InitiatorPort, key: u64) -> Result<(), Refusal> {
+    fn check_key(&self, port: &Nexus, key: u64) -> Result<(), Refusal> {
         if self.registrations.get(port) == Some(&key) {
             Ok(())
         } else {
@@ -230,12 +330,7 @@ impl Reservations {
     }
 
     /// RESERVE.
-    pub(crate) fn reserve(
-        &mut self,
-        port: &InitiatorPort,
-        key: u64,
-        kind: Kind,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn reserve(&mut self, port: &Nexus, key: u64, kind: Kind) -> Result<(), Refusal> {
         self.check_key(port, key)?;
         match &self.held {
             None => {
@@ -253,7 +348,7 @@ impl Reservations {
     /// RELEASE.
     pub(crate) fn release(
         &mut self,
-        port: &InitiatorPort,
+        port: &Nexus,
         key: u64,
         kind: Option<Kind>,
     ) -> Result<Concerned, Refusal> {
@@ -269,7 +364,7 @@ impl Reservations {
         }
         let shared = held.kind.admits_registrants();
         self.held = None;
-        let others = |other: &&InitiatorPort| shared && *other != port;
+        let others = |other: &&Nexus| shared && *other != port;
         let released = self.registrations.keys().filter(others).cloned().collect();
         Ok(Concerned {
             released,
@@ -278,7 +373,7 @@ impl Reservations {
     }
 
     /// CLEAR.
-    pub(crate) fn clear(&mut self, port: &InitiatorPort, key: u64) -> Result<Concerned, Refusal> {
+    pub(crate) fn clear(&mut self, port: &Nexus, key: u64) -> Result<Concerned, Refusal> {
         self.check_key(port, key)?;
         self.held = None;
         self.generation = self.generation.wrapping_add(1);
@@ -293,7 +388,7 @@ impl Reservations {
     /// PREEMPT (SPC-4 5.13.11.4).
     pub(crate) fn preempt(
         &mut self,
-        port: &InitiatorPort,
+        port: &Nexus,
         key: u64,
         victim_key: u64,
         kind: Kind,
@@ -314,10 +409,10 @@ impl Reservations {
             (true, _) => false,
             (false, _) => holder_key == Some(victim_key),
         };
-        let is_victim = |other: &InitiatorPort, other_key: u64| {
+        let is_victim = |other: &Nexus, other_key: u64| {
             other != port && (other_key == victim_key || (takes_over && victim_key == 0))
         };
-        let preempted: Vec<InitiatorPort> = self
+        let preempted: Vec<Nexus> = self
             .registrations
             .iter()
             .filter(|(other, other_key)| is_victim(other, **other_key))
@@ -356,15 +451,13 @@ impl Reservations {
 mod tests {
     use super::*;
 
-    fn port(name: &str) -> InitiatorPort {
-        InitiatorPort {
-            name: name.to_owned(),
-            isid: [0; 6],
+    fn port(name: &str) -> Nexus {
+        let (name, isid) = (name.to_owned(), [0; 6]);
+        Nexus {
+            initiator: InitiatorPort { name, isid },
+            target_port: 1,
         }
     }
-
-    const A: SessionId = SessionId(1);
-    const B: SessionId = SessionId(2);
 
     #[test]
     fn an_exclusive_reservation_shuts_others_out_until_released() {
@@ -376,11 +469,11 @@ mod tests {
         );
         state.register(&a, 0, 1, false).unwrap();
         state.reserve(&a, 1, Kind::ExclusiveAccess).unwrap();
-        assert!(!state.conflicts(Access::Write, A, &a));
-        assert!(state.conflicts(Access::Read, B, &b));
+        assert!(!state.conflicts(Access::Write, &a));
+        assert!(state.conflicts(Access::Read, &b));
         state.register(&b, 0, 2, false).unwrap();
         assert!(
-            state.conflicts(Access::Read, B, &b),
+            state.conflicts(Access::Read, &b),
             "registered is not enough"
         );
         assert_eq!(
@@ -388,7 +481,7 @@ mod tests {
             Err(Refusal::InvalidRelease)
         );
         state.release(&a, 1, Some(Kind::ExclusiveAccess)).unwrap();
-        assert!(!state.conflicts(Access::Write, B, &b));
+        assert!(!state.conflicts(Access::Write, &b));
     }
 
     #[test]
@@ -401,8 +494,8 @@ mod tests {
         let concerned = state.preempt(&b, 2, 1, Kind::WriteExclusive).unwrap();
         assert_eq!(concerned.preempted, vec![a.clone()]);
         assert!(state.is_holder(&b) && !state.registrations.contains_key(&a));
-        assert!(state.conflicts(Access::Write, A, &a));
-        assert!(!state.conflicts(Access::Read, A, &a));
+        assert!(state.conflicts(Access::Write, &a));
+        assert!(!state.conflicts(Access::Read, &a));
         assert_eq!(
             state.preempt(&b, 2, 9, Kind::WriteExclusive),
             Err(Refusal::Conflict)
@@ -424,16 +517,16 @@ mod tests {
     }
 
     #[test]
-    fn the_old_reservation_belongs_to_a_session_and_ends_with_it() {
+    fn the_old_reservation_is_released_only_by_its_owner() {
         let (a, b) = (port("a"), port("b"));
         let mut state = Reservations::default();
-        state.reserve_classic(A).unwrap();
-        assert_eq!(state.reserve_classic(B), Err(Refusal::Conflict));
-        assert!(state.conflicts(Access::Read, B, &b) && !state.conflicts(Access::Read, A, &a));
-        state.release_classic(B).unwrap();
-        assert!(state.conflicts(Access::Read, B, &b), "not B's to release");
-        state.session_ended(A);
-        assert!(!state.conflicts(Access::Write, B, &b));
+        state.reserve_classic(&a).unwrap();
+        assert_eq!(state.reserve_classic(&b), Err(Refusal::Conflict));
+        assert!(state.conflicts(Access::Read, &b) && !state.conflicts(Access::Read, &a));
+        state.release_classic(&b).unwrap();
+        assert!(state.conflicts(Access::Read, &b), "not B's to release");
+        state.release_classic(&a).unwrap();
+        assert!(!state.conflicts(Access::Write, &b));
     }
 
     #[test]

@@ -2,12 +2,19 @@
 
 use bytes::Bytes;
 use hedgerow_env::KeyError;
+use hedgerow_ports::AccessState;
 
 /// Sense keys (SPC-4 table 47).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Key {
     /// Nothing to say.
     NoSense,
+    /// This port does not serve the medium.
+    NotReady,
+    /// The target failed.
+    HardwareError,
+    /// EXTENDED COPY was given up.
+    CopyAborted,
     /// The medium is damaged.
     MediumError,
     /// The command cannot be done as it is.
@@ -26,10 +33,13 @@ impl Key {
     fn code(self) -> u8 {
         match self {
             Self::NoSense => 0x0,
+            Self::NotReady => 0x2,
             Self::MediumError => 0x3,
+            Self::HardwareError => 0x4,
             Self::IllegalRequest => 0x5,
             Self::UnitAttention => 0x6,
             Self::DataProtect => 0x7,
+            Self::CopyAborted => 0xa,
             Self::AbortedCommand => 0xb,
             Self::Miscompare => 0xe,
         }
@@ -83,7 +93,20 @@ impl Sense {
         }
     }
 
-    const fn illegal(code: u16) -> Self {
+    /// LOGICAL UNIT NOT ACCESSIBLE, if a port in this state refuses commands.
+    pub(crate) const fn of_port(state: AccessState) -> Option<Self> {
+        match state {
+            AccessState::Active => None,
+            AccessState::Standby => Some(Self::new(Key::NotReady, 0x040b)),
+            AccessState::Unavailable => Some(Self::new(Key::NotReady, 0x040c)),
+        }
+    }
+
+    pub(super) const fn copy_aborted(code: u16) -> Self {
+        Self::new(Key::CopyAborted, code)
+    }
+
+    pub(super) const fn illegal(code: u16) -> Self {
         Self::new(Key::IllegalRequest, code)
     }
 
@@ -103,6 +126,10 @@ impl Sense {
     pub(crate) const INVALID_RELEASE: Self = Self::illegal(0x2604);
     /// INSUFFICIENT REGISTRATION RESOURCES.
     pub(crate) const REGISTRATIONS_FULL: Self = Self::illegal(0x5504);
+    /// SET TARGET PORT GROUPS COMMAND FAILED.
+    pub(crate) const PORT_GROUPS_FAILED: Self = Self::new(Key::HardwareError, 0x670a);
+    /// COPY TARGET DEVICE NOT REACHABLE.
+    pub(crate) const COPY_UNREACHABLE: Self = Self::copy_aborted(0x0d02);
     /// UNRECOVERED READ ERROR.
     pub(crate) const READ_ERROR: Self = Self::new(Key::MediumError, 0x1100);
     /// WRITE ERROR.
@@ -221,6 +248,10 @@ pub(crate) mod attention {
     pub(crate) const RESERVATIONS_RELEASED: u16 = 0x2a04;
     /// REGISTRATIONS PREEMPTED.
     pub(crate) const REGISTRATIONS_PREEMPTED: u16 = 0x2a05;
+    /// ASYMMETRIC ACCESS STATE CHANGED.
+    pub(crate) const ACCESS_STATE_CHANGED: u16 = 0x2a06;
+    /// THIN PROVISIONING SOFT THRESHOLD REACHED.
+    pub(crate) const THRESHOLD_REACHED: u16 = 0x3807;
     /// CAPACITY DATA HAS CHANGED.
     pub(crate) const CAPACITY_CHANGED: u16 = 0x2a09;
 }

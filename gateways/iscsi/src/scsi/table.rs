@@ -8,6 +8,8 @@
 pub(crate) enum Access {
     /// Allowed whoever holds a reservation.
     Always,
+    /// Allowed under a persistent reservation, but not under another's RESERVE (SPC-2 table 10).
+    Status,
     /// Reads the medium or the unit's state.
     Read,
     /// Changes the medium or the unit's state.
@@ -50,7 +52,7 @@ const F: u8 = 0xff;
 
 /// All supported commands, by operation code.
 pub(crate) static ROWS: &[Row] = &[
-    row(Access::Always, &[0x00, 0, 0, 0, 0, 0]), // TEST UNIT READY
+    row(Access::Status, &[0x00, 0, 0, 0, 0, 0]), // TEST UNIT READY
     row(Access::Always, &[0x03, 0x01, 0, 0, F, 0]), // REQUEST SENSE
     row(Access::Read, &[0x08, 0x1f, F, F, F, 0]), // READ (6)
     row(Access::Write, &[0x0a, 0x1f, F, F, F, 0]), // WRITE (6)
@@ -68,6 +70,7 @@ pub(crate) static ROWS: &[Row] = &[
     row(Access::Read, &[0x2f, 0x16, F, F, F, F, 0, F, F, 0]), // VERIFY (10)
     row(Access::Read, &[0x34, 0x02, F, F, F, F, 0, F, F, 0]), // PRE-FETCH (10)
     row(Access::Write, &[0x35, 0x02, F, F, F, F, 0, F, F, 0]), // SYNCHRONIZE CACHE (10)
+    row(Access::Read, &[0x37, 0, 0x1f, 0, 0, 0, 0, F, F, 0]), // READ DEFECT DATA (10)
     row(Access::Write, &[0x41, 0x08, F, F, F, F, 0, F, F, 0]), // WRITE SAME (10)
     row(Access::Write, &[0x42, 0, 0, 0, 0, 0, 0, F, F, 0]), // UNMAP
     row(Access::Write, &[0x55, 0x11, 0, 0, 0, 0, 0, F, F, 0]), // MODE SELECT (10)
@@ -85,14 +88,35 @@ pub(crate) static ROWS: &[Row] = &[
     action(Access::Reservation, &[0x5f, 0x04, F, 0, 0, F, F, F, F, 0]), // PREEMPT
     action(Access::Reservation, &[0x5f, 0x05, F, 0, 0, F, F, F, F, 0]), // PREEMPT AND ABORT
     action(Access::Reservation, &[0x5f, 0x06, F, 0, 0, F, F, F, F, 0]), // REGISTER, IGNORE KEY
+    action(Access::Reservation, &[0x5f, 0x07, F, 0, 0, F, F, F, F, 0]), // REGISTER AND MOVE
+    action(
+        Access::Write,
+        &[0x83, 0x00, 0, 0, 0, 0, 0, 0, 0, 0, F, F, F, F, 0, 0],
+    ), // EXTENDED COPY
+    action(
+        Access::Always,
+        &[0x84, 0x00, F, 0, 0, 0, 0, 0, 0, 0, F, F, F, F, 0, 0],
+    ), // RECEIVE COPY STATUS
+    action(
+        Access::Always,
+        &[0x84, 0x03, 0, 0, 0, 0, 0, 0, 0, 0, F, F, F, F, 0, 0],
+    ), // RECEIVE COPY OPERATING PARAMETERS
     row(
         Access::Read,
         &[0x88, 0x18, F, F, F, F, F, F, F, F, F, F, F, F, 0, 0],
     ), // READ (16)
     row(
         Access::Write,
+        &[0x89, 0x18, F, F, F, F, F, F, F, F, 0, 0, 0, F, 0, 0],
+    ), // COMPARE AND WRITE
+    row(
+        Access::Write,
         &[0x8a, 0x18, F, F, F, F, F, F, F, F, F, F, F, F, 0, 0],
     ), // WRITE (16)
+    row(
+        Access::Write,
+        &[0x8b, 0x18, F, F, F, F, F, F, F, F, F, F, F, F, 0, 0],
+    ), // ORWRITE (16)
     row(
         Access::Write,
         &[0x8e, 0x16, F, F, F, F, F, F, F, F, F, F, F, F, 0, 0],
@@ -122,6 +146,7 @@ pub(crate) static ROWS: &[Row] = &[
         &[0x9e, 0x12, F, F, F, F, F, F, F, F, F, F, F, F, 0, 0],
     ), // GET LBA STATUS
     row(Access::Always, &[0xa0, 0, F, 0, 0, 0, F, F, F, F, 0, 0]), // REPORT LUNS
+    action(Access::Always, &[0xa3, 0x0a, 0, 0, 0, 0, F, F, F, F, 0, 0]), // REPORT PORT GROUPS
     action(
         Access::Always,
         &[0xa3, 0x0c, 0x87, F, F, F, F, F, F, F, 0, 0],
@@ -130,10 +155,12 @@ pub(crate) static ROWS: &[Row] = &[
         Access::Always,
         &[0xa3, 0x0d, 0x80, 0, 0, 0, F, F, F, F, 0, 0],
     ), // REPORT TASK FUNCTIONS
+    action(Access::Write, &[0xa4, 0x0a, 0, 0, 0, 0, F, F, F, F, 0, 0]), // SET PORT GROUPS
     row(Access::Read, &[0xa8, 0x18, F, F, F, F, F, F, F, F, 0, 0]), // READ (12)
     row(Access::Write, &[0xaa, 0x18, F, F, F, F, F, F, F, F, 0, 0]), // WRITE (12)
     row(Access::Write, &[0xae, 0x16, F, F, F, F, F, F, F, F, 0, 0]), // WRITE AND VERIFY (12)
     row(Access::Read, &[0xaf, 0x16, F, F, F, F, F, F, F, F, 0, 0]), // VERIFY (12)
+    row(Access::Read, &[0xb7, 0x1f, 0, 0, 0, 0, F, F, F, F, 0, 0]), // READ DEFECT DATA (12)
 ];
 
 /// What the table says of a CDB's first two bytes.

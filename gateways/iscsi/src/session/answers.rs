@@ -12,7 +12,9 @@ use super::task::Addressed;
 use super::text::Shown;
 use crate::codec::response::Residual;
 use crate::codec::{Counters, HEADER_BYTES, Response, TAG_NONE, request, response};
+use crate::port::TargetDescription;
 use crate::scsi::execute::Reply;
+use crate::scsi::inquiry::group_tag;
 use crate::scsi::status;
 
 impl FullFeature {
@@ -59,10 +61,7 @@ impl FullFeature {
             let answered = self
                 .exchange
                 .answer(&mut self.start.agreed, &shown, |name| {
-                    let portals = targets.describe(name).map(|target| target.portals);
-                    portals
-                        .filter(|list| !list.is_empty())
-                        .unwrap_or_else(|| vec![local.clone()])
+                    (targets.describe(name)).map_or_else(Vec::new, |it| portals(&it, local))
                 });
             if answered.is_err() {
                 return self.violation("a malformed text", header, effects);
@@ -173,6 +172,22 @@ impl FullFeature {
             data_sn += 1;
         }
     }
+}
+
+/// A target's addresses with their group tags: this portal's, then those of the others.
+fn portals(target: &TargetDescription, local_address: &str) -> Vec<(String, u16)> {
+    let paths = target.paths();
+    let tag = group_tag(paths.as_deref());
+    let mut all: Vec<_> = target.portals.iter().map(|it| (it.clone(), tag)).collect();
+    if all.is_empty() {
+        all.push((local_address.to_owned(), tag));
+    }
+    for other in paths.iter().flat_map(|paths| &paths.others) {
+        if all.iter().all(|(address, _)| *address != other.address) {
+            all.push((other.address.clone(), other.group_tag));
+        }
+    }
+    all
 }
 
 /// What was not moved of what the initiator expected, or would have been beyond it.

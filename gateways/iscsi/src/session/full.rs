@@ -17,16 +17,18 @@ use super::parameters::Agreed;
 use super::sequence::{COMMAND_WINDOW, CommandWindow};
 use super::task::{Addressed, DataError, Gathering, Stage, Task};
 use super::text::TextExchange;
-use super::{CloseReason, Effect, Event, Operate, OperationId, PING_AFTER, PING_TIMEOUT};
+use super::{CloseReason, DELETED_LINGER, Effect, Errand, Event, Operate, OperationId};
+use super::{PING_AFTER, PING_TIMEOUT, Settlement};
 use crate::codec::{
     Counters, HEADER_BYTES, Lun, RawPdu, Request, Response, TAG_NONE, request, response,
 };
-use crate::port::{BlockError, OperationTag, Peer};
+use crate::port::{BlockDevice, BlockError, OperationTag, Peer};
 use crate::scsi::execute::{self, Begun, Context, Reply, Step};
 use crate::scsi::execution::Execution;
+use crate::scsi::job::Outcome;
 use crate::scsi::sense::{Key, Sense};
 use crate::scsi::status;
-use crate::target::{CloseCause, InitiatorPort, SessionId, Target, Targets, TaskId, Unit};
+use crate::target::{CloseCause, InitiatorPort, Repair, SessionId, Target, Targets, TaskId, Unit};
 
 /// Tasks beyond the command window, which only immediate commands can make.
 const IMMEDIATE_TASKS_MAX: usize = 16;
@@ -62,6 +64,19 @@ pub(super) struct Start {
     pub(super) now: Instant,
 }
 
+impl Start {
+    fn context<'a>(&'a self, unit: &'a Unit) -> Context<'a> {
+        let (target, session) = self.session.as_ref().expect("tasks have a target");
+        Context {
+            targets: &self.targets,
+            target,
+            unit: Some(unit),
+            session: *session,
+            port: &self.port,
+        }
+    }
+}
+
 pub(super) type Queued = (Request, [u8; HEADER_BYTES]);
 
 /// The full feature phase of one session.
@@ -84,6 +99,10 @@ pub(super) struct FullFeature {
     /// Task management and logout requests that wait for operations to end, by ticket.
     pub(super) pending: BTreeMap<u64, Pending>,
     pub(super) exchange: TextExchange,
+    /// For the driver to start.
+    pub(super) errands: Vec<Errand>,
+    /// When the session of a deleted disk ends.
+    leaves: Option<Instant>,
     heard: Instant,
     ping: Option<(u32, Instant)>,
     gone: bool,
@@ -108,6 +127,8 @@ impl FullFeature {
             orphans: BTreeMap::new(),
             pending: BTreeMap::new(),
             exchange: TextExchange::default(),
+            errands: Vec::new(),
+            leaves: None,
             heard: start.now,
             ping: None,
             gone: false,
@@ -129,10 +150,11 @@ impl FullFeature {
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        match self.ping {
+        let silence = match self.ping {
             Some((_, sent)) => sent + PING_TIMEOUT,
             None => self.heard + PING_AFTER,
-        }
+        };
+        self.leaves.map_or(silence, |leaves| leaves.min(silence))
     }
 
     pub(super) fn heard_at(&mut self, now: Instant) {
@@ -146,9 +168,11 @@ impl FullFeature {
                 self.heard_at(now);
                 self.received(&pdu, effects);
             }
-            Event::Completed { operation, result } => self.completed(operation, result, effects),
+            Event::Completed { operation, result } => {
+                self.completed(operation, result.map(Outcome::Data), effects);
+            }
             Event::Settled { ticket, settled } => self.settled(ticket, settled, effects),
-            Event::Woken => self.woken(effects),
+            Event::Woken => self.woken(now, effects),
             Event::Tick => self.tick(now, effects),
             Event::Malformed(_) | Event::Disconnected => {}
         }
@@ -174,11 +198,13 @@ impl FullFeature {
         }
     }
 
-    fn woken(&mut self, effects: &mut Vec<Effect>) {
+    fn woken(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let Some((target, session)) = &self.start.session else {
             return;
         };
-        if let Some(cause) = target.closing(*session) {
+        let is_due = target.is_deleted() && now >= *self.leaves.get_or_insert(now + DELETED_LINGER);
+        let cause = target.closing(*session);
+        if let Some(cause) = cause.or(is_due.then_some(CloseCause::Withdrawn)) {
             if cause != CloseCause::Reinstated {
                 // The target will drop the connection (RFC 7143 11.9.1, event 2); retry at once.
                 let parameters = [self.start.connection, 0, 0];
@@ -201,6 +227,9 @@ impl FullFeature {
     fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if now < self.deadline() {
             return;
+        }
+        if self.leaves.is_some_and(|leaves| now >= leaves) {
+            return self.woken(now, effects);
         }
         if self.ping.is_some() {
             effects.push(Effect::Close(CloseReason::PeerSilent));
@@ -375,6 +404,7 @@ impl FullFeature {
             descriptor_sense,
         };
         let context = Context {
+            targets: &self.start.targets,
             target: &target,
             unit: unit.as_deref(),
             session,
@@ -388,6 +418,7 @@ impl FullFeature {
         } else {
             execute::begin(context, &command.cdb)
         };
+        self.repair(unit.as_ref(), effects);
         match (begun, unit) {
             (Begun::Execution(mut execution), Some(unit)) => {
                 addressed.wanted_out = execution.data_out_bytes();
@@ -403,6 +434,18 @@ impl FullFeature {
             }
             (Begun::Reply(reply), _) => self.respond(addressed, reply, effects),
             (Begun::Execution(_), None) => self.respond(addressed, Sense::NO_UNIT.into(), effects),
+        }
+    }
+
+    /// Brings the unit's stored reservations up to date, if they need it. Nothing waits for that.
+    fn repair(&mut self, unit: Option<&Arc<Unit>>, effects: &mut Vec<Effect>) {
+        if let Some(repair) = unit.and_then(Repair::of) {
+            let settlement = Settlement {
+                repair: Some(repair),
+                ..Settlement::default()
+            };
+            let ticket = self.number();
+            effects.push(Effect::Await { ticket, settlement });
         }
     }
 
@@ -610,70 +653,82 @@ impl FullFeature {
     }
 
     fn start(&mut self, number: u64, effects: &mut Vec<Effect>) {
-        let (target, session) = self.start.session.clone().expect("tasks have a target");
         let Some(task) = self.tasks.get_mut(&number) else {
             return;
         };
-        let unit = Arc::clone(&task.unit);
-        let context = Context {
-            target: &target,
-            unit: Some(&unit),
-            session,
-            port: &self.start.port,
-        };
         task.stage = Stage::Operating;
         let data = task.gathering.take();
-        let step = task.execution.start(context, data);
+        let step = task.execution.start(self.start.context(&task.unit), data);
         self.step(number, step, effects);
     }
 
     fn step(&mut self, number: u64, step: Step, effects: &mut Vec<Effect>) {
-        let Some(task) = self.tasks.get_mut(&number) else {
-            return;
-        };
+        let operation = OperationId(number);
         match step {
             Step::Operate(medium) => {
-                task.changing = medium.changes();
-                let tag = if task.changing {
-                    let Some(tag) = task.unit.begin_operation(task.id) else {
-                        // Aborted by another session; its wake-up is on the way.
-                        task.changing = false;
-                        self.forget(number);
-                        return;
-                    };
-                    tag
-                } else {
-                    OperationTag(0)
-                };
-                effects.push(Effect::Operate(Operate {
-                    operation: OperationId(number),
-                    device: task.unit.device(),
-                    medium,
-                    tag,
-                }));
-            }
-            Step::Reply(reply) => {
-                let ports = std::mem::take(&mut task.execution.abort_ports);
-                let unit = Arc::clone(&task.unit);
-                let addressed = task.addressed();
-                let aborted = unit.is_aborted(task.id);
-                self.forget(number);
-                if aborted {
-                    return;
-                }
-                match ports {
-                    // Also without victims: an earlier try may have removed them, and failed to fence.
-                    Some(ports) => self.abort_preempted(&unit, &ports, addressed, reply, effects),
-                    None => self.respond(addressed, reply, effects),
+                if let Some((device, tag)) = self.begin_operation(number, medium.changes()) {
+                    effects.push(Effect::Operate(Operate {
+                        operation,
+                        device,
+                        medium,
+                        tag,
+                    }));
                 }
             }
+            Step::Run(job) => {
+                if let Some((device, tag)) = self.begin_operation(number, job.changes()) {
+                    self.errands.push(Errand {
+                        operation,
+                        device,
+                        job,
+                        tag,
+                    });
+                }
+            }
+            Step::Reply(reply) => self.finish(number, reply, effects),
         }
     }
 
-    fn completed(
+    /// The device and the tag for a task's next operation; none if it was aborted.
+    fn begin_operation(
+        &mut self,
+        number: u64,
+        changes: bool,
+    ) -> Option<(Arc<dyn BlockDevice>, OperationTag)> {
+        let task = self.tasks.get_mut(&number)?;
+        let mut tag = OperationTag(0);
+        if changes {
+            let Some(fresh) = task.unit.begin_operation(task.id) else {
+                // Aborted by another session; its wake-up is on the way.
+                self.forget(number);
+                return None;
+            };
+            (tag, task.changing) = (fresh, true);
+        }
+        Some((task.execution.device(&task.unit), tag))
+    }
+
+    fn finish(&mut self, number: u64, reply: Reply, effects: &mut Vec<Effect>) {
+        let Some(task) = self.tasks.get_mut(&number) else {
+            return;
+        };
+        let victims = task.execution.take_victims();
+        let unit = Arc::clone(&task.unit);
+        let addressed = task.addressed();
+        let aborted = unit.is_aborted(task.id);
+        self.forget(number);
+        match victims {
+            _ if aborted => {}
+            // Also without victims: an earlier try may have removed them, and failed to fence.
+            Some(victims) => self.abort_preempted(&unit, &victims, addressed, reply, effects),
+            None => self.respond(addressed, reply, effects),
+        }
+    }
+
+    pub(super) fn completed(
         &mut self,
         OperationId(number): OperationId,
-        result: Result<Bytes, BlockError>,
+        result: Result<Outcome, BlockError>,
         effects: &mut Vec<Effect>,
     ) {
         if let Some((unit, id)) = self.orphans.remove(&number) {
@@ -696,7 +751,9 @@ impl FullFeature {
             effects.push(Effect::Close(CloseReason::OutcomeUnknown));
             return;
         } else {
-            let step = task.execution.complete(result);
+            let step = task
+                .execution
+                .complete(self.start.context(&task.unit), result);
             self.step(number, step, effects);
         }
         self.go_on(effects);

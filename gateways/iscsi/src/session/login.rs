@@ -13,7 +13,7 @@ use crate::access::Credentials;
 use crate::codec::text::{self, TEXT_BYTES_MAX};
 use crate::codec::{Counters, Request, Response, request, response};
 use crate::port::{NAME_BYTES_MAX, OpenError, Peer, TargetDescription};
-use crate::scsi::inquiry::PORTAL_GROUP;
+use crate::scsi::inquiry::group_tag;
 use crate::target::{InitiatorPort, Opened, Target};
 
 const SECURITY: u8 = 0;
@@ -405,13 +405,11 @@ impl Login {
 
     /// TargetPortalGroupTag stands in the first response of a normal session (RFC 7143 13.9).
     fn tell_group(&mut self, answers: &mut Vec<(String, String)>) {
-        let normal = self
-            .identity
-            .as_ref()
-            .is_some_and(|identity| identity.target.is_some());
-        if normal && !self.group_told {
+        let target = self.identity.as_ref().and_then(|it| it.target.as_ref());
+        if let Some(target) = target.filter(|_| !self.group_told) {
             self.group_told = true;
-            answers.push(("TargetPortalGroupTag".to_owned(), PORTAL_GROUP.to_string()));
+            let tag = group_tag(target.paths().as_deref());
+            answers.push(("TargetPortalGroupTag".to_owned(), tag.to_string()));
         }
     }
 

@@ -14,8 +14,9 @@ use super::task::{Addressed, Task};
 use super::{CloseReason, Effect, Settlement};
 use crate::codec::{Lun, Response, request, response};
 use crate::scsi::execute::Reply;
+use crate::scsi::reservation::Nexus;
 use crate::scsi::sense::Sense;
-use crate::target::{Aborted, CloseCause, InitiatorPort, Unit};
+use crate::target::{Aborted, CloseCause, Unit};
 
 /// Responses to task management functions (RFC 7143 11.6.1).
 mod code {
@@ -75,22 +76,20 @@ impl FullFeature {
             }
             // LOGICAL UNIT RESET
             (5, Some(unit)) => {
-                let aborted = unit.reset(session);
+                let aborted = unit.reset();
                 let mut settlement = self.settlement(vec![(Arc::clone(&unit), aborted)]);
                 settlement.units = vec![unit];
-                settlement.take = true;
+                (settlement.take, settlement.is_reset) = (true, true);
                 settlement
             }
             // TARGET WARM RESET, TARGET COLD RESET
             (6 | 7, _) => {
                 let units = target.units();
-                let reset = units
-                    .iter()
-                    .map(|unit| (Arc::clone(unit), unit.reset(session)));
+                let reset = units.iter().map(|unit| (Arc::clone(unit), unit.reset()));
                 let aborted = reset.collect();
                 let mut settlement = self.settlement(aborted);
                 settlement.units = units;
-                settlement.take = true;
+                (settlement.take, settlement.is_reset) = (true, true);
                 settlement
             }
             (1 | 2 | 4 | 5, None) => return immediate(self, code::NO_UNIT, effects),
@@ -168,13 +167,13 @@ impl FullFeature {
     pub(super) fn abort_preempted(
         &mut self,
         unit: &Arc<Unit>,
-        ports: &[InitiatorPort],
+        victims: &[Nexus],
         addressed: Addressed,
         reply: Reply,
         effects: &mut Vec<Effect>,
     ) {
         let (_, session) = self.start.session.clone().expect("commands have a target");
-        let aborted = unit.abort_ports(ports, session);
+        let aborted = unit.abort_registrants(victims, session);
         let mut settlement = self.settlement(vec![(Arc::clone(unit), aborted)]);
         // Nor may anything that former users of the disk began, on any node, take effect after it.
         settlement.units = vec![Arc::clone(unit)];

@@ -25,13 +25,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{Account, Grant, Instant};
+use hedgerow_ports::AccessState;
 use thiserror::Error;
 use tokio::sync::Notify;
 
 use crate::codec::{CodecError, Digests, RawPdu, Response};
 use crate::port::{BlockDevice, BlockError, OperationTag, Peer, TargetCatalog};
 pub use crate::scsi::execute::MediumOperation;
-use crate::target::{CloseCause, SessionId, Target, Targets, Unit};
+use crate::scsi::job::{self, Job};
+use crate::target::{CloseCause, Repair, SessionId, Target, Targets, Unit};
 use full::FullFeature;
 use login::{Login, Outcome};
 pub(crate) use memory::SessionMemory;
@@ -45,6 +47,10 @@ pub const PING_AFTER: Duration = Duration::from_secs(15);
 
 /// A ping that stays unanswered so long ends the session.
 pub const PING_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A deleted disk's sessions stay so long, and answer LOGICAL UNIT NOT SUPPORTED. Path checkers
+/// poll at least every 20 s, so each sees that the disk is gone and not just unreachable.
+const DELETED_LINGER: Duration = Duration::from_secs(30);
 
 /// What the world tells a session.
 #[derive(Debug)]
@@ -125,6 +131,14 @@ impl std::fmt::Debug for Operate {
     }
 }
 
+/// As [`Operate`], for a [`Job`]. Its result goes to [`Session::complete`].
+pub(crate) struct Errand {
+    pub(crate) operation: OperationId,
+    pub(crate) device: Arc<dyn BlockDevice>,
+    pub(crate) job: Job,
+    pub(crate) tag: OperationTag,
+}
+
 /// Things that must end before a session may go on.
 #[derive(Default)]
 pub struct Settlement {
@@ -134,6 +148,9 @@ pub struct Settlement {
     units: Vec<Arc<Unit>>,
     /// Whether those devices are taken into use for it.
     take: bool,
+    /// Whether those units were reset, which their other portals must learn.
+    is_reset: bool,
+    repair: Option<Repair>,
     /// A catalog that must be refreshed, for a peer's login to this target or for discovery.
     catalog: Option<(Arc<dyn TargetCatalog>, Option<String>, Peer)>,
 }
@@ -161,6 +178,7 @@ impl Settlement {
             && self.sessions.is_none()
             && self.units.is_empty()
             && self.catalog.is_none()
+            && self.repair.is_none()
     }
 
     /// Cancels the operations and resolves when all of them, and the sessions, have ended, and the
@@ -178,9 +196,20 @@ impl Settlement {
             target.sessions_ended(sessions).await;
         }
         for unit in &self.units {
-            if unit.device().settle(self.take).await.is_err() {
+            if self.is_reset && unit.store(true).await.is_err() {
                 return false;
             }
+            // The disk's holder fenced its predecessors, and the stored record has fenced its own
+            // commands: nothing is left for a standby port to do.
+            let is_settled = unit.device().settle(self.take).await.is_ok();
+            let view = unit.view();
+            let is_standby = view.record.is_some() && view.access_state() == AccessState::Standby;
+            if !(is_settled || (self.take && is_standby)) {
+                return false;
+            }
+        }
+        if let Some(repair) = self.repair {
+            repair.run().await;
         }
         true
     }
@@ -270,6 +299,8 @@ pub struct Session {
     phase: Phase,
     closing: bool,
     ended: bool,
+    /// The target that it has left.
+    left: Option<Arc<Target>>,
 }
 
 impl Session {
@@ -279,6 +310,7 @@ impl Session {
             phase,
             closing: false,
             ended: false,
+            left: None,
         }
     }
 
@@ -333,8 +365,7 @@ impl Session {
         if self.ended {
             return;
         }
-        let first = effects.len();
-        let was_closing = self.closing;
+        let (first, was_closing) = (effects.len(), self.closing);
         match event {
             Event::Disconnected => self.disconnected(effects),
             // Once closing, only the ends of operations still matter.
@@ -343,6 +374,47 @@ impl Session {
             Event::Malformed(error) => effects.push(Effect::Close(error.into())),
             event => self.step(now, event, effects),
         }
+        self.conclude(first, was_closing, effects);
+    }
+
+    /// The errands that the last events have caused.
+    pub(crate) fn take_errands(&mut self) -> Vec<Errand> {
+        match &mut self.phase {
+            Phase::Full(full) => std::mem::take(&mut full.errands),
+            _ => Vec::new(),
+        }
+    }
+
+    /// As [`Event::Completed`], for errands too.
+    pub(crate) fn complete(
+        &mut self,
+        operation: OperationId,
+        result: Result<job::Outcome, BlockError>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (first, was_closing) = (effects.len(), self.closing);
+        if let Phase::Full(full) = &mut self.phase {
+            full.completed(operation, result, effects);
+        }
+        self.conclude(first, was_closing, effects);
+    }
+
+    /// After its end: releases the RESERVE (6) that it held, for the other portals.
+    pub(crate) async fn depart(&mut self) {
+        for unit in self
+            .left
+            .take()
+            .map(|target| target.units())
+            .unwrap_or_default()
+        {
+            if let Some(repair) = Repair::of(&unit) {
+                repair.run().await;
+            }
+        }
+    }
+
+    /// Applies what the effects from index `first` on mean for the session itself.
+    fn conclude(&mut self, first: usize, was_closing: bool, effects: &mut Vec<Effect>) {
         // Nothing is sent after the first reason to close.
         let mut closing = was_closing;
         let mut index = 0;
@@ -359,7 +431,9 @@ impl Session {
             .any(|effect| matches!(effect, Effect::Ended))
         {
             self.ended = true;
-            self.phase = Phase::Closed;
+            if let Phase::Full(full) = std::mem::replace(&mut self.phase, Phase::Closed) {
+                self.left = full.start.session.map(|(target, _)| target);
+            }
         }
     }
 

@@ -48,12 +48,12 @@ impl TextExchange {
         !self.rest.is_empty()
     }
 
-    /// Answers all that was asked; `addresses` gives a target's portals.
+    /// Answers all that was asked; `addresses` gives a target's portals and their group tags.
     pub(super) fn answer(
         &mut self,
         agreed: &mut Agreed,
         shown: &Shown<'_>,
-        addresses: impl Fn(&str) -> Vec<String>,
+        addresses: impl Fn(&str) -> Vec<(String, u16)>,
     ) -> Result<(), TextError> {
         let pairs = text::parse(&std::mem::take(&mut self.asked))?;
         let mut answers = Vec::new();
@@ -83,7 +83,7 @@ impl TextExchange {
 fn send_targets(
     value: &str,
     shown: &Shown<'_>,
-    addresses: &impl Fn(&str) -> Vec<String>,
+    addresses: &impl Fn(&str) -> Vec<(String, u16)>,
     answers: &mut Vec<(String, String)>,
 ) {
     let names: Vec<&str> = match (value, shown.own) {
@@ -109,8 +109,7 @@ fn send_targets(
     };
     for name in names {
         answers.push(("TargetName".to_owned(), name.to_owned()));
-        for address in addresses(name) {
-            let group = crate::scsi::inquiry::PORTAL_GROUP;
+        for (address, group) in addresses(name) {
             answers.push(("TargetAddress".to_owned(), format!("{address},{group}")));
         }
     }
@@ -133,7 +132,7 @@ mod tests {
         exchange.add(b"SendTargets=All\0").unwrap();
         exchange
             .answer(&mut Agreed::default(), &shown, |_| {
-                vec!["127.0.0.1:3260".to_owned()]
+                vec![("127.0.0.1:3260".to_owned(), 1)]
             })
             .unwrap();
         let mut whole = Vec::new();
