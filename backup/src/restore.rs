@@ -36,6 +36,7 @@ fn completed(mut spec: DiskSpec, manifest: &Manifest) -> DiskSpec {
     let policy = &manifest.disk.policy;
     spec.size_bytes = manifest.disk_bytes();
     spec.block_size.get_or_insert(policy.block_size);
+    spec.clustered |= policy.clustered;
     if spec.class.is_none() {
         (spec.replication_factor).get_or_insert(policy.replication_factor);
         spec.placement.get_or_insert(policy.placement);

@@ -10,6 +10,7 @@ mod image_source;
 mod image_target;
 mod import;
 mod list;
+mod paths;
 mod schedule;
 pub(crate) mod services;
 mod set;
@@ -75,6 +76,22 @@ pub(crate) enum DiskCommand {
     Show {
         /// The disk's name
         name: String,
+    },
+    /// Show the iSCSI portals that export a disk, and the ALUA state of each
+    Paths {
+        /// The disk's name
+        name: String,
+    },
+    /// Show or clear a disk's SCSI persistent reservations
+    Reservations {
+        /// The disk's name
+        name: String,
+        /// Remove all registrations and the reservation. Fenced hosts can then write again
+        #[arg(long)]
+        clear: bool,
+        /// Do not ask for confirmation (only a terminal is asked)
+        #[arg(long, short, requires = "clear")]
+        yes: bool,
     },
     /// Grow or shrink a disk. Shrinking discards the data beyond the new size; a share shrinks only
     /// as far as its files allow
@@ -198,6 +215,8 @@ pub(crate) struct DiskFlags {
     #[arg(long)]
     protect: bool,
     #[command(flatten)]
+    sharing: paths::SharingFlags,
+    #[command(flatten)]
     access: access::AccessFlags,
     #[command(flatten)]
     qos: QosFlags,
@@ -278,6 +297,10 @@ impl DiskFlags {
             block_size: self.block_size,
             data_centres: trimmed(&self.policy.data_centres),
             protected: self.protect,
+            clustered: self.sharing.clustered,
+            csv: self.sharing.csv,
+            rdm: self.sharing.rdm,
+            space_threshold_percent: self.sharing.space_threshold.and_then(|given| given.0),
             access: self.access.into_change()?,
             qos: self.qos.change(),
         })
@@ -308,6 +331,10 @@ pub(crate) async fn run(session: &Session, command: DiskCommand) -> anyhow::Resu
         DiskCommand::Export(options) => export::run(session, options).await?,
         DiskCommand::List(options) => list::run(session, options).await?,
         DiskCommand::Show { name } => show_with_copies(session, &name).await?,
+        DiskCommand::Paths { name } => paths::show_paths(session, &name).await?,
+        DiskCommand::Reservations { name, clear, yes } => {
+            paths::reservations(session, &name, clear, yes).await?;
+        }
         DiskCommand::Resize { name, size, yes } => resize(session, &name, &size, yes).await?,
         DiskCommand::Delete { name, yes } => delete(session, &name, yes).await?,
         DiskCommand::Set(options) => set::run(session, options).await?,

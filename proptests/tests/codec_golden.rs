@@ -49,6 +49,9 @@ macro_rules! for_each_kind {
             hedgerow_protocol::ShareShape, hedgerow_protocol::ShareTotals,
             hedgerow_protocol::ExportRules, hedgerow_protocol::ShareEdit,
             hedgerow_protocol::ShareSummary,
+            hedgerow_protocol::ReservationStatus, hedgerow_protocol::ReservationRow,
+            hedgerow_protocol::PortalRecord, hedgerow_protocol::ScsiOptions,
+            hedgerow_protocol::ScsiEdit,
             ObjectRequest, ObjectResponse)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {

@@ -19,6 +19,7 @@ mod nodes;
 mod objects;
 mod page;
 mod pairs;
+mod paths;
 mod pki;
 mod reply;
 mod schedule;
@@ -45,6 +46,7 @@ const CHANGE_ATTEMPTS: u32 = 8;
 fn routes() -> OpenApiRouter {
     let routes = (monitoring::routes())
         .merge(disks::routes())
+        .merge(paths::routes())
         .merge(snapshots::routes())
         .merge(clones::routes())
         .merge(images::routes())

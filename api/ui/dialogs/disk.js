@@ -28,6 +28,9 @@ export function CreateDisk() {
     type: "block",
     size: quantity(DEFAULT_SIZE_BYTES, SIZE_UNITS),
     ...diskValues(),
+    clustered: false,
+    csv: false,
+    rdm: false,
   });
   const { values, bind } = form;
   const isShare = values.type === "nfs";
@@ -37,7 +40,9 @@ export function CreateDisk() {
     const { exports } = values;
     const own = { ...values, ...(isShare ? { ...accessValues(), exports } : { exports: [] }) };
     const spec = diskSpec(values.name, size, own);
-    await send("POST", "/disks", isShare ? { ...spec, type: "nfs", block_size: undefined } : spec);
+    const { clustered, csv, rdm } = values;
+    const ofType = isShare ? { type: "nfs", block_size: undefined } : { clustered, csv, rdm };
+    await send("POST", "/disks", { ...spec, ...ofType });
     navigate(link("disks", values.name));
     return `Created ${values.name}.`;
   };
@@ -51,6 +56,17 @@ export function CreateDisk() {
     </div>
     <${Segments} label="Type" options=${TYPES} ...${bind("type")} />
     <${DiskFields} form=${form} kind=${isShare ? "share" : "block"}>
+      ${
+        !isShare &&
+        html`<div class="columns fields">
+          <${Checkbox} label="Clustered" hint="Several proxies serve it at once."
+            ...${bind("clustered")} />
+          <${Checkbox} label="Cluster Shared Volume" hint="For Windows; implies clustered."
+            ...${bind("csv")} />
+          <${Checkbox} label="Raw device mapping" hint="Only for named hosts; never shrunk."
+            ...${bind("rdm")} />
+        </div>`
+      }
       <${ScheduleFields} form=${form} />
     <//>
   <//>`;

@@ -30,6 +30,7 @@ import { useStore } from "../lib/store.js";
 import { Clones, Parent } from "./disk-clones.js";
 import { Connect } from "./disk-connect.js";
 import { Copies } from "./disk-copies.js";
+import { Paths } from "./disk-paths.js";
 import { Exports, Mount } from "./disk-share.js";
 import { Snapshots } from "./disk-snapshots.js";
 import { Why } from "./disk-why.js";
@@ -42,6 +43,7 @@ const TABS = [
   { id: "", label: "Overview", content: Overview },
   { id: "snapshots", label: "Snapshots", content: Snapshots },
   { id: "clones", label: "Clones", content: Clones },
+  { id: "paths", label: "Paths", content: Paths },
 ];
 
 /** @param {{ item: string }} props */
@@ -71,6 +73,8 @@ export function Disk({ item: name }) {
     statusBadge(diskStatus(disk)),
     disk.protected && html`<${Badge} icon="lock">Protected<//>`,
     disk.policy.encryption !== "none" && html`<${Badge} icon="key">Encrypted<//>`,
+    disk.policy.clustered && html`<${Badge}>${disk.csv ? "Cluster Shared Volume" : "Clustered"}<//>`,
+    disk.rdm && html`<${Badge}>RDM<//>`,
     disk.read_only && html`<${Badge} icon="lock">Read-only<//>`,
   ];
   const actions = html`
@@ -98,7 +102,8 @@ export function Disk({ item: name }) {
 /** @param {{ disk: Api.DiskDetails }} props */
 function Tabs({ disk }) {
   const chosen = useStore(route).query.get("tab");
-  const open = TABS.find(({ id }) => id === chosen) ?? TABS[0];
+  const tabs = TABS.filter(({ id }) => id !== "paths" || disk.kind === "block");
+  const open = tabs.find(({ id }) => id === chosen) ?? tabs[0];
   const tab = (/** @type {typeof open} */ { id, label }) =>
     html`<a href=${link("disks", disk.name) + (id && `?tab=${id}`)}
       aria-current=${id === open.id ? "page" : undefined}>
@@ -115,7 +120,7 @@ function Tabs({ disk }) {
     ${disk.reverting && html`<${Notice} tone="info">No host can connect during the revert.<//>`}
     <nav class="tabs" aria-label="Views of the disk">
       ${disk.kind === "bucket" && html`<a href=${link("buckets", disk.name)}>Objects</a>`}
-      ${TABS.map(tab)}
+      ${tabs.map(tab)}
     </nav>
     <${open.content} disk=${disk} />
   `;
@@ -188,7 +193,7 @@ function refusedClient({ name }, client) {
 function figures({ size_bytes: size, used_bytes: mapped, policy, share, ...disk }) {
   const used = share ? share.used_bytes : mapped;
   const copies = policy.replication_factor;
-  const [proxy] = disk.attached_to;
+  const proxy = disk.attached_to.join(", ");
   const stored = html`<${Stat} label="Stored" value=${bytes(disk.stored_bytes)}
     detail=${copies > 1 ? `In each of ${copies} copies` : "In one copy"} />`;
   if (disk.kind === "bucket") {
@@ -248,6 +253,7 @@ function settings({ policy, access, qos, clients, ...disk }) {
       ...serviceFacts(policy),
       ["Backup", disk.schedule ? scheduleSummary(disk.schedule) : "No schedule"],
       ["QoS limits", qosSummary(qos)],
+      !!disk.space_threshold_percent && ["Space threshold", `${disk.space_threshold_percent}%`],
       ...(disk.kind === "block" ? rules : [isMasked && ranges]),
       !!clients?.length && ["Connected hosts", lines(clients.map(({ name }) => name))],
     ]} />

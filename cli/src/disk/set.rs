@@ -65,6 +65,14 @@ pub(crate) struct SetDisk {
     /// Whether the disk refuses to be deleted or shrunk
     #[arg(long, group = "setting", action = ArgAction::Set, value_name = "BOOL")]
     protect: Option<bool>,
+    /// Whether the disk is for raw device mapping: masked to named initiators, and never shrunk
+    #[arg(long, group = "setting", value_name = "BOOL")]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = clap::builder::BoolishValueParser::new())]
+    rdm: Option<bool>,
+    /// Warn iSCSI hosts when this share of the disk's size is mapped, 1 to 100, or `none`
+    #[arg(long, group = "setting", value_name = "PERCENT", value_parser = super::paths::threshold)]
+    space_threshold: Option<super::paths::Threshold>,
     #[command(flatten)]
     access: AccessFlags,
     /// Turn the disk's CHAP and mutual CHAP off
@@ -103,6 +111,8 @@ impl SetDisk {
             description: self.description,
             data_centres: named.or(self.any_data_centre.then(Vec::new)),
             protected: self.protect,
+            rdm: self.rdm,
+            space_threshold_percent: self.space_threshold.map(|given| given.0),
             access,
             qos: self.qos.change(),
         })

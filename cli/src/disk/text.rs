@@ -262,6 +262,7 @@ pub(super) fn details(
     let residence = fields.iter().position(|(label, _)| *label == "residence");
     let below = residence.map_or(fields.len(), |at| at + 1);
     fields.splice(below..below, tier_fields(details));
+    fields.extend(super::paths::fields(details));
     fields.extend(tenancy_fields(details));
     fields.extend(super::tree::fields(details, space));
     if !disk.description.is_empty() {

@@ -111,6 +111,12 @@ pub struct DiskDetails {
     pub share: Option<ShareDetails>,
     /// Whether it refuses deletion and shrinking.
     pub protected: bool,
+    /// Whether it is a Cluster Shared Volume of a Windows failover cluster.
+    pub csv: bool,
+    /// Whether it is for raw device mapping: masked to named hosts, and never shrunk.
+    pub rdm: bool,
+    /// iSCSI hosts are warned when this share of its size is mapped.
+    pub space_threshold_percent: Option<u8>,
     /// The data centres that its copies stay within; empty for any.
     pub data_centres: Vec<String>,
     /// The tenant that owns it.
@@ -165,6 +171,7 @@ impl From<DiskReport> for DiskDetails {
         let mut access = DiskAccess::from(&tenancy);
         let exports = share.iter().flat_map(|summary| &summary.exports);
         access.exports = exports.map(|&rule| rule.into()).collect();
+        let scsi = tenancy.scsi();
         let tiers = crate::DiskTiers::of(&report);
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
@@ -178,6 +185,9 @@ impl From<DiskReport> for DiskDetails {
             disk: report.view.into(),
             bucket: bucket.and_then(|summary| summary.usage).map(Into::into),
             protected: report.protected,
+            csv: scsi.csv,
+            rdm: scsi.rdm,
+            space_threshold_percent: scsi.space_threshold_percent,
             data_centres,
             access,
             qos: tenancy.qos.into(),

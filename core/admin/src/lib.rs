@@ -23,6 +23,7 @@ mod kms;
 mod lifecycle;
 mod metrics;
 mod pairs;
+mod paths;
 mod pki;
 mod roll;
 mod savings;
@@ -53,6 +54,7 @@ pub use kms::{KeyRotation, KmsNode, KmsNodeState, KmsStatus, MasterKeyUse, Rotat
 pub use lifecycle::NodeLifecycle;
 pub use metrics::*;
 pub use pairs::{Pair, PairRole, PairedProxy, find_pair};
+pub use paths::{DiskPaths, DiskReservations, PathState, Registration, TargetPath};
 pub use pki::*;
 pub use roll::{roll_obstacle, roll_order};
 pub use savings::Savings;

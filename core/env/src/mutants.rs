@@ -537,6 +537,10 @@ catalogue! {
     ClusteredUsesMetacache = "clustered-uses-metacache",
     /// A snapshot of a clustered disk pauses only its first holder.
     SnapshotPausesOneHolder = "snapshot-pauses-one-holder",
+    /// A change of reservations is answered before the disk's other holders enforce it.
+    ReservationAnsweredEarly = "reservation-answered-early",
+    /// A proxy that attaches a disk checks requests against the reservations that it knew before.
+    ReservationNotReloaded = "reservation-not-reloaded",
 }
 
 #[cfg(feature = "mutants")]

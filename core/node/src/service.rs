@@ -80,6 +80,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::Kms(_)
             | NodeRequest::Keyed(_)
             | NodeRequest::Share(_)
+            | NodeRequest::Path(_)
     )
 }
 
@@ -133,6 +134,7 @@ impl NodeService {
                 None => NodeReply::Refused("the proxy is not running".into()),
             },
             NodeRequest::Share(call) => self.share(*call).await,
+            NodeRequest::Path(call) => self.path(*call).await,
             NodeRequest::Keyed(request) => self.keyed(request).await,
             NodeRequest::Kms(call) => {
                 let answer = crate::admin::kms::answer_call(&self.env, self.running.proxy(), *call);
@@ -177,6 +179,13 @@ impl NodeService {
         match self.running.shares() {
             Some(shares) => NodeReply::Holder(Box::pin(shares.answer(call)).await),
             None => NodeReply::Refused("the proxy is not running".into()),
+        }
+    }
+
+    async fn path(&self, call: hedgerow_protocol::PathCall) -> NodeReply {
+        match self.running.volumes() {
+            Some(volumes) => NodeReply::Path(Box::pin(volumes.answer(call)).await),
+            None => NodeReply::Refused("no gateway of block disks is running".into()),
         }
     }
 

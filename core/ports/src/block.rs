@@ -324,6 +324,11 @@ pub trait BlockDevice: Send + Sync {
         None
     }
 
+    /// Whether several paths serve the disk at once.
+    fn is_clustered(&self) -> bool {
+        false
+    }
+
     /// This port's state now, which [`BlockDevice::paths`] shows from then on. It asks the disk's
     /// holder if that is another node. Requests at a standby port fail with
     /// [`BlockError::Unavailable`].

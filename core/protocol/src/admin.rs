@@ -227,6 +227,8 @@ pub enum AdminRequest {
     Kms(crate::KmsRequest),
     /// Pairs of proxies. Since protocol version 12.
     Pairs(crate::PairRequest),
+    /// A disk's paths and reservations. Since protocol version 12.
+    Paths(crate::PathRequest),
 }
 
 impl AdminRequest {
@@ -258,7 +260,7 @@ impl AdminRequest {
             | Self::Finalise { .. } => 4,
             Self::SetPolicy(_) | Self::CreateDiskInDataCentres { .. } | Self::Scrub { .. } => 5,
             Self::ReportHealth => 5,
-            Self::Pairs(_) => 12,
+            Self::Pairs(_) | Self::Paths(_) => 12,
             Self::ReportSavings { .. } => 10,
             Self::ReportSettings
             | Self::SetSettings { .. }
@@ -289,6 +291,7 @@ impl AdminRequest {
             Self::Backup(request) => return request.is_read_only(),
             Self::Buckets(request) => return request.is_read_only(),
             Self::Kms(request) => return request.is_read_only(),
+            Self::Paths(request) => return request.is_read_only(),
             _ => {}
         }
         matches!(
@@ -488,6 +491,8 @@ pub enum AdminReply {
     Kms(Box<crate::KmsReply>),
     /// To `Pairs`.
     Pairs(Vec<crate::PairStatus>),
+    /// To `Paths`.
+    Paths(Box<crate::PathReply>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

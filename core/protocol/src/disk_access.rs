@@ -107,9 +107,10 @@ impl AccessRules {
             }
             _ => {}
         }
-        if self.extensions != Extensions::default() {
+        if self.has_unknown_fields() {
             return Err("the access rules have fields that this release does not know".into());
         }
+        self.check_scsi()?;
         self.qos.check()
     }
 }

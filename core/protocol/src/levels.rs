@@ -121,7 +121,7 @@ impl RootCommand {
             Self::ChangeRecord(_) | Self::Audit(_) | Self::Tenancy(_) => LEVEL_MANAGEMENT,
             Self::Snapshots(_) => LEVEL_SNAPSHOTS,
             Self::Buckets(_) => LEVEL_OBJECTS,
-            Self::Pair(_) => LEVEL_CLUSTERED,
+            Self::Pair(_) | Self::Paths(_) => LEVEL_CLUSTERED,
             Self::Keys(_) => LEVEL_SERVICES,
             Self::Shares(_) => LEVEL_FILES,
         }
@@ -218,7 +218,7 @@ impl GroupBody {
             | Self::Shard(ShardRequest::Replication { .. } | ShardRequest::Garbage { .. }) => 5,
             Self::Shard(ShardRequest::Copies { .. }) => 6,
             Self::Shard(ShardRequest::Heat(_)) => 10,
-            Self::Root(RootRequest::Query(RootQuery::Pairs)) => 12,
+            Self::Root(RootRequest::Query(RootQuery::Pairs | RootQuery::Paths(_))) => 12,
             Self::Root(RootRequest::Query(
                 RootQuery::Records(_) | RootQuery::Audit(_) | RootQuery::Tenancy(_),
             )) => 6,

@@ -97,6 +97,8 @@ pub enum NodeRequest {
     Kms(Box<crate::KmsCall>),
     /// Release, visit or restore a share; answered [`NodeReply::Holder`]. Since protocol version 11.
     Share(Box<crate::ShareCall>),
+    /// Ask a portal about a disk, or for it. Since protocol version 12.
+    Path(Box<crate::PathCall>),
 }
 
 impl NodeRequest {
@@ -114,6 +116,7 @@ impl NodeRequest {
             Self::Kms(_) => 10,
             Self::Keyed(_) => 10,
             Self::Share(_) => 11,
+            Self::Path(_) => 12,
             _ => 1,
         }
     }
@@ -209,6 +212,8 @@ pub enum NodeReply {
     Keyed(crate::KeyedReply),
     /// To `Kms`.
     Kms(crate::KmsAnswer),
+    /// To `Path`.
+    Path(crate::PathUse),
 }
 
 envelope! {

@@ -356,6 +356,8 @@ pub enum RootCommand {
     Shares(crate::ShareCommand),
     /// Changes a pair of proxies.
     Pair(crate::PairCommand),
+    /// Records a portal, or changes or confirms a disk's reservations.
+    Paths(crate::PathCommand),
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -584,6 +586,8 @@ pub enum RootQuery {
     Shares(crate::ShareQuery),
     /// Pairs of proxies, by name.
     Pairs,
+    /// Portals and reservations.
+    Paths(crate::PathQuery),
 }
 
 /// A floor or drop that some shards have not applied.
@@ -636,6 +640,8 @@ pub enum RootAnswer {
     Shares(Vec<crate::ShareStatus>),
     /// To [`RootQuery::Pairs`].
     Pairs(Vec<crate::PairStatus>),
+    /// To [`RootQuery::Paths`].
+    Paths(crate::PathAnswer),
 }
 
 /// A request to the root's leader.

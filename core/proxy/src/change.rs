@@ -25,6 +25,7 @@ use crate::pieces::{Piece, pieces};
 use crate::proxy::{AttachError, Proxy, Use};
 use crate::range_locks::Sharing;
 use crate::rewrite::{Comparison, Rewrite};
+use crate::volumes::ReservationGate;
 use crate::write::NO_SPACE_TIMEOUT;
 
 /// How long another attachment is tried for a change whose outcome is unknown. A root that elects
@@ -52,6 +53,8 @@ pub struct WriteRequest {
     original: Option<Arc<Original>>,
     space_timeout: Duration,
     trace: Trace,
+    /// Asked before it is done anew.
+    gate: Option<ReservationGate>,
 }
 
 impl WriteRequest {
@@ -69,6 +72,7 @@ impl WriteRequest {
             original: None,
             space_timeout: NO_SPACE_TIMEOUT,
             trace: Trace::default(),
+            gate: None,
         }
     }
 
@@ -108,6 +112,7 @@ impl WriteRequest {
             original: None,
             space_timeout: NO_SPACE_TIMEOUT,
             trace: Trace::default(),
+            gate: None,
         }
     }
 
@@ -122,6 +127,11 @@ impl WriteRequest {
     /// Times its stages in `trace`.
     pub(crate) fn traced(self, trace: Trace) -> Self {
         Self { trace, ..self }
+    }
+
+    /// Does it anew under another attachment only if `gate` still admits it.
+    pub(crate) fn gated(self, gate: Option<ReservationGate>) -> Self {
+        Self { gate, ..self }
     }
 
     /// The class that it is counted in.
@@ -313,9 +323,13 @@ impl Proxy {
         }
         loop {
             let wait = operation.trace.wait(IoStage::Attach, || None);
-            let next = crate::Gate::guard(self.gate(), Box::pin(self.successor(disk)));
+            let next = crate::ReservationGate::guard(self.gate(), Box::pin(self.successor(disk)));
             disk = next.await.unwrap_or(Err(ChangeError::OutcomeUnknown))?;
             drop(wait);
+            // Its host may have been preempted while this node had no attachment.
+            if let Some(gate) = &change.gate {
+                (gate.pass(&disk).await).map_err(|_| ChangeError::OutcomeUnknown)?;
+            }
             match disk.0.attempt(change, operation).await {
                 Ok(()) => return Ok(()),
                 Err(IoError::Fenced) => {}

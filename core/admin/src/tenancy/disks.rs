@@ -6,7 +6,8 @@
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
     DiskEdit, DiskRange, Edit, Encryption, Extensions, NodeHolding, NodeState, PlacementRule,
-    Policy, PolicyChange, PolicyEdit, Residence, ServicesEdit, TenancyReply, TenancyRequest,
+    Policy, PolicyChange, PolicyEdit, Residence, ScsiEdit, ServicesEdit, TenancyReply,
+    TenancyRequest,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -69,6 +70,18 @@ pub struct DiskSpec {
     /// Whether it refuses deletion and shrinking.
     #[serde(default)]
     pub protected: bool,
+    /// Whether several proxies may read and write it at once. This cannot be changed later.
+    #[serde(default)]
+    pub clustered: bool,
+    /// Whether it is a Cluster Shared Volume of a Windows failover cluster. Implies `clustered`.
+    #[serde(default)]
+    pub csv: bool,
+    /// Whether it is for raw device mapping. It then needs `access.initiators`, and is never shrunk.
+    #[serde(default)]
+    pub rdm: bool,
+    /// iSCSI hosts are warned when this share of its size is mapped.
+    #[schema(minimum = 1, maximum = 100)]
+    pub space_threshold_percent: Option<u8>,
     /// Who may use it; everybody by default.
     #[serde(default)]
     pub access: DiskAccessChange,
@@ -111,6 +124,12 @@ pub struct DiskChange {
     pub data_centres: Option<Vec<String>>,
     /// Whether it refuses deletion and shrinking.
     pub protected: Option<bool>,
+    /// Whether it is for raw device mapping. It then needs `access.initiators`, and is never shrunk.
+    pub rdm: Option<bool>,
+    /// iSCSI hosts are warned when this share of its size is mapped; `null` for never.
+    #[serde(default, deserialize_with = "nullable")]
+    #[schema(value_type = Option<u8>, minimum = 1, maximum = 100)]
+    pub space_threshold_percent: Option<Option<u8>>,
     /// Who may use it.
     #[serde(default)]
     pub access: DiskAccessChange,
@@ -232,13 +251,19 @@ impl AdminClient {
             encryption: spec.encryption,
             client_cache: spec.client_cache,
         });
+        edit.set_scsi(&ScsiEdit {
+            clustered: spec.clustered,
+            csv: spec.csv,
+            rdm: spec.rdm.then_some(true),
+            space_threshold_percent: spec.space_threshold_percent.map(Some).into(),
+        });
         spec.disk_type.apply(&mut edit, awaits_restore)?;
         let is_repeatable = nonce.is_some();
         let (nonce, name, size_bytes) = (self.nonce_or_drawn(nonce), spec.name, spec.size_bytes);
         // A form that sends empty lists and `null` limits asks for nothing new.
         let has_rules = edit.applied_to(Default::default()) != Default::default();
         let has_labels = edit.tenant != Edit::Keep || edit.class != Edit::Keep;
-        let has_services = edit.services() != ServicesEdit::default();
+        let has_services = edit.services() != ServicesEdit::default() || edit.scsi().is_some();
         if has_rules || has_labels || has_services || is_repeatable || edit.share().is_some() {
             let request = TenancyRequest::CreateDisk {
                 nonce,
@@ -289,6 +314,11 @@ impl AdminClient {
         edit.set_services(&ServicesEdit {
             client_cache: change.client_cache,
             ..ServicesEdit::default()
+        });
+        edit.set_scsi(&ScsiEdit {
+            rdm: change.rdm,
+            space_threshold_percent: change.space_threshold_percent.into(),
+            ..ScsiEdit::default()
         });
         if edit.touches_tenancy() || edit.share().is_some() {
             let request = TenancyRequest::ChangeDisk {

@@ -18,6 +18,7 @@ mod metrics;
 mod naming;
 mod objects;
 mod pairs;
+mod paths;
 pub(crate) mod pki;
 mod policy;
 pub(crate) mod pools;
@@ -228,6 +229,13 @@ impl AdminService {
             AdminRequest::Buckets(request) => {
                 let reply = self.answer_buckets(principal, request).boxed().await?;
                 AdminReply::Buckets(Box::new(reply))
+            }
+            AdminRequest::Paths(request) => {
+                let reply = self
+                    .answer_paths(principal.tenant(), request)
+                    .boxed()
+                    .await?;
+                AdminReply::Paths(Box::new(reply))
             }
             AdminRequest::Pairs(request) => {
                 AdminReply::Pairs(self.answer_pairs(request).boxed().await?)

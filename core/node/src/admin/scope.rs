@@ -136,6 +136,7 @@ impl AdminService {
             AdminRequest::Access(_)
             | AdminRequest::Metrics(_)
             | AdminRequest::ReportSavings { disk: Some(_) }
+            | AdminRequest::Paths(_)
             | AdminRequest::Snapshots(_)
             | AdminRequest::Buckets(_) => self.dispatch(principal, request).await?,
             AdminRequest::Tenancy(request) => {

@@ -17,7 +17,7 @@ use hedgerow_protocol::{DiskChap, Export};
 use hedgerow_proxy::{VolumeCatalog, Volumes};
 
 use super::{Gateway, catalog, reachable};
-use crate::config::{IscsiConfig, NodeConfig};
+use crate::config::{Exports, IscsiConfig, NodeConfig};
 use crate::error::RolesError;
 
 pub(crate) const SERVICE: &str = "iscsi";
@@ -43,16 +43,22 @@ pub(crate) async fn start(
         portals: config.advertise.iter().cloned().collect(),
     };
     let server = Arc::new(IscsiServer::start(env, &config.listen, Arc::new(targets)).await?);
-    let (watched, volumes) = (Arc::clone(&server), volumes.clone());
+    let (watched, followed) = (Arc::clone(&server), volumes.clone());
     let withdrawing = env.spawn("iscsi-withdraw", async move {
         loop {
-            volumes.listed().await;
+            followed.listed().await;
             watched.withdraw_missing();
         }
     });
     let listening = || reachable(server.address(), &node.advertise);
+    let address = config.advertise.clone().unwrap_or_else(listening);
+    let exports = match &config.exports {
+        Exports::All => None,
+        Exports::Names(names) => Some(names.clone()),
+    };
+    volumes.set_portal(address.clone(), exports);
     Ok(Arc::new(Portal {
-        address: config.advertise.clone().unwrap_or_else(listening),
+        address,
         server,
         catalog,
         withdrawing,

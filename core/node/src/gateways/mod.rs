@@ -53,6 +53,8 @@ pub(crate) async fn start_all(
     let mut all = Vec::new();
     if let Some(portal) = &config.iscsi {
         all.push(iscsi::start(env, config, portal, volumes).await?);
+    } else {
+        volumes.withdraw_portal();
     }
     if let Some(server) = &config.nbd {
         all.push(nbd::start(env, config, server, volumes).await?);

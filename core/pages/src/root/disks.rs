@@ -194,6 +194,9 @@ fn check_resizable(view: &dyn View, record: &DiskRecord, size_bytes: u64) -> Res
     if options.is_read_only() {
         return Err(invalid(format!("disk {name} is read-only, and cannot be resized")).into());
     }
+    if size_bytes < record.size_bytes {
+        super::paths::check_shrinkable(view, record)?;
+    }
     revert::check_not_reverting(view, record)
 }
 
@@ -337,6 +340,7 @@ pub(super) fn delete(
     quota::remove_disk(state, &record)?;
     buckets::remove(state, &record)?;
     shares::remove(state, &record)?;
+    super::paths::remove_disk(state, disk)?;
     domains::remove(state, index, &record)?;
     state.delete(&keys::disk_access(disk))?;
     for attachment in std::mem::take(&mut record.attachments) {

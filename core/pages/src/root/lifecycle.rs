@@ -244,6 +244,7 @@ pub(super) fn remove(
     state.delete(&keys::node_status(node))?;
     super::verdicts::forget(state, node)?;
     state.delete(&keys::node(node))?;
+    super::paths::remove_node(state, node)?;
     state.put(&keys::removed(node), &encode(&tombstone))?;
     tables::write_number(state, &keys::topology_index(), index)?;
     status::touch(state, index)?;

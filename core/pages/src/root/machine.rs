@@ -232,6 +232,7 @@ fn apply_one(
         RootCommand::ChangeRecord(change) => super::records::change(state, change),
         RootCommand::Audit(command) => super::audit::apply(state, index, command),
         RootCommand::Pair(command) => super::pairs::apply(state, index, command),
+        RootCommand::Paths(command) => super::paths::apply(state, command),
         RootCommand::Tenancy(command) => super::tenancy::apply(state, index, command),
         RootCommand::Snapshots(command) => super::snapshots::apply(state, index, command),
         RootCommand::Buckets(command) => super::buckets::apply(state, index, command),
@@ -266,7 +267,9 @@ fn apply_one(
 
 fn finalise(state: &mut dyn Update, index: u64, level: u16) -> Result<RootOutcome, Stop> {
     check_level(level)?;
-    if level > RootMachine::feature_level(state)? {
+    let committed = RootMachine::feature_level(state)?;
+    if level > committed {
+        super::paths::finalise(state, committed, level)?;
         tables::write_number(state, &keys::feature(), u64::from(level))?;
         if status::is_enabled(state)? {
             status::touch(state, index)?;

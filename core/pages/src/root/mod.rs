@@ -22,6 +22,7 @@ mod listing;
 mod machine;
 mod options;
 mod pairs;
+mod paths;
 mod policy;
 pub mod query;
 mod records;

@@ -33,6 +33,7 @@ pub fn answer(view: &dyn View, query: &RootQuery) -> Result<RootAnswer, StateErr
         RootQuery::Cluster => RootAnswer::Cluster(tables::cluster(view)?),
         RootQuery::Split => RootAnswer::Split(tables::split(view)?),
         RootQuery::Pairs => RootAnswer::Pairs(super::pairs::all(view)?),
+        RootQuery::Paths(query) => RootAnswer::Paths(super::paths::answer(view, *query)?),
         RootQuery::FeatureLevel => RootAnswer::FeatureLevel(tables::feature_level(view)?),
         RootQuery::Entries { name } => RootAnswer::Entries(entries(view, name.as_deref())?),
         RootQuery::Records(query) => RootAnswer::Records(super::records::page(view, query)?),
@@ -140,6 +141,7 @@ pub(super) fn polled_entries_of(
         extensions: Extensions::default(),
     };
     super::tenancy::fill(view, &mut list)?;
+    super::paths::fill(view, &mut list)?;
     snapshots::flag_retained(view, &mut list.extensions)?;
     Ok(list)
 }

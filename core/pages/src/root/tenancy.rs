@@ -12,8 +12,8 @@ mod tenants;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{FamilyId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AccessRules, DiskRecord, DiskTenancy, NewDisk, PolicyChange, RefusalKind, RootOutcome,
-    RootRefusal, SetPolicy, TenancyCommand, check_label, encode,
+    AccessRules, DiskRecord, DiskTenancy, LEVEL_CLUSTERED, NewDisk, PolicyChange, RefusalKind,
+    RootOutcome, RootRefusal, SetPolicy, TAG_SCSI_OPTIONS, TenancyCommand, check_label, encode,
 };
 
 pub(super) use self::query::{answer, fill};
@@ -85,14 +85,25 @@ pub(super) fn tenant_name(view: &dyn View, tenant: TenantId) -> Result<Option<St
     Ok(tenants::read(view, tenant)?.map(|record| record.name))
 }
 
-fn check(tenancy: &DiskTenancy, is_share: bool) -> Result<(), RootRefusal> {
+fn check(view: &dyn View, tenancy: &DiskTenancy, is_share: bool) -> Result<(), Stop> {
+    if tenancy.rules.extensions.get(TAG_SCSI_OPTIONS).is_some() {
+        // Older replicas refuse the field too, as one that they do not know.
+        let (needed, committed) = (LEVEL_CLUSTERED, tables::feature_level(view)?);
+        if committed < needed {
+            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
+        }
+        if is_share {
+            return Err(invalid("a share has no SCSI options").into());
+        }
+    }
     if let Some(class) = &tenancy.class {
         check_label("class", class, "").map_err(invalid)?;
     }
-    match is_share {
-        true => tenancy.rules.check_for_share().map_err(invalid),
-        false => tenancy.rules.check().map_err(invalid),
-    }
+    let checked = match is_share {
+        true => tenancy.rules.check_for_share(),
+        false => tenancy.rules.check(),
+    };
+    Ok(checked.map_err(invalid)?)
 }
 
 fn create(
@@ -131,7 +142,7 @@ pub(super) fn create_in(
     tenancy: &DiskTenancy,
     family: Option<FamilyId>,
 ) -> Result<DiskRecord, Stop> {
-    check(tenancy, shares::is_wanted(state, new)?)?;
+    check(state, tenancy, shares::is_wanted(state, new)?)?;
     quota::check_share(state, tenancy.tenant, 1)?;
     let record = disks::create_for(state, index, new, tenancy.tenant, family)?;
     write_access(state, record.disk, tenancy)?;
@@ -157,7 +168,7 @@ fn change(
     if revision != request.revision {
         return Err(RootRefusal::OptionsChanged { revision }.into());
     }
-    check(wanted, shares::size_of(state, &before)?.is_some())?;
+    check(state, wanted, shares::size_of(state, &before)?.is_some())?;
     if access_row(wanted).len() > access_row(&present).len() {
         listing::check_room(state, 0)?;
         quota::check_share(state, wanted.tenant, 0)?;
@@ -202,7 +213,7 @@ fn write_access(
     state.put(&key, &access_row(tenancy))
 }
 
-fn read(view: &dyn View, record: &DiskRecord) -> Result<DiskTenancy, StateError> {
+pub(super) fn read(view: &dyn View, record: &DiskRecord) -> Result<DiskTenancy, StateError> {
     let mut tenancy = DiskTenancy {
         tenant: record.tenant,
         ..DiskTenancy::default()

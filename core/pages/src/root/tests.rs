@@ -23,6 +23,7 @@ mod leases;
 mod lifecycle;
 mod options;
 mod pairs;
+mod paths;
 mod policy;
 mod records;
 mod snapshots;

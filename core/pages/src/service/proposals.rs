@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::Env;
 use hedgerow_protocol::{
-    Envelope, GROUP_DISKS_MAX, HistoryCommand, RootBatch, RootCommand, RootOutcome, ShardBatch,
-    ShardCommand, ShardOutcome, SnapshotCommand, decode, encode,
+    Envelope, GROUP_DISKS_MAX, HistoryCommand, PathCommand, RootBatch, RootCommand, RootOutcome,
+    ShardBatch, ShardCommand, ShardOutcome, SnapshotCommand, decode, encode,
 };
 use tokio::sync::oneshot;
 
@@ -74,6 +74,11 @@ impl Kind for RootKind {
             RootCommand::ReportStores(report) => 2048 + 640 * report.stores.len(),
             // A full list of connections, in the command or in its outcome.
             RootCommand::Pair(_) => 48 << 10,
+            RootCommand::Paths(PathCommand::SetReservations { bytes, .. }) => 2048 + bytes.len(),
+            RootCommand::Paths(PathCommand::SetPortal { portal, .. }) => {
+                let names = portal.iter().filter_map(|portal| portal.exports.as_ref());
+                2048 + names.flatten().map(|name| name.len() + 4).sum::<usize>()
+            }
             // By the size of their outcomes, which those of one entry must also keep small.
             RootCommand::Snapshots(SnapshotCommand::Create(new)) => {
                 8192 * new.disks.len().clamp(1, GROUP_DISKS_MAX)

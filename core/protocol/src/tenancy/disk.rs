@@ -83,6 +83,9 @@ impl DiskEdit {
         if let Some(exports) = self.share().and_then(|share| share.exports) {
             rules.set_exports(&crate::ExportRules(exports));
         }
+        if let Some(edit) = self.scsi() {
+            rules.set_scsi(edit.applied_to(rules.scsi()));
+        }
         rules
     }
 }
@@ -124,7 +127,7 @@ pub struct TenancyReport {
     pub mutual_chap_user: Option<String>,
     /// Its limits.
     pub qos: QosLimits,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_SCSI_OPTIONS`](crate::TAG_SCSI_OPTIONS).
     pub extensions: Extensions,
 }
 
@@ -149,7 +152,8 @@ impl DiskEntry {
     /// Copies the owner, the class and the rules into the extensions of a [`DiskReport`].
     pub fn report_tenancy(&self, extensions: &mut Extensions) {
         let rules = self.access_rules().unwrap_or_default();
-        let report = TenancyReport {
+        let scsi = rules.scsi();
+        let mut report = TenancyReport {
             labels: self.labels(),
             initiators: rules.initiators,
             ip_ranges: rules.ip_ranges,
@@ -158,6 +162,7 @@ impl DiskEntry {
             qos: rules.qos,
             extensions: Extensions::default(),
         };
+        report.set_scsi(scsi);
         if report != TenancyReport::default() {
             extensions.set(TAG_DISK_TENANCY, encode(&report).to_vec());
         }

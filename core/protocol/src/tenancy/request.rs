@@ -245,11 +245,17 @@ impl Parameters {
     fn disk(self, edit: &DiskEdit) -> Self {
         let exports = edit.share().and_then(|share| share.exports);
         let exports = exports.map(|all| Vec::from_iter(all.iter().map(ToString::to_string)));
+        let scsi = edit.scsi().unwrap_or_default();
+        let threshold = &scsi.space_threshold_percent;
         self.edited("tenant", &edit.tenant, String::clone)
             .edited("class", &edit.class, String::clone)
             .policy(&edit.policy, &edit.qos)
             .services(&edit.services())
             .given("protected", edit.protected)
+            .given("clustered", scsi.is_clustered().then_some(true))
+            .given("csv", scsi.csv.then_some(true))
+            .given("rdm", scsi.rdm)
+            .edited("space_threshold_percent", threshold, u8::to_string)
             .edited("chap_user", &edit.chap, |chap| chap.user.clone())
             .edited("mutual_chap_user", &edit.mutual_chap, |chap| {
                 chap.user.clone()

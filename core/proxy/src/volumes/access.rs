@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use hedgerow_env::NodeId;
 use hedgerow_ports::Peer;
-use hedgerow_protocol::{AccessRules, DedicatedProxies, DiskEntry, Extensions};
+use hedgerow_protocol::{AccessRules, DedicatedProxies, DiskEntry};
 use thiserror::Error;
 
 /// Why this node exports a disk to nobody.
@@ -30,7 +30,7 @@ pub(super) fn of(entry: &DiskEntry, proxies: Option<&DedicatedProxies>, node: No
         return Err(Unserved::Dedicated);
     }
     let rules = entry.access_rules().ok();
-    let known = rules.filter(|rules| rules.extensions == Extensions::default());
+    let known = rules.filter(|rules| !rules.has_unknown_fields());
     known.ok_or(Unserved::Unreadable)
 }
 

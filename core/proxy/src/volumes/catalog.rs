@@ -104,7 +104,7 @@ impl VolumeCatalog {
         Some(Listed {
             record: volume.record(),
             identity: volume.identity(),
-            device: Arc::new(Device::new(volume, self.scope, None)),
+            device: Arc::new(Device::of_port(volume, self.scope)),
         })
     }
 

@@ -11,15 +11,17 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, Either, select};
+use futures_util::future::{BoxFuture, Either, join_all, select};
 use hedgerow_env::event;
 use hedgerow_ports::{
-    AllocationExtent, BlockDevice, BlockError, COPY_BYTES_MAX, Compared, Geometry, OperationTag,
+    AccessState, AllocationExtent, BlockDevice, BlockError, COPY_BYTES_MAX, Compared, Geometry,
+    OperationTag, Paths, ReservationChange, ReservationGuard, ReservationRecord, SpaceThreshold,
 };
 use hedgerow_protocol::{IoKind, IoStage};
 use tokio::sync::Notify;
 
 use super::detachable::Detachable;
+use super::reservations::ReservationGate;
 use super::throttle::Queued;
 use super::volume::{ATTACH_PAUSE, ATTACH_TIMEOUT, SessionGuard, Volume};
 use crate::metrics::{Timer, Trace};
@@ -31,6 +33,9 @@ use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
 const SPACE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A cancellation that overtook its write on another thread is repeated after this pause.
 const CANCEL_PAUSE: Duration = Duration::from_millis(10);
+/// A write that new reservations reject may still end by itself for so long. It then has an outcome
+/// from before the change, and is not left half done.
+const REJECTED_WRITE_GRACE: Duration = Duration::from_secs(1);
 /// A larger write gets a task of its own, so that other cores can compute its digests.
 const INLINE_BYTES_MAX: u64 = 128 << 10;
 /// The first tag handed to the proxy; those below are left to its other users.
@@ -74,6 +79,8 @@ enum Progress {
 #[derive(Default)]
 struct TagTable {
     writes: BTreeMap<ScopedTag, Progress>,
+    /// Of the writes that have begun.
+    guards: BTreeMap<ScopedTag, ReservationGuard>,
     issued: u64,
 }
 
@@ -91,7 +98,7 @@ impl Tags {
     }
 
     /// The proxy's tag for a write that begins now; none when it was cancelled.
-    fn begin(&self, key: ScopedTag) -> Option<OperationTag> {
+    fn begin(&self, key: ScopedTag, gate: Option<&ReservationGate>) -> Option<OperationTag> {
         let mut table = self.table();
         if table.writes.get(&key) == Some(&Progress::Cancelled) {
             return None;
@@ -99,6 +106,7 @@ impl Tags {
         table.issued += 1;
         let tag = OperationTag(FIRST_TAG + table.issued);
         table.writes.insert(key, Progress::Begun(tag));
+        (table.guards).extend(gate.map(|gate| (key, Arc::clone(&gate.guard))));
         Some(tag)
     }
 
@@ -126,15 +134,65 @@ impl Tags {
     }
 }
 
+impl Volume {
+    /// Resolves when the write that has begun under `tag` has ended.
+    async fn write_ended(&self, key: ScopedTag, tag: OperationTag) {
+        loop {
+            let ended = self.tags.ended.notified();
+            if self.tags.table().writes.get(&key) != Some(&Progress::Begun(tag)) {
+                return;
+            }
+            ended.await;
+        }
+    }
+
+    async fn cancel_write(&self, key: ScopedTag, tag: OperationTag) {
+        loop {
+            self.proxy.inflight(self.id()).cancel(tag).await;
+            let ended = self.env().timeout(CANCEL_PAUSE, self.write_ended(key, tag));
+            if ended.await.is_ok() {
+                return;
+            }
+        }
+    }
+
+    /// Resolves when no write is left whose guard rejects the present reservations.
+    pub(super) async fn end_rejected_writes(&self) {
+        let mut begun = Vec::new();
+        {
+            let table = self.tags.table();
+            for (key, guard) in &table.guards {
+                if let Some(Progress::Begun(tag)) = table.writes.get(key) {
+                    begun.push((*key, *tag, Arc::clone(guard)));
+                }
+            }
+        }
+        begun.retain(|(_, _, guard)| !self.reservations.admit(guard));
+        let ending = begun.into_iter().map(|(key, tag, _)| async move {
+            let ended = (self.env()).timeout(REJECTED_WRITE_GRACE, self.write_ended(key, tag));
+            if ended.await.is_err() {
+                self.cancel_write(key, tag).await;
+            }
+        });
+        join_all(ending.collect::<Vec<_>>()).await;
+    }
+}
+
 /// A write's entry in [`Tags`], until it is dropped.
 struct PendingWrite {
     volume: Arc<Volume>,
     key: ScopedTag,
+    is_port: bool,
+    gate: Option<ReservationGate>,
 }
 
 impl Drop for PendingWrite {
     fn drop(&mut self) {
-        self.volume.tags.table().writes.remove(&self.key);
+        {
+            let mut table = self.volume.tags.table();
+            table.writes.remove(&self.key);
+            table.guards.remove(&self.key);
+        }
         self.volume.tags.ended.notify_waiters();
     }
 }
@@ -148,7 +206,9 @@ impl PendingWrite {
         trace: &Trace,
     ) -> Result<VirtualDisk, BlockError> {
         let volume = &self.volume;
-        let disk = trace.during(IoStage::Attach, pin!(volume.attach())).await?;
+        let disk = trace
+            .during(IoStage::Attach, pin!(volume.attach_for(self.is_port)))
+            .await?;
         if !volume.throttle.is_limited() {
             return Ok(disk);
         }
@@ -162,7 +222,9 @@ impl PendingWrite {
         }
         // If another node has had the disk meanwhile, the host may have moved there and written
         // newer data. Nothing was begun, so a host that is still here can simply retry.
-        let next = trace.during(IoStage::Attach, pin!(volume.attach())).await?;
+        let next = trace
+            .during(IoStage::Attach, pin!(volume.attach_for(self.is_port)))
+            .await?;
         next.follows(&disk)
             .then_some(next)
             .ok_or(BlockError::Unavailable)
@@ -170,8 +232,18 @@ impl PendingWrite {
 
     async fn run(&self, disk: &VirtualDisk, request: WriteRequest) -> Result<(), BlockError> {
         let volume = &self.volume;
-        let tag = volume.tags.begin(self.key).ok_or(BlockError::Cancelled)?;
-        let request = request.waiting_for_space(SPACE_TIMEOUT);
+        let gate = self.gate.as_ref();
+        if let Some(gate) = gate {
+            gate.load(disk).await?;
+        }
+        let tag = volume
+            .tags
+            .begin(self.key, gate)
+            .ok_or(BlockError::Cancelled)?;
+        gate.map_or(Ok(()), ReservationGate::check)?;
+        let request = request
+            .waiting_for_space(SPACE_TIMEOUT)
+            .gated(gate.cloned());
         let result = volume.proxy.change_in_task(disk, request, tag).await;
         // The write may have attached the disk again; that attachment is the volume's to release.
         if disk.is_lost()
@@ -193,6 +265,9 @@ pub(super) struct Device {
     volume: Arc<Volume>,
     scope: u64,
     queued: Arc<Queued>,
+    /// It belongs to a SCSI target port, which may be standby.
+    is_port: bool,
+    gate: Option<ReservationGate>,
     _session: Option<SessionGuard>,
 }
 
@@ -202,7 +277,17 @@ impl Device {
             volume,
             scope,
             queued: Arc::default(),
+            is_port: false,
+            gate: None,
             _session: session,
+        }
+    }
+
+    /// The handle that all sessions of a SCSI target port share.
+    pub(super) fn of_port(volume: Arc<Volume>, scope: u64) -> Self {
+        Self {
+            is_port: true,
+            ..Self::new(volume, scope, None)
         }
     }
 
@@ -217,15 +302,23 @@ impl Device {
         F: Future<Output = Result<T, IoError>> + Send,
     {
         let (volume, queued) = (Arc::clone(&self.volume), Arc::clone(&self.queued));
+        let (is_port, gate) = (self.is_port, self.gate.clone());
         Box::pin(async move {
             let (env, trace) = (volume.env(), timer.trace().clone());
             let throttled = pin!(volume.throttle.wait(env, timer.data_bytes(), &queued));
             trace.during(IoStage::Throttle, throttled).await;
             let give_up = env.now() + ATTACH_TIMEOUT;
             loop {
-                let disk = trace.during(IoStage::Attach, pin!(volume.attach())).await?;
+                let disk = trace
+                    .during(IoStage::Attach, pin!(volume.attach_for(is_port)))
+                    .await?;
+                if let Some(gate) = &gate {
+                    gate.pass(&disk).await?;
+                }
                 match ask(disk, trace.clone()).await {
                     Ok(answer) => {
+                        // It may have read what was written after its host was excluded.
+                        gate.as_ref().map_or(Ok(()), ReservationGate::check)?;
                         timer.succeed();
                         return Ok(answer);
                     }
@@ -257,7 +350,13 @@ impl Device {
         volume.tags.table().writes.insert(key, Progress::Waiting);
         let (first_byte, length_bytes) = request.offset_and_length();
         let timer = volume.meter.begin(request.kind(), first_byte, length_bytes);
-        let (write, queued) = (PendingWrite { volume, key }, Arc::clone(&self.queued));
+        let write = PendingWrite {
+            volume,
+            key,
+            is_port: self.is_port,
+            gate: self.gate.clone(),
+        };
+        let queued = Arc::clone(&self.queued);
         Box::pin(async move {
             let trace = timer.trace().clone();
             let disk = write.prepare(request.data_bytes(), &queued, &trace).await?;
@@ -299,7 +398,10 @@ impl Device {
         if overlaps || length_bytes == 0 || !deduplicates(self) || !deduplicates(source) {
             return Ok(false);
         }
-        let (to, from) = (self.volume.attach().await?, source.volume.attach().await?);
+        let (to, from) = (
+            self.volume.attach_for(self.is_port).await?,
+            source.volume.attach_for(source.is_port).await?,
+        );
         if !to.can_refer_to(&from) {
             return Ok(false);
         }
@@ -441,26 +543,76 @@ impl BlockDevice for Device {
         let (volume, key) = (Arc::clone(&self.volume), (self.scope, tag));
         let begun = volume.tags.cancel(key);
         Box::pin(async move {
-            let Some(tag) = begun else { return };
-            loop {
-                volume.proxy.inflight(volume.id()).cancel(tag).await;
-                let ended = volume.tags.ended.notified();
-                if volume.tags.table().writes.get(&key) != Some(&Progress::Begun(tag)) {
-                    return;
-                }
-                let _ended_or_due = volume.env().timeout(CANCEL_PAUSE, ended).await;
+            if let Some(tag) = begun {
+                volume.cancel_write(key, tag).await;
             }
         })
     }
 
-    fn settle(&self, take: bool) -> BoxFuture<'static, Result<(), BlockError>> {
+    fn reservations(&self) -> Option<ReservationRecord> {
+        self.volume.reservations.record()
+    }
+
+    fn read_reservations(&self) -> BoxFuture<'static, Result<ReservationRecord, BlockError>> {
         let volume = Arc::clone(&self.volume);
+        Box::pin(async move { volume.read_reservations().await })
+    }
+
+    fn change_reservations(
+        &self,
+        version: u64,
+        bytes: Bytes,
+    ) -> BoxFuture<'static, Result<ReservationChange, BlockError>> {
+        let volume = Arc::clone(&self.volume);
+        Box::pin(async move { volume.change_reservations(version, bytes).await })
+    }
+
+    fn guarded(&self, guard: ReservationGuard) -> Option<Arc<dyn BlockDevice>> {
+        let volume = Arc::clone(&self.volume);
+        Some(Arc::new(Self {
+            volume: Arc::clone(&volume),
+            scope: self.scope,
+            queued: Arc::clone(&self.queued),
+            is_port: self.is_port,
+            gate: Some(ReservationGate { volume, guard }),
+            _session: None,
+        }))
+    }
+
+    fn paths(&self) -> Option<Arc<Paths>> {
+        self.volume.paths()
+    }
+
+    fn is_clustered(&self) -> bool {
+        self.volume.is_clustered()
+    }
+
+    fn access_state(&self) -> BoxFuture<'static, AccessState> {
+        let volume = Arc::clone(&self.volume);
+        Box::pin(async move { volume.access_state().await })
+    }
+
+    fn activate(&self) -> BoxFuture<'static, Result<(), BlockError>> {
+        let volume = Arc::clone(&self.volume);
+        Box::pin(async move { volume.activate().await })
+    }
+
+    fn space_threshold(&self) -> Option<SpaceThreshold> {
+        self.volume.space_threshold()
+    }
+
+    fn settle(&self, take: bool) -> BoxFuture<'static, Result<(), BlockError>> {
+        let (volume, is_port) = (Arc::clone(&self.volume), self.is_port);
         Box::pin(async move {
             // A lost attachment may have left writes that no fence has stopped yet.
             if !volume.is_used() && !take {
                 return Ok(());
             }
-            let disk = volume.attach().await?;
+            let disk = match volume.attach_for(is_port).await {
+                // The holder fences each container before it reads from it.
+                Err(_) if !take && is_port && volume.is_standby().await => return Ok(()),
+                attached => attached?,
+            };
             let fencing = disk.fence_former_writers();
             let settled = volume.env().timeout(ATTACH_TIMEOUT, fencing).await;
             Ok(settled.map_err(|_| BlockError::Unavailable)??)

@@ -6,6 +6,7 @@
 //! `clients` and `reports` keep the clients of a deleted disk away from a new disk of its name.
 //! `access` applies LUN masking and dedicated proxies, and `throttle` the QoS limits. A bucket is no
 //! volume; `traffic` gives its holder the same limits and metrics.
+//! `portals`, `access_state`, `reservations` and `threshold` hold what a disk's iSCSI portals share.
 //!
 //! Invariants: disk lists are fetched one at a time, so an older list never replaces a newer one; a
 //! disk is reported as missing only by a list that was requested after the question; a disk
@@ -13,11 +14,15 @@
 //! Does not: speak a client protocol, or authenticate.
 
 mod access;
+mod access_state;
 mod catalog;
 mod clients;
 mod detachable;
 mod device;
+mod portals;
 mod reports;
+mod reservations;
+mod threshold;
 mod throttle;
 mod token_bucket;
 mod traffic;
@@ -29,11 +34,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::{Env, VirtualDiskId, event};
-use hedgerow_protocol::{DiskEntries, DiskEntry, DiskState, LEVEL_DISK_OPTIONS};
+use hedgerow_protocol::{DiskEntries, DiskEntry, DiskState, LEVEL_DISK_OPTIONS, Portal};
 use tokio::sync::Notify;
 
 pub use catalog::{Listed, VolumeCatalog};
 use reports::{LastReport, Reporter};
+pub(crate) use reservations::ReservationGate;
 pub use traffic::{MeteredRequest, Traffic};
 use volume::Volume;
 
@@ -80,6 +86,10 @@ struct State {
     last_reports: BTreeMap<VirtualDiskId, LastReport>,
     /// Disks with options that this release does not know.
     unsupported: BTreeSet<VirtualDiskId>,
+    /// This node's iSCSI portal.
+    portal: Option<Portal>,
+    /// Known once the root has recorded it.
+    portals: Option<Arc<portals::Portals>>,
     stopped: bool,
 }
 
@@ -200,7 +210,10 @@ impl Volumes {
             if env.now() >= next_sweep {
                 next_sweep = env.now() + LIST_PERIOD;
                 if answered {
-                    self.volumes().iter().for_each(Volume::release_if_idle);
+                    for volume in self.volumes() {
+                        volume.release_if_idle();
+                        volume.measure_if_due();
+                    }
                 }
             }
             env.sleep(LIST_GAP).await;
@@ -249,10 +262,16 @@ impl Volumes {
             None => groups.disk_entries(None, LIST_TIMEOUT).await.map(Some),
         };
         match listed {
-            Ok(Some(listed)) => self.apply(listed),
+            Ok(Some(listed)) => {
+                if !Box::pin(self.follow_portals(&listed)).await {
+                    return false;
+                }
+                self.apply(listed);
+            }
             Ok(None) => self.confirm(),
             Err(_) => return false,
         }
+        Box::pin(self.follow_reservations()).await;
         true
     }
 
@@ -300,6 +319,10 @@ impl Volumes {
                 Volume::new(self.0.proxy.clone(), Arc::clone(&self.0.reporter), &entry)
             });
             volume.set_access(access);
+            if let Some(portals) = &state.portals {
+                volume.update_ports(&entry, Arc::clone(portals));
+                volume.reservations.listed(entry.reservations());
+            }
             volume.update(entry);
             state.volumes.insert(name, volume);
         }

@@ -9,15 +9,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, Instant, VirtualDiskId, event};
+use hedgerow_env::{Env, Instant, NodeId, VirtualDiskId, event};
 use hedgerow_ports::{BlockError, Geometry, OpenError, Peer};
 use hedgerow_protocol::{AccessRules, ClientReport, DiskEntry, DiskRecord};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use super::access::{self, Access, Unserved};
+use super::access_state::Ports;
 use super::clients::Clients;
 use super::device::Tags;
 use super::reports::Reporter;
+use super::reservations::Reservations;
+use super::threshold::Threshold;
 use super::throttle::Throttle;
 use crate::metrics::DiskMeter;
 use crate::proxy::Use;
@@ -50,6 +53,9 @@ pub(super) struct Volume {
     pub(super) proxy: Proxy,
     pub(super) tags: Tags,
     pub(super) throttle: Throttle,
+    pub(super) ports: Ports,
+    pub(super) reservations: Reservations,
+    pub(super) threshold: Threshold,
     pub(super) meter: Arc<DiskMeter>,
     reporter: Arc<Reporter>,
     id: VirtualDiskId,
@@ -88,6 +94,9 @@ impl Volume {
             proxy,
             tags: Tags::default(),
             throttle: Throttle::default(),
+            ports: Ports::default(),
+            reservations: Reservations::default(),
+            threshold: Threshold::default(),
             reporter,
             id: entry.record.disk,
             name: entry.record.name.clone(),
@@ -118,6 +127,14 @@ impl Volume {
 
     pub(super) fn id(&self) -> VirtualDiskId {
         self.id
+    }
+
+    pub(super) fn node(&self) -> NodeId {
+        self.reporter.session.node
+    }
+
+    pub(super) fn is_clustered(&self) -> bool {
+        self.with(|state| state.record.policy.clustered)
     }
 
     pub(super) fn name(&self) -> &str {
@@ -163,6 +180,7 @@ impl Volume {
     pub(super) fn set_access(&self, access: Access) {
         if let Ok(rules) = &access {
             self.throttle.set_limits(rules.qos, self.env().now());
+            (self.threshold).set_percent(rules.scsi().space_threshold_percent);
         }
         if self.with(|state| std::mem::replace(&mut state.access, access) != state.access) {
             self.withdrawal.notify_waiters();
@@ -182,6 +200,7 @@ impl Volume {
             state.idle_sweeps = 0;
             Ok(())
         })?;
+        self.ports.entered();
         self.reporter.changed.notify_one();
         Ok(SessionGuard {
             volume: Arc::clone(self),
@@ -233,6 +252,7 @@ impl Volume {
     pub(super) fn listed(&self) {
         let now = self.env().now();
         self.with(|state| state.clients.listed(now));
+        self.ports.invalidate();
     }
 
     /// The disk was deleted: ends its attachment and tells its sessions. Returns its last report.
@@ -275,16 +295,25 @@ impl Volume {
 
     /// The present attachment; the disk is attached when there is none.
     pub(super) async fn attach(&self) -> Result<VirtualDisk, BlockError> {
+        self.attach_for(false).await
+    }
+
+    /// As [`Volume::attach`]. For a SCSI port it fails at once while the disk is in use at another,
+    /// since the host can be told to use that.
+    pub(super) async fn attach_for(&self, is_port: bool) -> Result<VirtualDisk, BlockError> {
         if let Some(disk) = self.attached() {
             return Ok(disk);
         }
         // A command that waits here through a failover is older than what its client has written
         // through the other proxy since.
-        let attaching = crate::Gate::guard(self.proxy.gate(), Box::pin(self.attach_anew()));
+        let attaching = crate::Gate::guard(self.proxy.gate(), Box::pin(self.attach_anew(is_port)));
         attaching.await.unwrap_or(Err(BlockError::Unavailable))
     }
 
-    async fn attach_anew(&self) -> Result<VirtualDisk, BlockError> {
+    async fn attach_anew(&self, is_port: bool) -> Result<VirtualDisk, BlockError> {
+        if is_port && self.is_standby().await {
+            return Err(BlockError::Unavailable);
+        }
         // Set before queueing, so that the wait behind other commands counts too.
         let give_up = self.env().now() + ATTACH_TIMEOUT;
         let _one = self.attaching.lock().await;
@@ -306,6 +335,11 @@ impl Volume {
                     return Err(BlockError::Gone);
                 }
                 Err(AttachError::Key(error)) => return Err(BlockError::Key(error)),
+                Err(AttachError::Held { holder }) if is_port => {
+                    if self.is_in_use_at(holder.node).await {
+                        return Err(BlockError::Unavailable);
+                    }
+                }
                 Err(error) => {
                     let env = self.env();
                     event!(env, Info, "volumes", "{name}: not attached yet: {error}");
@@ -342,6 +376,7 @@ impl Volume {
             disk.own();
             state.attached = Some(disk.clone());
         });
+        (self.ports).attached(self.node(), disk.record().policy.clustered);
     }
 
     /// Called once a second: releases the attachment when no session has used it for a while.
@@ -356,14 +391,27 @@ impl Volume {
             state.attached.take_if(|disk| is_due && !disk.is_lost())
         });
         let Some(disk) = released else { return };
-        let this = Arc::clone(self);
+        let (env, name) = (self.env(), &self.name);
+        event!(env, Info, "volumes", "{name}: no sessions, releasing it");
+        drop(self.detach(disk));
+    }
+
+    /// Releases the attachment now, whatever sessions there are.
+    pub(super) async fn release(self: &Arc<Self>) {
+        if let Some(disk) = self.with(|state| state.attached.take_if(|disk| !disk.is_lost())) {
+            let _ended = self.detach(disk).await;
+        }
+    }
+
+    /// Detaches in a task of its own. The receiver resolves when that ends.
+    fn detach(self: &Arc<Self>, disk: VirtualDisk) -> oneshot::Receiver<()> {
+        let (this, (running, ended)) = (Arc::clone(self), oneshot::channel());
         self.env().spawn("volume-release", async move {
-            let (env, name) = (this.env(), &this.name);
-            event!(env, Info, "volumes", "{name}: no sessions, releasing it");
+            let _running = running;
             let Err(error) = this.proxy.detach(&disk).await else {
                 return;
             };
-            event!(env, Warn, "volumes", "{name}: {error}");
+            event!(this.env(), Warn, "volumes", "{}: {error}", this.name);
             // A later sweep retries; otherwise no other node would ever get the disk.
             this.with(|state| {
                 if !disk.is_lost() && state.attached.is_none() {
@@ -371,6 +419,7 @@ impl Volume {
                 }
             });
         });
+        ended
     }
 
     /// Logs that a write was refused for lack of space.

@@ -192,6 +192,9 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::Tenancy(request) => return describe_tenancy(request),
         R::Pki(request) => return describe_pki(request),
         R::Pairs(request) => return describe_pairs(request),
+        R::Paths(hedgerow_protocol::PathRequest::ClearReservations { disk, .. }) =>
+            on_disk("disk.clear-reservations", disk),
+        R::Paths(_) => return None,
         R::Snapshots(request) => return describe_snapshots(request),
         R::Backup(request) => return describe_backup(request),
         R::Buckets(request) => return describe_buckets(request),

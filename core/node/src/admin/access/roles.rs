@@ -64,6 +64,8 @@ fn allowed(request: &AdminRequest) -> Allowed {
             Allowed::Everyone
         }
         R::ReportSavings { disk: Some(_) } => Allowed::Everyone,
+        R::Paths(request) if request.is_read_only() => Allowed::Everyone,
+        R::Paths(_) => Allowed::OperatorsAndTenants,
         R::CreateDisk { .. }
         | R::CreateDiskWithOptions { .. }
         | R::CreateDiskInDataCentres { .. }
@@ -283,6 +285,10 @@ mod tests {
             })),
             ("a   ", R::Backup(BackupRequest::RemoveTarget { name: name() })),
             ("a   ", R::Backup(BackupRequest::OpenTarget { name: name() })),
+            ("aovt", R::Paths(hedgerow_protocol::PathRequest::Reservations(name()))),
+            ("ao t", R::Paths(hedgerow_protocol::PathRequest::ClearReservations {
+                name: name(), disk: hedgerow_env::VirtualDiskId(1), version: 1, nonce: 1,
+            })),
             ("aov ", R::Pairs(hedgerow_protocol::PairRequest::List)),
             ("ao  ", R::Pairs(hedgerow_protocol::PairRequest::Failover { pair: name(), epoch: 1 })),
             ("a   ", R::Kms(KmsRequest::Status)),

@@ -25,6 +25,9 @@ pub(in crate::admin) fn check_no_access_rules(
     if edit.share().is_some() {
         return Err(not_for_buckets(name, "have exports"));
     }
+    if edit.scsi().is_some() {
+        return Err(not_for_buckets(name, "have SCSI options"));
+    }
     let rules = edit.applied_to(AccessRules::default());
     let only_limits = AccessRules {
         qos: rules.qos,

@@ -24,6 +24,8 @@ use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, scope, shares, unexp
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pause between looks at whether it has.
 const RELEASE_PAUSE: Duration = Duration::from_millis(250);
+/// The largest sector that Windows supports.
+const CSV_BLOCK_BYTES_MAX: u32 = 4096;
 
 /// A tenant or class that a request refers to is part of its input.
 fn as_invalid(error: AdminError) -> AdminError {
@@ -57,6 +59,10 @@ impl AdminService {
             rules: settings::rules(edit, class, none, owner.is_some())?,
         };
         let policy = settings::new_policy(edit, class);
+        if tenancy.rules.scsi().csv && policy.block_size > CSV_BLOCK_BYTES_MAX {
+            let text = "Windows needs a block size of 512 or 4096 for a Cluster Shared Volume";
+            return Err(AdminError::invalid(text));
+        }
         let description = edit.description.clone().unwrap_or_default();
         let mut new = new_disk(nonce, name, size_bytes, policy, description);
         new.options.protected = edit.protected.unwrap_or(false);

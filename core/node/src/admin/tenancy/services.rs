@@ -5,7 +5,7 @@
 
 use hedgerow_protocol::{
     ClassRecord, DiskEdit, Encryption, Extensions, LEVEL_SERVICES, Policy, RefusalKind,
-    ServicesEdit, TAG_SHARE_EDIT,
+    ServicesEdit, TAG_SCSI_EDIT, TAG_SHARE_EDIT,
 };
 
 use crate::admin::{AdminError, AdminService};
@@ -16,11 +16,14 @@ pub(super) fn check_fields(extensions: &Extensions) -> Result<(), AdminError> {
     checked.map_err(|error| AdminError::Refused(RefusalKind::NEEDS_UPGRADE, error.to_string()))
 }
 
-/// As [`check_fields`], for the edit of a disk, which may speak of shares.
+/// As [`check_fields`], for the edit of a disk, which may speak of shares or SCSI options.
 pub(super) fn check_disk_fields(edit: &DiskEdit) -> Result<(), AdminError> {
     let mut others = edit.extensions.clone();
     if edit.share().is_some() {
         others.remove(TAG_SHARE_EDIT);
+    }
+    if edit.scsi().is_some() {
+        others.remove(TAG_SCSI_EDIT);
     }
     check_fields(&others)
 }
@@ -32,6 +35,12 @@ pub(super) fn check_fixed(
     class: Option<&ClassRecord>,
     present: &Policy,
 ) -> Result<(), AdminError> {
+    if edit.scsi().is_some_and(|scsi| scsi.is_clustered()) {
+        return Err(AdminError::invalid(
+            "whether a disk is clustered is fixed when it is created, and its clones inherit it: \
+             create a new disk and copy the data",
+        ));
+    }
     let given = edit.services();
     let of_class = class.map(|class| class.policy.encryption);
     let cipher = given

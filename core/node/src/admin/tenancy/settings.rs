@@ -13,7 +13,10 @@ use crate::admin::AdminError;
 /// The policy of a new disk.
 pub(super) fn new_policy(edit: &DiskEdit, class: Option<&ClassRecord>) -> Policy {
     let base = class.map_or_else(Policy::of_new_disk, |class| class.policy.clone());
-    edit.services().applied_to(edit.policy.applied_to(base))
+    Policy {
+        clustered: edit.scsi().is_some_and(|scsi| scsi.is_clustered()),
+        ..edit.services().applied_to(edit.policy.applied_to(base))
+    }
 }
 
 /// The policy of a clone of a disk that has `parent`. A class changes neither its block size, nor
@@ -34,6 +37,7 @@ pub(super) fn clone_policy(
         block_size,
         deduplication: parent.deduplication,
         encryption: parent.encryption,
+        clustered: parent.clustered,
         ..class.map_or(parent, |class| &class.policy).clone()
     };
     Ok(edit.services().applied_to(edit.policy.applied_to(base)))

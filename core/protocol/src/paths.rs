@@ -1,0 +1,12 @@
+//! The paths to a block disk: portals, reservations, and the disk's SCSI options.
+//! Feature level 10, RPC version 12; docs/protocol/paths.md has the protocol.
+
+mod admin;
+mod options;
+mod ports;
+mod root;
+
+pub use admin::*;
+pub use options::*;
+pub use ports::*;
+pub use root::*;

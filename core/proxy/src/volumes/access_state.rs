@@ -1,0 +1,237 @@
+//! The asymmetric access state of a volume's ports, and the hand-over between them.
+//!
+//! Invariants: a port refuses a request as standby only on the holder's word that the disk is in use
+//! there, so a host with a single path waits for a dead or idle holder as at any other gateway; a
+//! holder gives the disk only to a port at which all of its hosts have a session.
+//! Does not: keep writers apart. Attachments and generations do.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use hedgerow_env::{Instant, NodeId, event};
+use hedgerow_ports::{AccessState, BlockError, Paths, TargetPort};
+use hedgerow_protocol::{DiskEntry, DiskPort, PathAction, PathUse, PortState};
+
+use super::portals::Portals;
+use super::volume::{ATTACH_TIMEOUT, Volume};
+
+/// A holder that takes longer to answer may be dead, and requests wait for its lease to end.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a host that has just left the holder gives it to end that session.
+const LEAVING_TIME: Duration = Duration::from_secs(1);
+/// The pause between probes within that time.
+const PROBE_PAUSE: Duration = Duration::from_millis(250);
+/// A holder first finishes its requests under way.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the holder's own word counts for more than a list: as long as a dead one is listed.
+const PROBE_LIFETIME: Duration = Duration::from_secs(6);
+/// How long a former holder leaves the disk to the port that asked for it.
+const YIELD_TIME: Duration = Duration::from_secs(3);
+
+/// What a volume knows of its ports.
+#[derive(Default)]
+pub(super) struct Ports(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// `None` below feature level 10, and on a node without a portal.
+    portals: Option<Arc<Portals>>,
+    /// The holder and the user in the last list.
+    listed: (Option<NodeId>, Option<NodeId>),
+    /// The node that was last known to hold the disk alone.
+    holder: Option<NodeId>,
+    /// The node at which the disk was last known to be in use.
+    user: Option<NodeId>,
+    /// The user has had its [`LEAVING_TIME`].
+    is_confirmed: bool,
+    probed_at: Option<Instant>,
+    yields_until: Option<Instant>,
+    paths: Option<Arc<Paths>>,
+}
+
+impl State {
+    fn learn(&mut self, holder: Option<NodeId>, user: Option<NodeId>) {
+        self.is_confirmed &= self.user == user;
+        (self.holder, self.user, self.paths) = (holder, user, None);
+    }
+}
+
+impl Ports {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("no panic under this lock")
+    }
+
+    /// A host has logged in, and may have come from the holder.
+    pub(super) fn entered(&self) {
+        self.state().is_confirmed = false;
+    }
+
+    /// Nodes may have gone down or come back.
+    pub(super) fn invalidate(&self) {
+        self.state().paths = None;
+    }
+
+    /// This node holds the disk now.
+    pub(super) fn attached(&self, own: NodeId, is_clustered: bool) {
+        let holder = Some(own).filter(|_| !is_clustered);
+        self.state().learn(holder, holder);
+    }
+}
+
+impl Volume {
+    /// Takes in the disk's entry from a list.
+    pub(super) fn update_ports(&self, entry: &DiskEntry, portals: Arc<Portals>) {
+        let first = entry.record.attachments.first();
+        let holder = first.filter(|_| !entry.record.policy.clustered);
+        let user = entry.user(&self.proxy.groups().directory().view());
+        let listed = (holder.map(|held| held.session.node), user);
+        let is_newest = entry.record.generation >= self.record().generation;
+        let mut state = self.ports.state();
+        (state.portals, state.paths) = (Some(portals), None);
+        // A list that says nothing new must not undo what a probe has found.
+        let is_probed = (state.probed_at).is_some_and(|at| self.env().now() < at + PROBE_LIFETIME);
+        if is_newest && (state.listed != listed || !is_probed) {
+            state.listed = listed;
+            state.learn(listed.0, listed.1);
+        }
+    }
+
+    pub(super) fn paths(&self) -> Option<Arc<Paths>> {
+        if let Some(paths) = &self.ports.state().paths {
+            return Some(Arc::clone(paths));
+        }
+        let (record, node) = (self.record(), self.node());
+        let cluster = self.proxy.groups().directory().view();
+        let mut state = self.ports.state();
+        let Portals { table, dedicated } = &**state.portals.as_ref()?;
+        let mut ports = table.ports_of(&record, state.user, dedicated, &cluster);
+        let mut own = ports.remove(ports.iter().position(|one| one.nodes.contains(&node))?);
+        // Whatever the cluster thinks of this node, it is answering.
+        own.state = match state.user.is_some_and(|user| !own.nodes.contains(&user)) {
+            true => PortState::Standby,
+            false => PortState::Active,
+        };
+        let paths = Arc::new(Paths {
+            own: target_port(own),
+            others: ports.into_iter().map(target_port).collect(),
+        });
+        state.paths = Some(Arc::clone(&paths));
+        Some(paths)
+    }
+
+    /// Whether `node` belongs to another port than this node, which has one.
+    fn is_other_port(&self, node: NodeId) -> bool {
+        let state = self.ports.state();
+        let port_of = |node| Some(state.portals.as_ref()?.table.of(node)?.0);
+        port_of(self.node()).is_some_and(|own| port_of(node) != Some(own))
+    }
+
+    pub(super) async fn access_state(&self) -> AccessState {
+        if self.is_standby().await {
+            return AccessState::Standby;
+        }
+        if let Some(disk) = self.attached() {
+            (self.ports).attached(self.node(), disk.record().policy.clustered);
+        }
+        AccessState::Active
+    }
+
+    /// Whether this port must refuse requests now.
+    pub(super) async fn is_standby(&self) -> bool {
+        let (holder, yields_until) = {
+            let state = self.ports.state();
+            (state.holder, state.yields_until)
+        };
+        if yields_until.is_some_and(|until| self.env().now() < until) {
+            return true;
+        }
+        match holder {
+            Some(holder) if self.attached().is_none() => self.is_in_use_at(holder).await,
+            _ => false,
+        }
+    }
+
+    /// Asks `holder`, if it belongs to another port.
+    pub(super) async fn is_in_use_at(&self, holder: NodeId) -> bool {
+        if !self.is_other_port(holder) {
+            return false;
+        }
+        let (client, disk) = (self.path_client(), (self.id(), self.name()));
+        let left_by = self.env().now() + LEAVING_TIME;
+        loop {
+            let probe = client.call(holder, disk, PathAction::Probe, PROBE_TIMEOUT);
+            let is_in_use = probe.await == Some(PathUse::InUse);
+            if self.attached().is_some() {
+                return false;
+            }
+            {
+                let mut state = self.ports.state();
+                state.learn(Some(holder), is_in_use.then_some(holder));
+                state.probed_at = Some(self.env().now());
+                state.is_confirmed |= is_in_use && self.env().now() >= left_by;
+                if !is_in_use || state.is_confirmed {
+                    return is_in_use;
+                }
+            }
+            self.env().sleep(PROBE_PAUSE).await;
+        }
+    }
+
+    /// Whether this node holds the disk for clients that are still here.
+    pub(super) fn is_in_use(&self) -> bool {
+        let disk = self.attached();
+        disk.is_some_and(|disk| disk.0.lease_holds()) && !self.clients().is_empty()
+    }
+
+    /// Takes the disk from its holder, or waits for the lease of one that does not answer.
+    pub(super) async fn activate(&self) -> Result<(), BlockError> {
+        self.ports.state().yields_until = None;
+        if self.attached().is_none() {
+            // The last list may be older than the last hand-over.
+            let found = self
+                .env()
+                .timeout(ATTACH_TIMEOUT, self.proxy.find(self.name()));
+            let record = found.await.ok().and_then(Result::ok);
+            let record = record.ok_or(BlockError::Unavailable)?;
+            let record = record.filter(|record| !record.policy.clustered);
+            let holder = record.and_then(|record| Some(record.attachments.first()?.session.node));
+            if let Some(holder) = holder.filter(|holder| self.is_other_port(*holder)) {
+                let (client, disk) = (self.path_client(), (self.id(), self.name()));
+                let (to, clients) = (self.node(), self.clients());
+                let action = PathAction::HandOver { to, clients };
+                client.call(holder, disk, action, HAND_OVER_TIMEOUT).await;
+            }
+        }
+        self.attach_for(true).await.map(drop)
+    }
+
+    /// Releases the disk for the node `to`, if that strands none of the hosts here.
+    pub(super) async fn hand_over(self: &Arc<Self>, to: NodeId, clients: &[String]) {
+        let is_safe = self.clients().iter().all(|own| clients.contains(own));
+        if !is_safe || self.is_clustered() || self.attached().is_none() {
+            return;
+        }
+        {
+            let mut state = self.ports.state();
+            state.yields_until = Some(self.env().now() + YIELD_TIME);
+            state.learn(Some(to), Some(to));
+            (state.is_confirmed, state.probed_at) = (true, Some(self.env().now()));
+        }
+        let (env, name) = (self.env(), self.name());
+        event!(env, Info, "volumes", "{name}: handing it over to {to}");
+        self.release().await;
+    }
+}
+
+fn target_port(port: DiskPort) -> TargetPort {
+    TargetPort {
+        id: port.port,
+        group_tag: port.group_tag,
+        address: port.address,
+        state: match port.state {
+            PortState::Active => AccessState::Active,
+            PortState::Standby => AccessState::Standby,
+            PortState::Unavailable => AccessState::Unavailable,
+        },
+    }
+}

@@ -1,0 +1,124 @@
+//! Records this node's iSCSI portal in the root, follows the others, and answers their calls.
+//!
+//! Invariant: from feature level 10 on, a list of disks is applied only once the root knows this
+//! portal. So a change of reservations waits for every portal that can hold the disk.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use hedgerow_env::event;
+use hedgerow_protocol::{
+    DedicatedProxies, DiskEntries, Extensions, LEVEL_CLUSTERED, PathAction, PathCall, PathCommand,
+    PathUse, Portal, PortalTable, RootCommand, RootOutcome,
+};
+
+use super::{LIST_PERIOD, LIST_TIMEOUT, Volumes};
+use crate::PathClient;
+
+/// Reservation records that are fetched at once, such as after a restart.
+const FETCHES_AT_ONCE: usize = 32;
+
+/// What decides which ports export a disk.
+pub(super) struct Portals {
+    pub(super) table: Arc<PortalTable>,
+    pub(super) dedicated: DedicatedProxies,
+}
+
+impl Volumes {
+    /// Declares the node's iSCSI portal, and the disks that it exports (`None` for all). Call it
+    /// before [`Volumes::start`].
+    pub fn set_portal(&self, address: String, mut exports: Option<Vec<String>>) {
+        exports.iter_mut().for_each(|names| names.sort());
+        self.state().portal = Some(Portal {
+            address,
+            exports,
+            extensions: Extensions::default(),
+        });
+    }
+
+    /// Tells the root, in the background, that a portal which this node once had is gone.
+    pub fn withdraw_portal(&self) {
+        let this = self.clone();
+        self.env().spawn("portal-withdraw", async move {
+            let groups = this.0.proxy.groups();
+            while !this.state().stopped {
+                match groups.feature_level(LIST_TIMEOUT).await {
+                    Ok(level) if level < LEVEL_CLUSTERED => return,
+                    Ok(_) if this.record_portal(None).await.is_some() => return,
+                    Ok(_) | Err(_) => this.env().sleep(LIST_PERIOD).await,
+                }
+            }
+        });
+    }
+
+    /// Answers another portal.
+    pub async fn answer(&self, call: PathCall) -> PathUse {
+        let volume = self.find(&call.name);
+        let Some(volume) = volume.filter(|volume| volume.id() == call.disk) else {
+            return PathUse::Unused;
+        };
+        match call.action {
+            PathAction::Probe => {}
+            PathAction::Refresh => volume.enforce_reservations().await,
+            PathAction::HandOver { to, clients } => volume.hand_over(to, &clients).await,
+        }
+        match volume.is_in_use() {
+            true => PathUse::InUse,
+            false => PathUse::Unused,
+        }
+    }
+
+    /// Brings the portals up to date with `listed`; false if the root did not answer.
+    pub(super) async fn follow_portals(&self, listed: &DiskEntries) -> bool {
+        let (portal, known) = {
+            let state = self.state();
+            (state.portal.clone(), state.portals.clone())
+        };
+        if portal.is_none() || listed.feature_level < LEVEL_CLUSTERED {
+            return true;
+        }
+        let known = known.map(|known| Arc::clone(&known.table));
+        let table = match known.filter(|table| table.revision >= listed.portals_revision()) {
+            Some(table) => table,
+            None => match self.record_portal(portal).await {
+                Some(table) => Arc::new(table),
+                None => return false,
+            },
+        };
+        let dedicated = listed.dedicated_proxies().unwrap_or_default();
+        self.state().portals = Some(Arc::new(Portals { table, dedicated }));
+        true
+    }
+
+    /// The portals, once the root has this node's or has refused it.
+    async fn record_portal(&self, portal: Option<Portal>) -> Option<PortalTable> {
+        let (groups, node) = (self.0.proxy.groups(), self.0.reporter.session.node);
+        let client = PathClient::new(self.env().clone(), groups.clone());
+        let table = client.portals(LIST_TIMEOUT).await.ok()?;
+        if table.of(node).map(|(_, recorded)| recorded) == portal.as_ref() {
+            return Some(table);
+        }
+        let command = RootCommand::Paths(PathCommand::SetPortal { node, portal });
+        let outcome = groups.root_command(command, LIST_TIMEOUT).await.ok()?;
+        if let RootOutcome::Refused(refusal) = outcome {
+            event!(self.env(), Warn, "volumes", "portal refused: {refusal}");
+        }
+        client.portals(LIST_TIMEOUT).await.ok()
+    }
+
+    /// Fetches the reservations that the last list shows to have changed. Those that this node has
+    /// to confirm are enforced in the background, since that waits for writes.
+    pub(super) async fn follow_reservations(&self) {
+        let mut volumes = self.volumes();
+        for volume in &volumes {
+            volume.enforce_if_lagging();
+        }
+        volumes.retain(|volume| volume.has_stale_reservations());
+        for some in volumes.chunks(FETCHES_AT_ONCE) {
+            let fetched = join_all(some.iter().map(|volume| volume.fetch_reservations())).await;
+            if fetched.iter().any(Option::is_none) {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! A volume's copy of its reservations, and the gate that checks requests against it.
+//!
+//! Invariants: a request is checked against a record that was read after its attachment was granted,
+//! or a newer one; a write is checked after it is entered in the table of tags, and a new record is
+//! installed before that table is searched, so a rejected write is either refused or waited for; a
+//! version is confirmed to the root only when no write that it rejects can take effect.
+//! Does not: read a record. The gateway's guards do.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hedgerow_env::Generation;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_ports::{BlockError, ReservationChange, ReservationGuard, ReservationRecord};
+use hedgerow_protocol::{
+    LEVEL_CLUSTERED, PathCommand, ReservationStatus, RootCommand, StoredReservations,
+};
+
+use super::LIST_TIMEOUT;
+use super::volume::{ATTACH_TIMEOUT, Volume};
+use crate::path_client::record_of;
+use crate::{PathClient, VirtualDisk};
+
+/// For reading or changing the record: the lease of a dead holder and its floor fit into it several
+/// times, and a host waits for 30 s or longer.
+const RESERVATION_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// The reservations of one volume.
+#[derive(Default)]
+pub(super) struct Reservations {
+    state: Mutex<State>,
+    loading: tokio::sync::Mutex<()>,
+    enforcing: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` below feature level 10, and on a node without a portal.
+    record: Option<ReservationRecord>,
+    /// As the last list has it.
+    listed: ReservationStatus,
+    /// The first generation of the newest attachment after whose grant the record was read.
+    loaded_under: Option<Generation>,
+}
+
+impl Reservations {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no panic under this lock")
+    }
+
+    pub(super) fn record(&self) -> Option<ReservationRecord> {
+        self.state().record.clone()
+    }
+
+    /// Takes in the status from a list of a cluster that stores reservations.
+    pub(super) fn listed(&self, status: ReservationStatus) {
+        let mut state = self.state();
+        state.record.get_or_insert_default();
+        state.listed = status;
+    }
+
+    fn install(&self, record: &ReservationRecord) {
+        let mut state = self.state();
+        if (state.record.as_ref()).is_none_or(|known| known.version < record.version) {
+            state.record = Some(record.clone());
+        }
+    }
+
+    fn version(&self) -> u64 {
+        let state = self.state();
+        state.record.as_ref().map_or(0, |record| record.version)
+    }
+
+    /// Whether `guard` accepts the present copy.
+    pub(super) fn admit(&self, guard: &ReservationGuard) -> bool {
+        self.record().is_none_or(|record| guard(&record))
+    }
+
+    fn is_loaded(&self, disk: &VirtualDisk) -> bool {
+        self.state().loaded_under >= Some(disk.record().generation)
+    }
+}
+
+/// A gateway's guard, with the volume whose reservations it is asked about.
+#[derive(Clone)]
+pub(crate) struct ReservationGate {
+    pub(super) volume: Arc<Volume>,
+    pub(super) guard: ReservationGuard,
+}
+
+impl fmt::Debug for ReservationGate {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("ReservationGate")
+    }
+}
+
+impl ReservationGate {
+    /// Checks a request that is about to run under `disk`.
+    pub(crate) async fn pass(&self, disk: &VirtualDisk) -> Result<(), BlockError> {
+        self.load(disk).await?;
+        self.check()
+    }
+
+    /// Makes [`ReservationGate::check`] valid for requests under `disk`.
+    pub(super) async fn load(&self, disk: &VirtualDisk) -> Result<(), BlockError> {
+        if self.volume.reservations.is_loaded(disk) {
+            return Ok(());
+        }
+        Box::pin(self.volume.load_reservations(disk)).await
+    }
+
+    pub(super) fn check(&self) -> Result<(), BlockError> {
+        let is_admitted = self.volume.reservations.admit(&self.guard);
+        is_admitted.then_some(()).ok_or(BlockError::Cancelled)
+    }
+}
+
+impl Volume {
+    pub(super) fn path_client(&self) -> PathClient {
+        PathClient::new(self.env().clone(), self.proxy.groups().clone())
+    }
+
+    /// A change from before the grant did not wait for this node, so the copy may lack it.
+    async fn load_reservations(&self, disk: &VirtualDisk) -> Result<(), BlockError> {
+        let loading = async {
+            let _one = self.reservations.loading.lock().await;
+            if self.reservations.is_loaded(disk) || active(Mutant::ReservationNotReloaded) {
+                return Some(());
+            }
+            // Unlike the query for the record, this one is known at every feature level.
+            let listed = (self.proxy.groups()).disk_entries(Some(self.name()), ATTACH_TIMEOUT);
+            let listed = listed.await.ok()?;
+            let mut versions = listed.entries.iter().map(|one| one.reservations().version);
+            if listed.feature_level >= LEVEL_CLUSTERED
+                && versions.next()? > self.reservations.version()
+            {
+                self.fetch_reservations().await?;
+            }
+            self.reservations.state().loaded_under = Some(disk.record().generation);
+            Some(())
+        };
+        let loaded = self.env().timeout(ATTACH_TIMEOUT, loading).await;
+        loaded.ok().flatten().ok_or(BlockError::Unavailable)
+    }
+
+    pub(super) fn has_stale_reservations(&self) -> bool {
+        let listed = self.reservations.state().listed.version;
+        listed > self.reservations.version()
+    }
+
+    /// Updates the copy; `None` if the root did not answer, or the disk is gone.
+    pub(super) async fn fetch_reservations(&self) -> Option<StoredReservations> {
+        let client = self.path_client();
+        let stored = client.stored(self.id(), LIST_TIMEOUT).await.ok()??;
+        self.reservations.install(&record_of(stored.clone()));
+        Some(stored)
+    }
+
+    pub(super) async fn read_reservations(&self) -> Result<ReservationRecord, BlockError> {
+        let client = self.path_client();
+        let reading = Box::pin(client.read(self.id()));
+        let read = self.env().timeout(RESERVATION_TIMEOUT, reading).await;
+        let record = read.unwrap_or(Err(BlockError::Unavailable))?;
+        self.reservations.install(&record);
+        Ok(record)
+    }
+
+    pub(super) async fn change_reservations(
+        &self,
+        version: u64,
+        bytes: Bytes,
+    ) -> Result<ReservationChange, BlockError> {
+        let (client, disk) = (self.path_client(), (self.id(), self.name()));
+        let nonce = self.env().random("reservation-nonce").bits();
+        let changing = client.change(disk, (version, nonce), bytes, RESERVATION_TIMEOUT);
+        let change = changing.await?;
+        let (ReservationChange::Stored(record) | ReservationChange::Outdated(record)) = &change;
+        self.reservations.install(record);
+        Ok(change)
+    }
+
+    fn lags(&self, status: &ReservationStatus) -> bool {
+        let mut lagging = status.lagging.iter();
+        lagging.any(|(session, _)| *session == self.proxy.session())
+    }
+
+    /// Starts enforcing if the last list says that a change waits for this node.
+    pub(super) fn enforce_if_lagging(self: &Arc<Self>) {
+        let listed = self.reservations.state().listed.clone();
+        if self.lags(&listed) && self.reservations.enforcing.try_lock().is_ok() {
+            let this = Arc::clone(self);
+            let enforcing = async move { this.enforce_reservations().await };
+            self.env().spawn("volume-reservations", enforcing);
+        }
+    }
+
+    /// Fetches the record, ends the writes that it rejects, and confirms it. After a failure the
+    /// next list starts this again.
+    pub(super) async fn enforce_reservations(self: &Arc<Self>) {
+        let enforcing = async {
+            let _one = self.reservations.enforcing.lock().await;
+            let (status, session) = (
+                self.fetch_reservations().await?.status,
+                self.proxy.session(),
+            );
+            if !self.lags(&status) {
+                return None;
+            }
+            self.end_rejected_writes().await;
+            // A write under a lost attachment may still commit, until the next has fenced it.
+            let disk = match self.proxy.unreleased(self.id())? {
+                lost if lost.is_lost() => self.attach().await.ok()?,
+                present => present,
+            };
+            disk.settled().await.ok()?;
+            let command = RootCommand::Paths(PathCommand::Enforced {
+                disk: self.id(),
+                session,
+                version: status.version,
+            });
+            let groups = self.proxy.groups();
+            groups.root_command(command, LIST_TIMEOUT).await.ok()
+        };
+        let _confirmed = (self.env().timeout(RESERVATION_TIMEOUT, Box::pin(enforcing))).await;
+    }
+}
