@@ -46,6 +46,7 @@ macro_rules! for_each_kind {
             hedgerow_protocol::Rotation,
             hedgerow_protocol::ServicesEdit, hedgerow_protocol::Sharing,
             hedgerow_protocol::Manifest,
+            hedgerow_protocol::PairRecord, hedgerow_protocol::PairConnections,
             hedgerow_protocol::ShareShape, hedgerow_protocol::ShareTotals,
             hedgerow_protocol::ExportRules, hedgerow_protocol::ShareEdit,
             hedgerow_protocol::ShareSummary,

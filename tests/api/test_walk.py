@@ -45,6 +45,8 @@ def test_the_cluster_can_be_read():
     wait_for(lambda: admin.get("/status"), lambda status: status["health"] == "ok")
     nodes = admin.names("/nodes")
     assert len(nodes) == 3 and set(admin.names("/proxies")) <= set(nodes)
+    assert admin.names("/pairs") == []
+    admin.refused(404, "not_found", "POST", "/pairs/front/failover")
     assert admin.get(f"/nodes/{nodes[0]}")["pools"][0]["node"] == nodes[0]
     assert admin.get("/alerts") == {"items": [], "next_cursor": None, "total": 0}
     assert admin.names("/classes") == ["gold", "silver", "bronze"]

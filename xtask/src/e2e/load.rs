@@ -40,6 +40,10 @@ struct Shared {
     stop: AtomicBool,
     paused: AtomicBool,
     operations: AtomicU64,
+    /// The slowest operation since somebody last asked.
+    longest_ms: AtomicU64,
+    /// qemu ignores discards over NFS, so zeros are written instead.
+    writes_zeros: bool,
 }
 
 /// What a load without errors leaves.
@@ -56,7 +60,10 @@ impl Load {
     pub(crate) fn start(url: &str, seed: u64) -> anyhow::Result<Self> {
         let mut command = Command::new("qemu-io");
         let qemu = Background::start_talking("qemu-io", command.args(["-f", "raw", url]))?;
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(Shared {
+            writes_zeros: url.starts_with("nfs:"),
+            ..Shared::default()
+        });
         let own = Arc::clone(&shared);
         Ok(Self {
             url: url.to_owned(),
@@ -76,6 +83,11 @@ impl Load {
             std::thread::sleep(PAUSE);
         }
         Ok(())
+    }
+
+    /// The duration of the slowest operation since the last call.
+    pub(crate) fn take_longest(&self) -> Duration {
+        Duration::from_millis(self.shared.longest_ms.swap(0, Relaxed))
     }
 
     /// Holds back further operations, or lets them go on. The connection stays.
@@ -107,7 +119,10 @@ fn drive(mut qemu: Background, seed: u64, shared: &Shared) -> anyhow::Result<Out
         if shared.paused.load(Relaxed) {
             continue;
         }
-        let command = model.next(seed << 32 | operations);
+        let mut command = model.next(seed << 32 | operations);
+        if shared.writes_zeros {
+            command = command.replace("discard", "write -P 0");
+        }
         let began = Instant::now();
         qemu.say(&command)?;
         loop {
@@ -118,6 +133,8 @@ fn drive(mut qemu: Background, seed: u64, shared: &Shared) -> anyhow::Result<Out
             }
         }
         longest = longest.max(began.elapsed());
+        let took_ms = u64::try_from(began.elapsed().as_millis())?;
+        shared.longest_ms.fetch_max(took_ms, Relaxed);
         operations += 1;
         shared.operations.store(operations, Relaxed);
     }

@@ -23,6 +23,7 @@ mod nbd;
 pub(crate) mod nfs;
 mod nodes;
 mod old_store;
+mod pair;
 mod power;
 mod process;
 pub(crate) mod qemu;
@@ -159,6 +160,11 @@ const SCENARIOS: &[Scenario] = &[
         tell: s3::failover::tell,
     },
     Scenario {
+        name: "pair",
+        claim: "a virtual IP moves under iSCSI, NBD, NFS and S3 clients, by plan and after kill -9",
+        tell: pair::tell,
+    },
+    Scenario {
         name: "swift",
         claim: "python-swiftclient works through two nodes, with access keys and with Keystone",
         tell: swift::tell,
@@ -202,6 +208,16 @@ const SCENARIOS: &[Scenario] = &[
 
 /// What `cargo xtask ci --long` adds.
 const LONG_SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "pair-faults",
+        claim: "no client sees an error when a proxy hangs or is cut off, or every node restarts",
+        tell: pair::tell_faults,
+    },
+    Scenario {
+        name: "pair-ipv6",
+        claim: "a virtual IPv6 address moves under iSCSI, NBD and S3 clients",
+        tell: pair::tell_ipv6,
+    },
     Scenario {
         name: "counter",
         claim: "libiscsi keeps a counter exact through two proxies, while every node is killed in turn",

@@ -1,7 +1,12 @@
 //! A network namespace for one test, in which every port of loopback is free.
 
-#![expect(unsafe_code, reason = "the standard library lacks unshare(2)")]
+#![expect(
+    unsafe_code,
+    reason = "the standard library lacks unshare(2) and setns(2)"
+)]
 
+use std::fs::File;
+use std::os::fd::AsRawFd;
 use std::process::Command;
 
 use anyhow::Context as _;
@@ -22,6 +27,22 @@ pub(crate) fn isolated<T: Send>(
         let mut ip = Command::new("ip");
         ip.env("PATH", path_with_sbin());
         expected(ip.args(["link", "set", "lo", "up"]))?;
+        test()
+    };
+    let ended = std::thread::scope(|scope| scope.spawn(run).join());
+    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Runs `test` on a thread in the network namespace that `namespace` refers to.
+pub(crate) fn within<T: Send>(
+    namespace: &File,
+    test: impl FnOnce() -> anyhow::Result<T> + Send,
+) -> anyhow::Result<T> {
+    let run = || {
+        // SAFETY: the call takes no pointer, and changes only the calling thread.
+        if unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) } != 0 {
+            return Err(std::io::Error::last_os_error()).context("entering a network namespace");
+        }
         test()
     };
     let ended = std::thread::scope(|scope| scope.spawn(run).join());
