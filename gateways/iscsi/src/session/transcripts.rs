@@ -10,8 +10,11 @@ use crate::port::{ChapAccount, ChapCredentials, Geometry};
 
 mod access;
 mod conformance;
+mod hosts;
 mod logins;
 mod memory;
+mod offload;
+mod portals;
 mod ranges;
 mod settling;
 
@@ -27,7 +30,9 @@ struct Talk {
     command_sn: u32,
     /// Operations and waits that the test has not let end yet.
     operations: Vec<Operate>,
-    tickets: Vec<u64>,
+    settlements: Vec<(u64, Settlement)>,
+    /// The data of all Data-In PDUs.
+    received: Vec<u8>,
     log: String,
 }
 
@@ -69,7 +74,8 @@ impl Talk {
             now,
             command_sn: 1,
             operations: Vec::new(),
-            tickets: Vec::new(),
+            settlements: Vec::new(),
+            received: Vec::new(),
             log: String::new(),
         }
     }
@@ -92,12 +98,17 @@ impl Talk {
     fn event(&mut self, event: Event) {
         let mut effects = Vec::new();
         self.session.handle(self.now, event, &mut effects);
+        self.perform(effects);
+    }
+
+    fn perform(&mut self, effects: Vec<Effect>) {
         for effect in effects {
             let line = show(&effect);
             writeln!(self.log, "< {line}").unwrap();
             match effect {
                 Effect::Operate(operate) => self.operations.push(operate),
-                Effect::Await { ticket, .. } => self.tickets.push(ticket),
+                Effect::Await { ticket, settlement } => self.settlements.push((ticket, settlement)),
+                Effect::Send(Response::DataIn(pdu)) => self.received.extend_from_slice(&pdu.data),
                 _ => {}
             }
         }
@@ -224,7 +235,7 @@ impl Talk {
     }
 
     fn settle(&mut self) {
-        let ticket = self.tickets.remove(0);
+        let ticket = self.settlements.remove(0).0;
         writeln!(self.log, "> settled").unwrap();
         let settled = true;
         self.event(Event::Settled { ticket, settled });
@@ -232,7 +243,7 @@ impl Talk {
 
     /// What was waited for is over, and yet not known to be settled.
     fn give_up(&mut self) {
-        let ticket = self.tickets.remove(0);
+        let ticket = self.settlements.remove(0).0;
         writeln!(self.log, "> not settled").unwrap();
         let settled = false;
         self.event(Event::Settled { ticket, settled });
@@ -509,7 +520,7 @@ fn unit_reset_from_another_session_drops_tasks_before_they_reach_the_disk() {
     );
     other.log.clear();
     other.manage(5, 0);
-    assert_eq!(other.tickets.len(), 1, "{}", other.log);
+    assert_eq!(other.settlements.len(), 1, "{}", other.log);
     talk.event(Event::Woken);
     talk.data_out(1, 1, 0, 512, 512, true);
     talk.cdb(3, &[0; 6], 0, &[]);

@@ -78,7 +78,7 @@ fn aborting_a_command_that_never_arrived_lets_later_ones_run() {
 }
 
 #[test]
-fn aptpl_is_refused_in_a_registration_and_ignored_elsewhere() {
+fn without_a_store_aptpl_is_refused_in_a_registration_and_ignored_elsewhere() {
     let mut talk = Talk::logged_in(&[]);
     let mut reserve_out = |action: u8, keys: [u8; 2], flags: u8| {
         let mut list = [0; 24];
