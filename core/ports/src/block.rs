@@ -197,12 +197,18 @@ pub trait BlockDevice: Send + Sync {
         0
     }
 
+    /// A longer [`BlockDevice::compare_and_write`] works too if it crosses no multiple of so many
+    /// bytes, which are whole blocks.
+    fn compare_and_write_span_bytes(&self) -> u32 {
+        self.geometry().block_size_bytes
+    }
+
     /// Writes `data` if the range holds `expected`, which has the same length. The comparison and
     /// the write are one atomic step, against every session on every access path.
     ///
     /// # Errors
-    /// As [`BlockDevice::write`]; [`BlockError::OutOfRange`] also for more blocks than
-    /// [`BlockDevice::compare_and_write_blocks_max`].
+    /// As [`BlockDevice::write`]; [`BlockError::OutOfRange`] also for a range that is beyond both
+    /// of the limits above.
     fn compare_and_write(
         &self,
         _first_byte: u64,

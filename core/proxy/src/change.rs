@@ -47,7 +47,7 @@ pub struct WriteRequest {
     length: u64,
     /// None: zeros.
     data: Option<Bytes>,
-    /// Set if it depends on what its one block holds.
+    /// Set if it depends on what its blocks hold.
     rewrite: Option<Rewrite>,
     /// Set for a copy by reference, which has no data.
     original: Option<Arc<Original>>,
@@ -85,7 +85,7 @@ impl WriteRequest {
         }
     }
 
-    /// Writes the block `data` at `offset`, if it holds what `comparison` expects.
+    /// Writes `data`, which is one piece, at `offset`, if that holds what `comparison` expects.
     pub(crate) fn compared(offset: u64, data: Bytes, comparison: Arc<Comparison>) -> Self {
         Self {
             rewrite: Some(Rewrite::Compare(comparison)),
@@ -155,7 +155,7 @@ impl WriteRequest {
 
     /// The whole blocks of `disk` that it rewrites.
     fn blocks(&self, disk: &VirtualDisk) -> Result<Range<u64>, IoError> {
-        if self.rewrite.is_none() {
+        if !matches!(self.rewrite, Some(Rewrite::Partial)) {
             disk.check(self.offset, self.length)?;
             return Ok(self.range());
         }

@@ -1,4 +1,5 @@
-//! libiscsi's `iscsi-test-cu` against a disk of `hedgerow dev`, as `tests/iscsi-suites.toml` says.
+//! libiscsi's `iscsi-test-cu` against a disk of `hedgerow dev`, and against a clustered disk at two
+//! portals, as `tests/iscsi-suites.toml` says.
 //!
 //! The kit counts skipped tests as passed. Here they are four things apart, and each is expected:
 //! passed, skipped for a reason in the file, not run for a reason in the file, failed.
@@ -10,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use toml::{Table, Value};
 
-use super::cluster::{DevStart, free_ports, url_of, wait_until};
+use super::cluster::{DevStart, Node, ask_node, free_ports, program, url_of, wait_until, whole};
 use super::step;
 use crate::repository;
 use crate::run::{collected, limited};
@@ -19,6 +20,8 @@ const TABLE: &str = "tests/iscsi-suites.toml";
 /// The slowest suite unmaps 33,000 blocks one by one, which takes 80 s on an idle machine.
 const SUITE_TIMEOUT: Duration = Duration::from_secs(600);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(20);
+/// For two nodes to start and form a cluster on a busy machine.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
 const DISK: &str = "conformance";
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
@@ -30,11 +33,39 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let list = || dev.ask(&["disk", "list"]);
     let url = wait_until(EXPORT_TIMEOUT, list, |list| url_of(list, DISK))?;
     let count = plan.suites.len();
+    let (mut nodes, paths) = step("start two portals", || start_portals(folder))?;
     let report = step(&format!("run {count} suites"), || {
-        run_all(&plan, &url, folder)
+        run_all(&plan, &[url], &paths, folder)
     })?;
     dev.interrupt()?;
+    nodes.iter_mut().try_for_each(Node::terminate)?;
     report.judge(&plan)
+}
+
+/// A cluster of two nodes, and the URLs of a clustered disk at each.
+fn start_portals(folder: &Path) -> anyhow::Result<(Vec<Node>, Vec<String>)> {
+    let ports = free_ports(4)?.into_iter();
+    let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
+    let (rpc, portals) = addresses.split_at(2);
+    let mut nodes = Vec::new();
+    for (number, portal) in (1..).zip(portals) {
+        let mut node = Node::configure(folder, number, rpc, Some(portal))?;
+        node.start_program(&program(), CLUSTER_TIMEOUT)?;
+        nodes.push(node);
+    }
+    let ask = |line: &str| ask_node(&rpc[0], &Vec::from_iter(line.split(' ')));
+    wait_until(CLUSTER_TIMEOUT, || ask("status"), |status| whole(status, 2))?;
+    let options = "--block-size 512 --replication-factor 2 --clustered";
+    ask(&format!("disk create {DISK} 1GiB {options}"))?;
+    let has_both =
+        |shown: &serde_json::Value| (shown["paths"].as_array()?.len() == 2).then_some(());
+    wait_until(
+        EXPORT_TIMEOUT,
+        || ask(&format!("disk paths {DISK}")),
+        has_both,
+    )?;
+    let url = |portal| format!("iscsi://{portal}/iqn.2026-11.io.hedgerow:{DISK}/0");
+    Ok((nodes, portals.iter().map(url).collect()))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +83,8 @@ struct Suite {
     skip: Vec<String>,
     /// A test of it must not run, so each other test runs by itself.
     one_by_one: bool,
+    /// It runs through two portals.
+    multipath: bool,
 }
 
 #[derive(Debug)]
@@ -87,6 +120,7 @@ impl Plan {
                     .map(|(test, _)| test)
                     .collect(),
                 one_by_one: not_run.iter().any(|(test, _)| test.starts_with(&prefix)),
+                multipath: row.get("multipath").and_then(Value::as_bool) == Some(true),
             });
         }
         check_not_run(&not_run, &suites)?;
@@ -208,28 +242,40 @@ impl Report {
     }
 }
 
-fn run_all(plan: &Plan, url: &str, folder: &Path) -> anyhow::Result<Report> {
+/// The two disks are tested at the same time, since some of the multipath suites mostly sleep.
+fn run_all(plan: &Plan, one: &[String], two: &[String], folder: &Path) -> anyhow::Result<Report> {
+    let run = |urls: &[String]| -> anyhow::Result<Vec<(&Suite, String)>> {
+        let own = (plan.suites.iter()).filter(|suite| suite.multipath == (urls.len() > 1));
+        own.map(|suite| Ok((suite, run_suite(suite, urls, folder)?)))
+            .collect()
+    };
+    let (single, multipath) = std::thread::scope(|scope| {
+        let multipath = scope.spawn(|| run(two));
+        (run(one), multipath.join().expect("it does not panic"))
+    });
     let mut report = Report::default();
-    for suite in &plan.suites {
-        let log = if suite.one_by_one {
-            let mut log = String::new();
-            for test in suite.pass.iter().chain(&suite.skip) {
-                log.push_str(&run_kit(&format!("{}.{test}", suite.name), url)?);
-            }
-            log
-        } else {
-            run_kit(&suite.name, url)?
-        };
-        std::fs::write(folder.join(format!("{}.log", suite.name)), &log)?;
+    for (suite, log) in single?.into_iter().chain(multipath?) {
         report.add(suite, &verdicts(&log), &log);
     }
     Ok(report)
 }
 
+fn run_suite(suite: &Suite, urls: &[String], folder: &Path) -> anyhow::Result<String> {
+    let log = if suite.one_by_one {
+        let tests = suite.pass.iter().chain(&suite.skip);
+        let logs = tests.map(|test| run_kit(&format!("{}.{test}", suite.name), urls));
+        logs.collect::<anyhow::Result<String>>()?
+    } else {
+        run_kit(&suite.name, urls)?
+    };
+    std::fs::write(folder.join(format!("{}.log", suite.name)), &log)?;
+    Ok(log)
+}
+
 /// The kit's exit code says nothing about single tests; its log does.
-fn run_kit(name: &str, url: &str) -> anyhow::Result<String> {
+fn run_kit(name: &str, urls: &[String]) -> anyhow::Result<String> {
     let mut command = limited(SUITE_TIMEOUT, "iscsi-test-cu");
-    let finished = collected(command.args(["-d", "-v", "-t", name, url]))?;
+    let finished = collected(command.args(["-d", "-v", "-t", name]).args(urls))?;
     if finished.status.code() == Some(124) {
         bail!(
             "{name}: hangs: not done after {} s\n{}",
@@ -298,6 +344,7 @@ Run Summary:    Type  Total    Ran Passed Failed Inactive
             pass: own(pass),
             skip: own(skip),
             one_by_one: false,
+            multipath: false,
         }
     }
 

@@ -7,8 +7,8 @@
 use hedgerow_env::VirtualDiskId;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    DiskOptions, DiskRecord, LEVEL_DISK_OPTIONS, OptionsRow, RootOutcome, RootRefusal, TAG_BUCKET,
-    TAG_READ_ONLY, TAG_SHARE, digest, encode,
+    DiskOptions, DiskRecord, LEVEL_CLUSTERED, LEVEL_DISK_OPTIONS, OptionsRow, RootOutcome,
+    RootRefusal, TAG_BUCKET, TAG_READ_ONLY, TAG_SHARE, digest, encode,
 };
 
 use super::tables::{self, Stop, invalid};
@@ -57,10 +57,16 @@ pub(super) fn create(
     let cluster = tables::cluster(state)?.filter(|_| !active(Mutant::IdentityOmitsCluster));
     let names = Put::value().u128(cluster.map_or(0, |cluster| cluster.0));
     let identity = digest(&names.u64(disk.0).done());
+    let mut identity = identity.0.to_be_bytes();
+    if tables::feature_level(state)? >= LEVEL_CLUSTERED {
+        // Hosts see it as an EUI-64 based designator, whose IEEE company id starts at byte 8. A
+        // locally administered one cannot be anybody's registered id.
+        identity[8] = identity[8] & 0xfc | 0x02;
+    }
     let row = OptionsRow {
         revision: 0,
         options: DiskOptions {
-            identity: Some(identity.0.to_be_bytes()),
+            identity: Some(identity),
             ..options.clone()
         },
     };

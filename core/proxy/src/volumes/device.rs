@@ -33,6 +33,8 @@ use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
 const SPACE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A cancellation that overtook its write on another thread is repeated after this pause.
 const CANCEL_PAUSE: Duration = Duration::from_millis(10);
+/// The longest compare-and-write of an ordinary disk: the largest block, and always one blob.
+const COMPARED_SPAN_BYTES: u32 = 64 << 10;
 /// A write that new reservations reject may still end by itself for so long. It then has an outcome
 /// from before the change, and is not left half done.
 const REJECTED_WRITE_GRACE: Duration = Duration::from_secs(1);
@@ -467,6 +469,18 @@ impl BlockDevice for Device {
         1
     }
 
+    fn compare_and_write_span_bytes(&self) -> u32 {
+        let record = self.volume.record();
+        // The condition of a commit has room for the extents of one block only.
+        let is_one_piece = record
+            .container_bytes
+            .is_multiple_of(COMPARED_SPAN_BYTES.into());
+        if is_one_piece && !record.policy.clustered {
+            return COMPARED_SPAN_BYTES;
+        }
+        record.policy.block_size
+    }
+
     fn compare_and_write(
         &self,
         first_byte: u64,
@@ -474,8 +488,11 @@ impl BlockDevice for Device {
         data: Bytes,
         tag: OperationTag,
     ) -> BoxFuture<'static, Result<Compared, BlockError>> {
-        let block_bytes = self.geometry().block_size_bytes as usize;
-        if (expected.len(), data.len()) != (block_bytes, block_bytes) {
+        let (span, length) = (
+            u64::from(self.compare_and_write_span_bytes()),
+            data.len() as u64,
+        );
+        if expected.len() != data.len() || !(1..=span - first_byte % span).contains(&length) {
             return Box::pin(std::future::ready(Err(BlockError::OutOfRange)));
         }
         let comparison = Comparison::new(expected);

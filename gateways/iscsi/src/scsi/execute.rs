@@ -433,8 +433,9 @@ fn medium(unit: &Unit, geometry: Geometry, operation: Operation) -> Result<Execu
             Execution::compare_and_write(whole_range(blocks, geometry)?, geometry)
         }
         Operation::OrWrite(blocks) => {
-            let blocks_max = compared_blocks_max(unit)?;
-            Execution::or_write(transfer_range(blocks, geometry)?, blocks_max, geometry)
+            compared_blocks_max(unit)?;
+            let span_bytes = unit.device().compare_and_write_span_bytes();
+            Execution::or_write(transfer_range(blocks, geometry)?, span_bytes, geometry)
         }
         _ => return Err(Sense::INVALID_OPCODE),
     })

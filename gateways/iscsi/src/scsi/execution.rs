@@ -123,12 +123,8 @@ impl Execution {
         }
     }
 
-    pub(super) fn or_write(range: Range, piece_blocks: u64, geometry: Geometry) -> Self {
-        let piece_bytes = piece_blocks * u64::from(geometry.block_size_bytes);
-        let work = OrWrite::new(
-            range,
-            usize::try_from(piece_bytes).expect("255 blocks at most"),
-        );
+    pub(super) fn or_write(range: Range, span_bytes: u32, geometry: Geometry) -> Self {
+        let work = OrWrite::new(range, span_bytes);
         Self {
             data_out: transfer_length(range),
             data_in: transfer_length(range),

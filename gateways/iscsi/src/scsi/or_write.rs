@@ -19,20 +19,20 @@ pub(super) struct OrWrite {
     pub(super) bits: Bytes,
     /// What the range held when it was read; empty if it must be read.
     found: Bytes,
-    /// The most that the device compares at once.
-    piece_bytes: usize,
+    /// No compare-and-write may cross a multiple of this.
+    span_bytes: u32,
     /// Miscompares since the last progress.
     miscompares: u32,
     pub(super) has_written: bool,
 }
 
 impl OrWrite {
-    pub(super) fn new(range: Range, piece_bytes: usize) -> Self {
+    pub(super) fn new(range: Range, span_bytes: u32) -> Self {
         Self {
             range,
             bits: Bytes::new(),
             found: Bytes::new(),
-            piece_bytes,
+            span_bytes,
             miscompares: 0,
             has_written: false,
         }
@@ -78,7 +78,9 @@ impl OrWrite {
     }
 
     fn piece(&self) -> usize {
-        self.piece_bytes.min(self.found.len())
+        let span = u64::from(self.span_bytes);
+        let room = usize::try_from(span - self.range.first % span).expect("32 bits fit");
+        room.min(self.found.len())
     }
 
     fn advance(&mut self) {
