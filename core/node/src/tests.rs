@@ -8,6 +8,7 @@ mod backup;
 mod bucket_management;
 mod bucket_restore;
 mod cluster;
+mod clustered;
 mod encryption;
 mod holders;
 mod lifecycle;

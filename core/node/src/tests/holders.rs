@@ -17,9 +17,9 @@ use hedgerow_proxy::{AttachError, Volumes};
 
 use super::cluster::{A_WHILE, Cluster, Machine};
 
-const MIB: u64 = 1 << 20;
+pub(super) const MIB: u64 = 1 << 20;
 
-fn new_disk(name: &str, nonce: u64) -> NewDisk {
+pub(super) fn new_disk(name: &str, nonce: u64) -> NewDisk {
     NewDisk {
         nonce,
         name: name.into(),
@@ -31,13 +31,13 @@ fn new_disk(name: &str, nonce: u64) -> NewDisk {
     }
 }
 
-async fn root(at: &Machine, command: RootCommand) -> RootOutcome {
+pub(super) async fn root(at: &Machine, command: RootCommand) -> RootOutcome {
     let outcome = at.node.groups().root_command(command, A_WHILE).await;
     outcome.unwrap()
 }
 
 /// The disk that a command returns.
-async fn disk_of(at: &Machine, command: RootCommand) -> DiskRecord {
+pub(super) async fn disk_of(at: &Machine, command: RootCommand) -> DiskRecord {
     match root(at, command).await {
         RootOutcome::Disk(record) => record,
         other => panic!("{other:?}"),
@@ -109,13 +109,13 @@ async fn fill(at: &Machine, disk: &DiskRecord, offset: u64, byte: u8) {
     assert_eq!(reply, HolderReply::Done);
 }
 
-fn volumes(at: &Machine) -> Volumes {
+pub(super) fn volumes(at: &Machine) -> Volumes {
     let volumes = Volumes::new(at.node.proxy().unwrap());
     volumes.start();
     volumes
 }
 
-async fn open(volumes: &Volumes, name: &str) -> Arc<dyn BlockDevice> {
+pub(super) async fn open(volumes: &Volumes, name: &str) -> Arc<dyn BlockDevice> {
     let session = volumes.catalog(|_| true).open(name, "client").await;
     session.unwrap().device
 }
@@ -130,7 +130,7 @@ async fn contents(device: &dyn BlockDevice) -> Vec<u8> {
     bytes
 }
 
-async fn record_of(at: &Machine, name: &str) -> DiskRecord {
+pub(super) async fn record_of(at: &Machine, name: &str) -> DiskRecord {
     at.node.proxy().unwrap().find(name).await.unwrap().unwrap()
 }
 

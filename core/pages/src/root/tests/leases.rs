@@ -217,3 +217,43 @@ fn a_compactor_gets_a_writer_id_and_leaves_the_disk_free() {
     let refusal = root.refused(compactor());
     assert!(matches!(refusal, RootRefusal::NoSuchDisk { .. }));
 }
+
+#[test]
+fn a_clustered_disk_has_several_holders_from_its_level_on_except_during_a_cut() {
+    let mut root = Root::ready();
+    let mut creation = create(1, "shared");
+    if let RootCommand::CreateDisk { policy, .. } = &mut creation {
+        policy.clustered = true;
+    }
+    let refusal = root.refused(creation.clone()).to_string();
+    assert!(refusal.contains("needs feature level 10"), "{refusal}");
+    let feature_level = hedgerow_protocol::LEVEL_CLUSTERED;
+    root.run(RootCommand::Finalise { feature_level });
+    if let RootCommand::CreateDisk { nonce, .. } = &mut creation {
+        *nonce = 2;
+    }
+    let disk = root.disk(creation);
+    let first = root.granted(attach(&disk, session(1, 1), 1));
+    let second = root.granted(attach(&disk, session(2, 1), 1));
+    assert_eq!(second.disk.attachments.len(), 2);
+    assert!(second.disk.generation > first.disk.generation);
+
+    for writer in [first.writer, second.writer] {
+        let disk = disk.disk;
+        root.run(RootCommand::Detach { disk, writer });
+    }
+    let (smaller, _) = root.resized(resize(&root.named("shared"), 1 << 30));
+    for (_, groups) in root.pending(&RootQuery::PendingFloors) {
+        for group in groups {
+            root.run(RootCommand::FloorApplied {
+                disk: disk.disk,
+                generation: smaller.generation,
+                group: GroupId(group),
+            });
+        }
+    }
+    root.granted(attach(&disk, session(1, 1), 2));
+    let holder = session(1, 1);
+    let refusal = root.refused(attach(&disk, session(2, 1), 2));
+    assert_eq!(refusal, RootRefusal::Held { holder });
+}
