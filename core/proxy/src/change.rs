@@ -10,6 +10,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -243,6 +244,7 @@ impl Attachment {
         operation: &Arc<Operation>,
     ) -> Result<(), IoError> {
         let _under_way = self.begin();
+        self.is_written.store(true, Ordering::SeqCst);
         operation.set_space_timeout(change.space_timeout);
         let cut = change.pieces(self.record.container_bytes);
         if let Some(original) = &change.original {

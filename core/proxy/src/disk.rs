@@ -109,6 +109,8 @@ pub(crate) struct Attachment {
     pub(crate) term_change: Arc<tokio::sync::Mutex<()>>,
     /// Somebody other than a holder request uses it, and will release it.
     pub(crate) is_owned: AtomicBool,
+    /// A client's change has been attempted under it.
+    pub(crate) is_written: AtomicBool,
     /// Known once a holder request has written, or [`VirtualDisk::set_read_only`] has said so.
     pub(crate) is_read_only: OnceLock<bool>,
     pub(crate) compaction: Compaction,
@@ -171,6 +173,7 @@ impl VirtualDisk {
             clustered: Clustered::of(&grant),
             term_change: Arc::default(),
             is_owned: AtomicBool::new(false),
+            is_written: AtomicBool::new(false),
             is_read_only: OnceLock::new(),
             policy: Mutex::new(KnownPolicy::granted(grant.disk.policy.clone())),
             heat: DiskHeat::new(&grant.disk.policy),

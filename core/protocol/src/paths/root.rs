@@ -134,6 +134,10 @@ pub enum PathAction {
         /// The caller's clients of the disk.
         clients: Vec<String>,
     },
+    /// Answer [`PathUse::Idle`] if the disk's clients are idle, and none is a SCSI host.
+    Offer,
+    /// Release the disk, if it has not been used since that answer.
+    Yield(crate::IdleHolder),
 }
 
 /// The answer to a [`PathCall`].
@@ -143,6 +147,8 @@ pub enum PathUse {
     InUse,
     /// It does not, so the disk is free or will be soon.
     Unused,
+    /// To [`PathAction::Offer`].
+    Idle(crate::IdleHolder),
 }
 
 impl DiskEntry {

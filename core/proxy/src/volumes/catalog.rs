@@ -188,6 +188,9 @@ impl VolumeCatalog {
             );
         }
         let guard = entered?;
+        if peer.is_none() {
+            volume.takeover.opened_at_port();
+        }
         let device = Device::new(Arc::clone(&volume), self.volumes.new_scope(), Some(guard));
         Ok(BlockSession {
             device: Arc::new(device),

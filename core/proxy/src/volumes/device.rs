@@ -99,6 +99,10 @@ impl Tags {
         self.table.lock().expect("no panic under this lock")
     }
 
+    pub(super) fn has_writes(&self) -> bool {
+        !self.table().writes.is_empty()
+    }
+
     /// The proxy's tag for a write that begins now; none when it was cancelled.
     fn begin(&self, key: ScopedTag, gate: Option<&ReservationGate>) -> Option<OperationTag> {
         let mut table = self.table();

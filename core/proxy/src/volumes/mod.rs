@@ -22,6 +22,7 @@ mod device;
 mod portals;
 mod reports;
 mod reservations;
+mod takeover;
 mod threshold;
 mod throttle;
 mod token_bucket;

@@ -61,6 +61,12 @@ impl Volumes {
             PathAction::Probe => {}
             PathAction::Refresh => volume.enforce_reservations().await,
             PathAction::HandOver { to, clients } => volume.hand_over(to, &clients).await,
+            PathAction::Offer => {
+                if let Some(idle) = volume.offer().await {
+                    return PathUse::Idle(idle);
+                }
+            }
+            PathAction::Yield(offer) => volume.yield_disk(&offer).await,
         }
         match volume.is_in_use() {
             true => PathUse::InUse,

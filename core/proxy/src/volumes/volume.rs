@@ -20,6 +20,7 @@ use super::clients::Clients;
 use super::device::Tags;
 use super::reports::Reporter;
 use super::reservations::Reservations;
+use super::takeover::Takeover;
 use super::threshold::Threshold;
 use super::throttle::Throttle;
 use crate::metrics::DiskMeter;
@@ -56,6 +57,7 @@ pub(super) struct Volume {
     pub(super) ports: Ports,
     pub(super) reservations: Reservations,
     pub(super) threshold: Threshold,
+    pub(super) takeover: Takeover,
     pub(super) meter: Arc<DiskMeter>,
     reporter: Arc<Reporter>,
     id: VirtualDiskId,
@@ -64,7 +66,7 @@ pub(super) struct Volume {
     /// Set at the disk's creation only.
     pub(super) is_read_only: bool,
     state: Mutex<State>,
-    attaching: tokio::sync::Mutex<()>,
+    pub(super) attaching: tokio::sync::Mutex<()>,
     /// The disk was withdrawn, or its access rules have changed.
     withdrawal: Notify,
 }
@@ -97,6 +99,7 @@ impl Volume {
             ports: Ports::default(),
             reservations: Reservations::default(),
             threshold: Threshold::default(),
+            takeover: Takeover::default(),
             reporter,
             id: entry.record.disk,
             name: entry.record.name.clone(),
@@ -196,6 +199,8 @@ impl Volume {
             if state.barred.iter().any(|barred| barred == client) {
                 return Err(OpenError::NotAdmitted);
             }
+            let is_first = state.clients.with_sessions().next().is_none();
+            self.takeover.opened(self.env().now(), is_first);
             state.clients.enter(client);
             state.idle_sweeps = 0;
             Ok(())
@@ -317,7 +322,7 @@ impl Volume {
         // Set before queueing, so that the wait behind other commands counts too.
         let give_up = self.env().now() + ATTACH_TIMEOUT;
         let _one = self.attaching.lock().await;
-        let name = &self.name;
+        let (name, mut was_released) = (&self.name, false);
         loop {
             if let Some(disk) = self.attached() {
                 return Ok(disk);
@@ -342,6 +347,13 @@ impl Volume {
                 }
                 Err(error) => {
                     let env = self.env();
+                    if let AttachError::Held { holder } = error
+                        && env.now() < give_up
+                        && self.take_if_idle(holder.node).await
+                        && !std::mem::replace(&mut was_released, true)
+                    {
+                        continue;
+                    }
                     event!(env, Info, "volumes", "{name}: not attached yet: {error}");
                 }
             }
