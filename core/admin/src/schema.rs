@@ -121,7 +121,7 @@ pub struct Policy {
     deduplication: bool,
     /// Whether proxies cache its blocks on their local flash.
     client_cache: bool,
-    /// Reserved: always false.
+    /// Several proxies may read and write it at once.
     clustered: bool,
 }
 

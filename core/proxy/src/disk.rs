@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_env::{
-    ContainerId, ContainerIndex, Env, Generation, GroupId, LayerId, Sequence, VirtualDiskId,
-    WriterId, event,
+    ContainerId, ContainerIndex, Env, Generation, GroupId, Instant, LayerId, Sequence,
+    VirtualDiskId, WriterId, event,
 };
 use hedgerow_net::{GroupClient, Rpc};
 use hedgerow_protocol::{DiskRecord, Grant, Lineage, ShardCommand, ShardOutcome, ShardRefusal};
@@ -128,6 +128,7 @@ pub(crate) struct Attachment {
     /// A range of which some copy was missing is being looked up again.
     pub(crate) looking_again: AtomicBool,
     lost: AtomicBool,
+    pub(crate) lost_at: OnceLock<Instant>,
     lost_signal: Notify,
     /// A newer map is being got.
     following: AtomicBool,
@@ -189,6 +190,7 @@ impl VirtualDisk {
             fenced_signal: Notify::new(),
             looking_again: AtomicBool::new(false),
             lost: AtomicBool::new(false),
+            lost_at: OnceLock::new(),
             lost_signal: Notify::new(),
             following: AtomicBool::new(false),
             under_way: AtomicU64::new(0),
@@ -556,6 +558,7 @@ impl Attachment {
 
     /// True when it had not ended before.
     fn end(&self) -> bool {
+        self.lost_at.get_or_init(|| self.env.now());
         let ends = !self.lost.swap(true, Ordering::SeqCst);
         if ends {
             self.lost_signal.notify_waiters();

@@ -215,6 +215,9 @@ impl PendingWrite {
         let disk = trace
             .during(IoStage::Attach, pin!(volume.attach_for(self.is_port)))
             .await?;
+        if volume.is_quarantined(&disk) {
+            return Err(BlockError::Unavailable);
+        }
         if !volume.throttle.is_limited() {
             return Ok(disk);
         }
@@ -231,7 +234,7 @@ impl PendingWrite {
         let next = trace
             .during(IoStage::Attach, pin!(volume.attach_for(self.is_port)))
             .await?;
-        next.follows(&disk)
+        (next.follows(&disk) && !next.0.is_clustered())
             .then_some(next)
             .ok_or(BlockError::Unavailable)
     }

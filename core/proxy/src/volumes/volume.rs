@@ -36,6 +36,9 @@ pub(super) const ATTACH_PAUSE: Duration = Duration::from_millis(250);
 const IDLE_SWEEPS: u32 = 2;
 /// A full cluster is logged this often for each disk, not for each write.
 const FULL_WARNING_PERIOD: Duration = Duration::from_secs(60);
+/// After the loss of a clustered disk its writes are refused for this long. A node that wakes up
+/// reads within it what waited in its sockets, which hosts may have given up and overwritten since.
+const QUARANTINE: Duration = Duration::from_secs(2);
 
 struct State {
     record: DiskRecord,
@@ -47,6 +50,7 @@ struct State {
     idle_sweeps: u32,
     withdrawn: bool,
     warned_full: Option<Instant>,
+    quarantined_until: Option<Instant>,
 }
 
 /// One disk.
@@ -114,6 +118,7 @@ impl Volume {
                 idle_sweeps: 0,
                 withdrawn: false,
                 warned_full: None,
+                quarantined_until: None,
             }),
             attaching: tokio::sync::Mutex::new(()),
             withdrawal: Notify::new(),
@@ -372,6 +377,13 @@ impl Volume {
         }
     }
 
+    /// Whether a write under `disk` must be refused, so that only a host that still wants it sends
+    /// it again. Unlike an ordinary disk, a clustered one is granted anew while others write to it.
+    pub(super) fn is_quarantined(&self, disk: &VirtualDisk) -> bool {
+        let is_before = |until| self.env().now() < until;
+        disk.0.is_clustered() && self.with(|state| state.quarantined_until.is_some_and(is_before))
+    }
+
     /// Makes `disk` the attachment that this volume uses and releases.
     pub(super) fn adopt(&self, disk: &VirtualDisk) {
         self.with(|state| {
@@ -386,7 +398,10 @@ impl Volume {
                 disk.set_size_bytes(state.record.size_bytes);
             }
             disk.own();
-            state.attached = Some(disk.clone());
+            let former = state.attached.replace(disk.clone());
+            if let Some(lost_at) = former.and_then(|former| former.0.lost_at.get().copied()) {
+                state.quarantined_until = Some(lost_at + QUARANTINE);
+            }
         });
         (self.ports).attached(self.node(), disk.record().policy.clustered);
     }
