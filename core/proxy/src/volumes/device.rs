@@ -33,7 +33,7 @@ use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
 const SPACE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A cancellation that overtook its write on another thread is repeated after this pause.
 const CANCEL_PAUSE: Duration = Duration::from_millis(10);
-/// The longest compare-and-write of an ordinary disk: the largest block, and always one blob.
+/// The longest compare-and-write: the largest block, which is what a commit's condition can cover.
 const COMPARED_SPAN_BYTES: u32 = 64 << 10;
 /// A write that new reservations reject may still end by itself for so long. It then has an outcome
 /// from before the change, and is not left half done.
@@ -478,11 +478,10 @@ impl BlockDevice for Device {
 
     fn compare_and_write_span_bytes(&self) -> u32 {
         let record = self.volume.record();
-        // The condition of a commit has room for the extents of one block only.
         let is_one_piece = record
             .container_bytes
             .is_multiple_of(COMPARED_SPAN_BYTES.into());
-        if is_one_piece && !record.policy.clustered {
+        if is_one_piece {
             return COMPARED_SPAN_BYTES;
         }
         record.policy.block_size

@@ -83,6 +83,17 @@ fn disks_of_two_clusters_differ_in_identity_and_older_disks_get_none() {
 }
 
 #[test]
+fn a_new_identity_claims_no_registered_company_id() {
+    let mut root = Root::ready();
+    let feature_level = hedgerow_protocol::LEVEL_CLUSTERED;
+    root.run(RootCommand::Finalise { feature_level });
+    for (nonce, name) in [(1, "a"), (2, "b"), (3, "c"), (4, "d")] {
+        root.disk(create(nonce, name));
+        assert_eq!(entry(&root, name).options.identity.unwrap()[8] & 3, 2);
+    }
+}
+
+#[test]
 fn a_protected_disk_grows_but_is_neither_shrunk_nor_deleted() {
     let mut root = upgraded();
     let record = root.disk(create(1, "db"));

@@ -215,7 +215,7 @@ fn register_and_move_hands_the_reservation_to_another_nexus() {
 }
 
 #[test]
-fn an_operators_clear_is_a_clear_and_an_unknown_format_fences_everybody() {
+fn an_unknown_format_fences_everybody() {
     let site = Site::new();
     let (mut a, mut b) = reserved(&site);
     let store = |version, bytes| now(site.ports.port(1).change_reservations(version, bytes));
@@ -224,7 +224,10 @@ fn an_operators_clear_is_a_clear_and_an_unknown_format_fences_everybody() {
         [a.fill(0, 1), b.persist(CLEAR, [8, 0], 0)],
         [CONFLICT, CONFLICT]
     );
+}
 
+#[test]
+fn an_operators_clear_is_a_clear() {
     let site = Site::new();
     let (mut a, _) = reserved(&site);
     now(site.ports.port(1).change_reservations(3, Bytes::new())).unwrap();
