@@ -539,6 +539,11 @@ impl Node {
         self.0.running.proxy()
     }
 
+    #[cfg(test)]
+    pub(crate) fn volumes(&self) -> Option<hedgerow_proxy::Volumes> {
+        self.0.running.volumes()
+    }
+
     /// What it knows of the cluster.
     #[must_use]
     pub fn groups(&self) -> &GroupClient {

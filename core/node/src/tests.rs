@@ -15,6 +15,7 @@ mod lifecycle;
 mod logins;
 mod metrics;
 mod objects;
+mod paths;
 mod records;
 mod refusals;
 mod replicas;

@@ -24,6 +24,7 @@ pub(crate) mod nfs;
 mod nodes;
 mod old_store;
 mod pair;
+mod paths;
 mod power;
 mod process;
 pub(crate) mod qemu;
@@ -198,6 +199,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "ui",
         claim: "a disk is created, watched under load and deleted in the web UI",
         tell: ui::tell,
+    },
+    Scenario {
+        name: "paths",
+        claim: "two portals report their states, and reservations outlive a restart",
+        tell: paths::tell,
     },
     Scenario {
         name: "suites",

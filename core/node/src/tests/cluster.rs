@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::config;
 use crate::Node;
 use crate::admin::AdminService;
-use crate::config::{NodeConfig, StoreScale};
+use crate::config::{Exports, IscsiConfig, NodeConfig, StoreScale};
 
 /// In virtual time: enough to form a cluster, or to move every replica of a node.
 pub(super) const A_WHILE: Duration = Duration::from_secs(30);
@@ -142,6 +142,7 @@ pub(super) struct Cluster {
     pub(super) roles: hedgerow_protocol::Roles,
     pub(super) key_service: Option<Arc<dyn hedgerow_env::KeyService>>,
     pub(super) nfs: Option<crate::NfsConfig>,
+    pub(super) has_portals: bool,
 }
 
 impl Cluster {
@@ -156,6 +157,7 @@ impl Cluster {
             roles: hedgerow_protocol::Roles::ALL,
             key_service: None,
             nfs: None,
+            has_portals: false,
         }
     }
 
@@ -219,6 +221,12 @@ impl Cluster {
             seeds: (1..=3).map(address).collect(),
             versions: self.versions,
             roles: self.roles,
+            iscsi: self.has_portals.then(|| IscsiConfig {
+                listen: format!("n{number}:3260"),
+                exports: Exports::All,
+                chap: None,
+                advertise: None,
+            }),
             ..config()
         };
         if self.is_large {

@@ -1,0 +1,193 @@
+//! Two portals export one disk: discovery, ALUA, and reservations that outlive a restart.
+//!
+//! The hosts are libiscsi, driven by `tests/iscsi/paths.py`. The node of the second portal is only
+//! a proxy, so it can be killed without an election.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+
+use super::cluster::{Node, ask_node, free_ports, program, wait_until};
+use super::step;
+use crate::repository;
+use crate::run::{Background, expected, limited};
+
+const DISK: &str = "shared";
+/// Covers a start, a lease and an election on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(90);
+/// NOT READY: LOGICAL UNIT NOT ACCESSIBLE, TARGET PORT IN STANDBY STATE.
+const STANDBY: &str = "status 2 sense 2/040b";
+
+struct Lab {
+    nodes: Vec<Node>,
+    portals: Vec<String>,
+    hosts: Background,
+}
+
+pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
+    let mut lab = step("start two nodes with portals", || Lab::start(folder))?;
+    let told = lab.tell();
+    told.with_context(|| Vec::from_iter(lab.nodes.iter().map(Node::tail)).join("\n"))?;
+    step("stop", || {
+        lab.nodes.iter_mut().rev().try_for_each(Node::terminate)
+    })?;
+    Ok(String::new())
+}
+
+impl Lab {
+    fn start(folder: &Path) -> anyhow::Result<Self> {
+        let ports = free_ports(4)?.into_iter();
+        let mut rpc: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
+        let portals = rpc.split_off(2);
+        let mut nodes = Vec::new();
+        for (index, portal) in portals.iter().enumerate() {
+            let mut node = Node::configure(folder, index + 1, &rpc, Some(portal))?;
+            node.set_seeds(&rpc[..1])?;
+            if index > 0 {
+                node.prepend("roles = [\"proxy\"]\n")?;
+            }
+            node.start_program(&program(), TIMEOUT)?;
+            nodes.push(node);
+        }
+        let create = ["disk", "create", DISK, "64MiB", "--replication-factor", "1"];
+        wait_until(TIMEOUT, || ask_node(&rpc[0], &create), |_| Some(()))?;
+        let mut python = Command::new("python3");
+        python.arg("-B");
+        python.arg(repository::root().join("tests/iscsi/paths.py"));
+        python.arg(format!("iqn.2026-11.io.hedgerow:{DISK}"));
+        Ok(Self {
+            nodes,
+            portals,
+            hosts: Background::start_talking("hosts", &mut python)?,
+        })
+    }
+
+    fn tell(&mut self) -> anyhow::Result<()> {
+        let ports = step("discovery names both portals", || self.discover())?;
+        step("the second portal is standby until it is activated", || {
+            self.fail_over(ports)
+        })?;
+        step("a reservation is the same at both portals", || {
+            self.reserve()
+        })?;
+        step("it outlives kill -9 of both nodes", || self.restart())?;
+        step("an operator clears it", || self.clear())
+    }
+
+    /// What `hedgerow disk COMMAND` says of the disk.
+    fn disk(&self, command: &str, flags: &[&str]) -> anyhow::Result<Value> {
+        let arguments = [&["disk", command, DISK][..], flags].concat();
+        ask_node(&self.nodes[0].address, &arguments)
+    }
+
+    /// Has `host` send `command` through the portal of this index.
+    fn check(&mut self, host: &str, at: usize, command: &str, wanted: &str) -> anyhow::Result<()> {
+        let line = format!("{host} {} {command}", self.portals[at]);
+        self.hosts.say(&line)?;
+        let answer = self.hosts.wait_line("answer", TIMEOUT)?;
+        ensure!(answer == wanted, "{line}: {answer}, not {wanted}");
+        Ok(())
+    }
+
+    /// The value of `key` for each portal in an answer of `disk paths`.
+    fn column(&self, paths: &Value, key: &str) -> Option<[Value; 2]> {
+        let of = |portal: &str| {
+            let mut paths = paths["paths"].as_array()?.iter();
+            Some(paths.find(|path| path["address"] == portal)?[key].clone())
+        };
+        Some([of(&self.portals[0])?, of(&self.portals[1])?])
+    }
+
+    fn await_states(&self, wanted: [&str; 2]) -> anyhow::Result<()> {
+        let has_them = |paths: &Value| {
+            let states = self.column(paths, "state")?;
+            (states == wanted.map(Value::from)).then_some(())
+        };
+        wait_until(TIMEOUT, || self.disk("paths", &[]), has_them)
+    }
+
+    /// Returns the port of each portal.
+    fn discover(&self) -> anyhow::Result<[Value; 2]> {
+        let ask = || self.disk("paths", &[]);
+        let ports = wait_until(TIMEOUT, ask, |paths| self.column(paths, "port"))?;
+        ensure!(ports[0] != ports[1], "both are port {}", ports[0]);
+        for asked in &self.portals {
+            let found = expected(limited(TIMEOUT, "iscsi-ls").arg(format!("iscsi://{asked}")))?;
+            for (portal, tag) in self.portals.iter().zip(&ports) {
+                let line = format!("{DISK} Portal:{portal},{tag}");
+                ensure!(found.contains(&line), "{asked} lacks {line}: {found}");
+            }
+        }
+        Ok(ports)
+    }
+
+    fn fail_over(&mut self, [first, second]: [Value; 2]) -> anyhow::Result<()> {
+        self.check("a", 0, "write 1", "good")?;
+        self.await_states(["active", "standby"])?;
+        self.check("b", 1, "read", STANDBY)?;
+        self.check("b", 1, &format!("state {first}"), "active")?;
+        self.check("b", 1, &format!("state {second}"), "standby")?;
+        // The host of the first portal has no session at the second, and would be stranded.
+        self.check(
+            "b",
+            1,
+            &format!("activate {second}"),
+            "status 2 sense 4/670a",
+        )?;
+        self.check("a", 0, "write 2", "good")?;
+        self.check("b", 1, "leave", "good")?;
+
+        self.check("a", 1, &format!("activate {second}"), "good")?;
+        self.check("a", 1, "read", "2")?;
+        self.check("a", 0, "write 3", STANDBY)?;
+        self.await_states(["standby", "active"])
+    }
+
+    /// Host `a` reserves at the active portal, and `b` preempts it through the standby one.
+    fn reserve(&mut self) -> anyhow::Result<()> {
+        self.check("a", 1, "register 0 10", "good")?;
+        self.check("a", 1, "reserve 10 0", "good")?;
+        self.check("b", 0, "register 0 11", "good")?;
+        self.check("a", 1, "keys", "[10, 11]")?;
+        self.check("a", 1, "write 4", "good")?;
+        self.check("b", 0, "preempt 11 10", "good")?;
+        self.check("a", 1, "write 5", "conflict")?;
+
+        // The disk follows the host that is left.
+        self.check("a", 1, "leave", "good")?;
+        self.await_states(["active", "active"])?;
+        self.check("b", 0, "read", "4")?;
+        self.check("b", 0, "write 6", "good")
+    }
+
+    fn restart(&mut self) -> anyhow::Result<()> {
+        for host in ["a", "b"] {
+            self.check(host, 0, "leave", "good")?;
+        }
+        self.nodes.iter_mut().try_for_each(Node::kill)?;
+        for node in &mut self.nodes {
+            node.start_program(&program(), TIMEOUT)?;
+        }
+        self.await_states(["active", "active"])?;
+        self.check("a", 1, "keys", "[11]")?;
+        self.check("a", 1, "write 7", "conflict")?;
+        self.check("b", 0, "write 8", "good")
+    }
+
+    fn clear(&mut self) -> anyhow::Result<()> {
+        let shown = self.disk("reservations", &[])?;
+        let holder = &shown["registrations"][0];
+        let found = [&shown["reservation"], &holder["key"], &holder["holder"]];
+        ensure!(
+            json!(found) == json!(["write-exclusive", "0xb", true]),
+            "{shown}"
+        );
+        self.check("a", 0, "write 9", "conflict")?;
+        let cleared = self.disk("reservations", &["--clear"])?;
+        ensure!(cleared["registrations"] == json!([]), "{cleared}");
+        self.check("a", 0, "write 9", "good")
+    }
+}
