@@ -73,7 +73,7 @@ export function Disk({ item: name }) {
     statusBadge(diskStatus(disk)),
     disk.protected && html`<${Badge} icon="lock">Protected<//>`,
     disk.policy.encryption !== "none" && html`<${Badge} icon="key">Encrypted<//>`,
-    disk.policy.clustered && html`<${Badge}>${disk.csv ? "Cluster Shared Volume" : "Clustered"}<//>`,
+    disk.policy.clustered && html`<${Badge}>${disk.csv ? "Clustered (CSV)" : "Clustered"}<//>`,
     disk.rdm && html`<${Badge}>RDM<//>`,
     disk.read_only && html`<${Badge} icon="lock">Read-only<//>`,
   ];

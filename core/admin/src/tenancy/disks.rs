@@ -76,7 +76,7 @@ pub struct DiskSpec {
     /// Whether it is a Cluster Shared Volume of a Windows failover cluster. Implies `clustered`.
     #[serde(default)]
     pub csv: bool,
-    /// Whether it is for raw device mapping. It then needs `access.initiators`, and is never shrunk.
+    /// Whether it is for raw device mapping: it needs `access.initiators`, and is never shrunk.
     #[serde(default)]
     pub rdm: bool,
     /// iSCSI hosts are warned when this share of its size is mapped.
@@ -124,7 +124,7 @@ pub struct DiskChange {
     pub data_centres: Option<Vec<String>>,
     /// Whether it refuses deletion and shrinking.
     pub protected: Option<bool>,
-    /// Whether it is for raw device mapping. It then needs `access.initiators`, and is never shrunk.
+    /// Whether it is for raw device mapping: it needs `access.initiators`, and is never shrunk.
     pub rdm: Option<bool>,
     /// iSCSI hosts are warned when this share of its size is mapped; `null` for never.
     #[serde(default, deserialize_with = "nullable")]

@@ -1,4 +1,4 @@
-//! The portals of three nodes: their states, hand-overs, reservations, and the SCSI options of disks.
+//! The portals of three nodes: their states, hand-overs, reservations and SCSI options.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Portals and reservations. Feature level 10; docs/protocol/paths.md.
 //!
-//! Invariants: a port number is never given to another address while a node advertises its own;
-//! a reservation record changes only by compare-and-set; every portal that holds the disk at a change
+//! Invariants: a port number is never given to another address while a node advertises its own; a
+//! reservation record changes only by compare-and-set; every portal that holds the disk at a change
 //! lags until it confirms that version or loses its attachment.
 //! Does not: read a reservation record, or raise a disk's generation.
 

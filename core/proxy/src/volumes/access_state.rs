@@ -1,8 +1,8 @@
 //! The asymmetric access state of a volume's ports, and the hand-over between them.
 //!
-//! Invariants: a port refuses a request as standby only on the holder's word that the disk is in use
-//! there, so a host with a single path waits for a dead or idle holder as at any other gateway; a
-//! holder gives the disk only to a port at which all of its hosts have a session.
+//! Invariants: a port refuses a request as standby only on the holder's word that the disk is in
+//! use there, so a host with a single path waits for a dead or idle holder as at any other gateway;
+//! a holder gives the disk only to a port at which all of its hosts have a session.
 //! Does not: keep writers apart. Attachments and generations do.
 
 use std::sync::{Arc, Mutex, MutexGuard};

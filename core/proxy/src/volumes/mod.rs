@@ -6,7 +6,7 @@
 //! `clients` and `reports` keep the clients of a deleted disk away from a new disk of its name.
 //! `access` applies LUN masking and dedicated proxies, and `throttle` the QoS limits. A bucket is no
 //! volume; `traffic` gives its holder the same limits and metrics.
-//! `portals`, `access_state`, `reservations` and `threshold` hold what a disk's iSCSI portals share.
+//! `portals`, `access_state`, `reservations` and `threshold` hold what a disk's portals share.
 //!
 //! Invariants: disk lists are fetched one at a time, so an older list never replaces a newer one; a
 //! disk is reported as missing only by a list that was requested after the question; a disk

@@ -1,9 +1,10 @@
 //! A volume's copy of its reservations, and the gate that checks requests against it.
 //!
-//! Invariants: a request is checked against a record that was read after its attachment was granted,
-//! or a newer one; a write is checked after it is entered in the table of tags, and a new record is
-//! installed before that table is searched, so a rejected write is either refused or waited for; a
-//! version is confirmed to the root only when no write that it rejects can take effect.
+//! Invariants: a request is checked against a record that was read after its attachment was
+//! granted, or a newer one; a write is checked after it is entered in the table of tags, and a new
+//! record is installed before that table is searched, so a rejected write is either refused or
+//! waited for; a version is confirmed to the root only when no write that it rejects can take
+//! effect.
 //! Does not: read a record. The gateway's guards do.
 
 use std::fmt;

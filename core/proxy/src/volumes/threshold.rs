@@ -1,7 +1,7 @@
 //! Measures a volume that has a thin-provisioning threshold, while it is attached here.
 //!
-//! Invariant: a measurement reads all of the disk's blob rows, so it runs for at most a twentieth of
-//! the time.
+//! Invariant: a measurement reads all of the disk's blob rows, so it runs for at most a twentieth
+//! of the time.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
