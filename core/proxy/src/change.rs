@@ -325,7 +325,7 @@ impl Proxy {
         }
         loop {
             let wait = operation.trace.wait(IoStage::Attach, || None);
-            let next = crate::ReservationGate::guard(self.gate(), Box::pin(self.successor(disk)));
+            let next = crate::Gate::guard(self.gate(), Box::pin(self.successor(disk)));
             disk = next.await.unwrap_or(Err(ChangeError::OutcomeUnknown))?;
             drop(wait);
             // Its host may have been preempted while this node had no attachment.
