@@ -170,7 +170,6 @@ pub(crate) enum Step {
 }
 
 /// What became of a command at its beginning.
-#[expect(clippy::large_enum_variant, reason = "it is taken apart at once")]
 pub(crate) enum Begun {
     Reply(Reply),
     Execution(Execution),

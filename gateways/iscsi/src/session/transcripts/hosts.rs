@@ -42,13 +42,13 @@ impl Site {
     }
 
     pub(super) fn host(&self, name: &str, id: usize) -> Talk {
-        self.talk(id).as_host(name, TARGET)
+        self.talk(id).into_host(name, TARGET)
     }
 }
 
 impl Talk {
     /// Logs in and takes the power-on unit attention.
-    pub(super) fn as_host(mut self, name: &str, target: &str) -> Self {
+    pub(super) fn into_host(mut self, name: &str, target: &str) -> Self {
         self.login(
             1,
             Some(3),

@@ -83,7 +83,7 @@ fn a_host_copies_only_what_it_could_read_and_write_itself() {
     };
     export(None);
     let mut a = site.host("iqn.x:a", 1);
-    let mut b = site.talk(1).as_host("iqn.x:b", OTHER);
+    let mut b = site.talk(1).into_host("iqn.x:b", OTHER);
     assert_eq!(a.fill(0, 5), GOOD);
     assert_eq!(copy(&mut a, [1, 3], 8, [0, 1]), "a/0d02", "no such disk");
     assert_eq!(
@@ -92,7 +92,7 @@ fn a_host_copies_only_what_it_could_read_and_write_itself() {
         "no session on it"
     );
 
-    let _session = site.talk(1).as_host("iqn.x:a", OTHER);
+    let _session = site.talk(1).into_host("iqn.x:a", OTHER);
     assert_eq!(
         copy(&mut a, [1, 2], 7, [0, 1]),
         "a/260a",
