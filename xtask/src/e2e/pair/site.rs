@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde_json::Value;
 
-use crate::e2e::cluster::{Node, ask_node, wait_until, whole};
+use crate::e2e::cluster::{Node, ask_node, program, wait_until, whole};
 use crate::e2e::image::path_with_sbin;
 use crate::e2e::nfs::namespace;
 use crate::run::expected;
@@ -118,9 +118,10 @@ impl Site {
 
     pub(super) fn start_node(&mut self, index: usize) -> anyhow::Result<()> {
         let node = &mut self.nodes[index];
+        let mut start = || node.start_program(&program(), TIMEOUT);
         match &self.namespaces[index] {
-            Some(host) => namespace::within(host, || node.start()),
-            None => node.start(),
+            Some(host) => namespace::within(host, start),
+            None => start(),
         }
     }
 
