@@ -294,7 +294,9 @@ fn verdicts(log: &str) -> BTreeMap<String, Verdict> {
             continue;
         };
         let body = rest.split("\nRun Summary:").next().unwrap_or_default();
-        let last = body.lines().find_map(|line| match line.trim() {
+        // What the kit logs while it cleans up follows the last verdict on the same line.
+        let words = body.lines().map(|line| line.split("    [").next());
+        let last = words.flatten().find_map(|word| match word.trim() {
             "passed" => Some(true),
             "FAILED" => Some(false),
             _ => None,
@@ -375,6 +377,8 @@ Run Summary:    Type  Total    Ran Passed Failed Inactive
         );
         let crashed = verdicts("  Test: Simple ...    [FAILED] no connection\n");
         assert_eq!(crashed["Simple"], Verdict::Failed);
+        let cleaned = verdicts("  Test: Reset ...passed    [FAILED] PRIN: unit attention\n");
+        assert_eq!(cleaned["Reset"], Verdict::Passed);
     }
 
     #[test]
