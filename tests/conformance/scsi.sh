@@ -156,7 +156,7 @@ scsi_has_paths() {
     same "$1" "$(multipath -ll | grep -c 'active \(ready\|ghost\) *running')"
 }
 
-# scsi_start_load DISK: writes each number to a block of its own and reads it, until the first error.
+# scsi_start_load DISK: writes and reads one block after the other, until the first error.
 scsi_start_load() {
     echo 0 > "/tmp/$1.count"
     (

@@ -67,9 +67,9 @@ class Task(ctypes.Structure):
 LIB = ctypes.CDLL("libiscsi.so.7")
 LIB.iscsi_create_context.restype = c_void_p
 LIB.iscsi_read16_sync.restype = POINTER(Task)
-LIB.iscsi_read16_sync.argtypes = [c_void_p, c_int, c_uint64, c_uint32] + [c_int] * 6
+LIB.iscsi_read16_sync.argtypes = [c_void_p, c_int, c_uint64, c_uint32, *[c_int] * 6]
 LIB.iscsi_compareandwrite_sync.restype = POINTER(Task)
-LIB.iscsi_compareandwrite_sync.argtypes = [c_void_p, c_int, c_uint64, c_char_p] + [c_int] * 7
+LIB.iscsi_compareandwrite_sync.argtypes = [c_void_p, c_int, c_uint64, c_char_p, *[c_int] * 7]
 # Protection, DPO, FUA, FUA_NV and group.
 NO_FLAGS = (0, 0, 0, 0, 0)
 
@@ -151,7 +151,7 @@ class Counter:
         self.increments = self.miscompares = self.unanswered = self.highest = 0
 
     def increment(self) -> None:
-        """Adds exactly one. Once it has, every earlier attempt compares with a block of the past."""
+        """Adds exactly one. A delayed attempt can no longer match after that."""
         is_in_doubt = False
         while True:
             old = self.session.read()
