@@ -46,9 +46,13 @@ macro_rules! for_each_kind {
             hedgerow_protocol::Rotation,
             hedgerow_protocol::ServicesEdit, hedgerow_protocol::Sharing,
             hedgerow_protocol::Manifest,
+            hedgerow_protocol::PairRecord, hedgerow_protocol::PairConnections,
             hedgerow_protocol::ShareShape, hedgerow_protocol::ShareTotals,
             hedgerow_protocol::ExportRules, hedgerow_protocol::ShareEdit,
             hedgerow_protocol::ShareSummary,
+            hedgerow_protocol::ReservationStatus, hedgerow_protocol::ReservationRow,
+            hedgerow_protocol::PortalRecord, hedgerow_protocol::ScsiOptions,
+            hedgerow_protocol::ScsiEdit,
             ObjectRequest, ObjectResponse)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
@@ -209,9 +213,10 @@ const RELEASED: &[&str] = &[
     include_str!("../golden/envelopes-6.txt"),
     include_str!("../golden/envelopes-7.txt"),
     include_str!("../golden/envelopes-8.txt"),
+    include_str!("../golden/envelopes-9.txt"),
 ];
 /// Those of the newest level.
-const GOLDEN: &str = include_str!("../golden/envelopes-9.txt");
+const GOLDEN: &str = include_str!("../golden/envelopes-10.txt");
 
 const HEAD: &str = "\
 # Golden vectors of the codec (docs/format/envelope.md). A value as Rust prints it, then its bytes.
@@ -276,7 +281,7 @@ fn every_kind_and_variant_has_a_golden_vector() {
     let mut text = String::from(HEAD);
     for_each_kind!(write_vectors, &mut exemplars, &mut text);
     if std::env::var("HEDGEROW_GOLDEN").as_deref() == Ok("write") {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-9.txt");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-10.txt");
         write_file(path, &text);
         return;
     }

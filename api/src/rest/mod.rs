@@ -18,6 +18,8 @@ mod monitoring;
 mod nodes;
 mod objects;
 mod page;
+mod pairs;
+mod paths;
 mod pki;
 mod reply;
 mod reservation;
@@ -45,12 +47,14 @@ const CHANGE_ATTEMPTS: u32 = 8;
 fn routes() -> OpenApiRouter {
     let routes = (monitoring::routes())
         .merge(disks::routes())
+        .merge(paths::routes())
         .merge(snapshots::routes())
         .merge(clones::routes())
         .merge(images::routes())
         .merge(buckets::routes())
         .merge(objects::routes())
         .merge(nodes::routes())
+        .merge(pairs::routes())
         .merge(cluster::routes())
         .merge(tenancy::routes())
         .merge(access::routes())

@@ -527,6 +527,20 @@ catalogue! {
     RemovedFileLeaks = "removed-file-leaks",
     /// Every attachment of a share has the same write verifier.
     WriteVerifierConstant = "write-verifier-constant",
+    /// A standby takes over although the active proxy has renewed its lease meanwhile.
+    TakeoverIgnoresRenewal = "takeover-ignores-renewal",
+    /// The active proxy of a pair goes on serving after its lease has lapsed.
+    LapsedProxyServes = "lapsed-proxy-serves",
+    /// A conditional commit is applied although its range has changed.
+    ConditionUnchecked = "condition-unchecked",
+    /// A holder of a clustered disk answers reads from its metacache.
+    ClusteredUsesMetacache = "clustered-uses-metacache",
+    /// A snapshot of a clustered disk pauses only its first holder.
+    SnapshotPausesOneHolder = "snapshot-pauses-one-holder",
+    /// A change of reservations is answered before the disk's other holders enforce it.
+    ReservationAnsweredEarly = "reservation-answered-early",
+    /// A proxy that attaches a disk checks requests against the reservations that it knew before.
+    ReservationNotReloaded = "reservation-not-reloaded",
 }
 
 #[cfg(feature = "mutants")]

@@ -10,11 +10,17 @@
 //!   [`BlockError::OutcomeUnknown`]; it never turns into an error that says "did not happen".
 //! - [`BlockDevice::cancel`] resolves only when the operation can no longer change the disk.
 
+use std::any::Any;
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use thiserror::Error;
+
+use crate::{
+    AccessState, Paths, ReservationChange, ReservationGuard, ReservationRecord, SpaceThreshold,
+};
 
 /// Names one state-changing operation of one device; unique among those under way on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -108,6 +114,31 @@ pub struct AllocationExtent {
     pub allocated: bool,
 }
 
+/// How a [`BlockDevice::compare_and_write`] ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Compared {
+    /// The range held what was expected, and now holds the new data.
+    Written,
+    /// It held something else, and nothing was written.
+    Miscompare {
+        /// The first byte that differs, counted from the start of the range.
+        offset_bytes: u32,
+    },
+}
+
+impl Compared {
+    /// The miscompare of two ranges of one length, if they differ.
+    #[must_use]
+    pub fn mismatch(expected: &[u8], found: &[u8]) -> Option<Self> {
+        let mut pairs = (0..).zip(expected.iter().zip(found));
+        let (offset_bytes, _) = pairs.find(|(_, (expected, found))| expected != found)?;
+        Some(Self::Miscompare { offset_bytes })
+    }
+}
+
+/// The longest [`BlockDevice::copy_from`]: it may be held in memory. Callers split longer copies.
+pub const COPY_BYTES_MAX: u32 = 4 << 20;
+
 /// A disk, as one access path sees it.
 ///
 /// Offsets and lengths are in bytes and always whole logical blocks inside the geometry last
@@ -161,6 +192,58 @@ pub trait BlockDevice: Send + Sync {
         Box::pin(std::future::ready(Err(BlockError::OutOfRange)))
     }
 
+    /// The longest [`BlockDevice::compare_and_write`], in logical blocks; 0 if it is not supported.
+    fn compare_and_write_blocks_max(&self) -> u8 {
+        0
+    }
+
+    /// A longer [`BlockDevice::compare_and_write`] works too if it crosses no multiple of so many
+    /// bytes, which are whole blocks.
+    fn compare_and_write_span_bytes(&self) -> u32 {
+        self.geometry().block_size_bytes
+    }
+
+    /// Writes `data` if the range holds `expected`, which has the same length. The comparison and
+    /// the write are one atomic step, against every session on every access path.
+    ///
+    /// # Errors
+    /// As [`BlockDevice::write`]; [`BlockError::OutOfRange`] also for a range that is beyond both
+    /// of the limits above.
+    fn compare_and_write(
+        &self,
+        _first_byte: u64,
+        _expected: Bytes,
+        _data: Bytes,
+        _tag: OperationTag,
+    ) -> BoxFuture<'static, Result<Compared, BlockError>> {
+        Box::pin(std::future::ready(Err(BlockError::OutOfRange)))
+    }
+
+    /// Copies up to [`COPY_BYTES_MAX`] bytes from `source`, which may be this device, in whole
+    /// blocks of both. Overlapping ranges are copied as if all were read first. Every device
+    /// supports it; the default reads and then writes.
+    ///
+    /// # Errors
+    /// As [`BlockDevice::read`] of `source` and [`BlockDevice::write`] of this device.
+    fn copy_from<'a>(
+        &'a self,
+        source: &'a dyn BlockDevice,
+        (source_byte, first_byte): (u64, u64),
+        length_bytes: u32,
+        tag: OperationTag,
+    ) -> BoxFuture<'a, Result<(), BlockError>> {
+        Box::pin(async move {
+            let data = source.read(source_byte, length_bytes).await?;
+            self.write(first_byte, data, tag).await
+        })
+    }
+
+    /// Lets an implementation recognize its own kind as the source of a copy, and share its data
+    /// instead of storing it again. A wrapper passes it on.
+    fn as_any(&self) -> Option<&dyn Any> {
+        None
+    }
+
     /// Makes a range read as zeros; with `unmap` its space may also be given back.
     fn write_zeroes(
         &self,
@@ -204,5 +287,71 @@ pub trait BlockDevice: Send + Sync {
     fn settle(&self, take: bool) -> BoxFuture<'static, Result<(), BlockError>> {
         let _nobody_else_uses_it = take;
         Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// This path's copy of the disk's reservations; cheap, and does not block. It may lag by a
+    /// second on a path that does no I/O, so I/O goes through [`BlockDevice::guarded`]. `None`:
+    /// the device stores no reservations, and the gateway keeps them in its memory.
+    fn reservations(&self) -> Option<ReservationRecord> {
+        None
+    }
+
+    /// The reservations as they are stored now. Also updates this path's copy.
+    ///
+    /// # Errors
+    /// [`BlockError::Unavailable`] or [`BlockError::Gone`].
+    fn read_reservations(&self) -> BoxFuture<'static, Result<ReservationRecord, BlockError>> {
+        Box::pin(std::future::ready(Err(BlockError::Unavailable)))
+    }
+
+    /// Replaces the reservations if they still have `version`, and updates this path's copy. When
+    /// it returns [`ReservationChange::Stored`], no request whose guard rejects the new record can
+    /// take effect any more, on any path.
+    ///
+    /// # Errors
+    /// [`BlockError::Gone`], or [`BlockError::OutcomeUnknown`].
+    fn change_reservations(
+        &self,
+        _version: u64,
+        _bytes: Bytes,
+    ) -> BoxFuture<'static, Result<ReservationChange, BlockError>> {
+        Box::pin(std::future::ready(Err(BlockError::Unavailable)))
+    }
+
+    /// A handle with the same operation tags whose requests run only while `guard` accepts the
+    /// reservations in force. The others end with [`BlockError::Cancelled`], and
+    /// [`BlockDevice::reservations`] then shows why. `None`: the device has no such handles.
+    fn guarded(&self, _guard: ReservationGuard) -> Option<Arc<dyn BlockDevice>> {
+        None
+    }
+
+    /// The disk's ports as last known; cheap, and does not block. `None`: only this one is known.
+    fn paths(&self) -> Option<Arc<Paths>> {
+        None
+    }
+
+    /// Whether several paths serve the disk at once.
+    fn is_clustered(&self) -> bool {
+        false
+    }
+
+    /// This port's state now, which [`BlockDevice::paths`] shows from then on. It asks the disk's
+    /// holder if that is another node. Requests at a standby port fail with
+    /// [`BlockError::Unavailable`].
+    fn access_state(&self) -> BoxFuture<'static, AccessState> {
+        Box::pin(std::future::ready(AccessState::Active))
+    }
+
+    /// Makes this port the active one (SET TARGET PORT GROUPS).
+    ///
+    /// # Errors
+    /// [`BlockError::Unavailable`]: the holder keeps the disk for hosts that have no session here.
+    fn activate(&self) -> BoxFuture<'static, Result<(), BlockError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// The thin-provisioning threshold, if the disk has one; cheap, and does not block.
+    fn space_threshold(&self) -> Option<SpaceThreshold> {
+        None
     }
 }

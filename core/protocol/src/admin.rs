@@ -225,6 +225,10 @@ pub enum AdminRequest {
     },
     /// Master keys, and the keys of backups. Since protocol version 10.
     Kms(crate::KmsRequest),
+    /// Pairs of proxies. Since protocol version 12.
+    Pairs(crate::PairRequest),
+    /// A disk's paths and reservations. Since protocol version 12.
+    Paths(crate::PathRequest),
 }
 
 impl AdminRequest {
@@ -256,6 +260,7 @@ impl AdminRequest {
             | Self::Finalise { .. } => 4,
             Self::SetPolicy(_) | Self::CreateDiskInDataCentres { .. } | Self::Scrub { .. } => 5,
             Self::ReportHealth => 5,
+            Self::Pairs(_) | Self::Paths(_) => 12,
             Self::ReportSavings { .. } => 10,
             Self::ReportSettings
             | Self::SetSettings { .. }
@@ -286,6 +291,7 @@ impl AdminRequest {
             Self::Backup(request) => return request.is_read_only(),
             Self::Buckets(request) => return request.is_read_only(),
             Self::Kms(request) => return request.is_read_only(),
+            Self::Paths(request) => return request.is_read_only(),
             _ => {}
         }
         matches!(
@@ -300,6 +306,7 @@ impl AdminRequest {
                 | Self::StatusInFull
                 | Self::ListShards
                 | Self::ShowSplit
+                | Self::Pairs(crate::PairRequest::List)
                 | Self::ReportSettings
                 | Self::ReportNode { .. }
                 | Self::RemoveNode {
@@ -482,6 +489,10 @@ pub enum AdminReply {
     Savings(crate::SavingsReport),
     /// To `Kms`.
     Kms(Box<crate::KmsReply>),
+    /// To `Pairs`.
+    Pairs(Vec<crate::PairStatus>),
+    /// To `Paths`.
+    Paths(Box<crate::PathReply>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

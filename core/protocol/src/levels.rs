@@ -30,6 +30,9 @@ pub const LEVEL_SERVICES: u16 = 8;
 /// The feature level that brought file shares.
 pub const LEVEL_FILES: u16 = 9;
 
+/// The feature level that brought clustered disks, proxy pairs, paths and stored reservations.
+pub const LEVEL_CLUSTERED: u16 = 10;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -47,7 +50,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         6 => 8,
         7 => 9,
         8 => 10,
-        9.. => 11,
+        9 => 11,
+        10.. => 12,
     }
 }
 
@@ -117,6 +121,7 @@ impl RootCommand {
             Self::ChangeRecord(_) | Self::Audit(_) | Self::Tenancy(_) => LEVEL_MANAGEMENT,
             Self::Snapshots(_) => LEVEL_SNAPSHOTS,
             Self::Buckets(_) => LEVEL_OBJECTS,
+            Self::Pair(_) | Self::Paths(_) => LEVEL_CLUSTERED,
             Self::Keys(_) => LEVEL_SERVICES,
             Self::Shares(_) => LEVEL_FILES,
         }
@@ -151,6 +156,7 @@ impl ShardCommand {
             Self::Rows(_) => LEVEL_OBJECTS,
             Self::Staging(_) | Self::Merge(_) => LEVEL_STAGING,
             Self::Dedup(_) => LEVEL_SERVICES,
+            Self::CommitIf(_) => LEVEL_CLUSTERED,
         }
     }
 }
@@ -212,6 +218,7 @@ impl GroupBody {
             | Self::Shard(ShardRequest::Replication { .. } | ShardRequest::Garbage { .. }) => 5,
             Self::Shard(ShardRequest::Copies { .. }) => 6,
             Self::Shard(ShardRequest::Heat(_)) => 10,
+            Self::Root(RootRequest::Query(RootQuery::Pairs | RootQuery::Paths(_))) => 12,
             Self::Root(RootRequest::Query(
                 RootQuery::Records(_) | RootQuery::Audit(_) | RootQuery::Tenancy(_),
             )) => 6,

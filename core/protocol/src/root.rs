@@ -354,6 +354,10 @@ pub enum RootCommand {
     Keys(crate::KeyCommand),
     /// Reports on a share, or ends its restore.
     Shares(crate::ShareCommand),
+    /// Changes a pair of proxies.
+    Pair(crate::PairCommand),
+    /// Records a portal, or changes or confirms a disk's reservations.
+    Paths(crate::PathCommand),
 }
 
 /// What [`RootCommand::Drain`] asks for.
@@ -532,6 +536,8 @@ pub enum RootOutcome {
     Splitting(SplitRecord),
     /// See [`crate::SnapshotOutcome`].
     Snapshots(crate::SnapshotOutcome),
+    /// To a heartbeat: the pair, and for a new active member its predecessor's connections.
+    Pair(Box<crate::PairStatus>, crate::PairConnections),
 }
 
 /// A linearizable question to the root.
@@ -578,6 +584,10 @@ pub enum RootQuery {
     Keys(crate::KeyQuery),
     /// Shares.
     Shares(crate::ShareQuery),
+    /// Pairs of proxies, by name.
+    Pairs,
+    /// Portals and reservations.
+    Paths(crate::PathQuery),
 }
 
 /// A floor or drop that some shards have not applied.
@@ -628,6 +638,10 @@ pub enum RootAnswer {
     Keys(crate::KeyPage),
     /// To [`RootQuery::Shares`].
     Shares(Vec<crate::ShareStatus>),
+    /// To [`RootQuery::Pairs`].
+    Pairs(Vec<crate::PairStatus>),
+    /// To [`RootQuery::Paths`].
+    Paths(crate::PathAnswer),
 }
 
 /// A request to the root's leader.

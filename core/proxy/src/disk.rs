@@ -4,7 +4,7 @@
 //! new generation and writer id (`term`). When the shard or the root says that it was fenced it is
 //! *lost* for good: outstanding writes end as [`IoError::Fenced`], whose outcome is unknown, and a
 //! new attachment begins anew. Whoever has to tell an outcome uses [`crate::Proxy::change`], which
-//! sees a write through beyond the loss.
+//! sees a write through beyond the loss. A clustered disk has several attachments (`clustered`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_env::{
-    ContainerId, ContainerIndex, Env, Generation, GroupId, LayerId, Sequence, VirtualDiskId,
-    WriterId, event,
+    ContainerId, ContainerIndex, Env, Generation, GroupId, Instant, LayerId, Sequence,
+    VirtualDiskId, WriterId, event,
 };
 use hedgerow_net::{GroupClient, Rpc};
 use hedgerow_protocol::{DiskRecord, Grant, Lineage, ShardCommand, ShardOutcome, ShardRefusal};
@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 use crate::budget::Budget;
 use crate::change::WriteRequest;
 use crate::cipher::Keys;
+use crate::clustered::Clustered;
 use crate::commit::Committers;
 use crate::compaction::Compaction;
 use crate::container::Container;
@@ -102,10 +103,14 @@ pub(crate) struct Attachment {
     pub(crate) keys: Arc<Keys>,
     pub(crate) fetcher: Fetcher,
     pub(crate) term: Mutex<Term>,
+    /// Set for a holder of a clustered disk.
+    pub(crate) clustered: Option<Clustered>,
     /// Held by a pause and by a detach, so that a detach names the last writer.
     pub(crate) term_change: Arc<tokio::sync::Mutex<()>>,
     /// Somebody other than a holder request uses it, and will release it.
     pub(crate) is_owned: AtomicBool,
+    /// A client's change has been attempted under it.
+    pub(crate) is_written: AtomicBool,
     /// Known once a holder request has written, or [`VirtualDisk::set_read_only`] has said so.
     pub(crate) is_read_only: OnceLock<bool>,
     pub(crate) compaction: Compaction,
@@ -123,6 +128,7 @@ pub(crate) struct Attachment {
     /// A range of which some copy was missing is being looked up again.
     pub(crate) looking_again: AtomicBool,
     lost: AtomicBool,
+    pub(crate) lost_at: OnceLock<Instant>,
     lost_signal: Notify,
     /// A newer map is being got.
     following: AtomicBool,
@@ -165,8 +171,10 @@ impl VirtualDisk {
             committers,
             lease,
             term: Mutex::new(Term::new(&grant, lineage)),
+            clustered: Clustered::of(&grant),
             term_change: Arc::default(),
             is_owned: AtomicBool::new(false),
+            is_written: AtomicBool::new(false),
             is_read_only: OnceLock::new(),
             policy: Mutex::new(KnownPolicy::granted(grant.disk.policy.clone())),
             heat: DiskHeat::new(&grant.disk.policy),
@@ -182,6 +190,7 @@ impl VirtualDisk {
             fenced_signal: Notify::new(),
             looking_again: AtomicBool::new(false),
             lost: AtomicBool::new(false),
+            lost_at: OnceLock::new(),
             lost_signal: Notify::new(),
             following: AtomicBool::new(false),
             under_way: AtomicU64::new(0),
@@ -195,6 +204,9 @@ impl VirtualDisk {
         let (env, shared) = (&self.0.env, Arc::clone(&self.0));
         env.spawn("proxy-fence", async move { shared.fence_existing().await });
         env.spawn("proxy-relocate", Arc::clone(&self.0).compact(budget));
+        if self.0.is_clustered() {
+            env.spawn("proxy-clustered", Arc::clone(&self.0).follow_holders());
+        }
     }
 
     /// The disk as it stood when it was attached.
@@ -546,6 +558,7 @@ impl Attachment {
 
     /// True when it had not ended before.
     fn end(&self) -> bool {
+        self.lost_at.get_or_init(|| self.env.now());
         let ends = !self.lost.swap(true, Ordering::SeqCst);
         if ends {
             self.lost_signal.notify_waiters();
@@ -590,7 +603,8 @@ impl Attachment {
     /// Once all containers are fenced this attachment knows each one that exists, and while its
     /// lease holds nobody else can add one. A clone's ancestors count as using theirs.
     pub(crate) fn unused_until(&self, offset: u64) -> u64 {
-        if !self.fenced_all.load(Ordering::SeqCst) || self.record.layers.len() > 1 {
+        let knows_all = self.fenced_all.load(Ordering::SeqCst) && !self.is_clustered();
+        if !knows_all || self.record.layers.len() > 1 {
             return offset;
         }
         let container_bytes = self.record.container_bytes;
@@ -651,10 +665,10 @@ impl Attachment {
     /// What a shard's refusal means for the attachment; `Ok` when it may pass.
     pub(crate) fn refused(&self, refusal: &ShardRefusal) -> Result<(), IoError> {
         match refusal {
-            ShardRefusal::StaleGeneration { .. }
-            | ShardRefusal::NotAdmitted
-            | ShardRefusal::FrozenLayer
-            | ShardRefusal::Deleted => {
+            ShardRefusal::StaleGeneration { current } => {
+                self.overtaken(*current, &refusal.to_string())
+            }
+            ShardRefusal::NotAdmitted | ShardRefusal::FrozenLayer | ShardRefusal::Deleted => {
                 self.lose_fenced(&refusal.to_string());
                 Err(IoError::Fenced)
             }

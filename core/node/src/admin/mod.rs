@@ -17,6 +17,8 @@ mod lifecycle;
 mod metrics;
 mod naming;
 mod objects;
+mod pairs;
+mod paths;
 pub(crate) mod pki;
 mod policy;
 pub(crate) mod pools;
@@ -228,6 +230,16 @@ impl AdminService {
                 let reply = self.answer_buckets(principal, request).boxed().await?;
                 AdminReply::Buckets(Box::new(reply))
             }
+            AdminRequest::Paths(request) => {
+                let reply = self
+                    .answer_paths(principal.tenant(), request)
+                    .boxed()
+                    .await?;
+                AdminReply::Paths(Box::new(reply))
+            }
+            AdminRequest::Pairs(request) => {
+                AdminReply::Pairs(self.answer_pairs(request).boxed().await?)
+            }
             AdminRequest::Alerts(request) => {
                 AdminReply::Alerts(Box::new(self.answer_alerts(principal, request).await?))
             }
@@ -427,6 +439,9 @@ impl AdminService {
                 }
             });
         let mut exports: Vec<Export> = join_all(asked).await.into_iter().flatten().collect();
+        // The members of a pair have the same URLs.
+        let mut seen = std::collections::BTreeSet::new();
+        exports.retain(|export| seen.insert((export.disk, export.url.clone())));
         exports.sort_by_key(|export| export.disk);
         exports
     }

@@ -21,6 +21,8 @@ mod lifecycle;
 mod listing;
 mod machine;
 mod options;
+mod pairs;
+mod paths;
 mod policy;
 pub mod query;
 mod records;

@@ -22,6 +22,8 @@ mod key_rings;
 mod leases;
 mod lifecycle;
 mod options;
+mod pairs;
+mod paths;
 mod policy;
 mod records;
 mod snapshots;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::Env;
 use hedgerow_protocol::{
-    Envelope, GROUP_DISKS_MAX, HistoryCommand, RootBatch, RootCommand, RootOutcome, ShardBatch,
-    ShardCommand, ShardOutcome, SnapshotCommand, decode, encode,
+    Envelope, GROUP_DISKS_MAX, HistoryCommand, PathCommand, RootBatch, RootCommand, RootOutcome,
+    ShardBatch, ShardCommand, ShardOutcome, SnapshotCommand, decode, encode,
 };
 use tokio::sync::oneshot;
 
@@ -72,6 +72,13 @@ impl Kind for RootKind {
                 2048 + 256 * clients.iter().flatten().count()
             }
             RootCommand::ReportStores(report) => 2048 + 640 * report.stores.len(),
+            // A full list of connections, in the command or in its outcome.
+            RootCommand::Pair(_) => 48 << 10,
+            RootCommand::Paths(PathCommand::SetReservations { bytes, .. }) => 2048 + bytes.len(),
+            RootCommand::Paths(PathCommand::SetPortal { portal, .. }) => {
+                let names = portal.iter().filter_map(|portal| portal.exports.as_ref());
+                2048 + names.flatten().map(|name| name.len() + 4).sum::<usize>()
+            }
             // By the size of their outcomes, which those of one entry must also keep small.
             RootCommand::Snapshots(SnapshotCommand::Create(new)) => {
                 8192 * new.disks.len().clamp(1, GROUP_DISKS_MAX)
@@ -97,6 +104,7 @@ impl Kind for ShardKind {
     fn weight(command: &ShardCommand) -> usize {
         let more = match command {
             ShardCommand::Commit(commit) => 40 * commit.extents.len(),
+            ShardCommand::CommitIf(one) => 40 * one.commit.extents.len() + 100 * one.expected.len(),
             ShardCommand::Staging(hedgerow_protocol::StagingCommand::Recover {
                 commit, ..
             }) => 40 * commit.extents.len(),

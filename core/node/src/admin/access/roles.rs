@@ -64,6 +64,8 @@ fn allowed(request: &AdminRequest) -> Allowed {
             Allowed::Everyone
         }
         R::ReportSavings { disk: Some(_) } => Allowed::Everyone,
+        R::Paths(request) if request.is_read_only() => Allowed::Everyone,
+        R::Paths(_) => Allowed::OperatorsAndTenants,
         R::CreateDisk { .. }
         | R::CreateDiskWithOptions { .. }
         | R::CreateDiskInDataCentres { .. }
@@ -102,6 +104,8 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Tenancy(request) => allowed_tenancy(request),
         R::Snapshots(request) => allowed_snapshots(request),
         R::Pki(request) => allowed_pki(request),
+        R::Pairs(hedgerow_protocol::PairRequest::List) => Allowed::Viewers,
+        R::Pairs(_) => Allowed::Operators,
         R::Metrics(MetricsRequest::Rates { .. } | MetricsRequest::SlowRequests { .. }) => {
             Allowed::Everyone
         }
@@ -281,6 +285,12 @@ mod tests {
             })),
             ("a   ", R::Backup(BackupRequest::RemoveTarget { name: name() })),
             ("a   ", R::Backup(BackupRequest::OpenTarget { name: name() })),
+            ("aovt", R::Paths(hedgerow_protocol::PathRequest::Reservations(name()))),
+            ("ao t", R::Paths(hedgerow_protocol::PathRequest::ClearReservations {
+                name: name(), disk: hedgerow_env::VirtualDiskId(1), version: 1, nonce: 1,
+            })),
+            ("aov ", R::Pairs(hedgerow_protocol::PairRequest::List)),
+            ("ao  ", R::Pairs(hedgerow_protocol::PairRequest::Failover { pair: name(), epoch: 1 })),
             ("a   ", R::Kms(KmsRequest::Status)),
             ("a   ", R::Kms(KmsRequest::Rotate { key: None, ignore_down: false })),
             ("a   ", R::Kms(KmsRequest::Rewrap { master: name() })),
