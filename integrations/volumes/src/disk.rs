@@ -60,6 +60,12 @@ impl Disk {
         serde_json::from_str(&self.description).ok()
     }
 
+    /// Whether a driver with `prefix` created it. A renamed copy may have the same label.
+    pub(crate) fn is_created_under(&self, prefix: &str) -> bool {
+        let name = self.label().map(|label| names::disk(prefix, &label.volume));
+        matches!(name, Some(Ok(name)) if name == self.name)
+    }
+
     pub(crate) fn is_share(&self) -> bool {
         self.kind == "share"
     }
@@ -167,6 +173,26 @@ mod tests {
         assert!(is_free(&[], Some(&[])));
         assert!(!is_free(&["other"], Some(&[])) && !is_free(&["me", "other"], Some(&[])));
         assert!(!is_free(&[], Some(&["10.0.0.7"])) && !is_free(&[], None));
+    }
+
+    #[test]
+    fn a_name_with_the_prefix_does_not_make_a_disk_the_drivers() {
+        let label = Label {
+            volume: "db".into(),
+            ..Label::default()
+        };
+        let label = json!(label).to_string();
+        let is_own = |name: &str, description: &str| {
+            let disk = Disk {
+                name: name.into(),
+                description: description.into(),
+                ..Disk::default()
+            };
+            disk.is_created_under("csi-")
+        };
+        assert!(is_own("csi-db", &label));
+        assert!(!is_own("csi-db", "") && !is_own("csi-db", "made by hand"));
+        assert!(!is_own("csi-db-copy", &label) && !is_own("other-db", &label));
     }
 
     #[test]

@@ -109,14 +109,16 @@ impl controller_server::Controller for Controller {
 
     async fn delete_volume(&self, request: Request<proto::DeleteVolumeRequest>) -> Reply<Empty> {
         let id = required("volume_id", &request.get_ref().volume_id)?;
+        let _lock = self.locks.lock(id).await?;
+        let Some(disk) = found(self.volumes.get(id).await)? else {
+            return Ok(Response::new(Empty {}));
+        };
         // A disk that was made by hand, or by another installation, is not this driver's to delete.
-        if id.starts_with(&self.prefix.of_volumes()) {
-            let _lock = self.locks.lock(id).await?;
-            self.volumes.delete(id).await?;
-        } else if found(self.volumes.get(id).await)?.is_some() {
+        if !disk.is_created_under(&self.prefix.of_volumes()) {
             let message = format!("{id} was not created by this driver, and is not deleted");
             return Err(Kind::Refused.because(message).into());
         }
+        self.volumes.delete(id).await?;
         Ok(Response::new(Empty {}))
     }
 
