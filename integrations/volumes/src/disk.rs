@@ -70,6 +70,10 @@ impl Disk {
         self.kind == "share"
     }
 
+    pub(crate) fn is_bucket(&self) -> bool {
+        self.kind == "bucket"
+    }
+
     /// The initiators that it is reserved for.
     pub(crate) fn holders(&self) -> Vec<&str> {
         let initiators = self.access.initiators.iter().map(String::as_str);

@@ -48,13 +48,13 @@ impl Volumes {
         self.0.get(&path(name)?).await
     }
 
-    /// The disks whose names begin with `prefix`, by name.
+    /// The disks and shares whose names begin with `prefix`, by name.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Disk>> {
         let (mut disks, mut cursor) = (Vec::new(), String::new());
         loop {
             let path = format!("/disks?limit={PAGE_DISKS}&search={prefix}{cursor}");
             let page: Page = self.0.get(&path).await?;
-            let items = page.items.into_iter();
+            let items = page.items.into_iter().filter(|disk| !disk.is_bucket());
             disks.extend(items.filter(|disk| disk.name.starts_with(prefix)));
             match page.next_cursor {
                 Some(next) => cursor = format!("&cursor={next}"),
@@ -152,6 +152,9 @@ impl Volumes {
     pub(crate) async fn delete(&self, name: &str) -> Result<()> {
         let patience = Patience::new(SETTLE_TIMEOUT);
         while let Some(disk) = found(self.get(name).await)? {
+            if disk.is_bucket() {
+                return Err(Kind::Refused.because(format!("{name} is a bucket, not a volume")));
+            }
             if !disk.holders().is_empty() {
                 return Err(disk.in_use_by(&disk.holders()));
             }
