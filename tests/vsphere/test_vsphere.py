@@ -137,6 +137,21 @@ def test_a_masked_disk_with_chap_is_formatted_once(site: Site) -> None:
     assert "iqn.2026-01.test:other" in hedgerow("disk show lun --json")
 
 
+def test_a_host_may_know_the_disk_at_several_portals(site: Site) -> None:
+    hedgerow("disk create paths 2GiB --replication-factor 1")
+    manager, root = site.content.viewManager, site.content.rootFolder
+    hosts = manager.CreateContainerView(root, [vim.HostSystem], True).view
+    [host] = [host for host in hosts if host.name == CLUSTER_HOSTS[0]]
+    line = f"add-datastore paths --host {host.name}"
+    for port, failure in ((3261, "already uses the disk at 127.0.0.1:3261"), (3260, None)):
+        target = vim.host.InternetScsiHba.StaticTarget(
+            address="127.0.0.1", port=port, iScsiName="iqn.2026-11.io.hedgerow:paths"
+        )
+        host.configManager.storageSystem.AddInternetScsiStaticTargets("vmhba65", [target])
+        site.run(line, failure)
+    assert list(site.datastores("paths")) == [host.name]
+
+
 def test_a_disk_with_data_is_not_formatted(site: Site) -> None:
     Path("image").write_bytes(b"data" * 1024)
     hedgerow("disk import image used --replication-factor 1")

@@ -131,13 +131,14 @@ def _software_adapter(host: Any) -> Any:
 def _connect(host: Any, adapter: Any, url: SplitResult, login: Any) -> Any:
     """Logs the host in, and returns the disk's LUN."""
     storage, target = host.configManager.storageSystem, url.path.split("/")[1]
+    # Dynamic discovery adds a static target for each of the disk's portals.
     known = [one for one in adapter.configuredStaticTarget if one.iScsiName == target]
     if not known:
         static = Hba.StaticTarget(
             address=url.hostname, port=url.port, iScsiName=target, authenticationProperties=login
         )
         storage.AddInternetScsiStaticTargets(adapter.device, [static])
-    elif (known[0].address, known[0].port) != (url.hostname, url.port):
+    elif (url.hostname, url.port) not in [(one.address, one.port) for one in known]:
         raise Failure(f"{host.name} already uses the disk at {known[0].address}:{known[0].port}")
     elif login:
         targets = Hba.TargetSet(staticTargets=known)
