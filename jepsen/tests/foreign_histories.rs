@@ -76,6 +76,8 @@ fn what_clojure_prints_matters_only_where_it_is_judged() {
         r#"#"a\d+\"}""#,
         "#'clojure.core/inc",
         "#<Atom@5f: #<Object a->b {>>",
+        "#<AssertionError Assert failed: (< 2 1)>",
+        "#<Token dG9rZW4=>",
         "#=(java.lang.Long. 1)",
         "#{##NaN ##NaN}",
         "{:class [B, :of [Ljava.lang.String;}",
@@ -124,6 +126,12 @@ fn what_would_go_unjudged_or_be_guessed_is_refused() {
             "a JSON value",
         ),
         ("[{\"type\":\"ok\",\n\"process\":", "line 2: expected }"),
+        (
+            "{:type :info, :process :nemesis, :value [#<Error a < b>]}\n\
+             {:type :invoke, :process 0, :f :read}\n\
+             {:type :info, :process :nemesis, :value [#<Error a > b>]}",
+            "line 1: expected > for a #<",
+        ),
         ("// exported\n[]", "line 1: expected EDN, JSON or a line"),
     ] {
         let error = refusal(text.as_bytes());

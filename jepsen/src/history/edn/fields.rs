@@ -143,7 +143,7 @@ impl<'a> Reader<'a> {
                     }
                 }
             }
-            '<' => self.skip_object(),
+            '<' => self.skip_object()?,
             '=' | '(' => {
                 self.token();
                 self.next_value()?;
@@ -155,20 +155,34 @@ impl<'a> Reader<'a> {
         Ok(Value::String(self.text[start..self.at].to_owned()))
     }
 
-    /// Skips to the `>` that closes the next `<`. An arrow such as `->` closes nothing.
-    fn skip_object(&mut self) {
-        let (mut open, mut before) = (0_usize, ' ');
+    /// Skips to the `>` that closes the next `<`, or that ends a map's entry: the text between may
+    /// have a `<` of its own. An arrow such as `->` closes nothing.
+    ///
+    /// Fails at the end of an operation, since the next ones would go unjudged.
+    fn skip_object(&mut self) -> Result<(), HistoryError> {
+        let (mut open, mut braces, mut before) = (0_usize, 0_usize, ' ');
         while let Some(next) = self.bump() {
+            let rest = self.rest();
             match next {
                 '<' => open += 1,
+                '>' if braces == 0 && (rest.starts_with('}') || rest.starts_with(", :")) => break,
                 '>' if !matches!(before, '-' | '=') => open -= 1,
+                '{' => braces += 1,
+                '}' if braces > 0 => braces -= 1,
+                '}' if rest
+                    .trim_start_matches([' ', '\t', '\n', ','])
+                    .starts_with(['{', '#']) =>
+                {
+                    return Err(self.error("> for a #<", "the end of the operation"));
+                }
                 _ => {}
             }
             if open == 0 {
-                return;
+                break;
             }
             before = next;
         }
+        Ok(())
     }
 
     /// Within a field: the name of an array's class, `[B` or `[Ljava.lang.String;`, whose bracket
