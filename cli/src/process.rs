@@ -41,6 +41,29 @@ pub(crate) fn stop_with_terminal() {
     }));
 }
 
+/// Has [`stop_signal`] also complete at SIGHUP, wherever the output goes, unless the process was
+/// started with that signal ignored, as `nohup` does.
+pub(crate) fn stop_at_hangup() {
+    if ignores_hangups() {
+        return;
+    }
+    let mut hangups = signal(SignalKind::hangup()).expect("SIGHUP can be caught");
+    drop(tokio::runtime::Handle::current().spawn(async move {
+        hangups.recv().await;
+        STOP.close();
+    }));
+}
+
+#[expect(unsafe_code, reason = "std does not expose signal dispositions")]
+fn ignores_hangups() -> bool {
+    let mut action = std::mem::MaybeUninit::<libc::sigaction>::zeroed();
+    // SAFETY: without a new action the call only fills `action`, and all zeros is a valid one.
+    unsafe {
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), action.as_mut_ptr()) == 0
+            && action.assume_init().sa_sigaction == libc::SIG_IGN
+    }
+}
+
 /// Completes at SIGINT or SIGTERM, and at once if one has been caught already.
 pub(crate) async fn stop_signal() {
     catch_stop_signals();

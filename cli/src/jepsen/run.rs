@@ -66,7 +66,7 @@ impl Host for ThisProgram {
 
     fn interrupted(&self) -> BoxFuture<'static, ()> {
         // A dropped ssh session must not leave faults behind.
-        crate::process::stop_with_terminal();
+        crate::process::stop_at_hangup();
         Box::pin(crate::node_command::stop_signal())
     }
 
