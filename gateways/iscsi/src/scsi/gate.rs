@@ -174,7 +174,9 @@ impl Gate {
                 if was_accepted && self.access == Access::Write {
                     return None;
                 }
-                self.recheck(context).err()
+                // Another command may have taken the unit attention.
+                let refusal = self.recheck(context).err();
+                Some(refusal.unwrap_or_else(|| Reply::status(super::status::BUSY)))
             }
             _ => None,
         }

@@ -263,6 +263,22 @@ fn reserve_6_holds_at_every_portal_until_a_reset_or_the_end_of_its_session() {
 }
 
 #[test]
+fn commands_that_a_reset_stops_before_they_begin_can_all_be_retried() {
+    let site = Site::new();
+    let (mut a, mut b) = (site.host("iqn.x:a", 1), site.host("iqn.x:b", 2));
+    b.manage(5, 0);
+    assert_eq!(b.run(), "< function response 0");
+    // The first portal learns of the reset only from its device.
+    a.write(1, 3, 1, 512, true);
+    a.write(2, 4, 1, 512, true);
+    a.finish_operation();
+    assert!(a.log.contains("sense 6/2903"), "{}", a.log);
+    let second = a.run();
+    assert!(second.starts_with("< status 08"), "BUSY, not {second}");
+    assert_eq!([a.peek(3), a.peek(4)], [0, 0]);
+}
+
+#[test]
 fn reserve_6_does_not_outlive_its_portal() {
     let mut site = Site::new();
     assert_eq!(site.host("iqn.x:a", 1).tell(&RESERVE_6, &[]), GOOD);
