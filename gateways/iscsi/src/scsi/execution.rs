@@ -298,7 +298,16 @@ impl Execution {
                 work.bits = data;
                 work.next()
             }
-            Work::Copy(copy) => copy.start(context, &data),
+            Work::Copy(copy) => {
+                // Its permits date from now, and miss a reset or preemption since it arrived.
+                let has_lapsed = |gate: &Gate| gate.has_lapsed(context.existing_unit());
+                match copy.start(context, &data) {
+                    Step::Run(_) if self.gate.as_ref().is_some_and(has_lapsed) => {
+                        Step::Reply(copy.failure(&BlockError::Cancelled))
+                    }
+                    step => step,
+                }
+            }
             Work::Control(control) => control.start(context, data),
             Work::Answer(operation) => Step::Reply(execute::answer(context, *operation)),
             Work::Read(_) | Work::Flush | Work::LbaStatus { .. } => self.next(),

@@ -182,6 +182,12 @@ impl Gate {
         }
     }
 
+    /// Whether a change that this portal knows of has ended the command's permit.
+    pub(super) fn has_lapsed(&self, unit: &Unit) -> bool {
+        let stored = unit.device().reservations();
+        (self.permit.as_ref().zip(stored)).is_some_and(|(permit, stored)| !permit.holds(&stored))
+    }
+
     /// The device for the command's operations.
     pub(super) fn device(&self, unit: &Unit) -> Arc<dyn BlockDevice> {
         match &self.permit {

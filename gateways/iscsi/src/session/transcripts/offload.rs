@@ -135,6 +135,34 @@ fn a_copy_under_way_is_fenced_like_a_write() {
 }
 
 #[test]
+fn a_copy_whose_list_arrives_after_a_reset_at_another_portal_copies_nothing() {
+    let site = Site::new();
+    let (mut a, mut b) = (site.host("iqn.x:a", 1), site.host("iqn.x:b", 2));
+    let mut neighbour = site.host("iqn.x:c", 1);
+    assert_eq!(a.fill(0, 5), GOOD);
+    let list = copy_list([1, 1], 1, [0, 1]);
+    let mut command = a.command(1, &sixteen(0x83, list.len()), 108);
+    command.writes = true;
+    a.send("copy", &Request::Command(command));
+
+    b.manage(5, 0);
+    assert_eq!(b.run(), "< function response 0");
+    assert_eq!(neighbour.fill(9, 1), "6/2903");
+    let late = request::DataOut {
+        last: true,
+        lun: Lun(0),
+        task: 1,
+        transfer: 1,
+        expected_status: 0,
+        data_sn: 0,
+        offset: 0,
+        data: list.into(),
+    };
+    a.send("its list", &Request::DataOut(late));
+    assert_eq!((a.run().as_str(), neighbour.peek(1)), ("a/0d01", 0));
+}
+
+#[test]
 fn a_damaged_copy_list_is_answered_and_ends_no_session() {
     let site = Site::new();
     let mut a = site.host("iqn.x:a", 1);
