@@ -28,10 +28,14 @@ mod code {
     pub(super) const REJECTED: u8 = 255;
 }
 
+/// Most resets of one session that wait for their answer. Each stores the reservations and contends
+/// with the others for that; an initiator's error recovery escalates through three.
+pub(super) const RESETS_MAX: usize = 8;
+
 /// An answer that waits for operations to end.
 pub(super) enum Pending {
     /// A task management response.
-    Function { task: u32, restart: bool },
+    Function { task: u32, function: u8 },
     /// A logout response.
     Logout(request::Logout),
     /// The response to PREEMPT AND ABORT.
@@ -74,6 +78,9 @@ impl FullFeature {
                 let aborted = unit.abort_session(session);
                 self.settlement(vec![(unit, aborted)])
             }
+            (5..=7, _) if self.waiting_resets() >= RESETS_MAX => {
+                return immediate(self, code::REJECTED, effects);
+            }
             // LOGICAL UNIT RESET
             (5, Some(unit)) => {
                 let aborted = unit.reset();
@@ -98,16 +105,22 @@ impl FullFeature {
             (8, _) => return immediate(self, code::NO_REASSIGNMENT, effects),
             _ => return immediate(self, code::REJECTED, effects),
         };
-        let restart = request.function == 7;
-        self.wait(
-            settlement,
-            Pending::Function {
-                task: request.task,
-                restart,
-            },
-            effects,
-        );
+        let (task, function) = (request.task, request.function);
+        self.wait(settlement, Pending::Function { task, function }, effects);
         self.go_on(effects);
+    }
+
+    fn waiting_resets(&self) -> usize {
+        let is_reset = |it: &&Pending| {
+            matches!(
+                it,
+                Pending::Function {
+                    function: 5..=7,
+                    ..
+                }
+            )
+        };
+        self.pending.values().filter(is_reset).count()
     }
 
     /// Aborts one of our own tasks; none when it is not there (any more).
@@ -227,7 +240,7 @@ impl FullFeature {
 
     fn answer(&mut self, pending: Pending, settled: bool, effects: &mut Vec<Effect>) {
         match pending {
-            Pending::Function { task, restart } => {
+            Pending::Function { task, function } => {
                 let counters = self.numbered();
                 // A reset that is not known to have ended everything is none: the initiator goes on
                 // to the next stronger one.
@@ -242,7 +255,7 @@ impl FullFeature {
                     counters,
                 };
                 effects.push(Effect::Send(Response::TaskManagement(answer)));
-                if restart && settled {
+                if function == 7 && settled {
                     self.restart(effects);
                 }
             }

@@ -1,6 +1,21 @@
 //! Transcripts of answers that wait until everything begun before is settled.
 
 use super::*;
+use crate::session::management::RESETS_MAX;
+
+#[test]
+fn a_session_has_only_so_many_resets_under_way() {
+    let mut talk = Talk::logged_in(&[]);
+    for _ in 0..RESETS_MAX {
+        talk.manage(5, 0);
+    }
+    talk.log.clear();
+    talk.manage(6, 0);
+    talk.check("> function 6\n < function response 255");
+    talk.settle();
+    talk.manage(5, 0);
+    assert_eq!(talk.settlements.len(), RESETS_MAX);
+}
 
 #[test]
 fn a_reset_and_a_second_login_wait_for_the_device_and_say_when_it_is_not_settled() {
