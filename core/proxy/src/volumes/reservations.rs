@@ -176,7 +176,9 @@ impl Volume {
         let (client, disk) = (self.path_client(), (self.id(), self.name()));
         let nonce = self.env().random("reservation-nonce").bits();
         let changing = client.change(disk, (version, nonce), bytes, RESERVATION_TIMEOUT);
-        let change = changing.await?;
+        // A deposed member of a pair would take its partner's sessions for ended.
+        let change = crate::Gate::guard(self.proxy.gate(), Box::pin(changing)).await;
+        let change = change.unwrap_or(Err(BlockError::OutcomeUnknown))?;
         let (ReservationChange::Stored(record) | ReservationChange::Outdated(record)) = &change;
         self.reservations.install(record);
         Ok(change)
