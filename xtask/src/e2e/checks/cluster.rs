@@ -42,10 +42,10 @@ pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
         ends(site.test(&s3).args(["--time", "10"]), 0, "valid: ")
     })?;
     site.is_as_before()?;
-    for workload in ["--workload block", &s3] {
+    for (workload, signal) in [("--workload block", "INT"), (&s3, "HUP")] {
         step(
-            "Ctrl-C undoes a pause and a cut, and removes the scratch space",
-            || site.interrupt(workload),
+            &format!("SIG{signal} undoes a pause and a cut, and removes the scratch space"),
+            || site.interrupt(workload, signal),
         )?;
     }
     step(
@@ -155,14 +155,14 @@ impl<'a> Site<'a> {
         Ok(())
     }
 
-    fn interrupt(&self, workload: &str) -> anyhow::Result<()> {
+    fn interrupt(&self, workload: &str, signal: &str) -> anyhow::Result<()> {
         let faults = "--nemesis pause,isolate --faults faults.toml --allow-faults --time 600";
         let mut test = Background::start(
             "jepsen run",
             &mut self.test(&format!("{workload} {faults}")),
         )?;
         await_that(|| self.has("paused") && self.has("cut")).with_context(|| test.tail())?;
-        let status = test.stop("INT", WAIT_TIMEOUT)?;
+        let status = test.stop(signal, WAIT_TIMEOUT)?;
         ensure!(status.code() == Some(2), "{status}{}", test.tail());
         self.is_as_before().with_context(|| test.tail())
     }

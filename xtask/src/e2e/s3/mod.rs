@@ -75,6 +75,15 @@ fn sync(site: &Site, python: &Path) -> anyhow::Result<usize> {
         aws(&site.urls[0], &["sync", "s3://synced", "synced"])?;
         same_trees(&tree, &site.folder.join("synced"))
     })?;
+    step("every proxy writes to the bucket directly", || {
+        for url in &site.urls {
+            aws(url, &["cp", "tree/large", "s3://synced/large"])?;
+        }
+        let direct = site.direct_bytes()?;
+        let borrowers = direct.iter().filter(|bytes| **bytes > 0.0).count();
+        ensure!(borrowers >= 2, "stored for other holders: {direct:?}");
+        check()
+    })?;
     step("a second sync transfers only what changed", || {
         std::fs::remove_file(tree.join("large"))?;
         std::fs::write(tree.join("new"), "new")?;

@@ -15,6 +15,7 @@ use crate::run::expected;
 const CLIENT_TIMEOUT_SECONDS: &str = "600";
 /// For virtual-host style. The tests resolve it to loopback themselves.
 const DOMAIN: &str = "s3.test";
+const DIRECT_BYTES: &str = "hedgerow_object_direct_bytes_total";
 
 /// A running cluster. The first node also serves Swift, and the second speaks HTTPS.
 pub(super) struct Site {
@@ -23,15 +24,18 @@ pub(super) struct Site {
     /// Of each node's S3 gateway.
     pub(super) urls: Vec<String>,
     swift_url: String,
+    /// The address of each node's REST API.
+    apis: Vec<String>,
     access_key: String,
     secret_key: String,
 }
 
 impl Site {
     pub(super) fn start(folder: &Path) -> anyhow::Result<Self> {
-        let ports = free_ports(7)?.into_iter();
+        let ports = free_ports(10)?.into_iter();
         let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
         let (rpc, s3, swift) = (&addresses[..3], &addresses[3..6], &addresses[6]);
+        let apis = addresses[7..].to_vec();
         make_certificate(folder)?;
         let more = [
             format!("[swift]\nlisten = {swift:?}\n"),
@@ -44,6 +48,7 @@ impl Site {
             node.append(&format!(
                 "[s3]\nlisten = {listen:?}\ndomains = [{DOMAIN:?}]\n{more}"
             ))?;
+            node.append(&format!("[api]\nlisten = {:?}\n", apis[index]))?;
             node.start()?;
             nodes.push(node);
         }
@@ -57,6 +62,7 @@ impl Site {
             urls: urls
                 .map(|(scheme, address)| format!("{scheme}://{address}"))
                 .collect(),
+            apis,
             swift_url: format!("http://{swift}"),
             access_key: text(&key, "/id")?,
             secret_key: text(&key, "/secret")?,
@@ -98,6 +104,22 @@ impl Site {
             ("S3_DOMAIN", DOMAIN.into()),
             ("SWIFT_URL", self.swift_url.clone()),
         ])
+    }
+
+    /// The bytes that each node has stored for buckets that another one holds.
+    pub(super) fn direct_bytes(&self) -> anyhow::Result<Vec<f64>> {
+        let create = ["token", "create", "metrics", "--role", "viewer"];
+        let token = text(&ask_node(&self.nodes[0].address, &create)?, "/secret")?;
+        let of = |api: &String| {
+            let mut curl = isolated(&self.folder, "curl");
+            curl.args(["--silent", "--fail", "--oauth2-bearer", &token]);
+            let page = expected(curl.arg(format!("http://{api}/metrics")))?;
+            let samples = page.lines();
+            let samples = samples.filter(|line| line.starts_with(DIRECT_BYTES));
+            let values = samples.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
+            Ok(values.sum())
+        };
+        self.apis.iter().map(of).collect()
     }
 
     /// The newest lines of each node's log.
