@@ -130,9 +130,69 @@ scsi_ioctl() {
         defined $result && $result == 0 or die "ioctl: $result $!\n"' "$@"
 }
 
+# scsi_registers_everywhere DISK HOST HOST: the other portal reports a key for all target ports.
+scsi_registers_everywhere() {
+    local one other
+    one=$(scsi_path "$1" "$2") other=$(scsi_path "$1" "$3")
+    scsi_persist "$one" --out --register --param-sark=d --param-alltgpt
+    scsi_persist "$other" --read-full-status | grep 'All target ports bit set'
+    scsi_persist "$one" --out --clear --param-rk=d
+    same '' "$(scsi_keys "$other")"
+}
+
+# scsi_is_warned DISK HOST: the kernel hears of the threshold once 1% of 1 GiB is written.
+scsi_is_warned() {
+    local device warning='thin provisioning soft threshold'
+    device=$(scsi_path "$1" "$2")
+    same 0 "$(dmesg | grep -c "$warning")"
+    dd if=/dev/urandom of="$device" bs=1M count=12 oflag=direct status=none
+    scsi_eventually bash -c "sg_turs $device; dmesg | grep '$warning'"
+}
+
+# scsi_has_one_identity DISK HOST HOST: the serial number and the unit's designators are equal.
+scsi_has_one_identity() {
+    local host
+    for host in "$2" "$3"; do
+        sg_vpd --page=sn "$(scsi_path "$1" "$host")" > "/tmp/identity.$host"
+        sg_vpd --page=di_lu "$(scsi_path "$1" "$host")" >> "/tmp/identity.$host"
+    done
+    grep NAA "/tmp/identity.$2"
+    cmp "/tmp/identity.$2" "/tmp/identity.$3"
+}
+
+# scsi_is_hidden DISK HOST: discovery works, and does not name the disk.
+scsi_is_hidden() {
+    iscsiadm -m discovery -t sendtargets -o nonpersistent -p "$2" > /tmp/targets
+    same 0 "$(grep -c ":$1\$" /tmp/targets)"
+}
+
+# scsi_dedup_bytes HOST RESULT: what became of the bytes written to deduplicating disks at a proxy.
+scsi_dedup_bytes() {
+    curl --silent --fail --oauth2-bearer "$(< /tmp/token)" "http://$1:7480/metrics" |
+        sed -n "s/^hedgerow_dedup_written_bytes_total{.*result=\"$2\".*} //p"
+}
+
+# scsi_copies_by_reference SOURCE DESTINATION HOST: a copy of 4 MiB stores nothing.
+scsi_copies_by_reference() {
+    local source destination
+    source=$(scsi_path "$1" "$3") destination=$(scsi_path "$2" "$3")
+    head -c 4M /dev/urandom > /tmp/data
+    dd if=/tmp/data of="$source" bs=1M oflag=direct status=none
+    same $((4 << 20)) "$(scsi_dedup_bytes "$3" stored)"
+    sg_xcopy if="$source" of="$destination" bs=4096 count=1024
+    same $((4 << 20)) "$(scsi_dedup_bytes "$3" stored)"
+    same $((4 << 20)) "$(scsi_dedup_bytes "$3" referenced)"
+    dd if="$destination" bs=1M count=4 iflag=direct status=none | cmp - /tmp/data
+}
+
+# scsi_is_gone DISK HOST
+scsi_is_gone() {
+    scsi_eventually refused 'Logical unit not supported' sg_turs -v "$(scsi_path "$1" "$2")"
+}
+
 # scsi_map DISK HOST: the multipath device of a disk.
 scsi_map() {
-    echo "/dev/mapper/$(/lib/udev/scsi_id --whitelisted "$(scsi_path "$1" "$2")")"
+    echo "/dev/mapper/$(udevadm info --query=property --property=ID_SERIAL --value "$(scsi_path "$1" "$2")")"
 }
 
 # scsi_start_multipath HOST DISK...: without a configuration file, the daemon takes listed disks.

@@ -17,7 +17,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(600);
 
 const MACHINE: &str = "-nodefaults -no-user-config -no-reboot -display none -serial stdio \
     -machine q35 -accel tcg -smp 1 -m 1024 -kernel vmlinuz -initrd initrd.img \
-    -drive file=root.img,if=virtio,format=raw,snapshot=on \
     -device virtio-rng-pci -device virtio-net-pci,netdev=lab,romfile=";
 /// A busy host must not make the kernel distrust its clock.
 const KERNEL: &str = "root=/dev/vda rw init=/sbin/guest-init console=ttyS0 quiet loglevel=3 \
@@ -28,23 +27,29 @@ pub(super) struct Guest(Background);
 impl Guest {
     /// Boots with the tar file `payload` unpacked in `/job`, and its changed blocks in `folder`.
     pub(super) fn boot(folder: &Path, payload: &Path) -> anyhow::Result<Self> {
-        // qemu reads a doubled comma as part of a value.
-        let payload = payload.display().to_string().replace(',', ",,");
+        let root = "file=root.img,if=virtio,format=raw,snapshot=on";
+        let network = format!("tap,id=lab,ifname={TAP},script=no,downscript=no");
+        let devices = ["-drive", root, "-netdev", &network].map(String::from);
+        step("the guest boots", || {
+            Self::start(folder, payload, &devices)?.booted()
+        })
+    }
+
+    /// Starts the emulator. `devices` are its arguments for a root disk, the network `lab`, and more.
+    pub(super) fn start(folder: &Path, payload: &Path, devices: &[String]) -> anyhow::Result<Self> {
+        let payload = quoted(payload);
         let mut command = root::emulator();
         command.current_dir(root::folder()).env("TMPDIR", folder);
-        command.args(MACHINE.split_whitespace()).args([
-            "-append",
-            KERNEL,
-            "-drive",
-            &format!("file={payload},if=virtio,format=raw,readonly=on"),
-            "-netdev",
-            &format!("tap,id=lab,ifname={TAP},script=no,downscript=no"),
-        ]);
-        step("the guest boots", || {
-            let mut qemu = Background::start_talking("the guest", &mut command)?;
-            qemu.wait_line("guest: ready", SILENCE_MAX)?;
-            Ok(Self(qemu))
-        })
+        command.args(MACHINE.split_whitespace()).args(devices);
+        command.args(["-append", KERNEL, "-drive"]);
+        command.arg(format!("file={payload},if=virtio,format=raw,readonly=on"));
+        Ok(Self(Background::start_talking("the guest", &mut command)?))
+    }
+
+    /// Waits until it takes lines.
+    pub(super) fn booted(mut self) -> anyhow::Result<Self> {
+        self.0.wait_line("guest: ready", SILENCE_MAX)?;
+        Ok(self)
     }
 
     /// Runs a line of shell, and shows what it prints.
@@ -61,4 +66,9 @@ impl Guest {
             }
         })
     }
+}
+
+/// As the value of an option of qemu, which reads a doubled comma as part of it.
+pub(super) fn quoted(path: &Path) -> String {
+    path.display().to_string().replace(',', ",,")
 }

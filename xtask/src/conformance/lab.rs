@@ -55,6 +55,7 @@ impl Lab {
                 let mut node = Node::configure(folder, index + 1, &addresses, Some(&portal))?;
                 node.append(&format!("[api]\nlisten = \"{host}:7480\"\n"))?;
                 node.append(&format!("[nfs]\nlisten = \"{host}:2049\"\n"))?;
+                node.append(&format!("[nbd]\nlisten = \"{host}:10809\"\n"))?;
                 node.start_program(&program(), READY_TIMEOUT)?;
                 lab.nodes.push(node);
             }
@@ -74,10 +75,15 @@ impl Lab {
     }
 
     pub(super) fn boot(&self) -> anyhow::Result<Guest> {
+        Guest::boot(&self.folder, &self.payload()?)
+    }
+
+    /// A tar file of all that was given.
+    pub(super) fn payload(&self) -> anyhow::Result<PathBuf> {
         let mut tar = Command::new("tar");
         tar.args(["--sparse", "-C", "payload", "-cf", "payload.tar", "."]);
         expected(tar.current_dir(&self.folder))?;
-        Guest::boot(&self.folder, &self.folder.join("payload.tar"))
+        Ok(self.folder.join("payload.tar"))
     }
 
     /// Runs `hedgerow LINE` against the last node, which no job kills.

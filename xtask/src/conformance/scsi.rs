@@ -41,6 +41,35 @@ pub(super) fn commands(lab: &mut Lab) -> anyhow::Result<()> {
     guest.run(&format!("scsi_is_fenced {SHARED} {hosts}"))
 }
 
+/// What hosts see of a disk's options, of a registration for all ports, and of a deletion.
+pub(super) fn options(lab: &mut Lab) -> anyhow::Result<()> {
+    let csv = " --csv --space-threshold 1";
+    let rdm = " --rdm --allow-initiator iqn.2026-01.test:guest";
+    let mut guest = logged_in(lab, [("csv", csv), ("rdm", rdm)], &HOSTS[..2])?;
+    let hosts = HOSTS[..2].join(" ");
+    guest.run(&format!("scsi_registers_everywhere csv {hosts}"))?;
+    guest.run(&format!("scsi_is_warned csv {}", HOSTS[0]))?;
+    guest.run(&format!("scsi_has_one_identity rdm {hosts}"))?;
+
+    lab.ask("disk create other 1GiB --rdm --allow-initiator iqn.2026-01.test:other")?;
+    for disk in ["golden", "copy"] {
+        lab.ask(&format!(
+            "disk create {disk} 1GiB --block-size 4096 --deduplication"
+        ))?;
+        guest.run(&format!("scsi_discover {disk} {}", HOSTS.join(" ")))?;
+        guest.run(&format!("scsi_log_in {disk} {}", HOSTS[0]))?;
+    }
+    guest.run(&format!("scsi_is_hidden other {}", HOSTS[0]))?;
+    guest.run(&format!("echo {} > /tmp/token", lab.token()?))?;
+    guest.run(&format!(
+        "scsi_copies_by_reference golden copy {}",
+        HOSTS[0]
+    ))?;
+
+    lab.ask("disk delete copy --yes")?;
+    guest.run(&format!("scsi_is_gone copy {}", HOSTS[0]))
+}
+
 /// Each node is killed in turn under load, so also the one whose path is in use. No write or read
 /// fails, and every path returns.
 pub(super) fn multipath(lab: &mut Lab) -> anyhow::Result<()> {
