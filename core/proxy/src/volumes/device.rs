@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Either, join_all, select};
-use hedgerow_env::event;
+use hedgerow_env::{Instant, event};
 use hedgerow_ports::{
     AccessState, AllocationExtent, BlockDevice, BlockError, COPY_BYTES_MAX, Compared, Geometry,
     OperationTag, Paths, ReservationChange, ReservationGuard, ReservationRecord, SpaceThreshold,
@@ -186,6 +186,7 @@ impl Volume {
 
 /// A write's entry in [`Tags`], until it is dropped.
 struct PendingWrite {
+    arrived: Instant,
     volume: Arc<Volume>,
     key: ScopedTag,
     is_port: bool,
@@ -215,7 +216,7 @@ impl PendingWrite {
         let disk = trace
             .during(IoStage::Attach, pin!(volume.attach_for(self.is_port)))
             .await?;
-        if volume.is_quarantined(&disk) {
+        if volume.is_quarantined(&disk, self.arrived) {
             return Err(BlockError::Unavailable);
         }
         if !volume.throttle.is_limited() {
@@ -360,6 +361,7 @@ impl Device {
         let (first_byte, length_bytes) = request.offset_and_length();
         let timer = volume.meter.begin(request.kind(), first_byte, length_bytes);
         let write = PendingWrite {
+            arrived: volume.env().now(),
             volume,
             key,
             is_port: self.is_port,

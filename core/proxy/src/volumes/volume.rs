@@ -379,8 +379,9 @@ impl Volume {
 
     /// Whether a write under `disk` must be refused, so that only a host that still wants it sends
     /// it again. Unlike an ordinary disk, a clustered one is granted anew while others write to it.
-    pub(super) fn is_quarantined(&self, disk: &VirtualDisk) -> bool {
-        let is_before = |until| self.env().now() < until;
+    /// What counts is when the write `arrived`: a slow attach does not make it newer.
+    pub(super) fn is_quarantined(&self, disk: &VirtualDisk, arrived: Instant) -> bool {
+        let is_before = |until: Instant| arrived < until;
         disk.0.is_clustered() && self.with(|state| state.quarantined_until.is_some_and(is_before))
     }
 
