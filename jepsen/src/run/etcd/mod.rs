@@ -58,9 +58,7 @@ impl EtcdClient {
         let json = serde_json::from_slice(&answer.body);
         let json: Json = json.map_err(|error| HttpError::Unknown(error.to_string()))?;
         if answer.status != 200 {
-            // etcd 3.5 gives the reason as `error` and `message`; 3.6 only as `message`.
-            let text = json["error"].as_str().or(json["message"].as_str());
-            let text = text.unwrap_or("no reason");
+            let text = reason(&json);
             return Err(HttpError::Unknown(format!(
                 "status {}: {text}",
                 answer.status
@@ -135,5 +133,24 @@ impl Client for EtcdClient {
                 Err(HttpError::Unknown(text)) => Completion::Unknown(text),
             }
         })
+    }
+}
+
+/// etcd 3.5 gives the reason of a refusal as `error` and `message`; 3.6 only as `message`.
+fn reason(refusal: &Json) -> &str {
+    let text = refusal["error"].as_str().or(refusal["message"].as_str());
+    text.unwrap_or("no reason")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_of_a_refusal_is_read_in_each_version() {
+        let text = "etcdserver: no leader";
+        assert_eq!(reason(&json!({"error": text, "code": 14})), text);
+        assert_eq!(reason(&json!({"code": 14, "message": text})), text);
+        assert_eq!(reason(&json!({"code": 14})), "no reason");
     }
 }
