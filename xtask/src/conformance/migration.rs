@@ -64,7 +64,7 @@ pub(super) fn live(lab: &mut Lab) -> anyhow::Result<()> {
 fn devices(lab: &Lab, host: &str) -> Vec<String> {
     let root = quoted(&lab.folder.join("root.qcow2"));
     let mut line = format!(
-        "-device virtio-blk-pci,drive=root,addr=8 -netdev hubport,id=lab,hubid=0 \
+        "-device virtio-blk-pci,drive=root -netdev hubport,id=lab,hubid=0 \
          -monitor tcp:{host}:{MONITOR_PORT},server=on,wait=off"
     );
     for (slot, (disk, _)) in (10..).zip(DISKS) {
