@@ -144,7 +144,7 @@ scsi_registers_everywhere() {
 scsi_is_warned() {
     local device warning='thin provisioning soft threshold'
     device=$(scsi_path "$1" "$2")
-    same 0 "$(dmesg | grep -c "$warning")"
+    same 0 "$(dmesg | grep -c "$warning" || true)"
     dd if=/dev/urandom of="$device" bs=1M count=12 oflag=direct status=none
     scsi_eventually bash -c "sg_turs $device; dmesg | grep '$warning'"
 }
@@ -163,7 +163,7 @@ scsi_has_one_identity() {
 # scsi_is_hidden DISK HOST: discovery works, and does not name the disk.
 scsi_is_hidden() {
     iscsiadm -m discovery -t sendtargets -o nonpersistent -p "$2" > /tmp/targets
-    same 0 "$(grep -c ":$1\$" /tmp/targets)"
+    same 0 "$(grep -c ":$1\$" /tmp/targets || true)"
 }
 
 # scsi_dedup_bytes HOST RESULT: what became of the bytes written to deduplicating disks at a proxy.
