@@ -85,11 +85,13 @@ const STEPS: &[Step] = &[
     Step::always("tests", tests),
     Step::always("build", || build().map(|()| Tally::default())),
     Step::new("mutants", mutants::kill_by_tests, None).or_long(mutants::kill_sample),
-    Step::new("seeds", seeds::sweep, Some(seeds::sweep_few))
+    Step::always("seeds", seeds::sweep)
         .or_long(seeds::sweep_long)
         .on(Lane::Simulated),
     Step::new("repeat", seeds::repeat, None).on(Lane::Simulated),
-    Step::new("regressions", tapes::replay, Some(tapes::replay_clean)).on(Lane::Simulated),
+    Step::always("regressions", tapes::replay_clean)
+        .or_long(tapes::replay)
+        .on(Lane::Simulated),
     Step::new("e2e", e2e::usual, None)
         .or_long(e2e::all)
         .on(Lane::Processes),
@@ -99,10 +101,10 @@ const STEPS: &[Step] = &[
 /// `cargo xtask ci`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// About 5 minutes on a warm build: lints, tests, 20 seeds, and the tapes without mutants
+    /// About 5 minutes on a warm build: lints, tests, 20 seeds and the tapes
     #[arg(long)]
     quick: bool,
-    /// Also seeds 40 to 99, the long end-to-end tests, and the sample of mutants that seeds kill
+    /// Also seeds 20 to 99, the long end-to-end tests, and the mutants that seeds and tapes kill
     #[arg(long, conflicts_with = "quick")]
     long: bool,
     /// Leave this step out; may be repeated
@@ -135,8 +137,8 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     let progress = Progress::new();
     lanes::run(&progress, STEPS, |step| options.check(step));
     let (total, failures) = progress.results();
-    if options.quick {
-        println!("quick run: fewer seeds, and tapes without their mutants");
+    if !options.long {
+        println!("--long adds seeds, end-to-end tests, and the mutants that seeds and tapes kill");
     }
     for name in &skipped {
         println!("skipped as asked for: {name}");

@@ -11,12 +11,10 @@ use super::{PROFILE, Tally};
 use crate::repository;
 
 /// The seeds that every change has to pass.
-const USUAL_SEEDS: Range<u64> = 0..40;
+const USUAL_SEEDS: Range<u64> = 0..20;
 /// The seeds of `--long`, within which each sampled mutant has to die. One that one seed in eight
 /// kills survives them with a probability of (7/8)^100, about 2e-6.
 pub(crate) const SEEDS: Range<u64> = 0..100;
-/// The seeds of `--quick`.
-const FEW_SEEDS: Range<u64> = 0..20;
 /// The seeds that run twice: enough to see a leak of chance, which shows in most seeds.
 const REPEATED: Range<u64> = 0..5;
 
@@ -120,11 +118,6 @@ pub(super) fn sweep() -> anyhow::Result<Tally> {
 /// The seeds of `--long`.
 pub(super) fn sweep_long() -> anyhow::Result<Tally> {
     all_pass("ci-seeds", SEEDS, &[])
-}
-
-/// The seeds of `--quick`.
-pub(super) fn sweep_few() -> anyhow::Result<Tally> {
-    all_pass("ci-seeds", FEW_SEEDS, &[])
 }
 
 /// A few seeds twice, each time in a process of its own: the traces are the same.

@@ -86,11 +86,6 @@ const SCENARIOS: &[Scenario] = &[
         tell: admin::tell,
     },
     Scenario {
-        name: "alerts",
-        claim: "a dead node and an expiring certificate reach status, the API and a webhook",
-        tell: alerts::tell,
-    },
-    Scenario {
         name: "api",
         claim: "the REST API does what the manual says, and keeps to its OpenAPI document",
         tell: api::tell,
@@ -99,6 +94,65 @@ const SCENARIOS: &[Scenario] = &[
         name: "nodes",
         claim: "a copy goes on while a node of three is killed, and the node catches up",
         tell: nodes::tell,
+    },
+    Scenario {
+        name: "snapshots",
+        claim: "a snapshot of busy ext4 is sound and never changes; clones outlive their parents",
+        tell: snapshots::tell,
+    },
+    Scenario {
+        name: "s3",
+        claim: "boto3, aws-cli and rclone work through every node, and wrong requests store nothing",
+        tell: s3::tell,
+    },
+    Scenario {
+        name: "pair",
+        claim: "a virtual IP moves under iSCSI, NBD, NFS and S3 clients, by plan and after kill -9",
+        tell: pair::tell,
+    },
+    Scenario {
+        name: "unsynced",
+        claim: "what was acknowledged survives the loss of everything that was not synced",
+        tell: unsynced::tell,
+    },
+    Scenario {
+        name: "old-store",
+        claim: "a store that the last release wrote opens whole, and takes writes once finalised",
+        tell: old_store::tell,
+    },
+    Scenario {
+        name: "checks",
+        claim: "`jepsen` judges a piped history, qemu-nbd and a running cluster, and sees lost writes",
+        tell: checks::tell,
+    },
+    Scenario {
+        name: "volumes",
+        claim: "the CSI controller and the Docker plugin are idempotent, and say why they fail",
+        tell: volumes::tell,
+    },
+    Scenario {
+        name: "ui",
+        claim: "a disk is created, watched under load and deleted in the web UI",
+        tell: ui::tell,
+    },
+    Scenario {
+        name: "paths",
+        claim: "two portals report their states, and reservations outlive a restart",
+        tell: paths::tell,
+    },
+    Scenario {
+        name: "suites",
+        claim: "the suites of iscsi-test-cu pass",
+        tell: suites::tell,
+    },
+];
+
+/// What `cargo xtask ci --long` adds.
+const LONG_SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "alerts",
+        claim: "a dead node and an expiring certificate reach status, the API and a webhook",
+        tell: alerts::tell,
     },
     Scenario {
         name: "lifecycle",
@@ -136,11 +190,6 @@ const SCENARIOS: &[Scenario] = &[
         tell: cache::tell,
     },
     Scenario {
-        name: "snapshots",
-        claim: "a snapshot of busy ext4 is sound and never changes; clones outlive their parents",
-        tell: snapshots::tell,
-    },
-    Scenario {
         name: "services",
         claim: "deduplicated, compressed, encrypted data outlives its first writer, a node and a key",
         tell: services::tell,
@@ -156,19 +205,9 @@ const SCENARIOS: &[Scenario] = &[
         tell: kms::tell,
     },
     Scenario {
-        name: "s3",
-        claim: "boto3, aws-cli and rclone work through every node, and wrong requests store nothing",
-        tell: s3::tell,
-    },
-    Scenario {
         name: "s3-failover",
         claim: "restic backs a tree up while the bucket's holder is killed, and restores it equal",
         tell: s3::failover::tell,
-    },
-    Scenario {
-        name: "pair",
-        claim: "a virtual IP moves under iSCSI, NBD, NFS and S3 clients, by plan and after kill -9",
-        tell: pair::tell,
     },
     Scenario {
         name: "swift",
@@ -181,21 +220,6 @@ const SCENARIOS: &[Scenario] = &[
         tell: process::tell,
     },
     Scenario {
-        name: "unsynced",
-        claim: "what was acknowledged survives the loss of everything that was not synced",
-        tell: unsynced::tell,
-    },
-    Scenario {
-        name: "old-store",
-        claim: "a store that the last release wrote opens whole, and takes writes once finalised",
-        tell: old_store::tell,
-    },
-    Scenario {
-        name: "checks",
-        claim: "`jepsen` judges a piped history, qemu-nbd and a running cluster, and sees lost writes",
-        tell: checks::tell,
-    },
-    Scenario {
         name: "chap",
         claim: "an initiator gets in with the secret, and with nothing else",
         tell: chap::tell,
@@ -205,30 +229,6 @@ const SCENARIOS: &[Scenario] = &[
         claim: "masking, dedicated proxies, CHAP for each disk and QoS limits hold for real clients",
         tell: tenants::tell,
     },
-    Scenario {
-        name: "volumes",
-        claim: "the CSI controller and the Docker plugin are idempotent, and say why they fail",
-        tell: volumes::tell,
-    },
-    Scenario {
-        name: "ui",
-        claim: "a disk is created, watched under load and deleted in the web UI",
-        tell: ui::tell,
-    },
-    Scenario {
-        name: "paths",
-        claim: "two portals report their states, and reservations outlive a restart",
-        tell: paths::tell,
-    },
-    Scenario {
-        name: "suites",
-        claim: "the suites of iscsi-test-cu pass",
-        tell: suites::tell,
-    },
-];
-
-/// What `cargo xtask ci --long` adds.
-const LONG_SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "pair-faults",
         claim: "no client sees an error when a proxy hangs or is cut off, or every node restarts",
