@@ -18,6 +18,8 @@ use crate::run::{Background, expected, limited};
 const DISK: &str = "shared";
 /// Covers a start, a lease and an election on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
+/// A former holder stays standby this long after a hand-over (`YIELD_TIME` of the proxy).
+const YIELD_TIME: Duration = Duration::from_secs(3);
 /// NOT READY: LOGICAL UNIT NOT ACCESSIBLE, TARGET PORT IN STANDBY STATE.
 const STANDBY: &str = "status 2 sense 2/040b";
 
@@ -159,6 +161,7 @@ impl Lab {
         // The disk follows the host that is left.
         self.check("a", 1, "leave", "good")?;
         self.await_states(["active", "active"])?;
+        std::thread::sleep(YIELD_TIME);
         self.check("b", 0, "read", "4")?;
         self.check("b", 0, "write 6", "good")
     }
