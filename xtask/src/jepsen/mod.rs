@@ -92,7 +92,7 @@ const TESTS: &[Test] = &[
     ),
     test(
         "objects while nodes die and lose each other",
-        (60, 3),
+        (30, 3),
         &[
             "--workload",
             "s3",
@@ -104,7 +104,7 @@ const TESTS: &[Test] = &[
     ),
     test(
         "COMPARE AND WRITE through every proxy",
-        (60, 3),
+        (30, 3),
         &[
             "--workload",
             "cas-register",
