@@ -23,7 +23,7 @@ use hedgerow_disk::journal::{
     AppendError, CopyForward, Journal, JournalReadError, Position, Receipt, StreamTag,
 };
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, GroupId, Phase, ReplicaNumber, event};
+use hedgerow_env::{Env, GroupId, HaltReason, Phase, ReplicaNumber, event};
 use openraft::RaftLogReader;
 use openraft::storage::{IOFlushed, LeaderBoundedStreamError, LogState, RaftLogStorage};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -446,13 +446,29 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
+impl Log {
+    /// [`Self::entries`] for Raft, which never runs again after a failed read. A damaged record
+    /// therefore stops the node, whose next start repairs the log or retires the replica.
+    async fn read_or_halt(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        let entries = self.entries(from, to, bytes_max).await;
+        if let Err(error) = &entries
+            && let Some(JournalReadError::Damaged(_)) =
+                error.get_ref().and_then(|cause| cause.downcast_ref())
+        {
+            let reason = format!("the log of {}: {error}", self.group);
+            self.env.halt(HaltReason::DiskFailed(reason));
+        }
+        entries
+    }
+}
+
 impl RaftLogReader<Types> for LogHandle {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: R,
     ) -> io::Result<Vec<Entry>> {
         let (from, to) = bounds(&range);
-        self.0.entries(from, to, usize::MAX).await
+        self.0.read_or_halt(from, to, usize::MAX).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -460,7 +476,7 @@ impl RaftLogReader<Types> for LogHandle {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.0.entries(start, end, READ_BYTES_MAX).await
+        self.0.read_or_halt(start, end, READ_BYTES_MAX).await
     }
 
     /// In steps of [`READ_BYTES_MAX`], so that a long catch-up does not fill the memory.
@@ -472,7 +488,7 @@ impl RaftLogReader<Types> for LogHandle {
         let log = Arc::clone(&self.0);
         let steps = stream::unfold(Some((log, from, to)), |place| async move {
             let (log, from, to) = place?;
-            match log.entries(from, to, READ_BYTES_MAX).await {
+            match log.read_or_halt(from, to, READ_BYTES_MAX).await {
                 Ok(entries) => {
                     let next = entries.last()?.log_id.index + 1;
                     let step: Vec<io::Result<Entry>> = entries.into_iter().map(Ok).collect();
@@ -506,7 +522,7 @@ impl RaftLogReader<Types> for LogHandle {
         if !leads(&before) {
             return stream::iter(changed(before));
         }
-        let entries = self.0.entries(from, to, usize::MAX).await;
+        let entries = self.0.read_or_halt(from, to, usize::MAX).await;
         let after = self.0.core().vote();
         stream::iter(match entries {
             Ok(_) if after != before => changed(after),
