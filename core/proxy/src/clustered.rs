@@ -59,9 +59,12 @@ impl Attachment {
     }
 
     /// A shard or a store stands at the newer generation `current`. That ends an exclusive
-    /// attachment. `Ok`: the disk is clustered, so retry after a pause.
+    /// attachment, unless it is its own. `Ok`: retry after a pause.
     pub(crate) fn overtaken(&self, current: Generation, reason: &str) -> Result<(), IoError> {
         let Some(clustered) = &self.clustered else {
+            if self.has_asked_for(current) {
+                return Ok(());
+            }
             self.lose_fenced(reason);
             return Err(IoError::Fenced);
         };

@@ -103,6 +103,8 @@ pub(crate) struct Attachment {
     pub(crate) keys: Arc<Keys>,
     pub(crate) fetcher: Fetcher,
     pub(crate) term: Mutex<Term>,
+    /// The generation that it last asked the root for after a pause; 0 before the first.
+    pub(crate) asked_generation: AtomicU64,
     /// Set for a holder of a clustered disk.
     pub(crate) clustered: Option<Clustered>,
     /// Held by a pause and by a detach, so that a detach names the last writer.
@@ -171,6 +173,7 @@ impl VirtualDisk {
             committers,
             lease,
             term: Mutex::new(Term::new(&grant, lineage)),
+            asked_generation: AtomicU64::new(0),
             clustered: Clustered::of(&grant),
             term_change: Arc::default(),
             is_owned: AtomicBool::new(false),

@@ -5,6 +5,7 @@
 //! the generation also rises within a term (`clustered`).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use hedgerow_env::{Generation, WriterId};
 use hedgerow_protocol::{
@@ -91,6 +92,18 @@ impl Attachment {
             chain.extend(&lineage.ancestors);
         }
         chain
+    }
+
+    /// Call this before asking the root for the next term, which raises the generation by one.
+    pub(crate) fn expect_next_term(&self) {
+        let next = self.generation().0 + 1;
+        self.asked_generation.store(next, Ordering::SeqCst);
+    }
+
+    /// Whether this attachment has raised the generation to `seen` itself, or is about to. Reads
+    /// are not paused, so one that began in the term before can meet the next.
+    pub(crate) fn has_asked_for(&self, seen: Generation) -> bool {
+        (1..=self.asked_generation.load(Ordering::SeqCst)).contains(&seen.0)
     }
 
     /// Goes on under `next`, the next term of this attachment. The disk must be paused.

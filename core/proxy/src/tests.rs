@@ -104,6 +104,8 @@ struct State {
     held: bool,
     /// Commits of older generations are refused.
     floor: Generation,
+    /// So are fences.
+    fence_floor: Generation,
     /// Stores that have no room.
     full: BTreeSet<StoreId>,
     /// Fences and commits that took effect, with their generations.
@@ -318,6 +320,10 @@ impl Other {
         };
         let index = container.index.0;
         self.with(|state| {
+            let current = state.fence_floor;
+            if *generation < current {
+                return ShardOutcome::Refused(ShardRefusal::StaleGeneration { current });
+            }
             if !state.unfenceable.contains(&index) {
                 state
                     .applied

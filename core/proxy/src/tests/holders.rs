@@ -137,6 +137,28 @@ async fn a_pause_ends_without_a_resume_but_not_without_the_root() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_read_that_meets_the_next_term_waits_for_it_but_not_for_a_later_generation() {
+    for (floor, is_own) in [(3, true), (4, false)] {
+        let (stage, disk) = Stage::in_use().await;
+        assert_eq!(stage.hold(Pause { nonce: 1 }).await, paused(2));
+        stage.other.with(|state| {
+            (state.slow_root, state.fence_floor) = (true, Generation(floor));
+        });
+        let reading = async {
+            stage.milliseconds(1).await;
+            // Of a container that has no fence yet.
+            disk.read(3 << 20, 4096).await
+        };
+        let (_, read) = join(stage.hold(Resume { nonce: 1 }), reading).await;
+        assert_eq!(
+            (read.is_ok(), disk.is_lost()),
+            (is_own, !is_own),
+            "{read:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_held_back_write_is_not_done_once_another_has_the_disk() {
     let (stage, disk) = Stage::in_use().await;
     stage.hold(Pause { nonce: 1 }).await;
