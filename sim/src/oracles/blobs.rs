@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hedgerow_env::{BlobName, ContainerId, StoreId};
-use hedgerow_protocol::{DiskRecord, Placement, ShardReply, ShardRequest};
+use hedgerow_protocol::{DiskRecord, Placement, Roles, ShardReply, ShardRequest};
 
 use super::map;
 use crate::scenario::{Cluster, Failure};
@@ -85,6 +85,10 @@ async fn strays(cluster: &Cluster, disks: &[DiskRecord]) -> Result<Vec<Stray>, F
     let is_deleted = |name: BlobName| disks.iter().all(|disk| disk.disk != name.container.disk);
     let mut strays = Vec::new();
     for (node, running) in cluster.nodes() {
+        // An exchange of disks can bring blobs to a node that runs no service for them.
+        if !cluster.plan().roles(node).contains(Roles::HBLOCK) {
+            continue;
+        }
         for store in cluster.stores_of(node, &running) {
             let mut after = None;
             loop {
