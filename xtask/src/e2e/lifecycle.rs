@@ -198,15 +198,17 @@ impl Cluster {
             self.ask(&["disk", "set", disk, "--replication-factor", &factor])?;
         }
         let status = self.settle(ALL_NODES)?;
-        let held = nodes(&status)
-            .iter()
-            .map(|node| node["containers"].as_u64());
-        let (held, wanted) = (
-            held.sum::<Option<u64>>(),
-            (COLD_CONTAINERS + 1) * copies + 2 * 3,
-        );
-        ensure!(held == Some(wanted), "{wanted} copies are due: {status}");
-        Ok(())
+        let held = |status: &Value| -> Option<u64> {
+            let counts = nodes(status).iter().map(|node| node["containers"].as_u64());
+            counts.sum()
+        };
+        let wanted = (COLD_CONTAINERS + 1) * copies + 2 * 3;
+        let due = || format!("{wanted} copies are due: {status}");
+        ensure!(held(&status) >= Some(wanted), due());
+        // Under load a container can have one more member for a while, such as a substitute.
+        let exact =
+            self.wait(|status| is_settled(status, ALL_NODES) && held(status) == Some(wanted));
+        exact.map(drop).with_context(due)
     }
 
     fn drain_and_remove(&mut self, index: usize) -> anyhow::Result<()> {
