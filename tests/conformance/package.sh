@@ -55,9 +55,51 @@ package_upgrade() {
     same "$pid" "$(systemctl show -P MainPID hedgerow)"
 }
 
+# package_start_plugin TOKEN: sets the host up as the manual says.
+package_start_plugin() {
+    install -m 600 /dev/stdin /etc/hedgerow/docker.token <<< "$1"
+    cat > /etc/hedgerow/docker.env <<END
+HEDGEROW_API=https://10.0.2.15:7480
+HEDGEROW_CA_FILE=/etc/hedgerow/ca.pem
+HEDGEROW_TOKEN_FILE=/etc/hedgerow/docker.token
+END
+    systemctl enable --now hedgerow-docker
+}
+
+package_list_volumes() {
+    local reply
+    reply=$(curl -sS --unix-socket /run/docker/plugins/hedgerow.sock -d '{}' http://plugin/VolumeDriver.List)
+    same db "$(jq -r '.Volumes[]?.Name // .Err' <<< "$reply")"
+}
+
+# Makes the node the only member of a pair, with the manual's additions to the unit.
+package_pair() {
+    mkdir -p /etc/systemd/system/hedgerow.service.d
+    grep -B 1 -A 2 '^AmbientCapabilities=' /usr/share/doc/hedgerow/docs/operations/packages.md \
+        > /etc/systemd/system/hedgerow.service.d/pair.conf
+    sed -i -E 's/"10.0.2.15:(3260|10809|2049)"/"0.0.0.0:\1"/' /etc/hedgerow/node.toml
+    cat >> /etc/hedgerow/node.toml <<END
+
+[pair]
+name = "front"
+address = "10.0.2.50/24"
+interface = "eth0"
+lease_ms = 4000
+END
+    systemctl daemon-reload
+    systemctl restart hedgerow
+}
+
+# Clients could also reach an address that was never announced, but a failure is logged.
+package_announced() {
+    journalctl -u hedgerow --no-pager -o cat > /tmp/node.log
+    tail -n 15 /tmp/node.log
+    same "" "$(grep '10.0.2.50 on eth0' /tmp/node.log || true)"
+}
+
 package_purge() {
     dpkg --purge hedgerow | cat
-    same "" "$(pgrep -x hedgerow || true)"
+    same "" "$(pgrep ^hedgerow || true)"
     [ ! -e /usr/bin/hedgerow ]
     ls /etc/hedgerow/node.toml /var/lib/hedgerow/tls/authority.pem
 }
