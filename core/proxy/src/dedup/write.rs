@@ -175,8 +175,11 @@ impl Attachment {
         operation: &Operation,
     ) -> Result<Ended, IoError> {
         let name = self.take_name(container, operation).await?;
-        let (layout, located) = self.pin_sources(name, mixed, operation).await;
         let range = mixed.matches.chunks.range.clone();
+        // Before the wait for pins: a later write that ends meanwhile stands in the map, so this
+        // one must not be cached.
+        let token = container.with(|state| state.cache.begin_commit(range.clone()));
+        let (layout, located) = self.pin_sources(name, mixed, operation).await;
         let frame = self.mixed_frame(name, &layout, layout.gather(range.start, &mixed.data));
         let commit = MixedCommit::of(range.clone(), &layout, frame.as_ref());
         let attempt = Attempt {
@@ -186,7 +189,6 @@ impl Attachment {
             sequence: name.sequence,
             frame,
         };
-        let token = container.with(|state| state.cache.begin_commit(range.clone()));
         let ended = self.resume_attempt(&attempt, Rounds::default()).await;
         let mut known = match &ended {
             Ok((Ended::Applied, acknowledged)) => known(&attempt, name, &layout, acknowledged),

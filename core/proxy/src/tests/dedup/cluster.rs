@@ -327,6 +327,15 @@ impl Kept {
 }
 
 fn put(map: &mut Metacache, range: (u32, u32), target: MapTarget, version: Option<Version>) {
+    // A writer's higher sequence stands. Here only if it covers the whole range.
+    let is_later = |old: &KnownExtent| {
+        let pair = old.version.zip(version);
+        pair.is_some_and(|(old, new)| old.writer == new.writer && old.sequence > new.sequence)
+    };
+    let standing = map.look_up(&(range.0..range.0 + range.1));
+    if standing.is_some_and(|all| all.iter().all(is_later)) {
+        return;
+    }
     let (first_block, blocks) = range;
     let token = map.begin_commit(first_block..first_block + blocks);
     let extent = KnownExtent {

@@ -188,6 +188,26 @@ async fn a_silent_index_or_pin_costs_a_copy_and_delays_one_write() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_that_was_overtaken_while_it_waited_for_pins_is_not_read_from_the_cache() {
+    let (duplicate, later) = (noise(20, MIB), noise(21, MIB));
+    let cluster = Cluster::holding(&duplicate, MIB).await;
+    let second = cluster.attach("second").await;
+    cluster.with(|kept| kept.is_lost = Some(pins));
+    let overtaken = async {
+        put(&second, 0, duplicate).await.unwrap();
+        cluster.env.now()
+    };
+    let overtaking = async {
+        cluster.env.sleep(Duration::from_millis(10)).await;
+        (second.write(0, later.clone(), OperationTag(1)).await).unwrap();
+        cluster.env.now()
+    };
+    let (overtaken_at, overtaking_at) = join(overtaken, overtaking).await;
+    assert!(overtaking_at < overtaken_at);
+    check(&second, 0, &later).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_write_with_references_waits_for_its_commit_and_can_be_cancelled() {
     let data = noise(10, MIB);
     let cluster = Cluster::holding(&data, MIB).await;
