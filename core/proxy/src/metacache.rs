@@ -16,8 +16,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use hedgerow_env::StoreId;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{Sequence, StoreId};
 use hedgerow_protocol::{MapTarget, Version};
 
 pub(crate) use self::pool::CachePool;
@@ -25,6 +25,7 @@ pub(crate) use self::read_ahead::ReadAhead;
 use self::saved::{SavedPages, blocks_of};
 pub(crate) use self::table::PAGE_BLOCKS;
 use self::table::Table;
+use crate::sequences::Sequences;
 
 /// One known range.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -206,6 +207,21 @@ impl Metacache {
         let token = self.token();
         self.commits.insert(token, Travelling { range, poisoned });
         CommitToken(token)
+    }
+
+    /// As [`Self::begin_commit`], for a client's write under `sequence`. If another thread has
+    /// taken a later one, that write may have ended already and stand in the map, so this one
+    /// is not cached.
+    pub(crate) fn begin_write(
+        &mut self,
+        range: Range<u32>,
+        sequence: Sequence,
+        sequences: &Sequences,
+    ) -> CommitToken {
+        let token = self.begin_commit(range);
+        let commit = self.commits.get_mut(&token.0).expect("it has just begun");
+        commit.poisoned |= sequences.upcoming().0 != sequence.0 + 1;
+        token
     }
 
     /// The outcome is known: `extents` when it was applied, nothing when it is void.

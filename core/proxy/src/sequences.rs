@@ -88,6 +88,24 @@ mod tests {
     }
 
     #[test]
+    fn a_write_is_cached_only_if_it_begins_under_the_newest_sequence() {
+        let (mut sequences, mut cache) = (Sequences::default(), crate::Metacache::new(8));
+        let (first, second) = (sequences.begin().unwrap(), sequences.begin().unwrap());
+        let hole = crate::KnownExtent {
+            first_block: 0,
+            blocks: 8,
+            target: hedgerow_protocol::MapTarget::Hole,
+            version: None,
+            missing: None,
+        };
+        for (sequence, is_cached) in [(second, true), (first, false)] {
+            let token = cache.begin_write(0..8, sequence, &sequences);
+            cache.end_commit(token, vec![hole.clone()]);
+            assert_eq!(cache.look_up(&(0..8)).is_some(), is_cached);
+        }
+    }
+
+    #[test]
     fn a_stuck_sequence_bounds_those_above_it() {
         let mut sequences = Sequences::default();
         let stuck = sequences.begin().unwrap();

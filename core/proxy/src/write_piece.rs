@@ -149,6 +149,13 @@ impl Attachment {
         batch: Option<&mut Batch<'_>>,
     ) -> Result<Ended, IoError> {
         let name = self.take_name(container, operation).await?;
+        let zeroes_beside = data.is_none() && active(Mutant::ZeroLeavesCache);
+        let tokens: Vec<CommitToken> = container.with(|state| {
+            let concerned = |range: &Range<u32>| if zeroes_beside { 0..0 } else { range.clone() };
+            let (cache, sequences) = (&mut state.cache, &state.sequences);
+            let begin = |range| cache.begin_write(concerned(range), name.sequence, sequences);
+            ranges.iter().map(begin).collect()
+        });
         let (encoded, chunks) = data.map(|data| (data.encoded, data.chunks)).unzip();
         // Takes over after an early reply: nobody can cancel it, and it waits for space for ever.
         let after_reply = Operation::default();
@@ -161,12 +168,6 @@ impl Attachment {
         };
         let blob = attempt.frame.as_ref().zip(chunks);
         let blob = blob.and_then(|(frame, chunks)| self.new_blob(&frame.header, chunks));
-        let zeroes_beside = attempt.frame.is_none() && active(Mutant::ZeroLeavesCache);
-        let tokens: Vec<CommitToken> = container.with(|state| {
-            let concerned = |range: &Range<u32>| if zeroes_beside { 0..0 } else { range.clone() };
-            let begin = |range| state.cache.begin_commit(concerned(range));
-            ranges.iter().map(begin).collect()
-        });
         let (mut rounds, mut early) = (Rounds::default(), None);
         if let Some(batch) = batch {
             let quorum = self.store_first(&attempt, &mut rounds).await;

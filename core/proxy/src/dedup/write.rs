@@ -178,7 +178,9 @@ impl Attachment {
         let range = mixed.matches.chunks.range.clone();
         // Before the wait for pins: a later write that ends meanwhile stands in the map, so this
         // one must not be cached.
-        let token = container.with(|state| state.cache.begin_commit(range.clone()));
+        let token = container.with(|state| {
+            (state.cache).begin_write(range.clone(), name.sequence, &state.sequences)
+        });
         let (layout, located) = self.pin_sources(name, mixed, operation).await;
         let frame = self.mixed_frame(name, &layout, layout.gather(range.start, &mixed.data));
         let commit = MixedCommit::of(range.clone(), &layout, frame.as_ref());
