@@ -23,6 +23,19 @@ pub trait Envelope: Serialize + DeserializeOwned {
     const KIND: u16;
     /// Its version. A released encoding never changes, so no kind has a second one.
     const VERSION: u16;
+
+    /// The body of [`encode`]. This crate's types override it, so that their codec is compiled
+    /// here and not in each crate that calls it.
+    #[doc(hidden)]
+    fn encode_enveloped(&self) -> Bytes {
+        encode_generic(self)
+    }
+
+    /// The body of [`decode`], for the same reason.
+    #[doc(hidden)]
+    fn decode_enveloped(bytes: &[u8]) -> Result<Self, CodecError> {
+        decode_generic(bytes)
+    }
 }
 
 /// Why bytes were refused.
@@ -62,6 +75,10 @@ pub enum CodecError {
 /// When the value exceeds [`ENCODED_BYTES_MAX`]: limits on batches make that impossible.
 #[must_use]
 pub fn encode<T: Envelope>(value: &T) -> Bytes {
+    value.encode_enveloped()
+}
+
+pub(crate) fn encode_generic<T: Envelope>(value: &T) -> Bytes {
     let mut bytes = Vec::with_capacity(128);
     bytes.extend_from_slice(&T::KIND.to_le_bytes());
     bytes.extend_from_slice(&T::VERSION.to_le_bytes());
@@ -80,6 +97,10 @@ pub fn encode<T: Envelope>(value: &T) -> Bytes {
 /// # Errors
 /// [`CodecError`]: nothing of the value may be used.
 pub fn decode<T: Envelope>(bytes: &[u8]) -> Result<T, CodecError> {
+    T::decode_enveloped(bytes)
+}
+
+pub(crate) fn decode_generic<T: Envelope>(bytes: &[u8]) -> Result<T, CodecError> {
     let kind = T::KIND;
     let Some((envelope, body)) = bytes.split_first_chunk::<4>() else {
         return Err(CodecError::Malformed {
@@ -135,6 +156,16 @@ macro_rules! envelope {
         $(impl $crate::Envelope for $type {
             const KIND: u16 = $kind;
             const VERSION: u16 = $version;
+
+            #[inline(never)]
+            fn encode_enveloped(&self) -> bytes::Bytes {
+                $crate::codec::encode_generic(self)
+            }
+
+            #[inline(never)]
+            fn decode_enveloped(bytes: &[u8]) -> Result<Self, $crate::CodecError> {
+                $crate::codec::decode_generic(bytes)
+            }
         })+
     };
 }
