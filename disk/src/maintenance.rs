@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, DiskError, Phase, event};
+use hedgerow_env::{BlobName, BoxFuture, DiskError, Phase, event};
 use tokio::sync::mpsc;
 
 use crate::blocking_file::Io;
@@ -107,27 +107,30 @@ pub(crate) async fn flush_all(inner: &Inner) -> Result<(), StoreError> {
 }
 
 /// Everything that is due. A full disk is no error here: the journal keeps what could not be moved.
-async fn round(inner: &Inner, _worker: &mut Worker) -> Result<(), DiskError> {
-    // A compaction frees half a segment or more, so a round can free as much as it flushes.
-    let segments = inner.index().unflushed_bytes() / inner.config.extent.segment_bytes;
-    let compactions = COMPACTIONS_PER_ROUND + 2 * segments;
-    let flushed = tolerate_full(flush(inner).await)?;
-    sync_deletions(inner).await?;
-    // Whole dead segments first: they give space without needing any.
-    inner.extents.remove_dead().await?;
-    let before = inner.extents.progress();
-    let compacted = tolerate_full(compact(inner, compactions).await)?;
-    if inner.extents.progress() != before {
-        await_note(inner).await?;
-    }
-    sync_deletions(inner).await?;
-    inner.extents.remove_dead().await?;
-    spill_index(inner).await?;
-    inner.index.merge_soon();
-    let free_bytes = inner.env.disk().free_bytes(&inner.directory).await?;
-    inner.see_free(free_bytes);
-    inner.capacity().refused = !(flushed && compacted);
-    Ok(())
+#[inline(never)]
+fn round<'a>(inner: &'a Inner, _worker: &'a mut Worker) -> BoxFuture<'a, Result<(), DiskError>> {
+    Box::pin(async move {
+        // A compaction frees half a segment or more, so a round can free as much as it flushes.
+        let segments = inner.index().unflushed_bytes() / inner.config.extent.segment_bytes;
+        let compactions = COMPACTIONS_PER_ROUND + 2 * segments;
+        let flushed = tolerate_full(flush(inner).await)?;
+        sync_deletions(inner).await?;
+        // Whole dead segments first: they give space without needing any.
+        inner.extents.remove_dead().await?;
+        let before = inner.extents.progress();
+        let compacted = tolerate_full(compact(inner, compactions).await)?;
+        if inner.extents.progress() != before {
+            await_note(inner).await?;
+        }
+        sync_deletions(inner).await?;
+        inner.extents.remove_dead().await?;
+        spill_index(inner).await?;
+        inner.index.merge_soon();
+        let free_bytes = inner.env.disk().free_bytes(&inner.directory).await?;
+        inner.see_free(free_bytes);
+        inner.capacity().refused = !(flushed && compacted);
+        Ok(())
+    })
 }
 
 /// What was copied dies on disk only after this: nothing but the note tells of copies that never arrived.

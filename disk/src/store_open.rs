@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, DiskError, Env, NodeId, StoreId, event};
+use hedgerow_env::{BlobName, BoxFuture, DiskError, Env, NodeId, StoreId, event};
 use tokio::sync::{Notify, mpsc};
 
 use crate::codec::narrow;
@@ -73,77 +73,89 @@ impl Store {
     pub async fn open_with(
         env: &Env,
         directory: &str,
-        mut config: StoreConfig,
+        config: StoreConfig,
         place: &JournalPlace,
     ) -> Result<(Self, Recovery), StoreError> {
-        config.journal.check().map_err(StoreError::Configuration)?;
-        config.limit_memory(env.tuning());
-        let superblock = open_superblock(env, directory, &config).await?;
-        let content = superblock.content();
-        config.journal.segment_bytes = content.journal.segment_bytes;
-        config.journal.alignment = content.journal.alignment;
+        Self::open_with_boxed(env, directory, config, place).await
+    }
 
-        let (opening, placed) =
-            journal_place::open(env, directory, &config.journal, &superblock, place).await?;
-        let (journal, found, session) = begin_journal(env, opening, &superblock).await?;
-        let witness = Witness::begin(placed, &superblock, &journal).await?;
-        let start_nonce = superblock.content().starts[&session];
+    #[inline(never)]
+    fn open_with_boxed<'a>(
+        env: &'a Env,
+        directory: &'a str,
+        mut config: StoreConfig,
+        place: &'a JournalPlace,
+    ) -> BoxFuture<'a, Result<(Self, Recovery), StoreError>> {
+        Box::pin(async move {
+            config.journal.check().map_err(StoreError::Configuration)?;
+            config.limit_memory(env.tuning());
+            let superblock = open_superblock(env, directory, &config).await?;
+            let content = superblock.content();
+            config.journal.segment_bytes = content.journal.segment_bytes;
+            config.journal.alignment = content.journal.alignment;
 
-        let noted = Progress::decode(found.note);
-        let (extents, index, mut replay) =
-            open_extents(env, directory, &config, (&superblock, &journal), noted).await?;
-        let (blobs, control): (Vec<_>, Vec<_>) = found
-            .records
-            .into_iter()
-            .partition(|found| found.record.stream == StreamTag::BLOBS);
-        replay
-            .journal_records(&index, blobs, &found.damaged)
-            .await?;
-        settle(env, &replay, (&journal, &extents, &index), found.note).await?;
-        let count = index.memtable().count();
-        let recovery = Recovery {
-            damaged_blobs: replay.damaged_blobs(&index),
-            names_lost: replay.names_lost || found.damaged.iter().any(|range| !range.complete),
-            damaged: found.damaged,
-            blobs: narrow(count),
-            session,
-            began_at: found.began_at,
-            created: !content.journal_born,
-            control: by_stream(control),
-        };
+            let (opening, placed) =
+                journal_place::open(env, directory, &config.journal, &superblock, place).await?;
+            let (journal, found, session) = begin_journal(env, opening, &superblock).await?;
+            let witness = Witness::begin(placed, &superblock, &journal).await?;
+            let start_nonce = superblock.content().starts[&session];
 
-        let free_bytes = env.disk().free_bytes(directory).await?;
-        let requests = journal.copy_forward_requests(StreamTag::BLOBS);
-        let inner = Arc::new(Inner {
-            capacity: Mutex::new(Capacity {
-                capacity_bytes: config.capacity_bytes.unwrap_or(0),
-                ..Capacity::default()
-            }),
-            env: env.clone(),
-            directory: directory.to_owned(),
-            superblock,
-            journal,
-            witness,
-            extents,
-            direct: Direct::default(),
-            index,
-            worker: tokio::sync::Mutex::new(Worker::default()),
-            work: Notify::new(),
-            untold: Mutex::default(),
-            to_tell: Notify::new(),
-            doomed: Mutex::default(),
-            tombstones: Arc::new(Mutex::new(replay.tombstones)),
-            damage: Arc::default(),
-            session,
-            start_nonce,
-            began_at: recovery.began_at,
-            config,
-        });
-        inner.see_free(free_bytes);
-        report(&inner, &recovery);
-        leave_life(&inner);
-        let store = Self::start(inner, requests, found.note, replay.unchecked);
-        Ok((store, recovery))
+            let noted = Progress::decode(found.note);
+            let (extents, index, mut replay) =
+                open_extents(env, directory, &config, (&superblock, &journal), noted).await?;
+            let (blobs, control): (Vec<_>, Vec<_>) = found
+                .records
+                .into_iter()
+                .partition(|found| found.record.stream == StreamTag::BLOBS);
+            replay
+                .journal_records(&index, blobs, &found.damaged)
+                .await?;
+            settle(env, &replay, (&journal, &extents, &index), found.note).await?;
+            let count = index.memtable().count();
+            let recovery = Recovery {
+                damaged_blobs: replay.damaged_blobs(&index),
+                names_lost: replay.names_lost || found.damaged.iter().any(|range| !range.complete),
+                damaged: found.damaged,
+                blobs: narrow(count),
+                session,
+                began_at: found.began_at,
+                created: !content.journal_born,
+                control: by_stream(control),
+            };
+
+            let free_bytes = env.disk().free_bytes(directory).await?;
+            let requests = journal.copy_forward_requests(StreamTag::BLOBS);
+            let inner = Arc::new(Inner {
+                capacity: Mutex::new(Capacity {
+                    capacity_bytes: config.capacity_bytes.unwrap_or(0),
+                    ..Capacity::default()
+                }),
+                env: env.clone(),
+                directory: directory.to_owned(),
+                superblock,
+                journal,
+                witness,
+                extents,
+                direct: Direct::default(),
+                index,
+                worker: tokio::sync::Mutex::new(Worker::default()),
+                work: Notify::new(),
+                untold: Mutex::default(),
+                to_tell: Notify::new(),
+                doomed: Mutex::default(),
+                tombstones: Arc::new(Mutex::new(replay.tombstones)),
+                damage: Arc::default(),
+                session,
+                start_nonce,
+                began_at: recovery.began_at,
+                config,
+            });
+            inner.see_free(free_bytes);
+            report(&inner, &recovery);
+            leave_life(&inner);
+            let store = Self::start(inner, requests, found.note, replay.unchecked);
+            Ok((store, recovery))
+        })
     }
 
     fn start(

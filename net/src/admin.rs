@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{Env, NodeId};
+use hedgerow_env::{BoxFuture, Env, NodeId};
 use hedgerow_protocol::{AdminReply, AdminRequest, CodecError, SERVICE_ADMIN, decode, encode};
 
 use crate::{
@@ -66,19 +66,22 @@ pub async fn ask_with_codes(
     send(rpc, address, &wrapped, version).await
 }
 
-async fn send(
-    rpc: &Rpc,
-    address: &str,
-    request: &AdminRequest,
+#[inline(never)]
+fn send<'a>(
+    rpc: &'a Rpc,
+    address: &'a str,
+    request: &'a AdminRequest,
     least_version: u16,
-) -> Result<AdminReply, AskError> {
-    let message = Message::new(encode(request), Bytes::new());
-    let peer = Peer::anyone_at(address.to_owned());
-    let service = ServiceId(SERVICE_ADMIN);
-    let options = CallOptions {
-        least_version,
-        ..CallOptions::within(REQUEST_TIMEOUT)
-    };
-    let message = rpc.call_with(&peer, service, message, options).await?;
-    Ok(decode::<AdminReply>(&message.head)?)
+) -> BoxFuture<'a, Result<AdminReply, AskError>> {
+    Box::pin(async move {
+        let message = Message::new(encode(request), Bytes::new());
+        let peer = Peer::anyone_at(address.to_owned());
+        let service = ServiceId(SERVICE_ADMIN);
+        let options = CallOptions {
+            least_version,
+            ..CallOptions::within(REQUEST_TIMEOUT)
+        };
+        let message = rpc.call_with(&peer, service, message, options).await?;
+        Ok(decode::<AdminReply>(&message.head)?)
+    })
 }

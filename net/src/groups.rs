@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, GroupId, Instant, NodeId};
+use hedgerow_env::{BoxFuture, Env, GroupId, Instant, NodeId};
 use hedgerow_protocol::{
     GroupBody, GroupMember, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer,
     RootCommand, RootOutcome, RootQuery, RootRefusal, RootReply, RootRequest, ShardCommand,
@@ -241,79 +241,83 @@ impl GroupClient {
         }
     }
 
-    async fn ask(
+    #[inline(never)]
+    fn ask(
         &self,
         group: GroupId,
         body: GroupBody,
         timeout: Duration,
-    ) -> Result<GroupReply, GroupError> {
-        let lane = lane_of(&body);
-        let request = Encoded::new(&GroupRequest { group, body });
-        let deadline = self.env.now() + timeout;
-        let mut may_have_happened = false;
-        let mut reason = String::from("no member of the group is known");
-        let mut pause = RETRY_PAUSE;
-        // Once only, so that a wrong report cannot keep a request from a leader that is merely slow.
-        let mut may_abandon = true;
-        loop {
-            let mut next: Vec<Peer> = self.directory.candidates(group, self.env.now());
-            next.reverse();
-            // Leader hints may point round in circles; a round ends after a few.
-            let mut hops = next.len() + 3;
-            while let Some(peer) = next.pop() {
-                if self.env.now() >= deadline || hops == 0 {
-                    break;
-                }
-                hops -= 1;
-                let to = (group, &peer);
-                let direct = self.attempt(to, lane, &request, deadline);
-                let attempt = match self.watched(group, peer.node, may_abandon, direct).await {
-                    Attempt::Redirected(leader)
-                        if self.directory.is_silent(leader.node, self.env.now())
-                            && !active(Mutant::UnreachedLeaderAwaited) =>
-                    {
-                        self.inquire(group, leader.node);
-                        let relayed = self.attempt_through(&peer, &leader, &request.head, deadline);
-                        self.watched(group, Some(leader.node), may_abandon, relayed)
-                            .await
+    ) -> BoxFuture<'_, Result<GroupReply, GroupError>> {
+        Box::pin(async move {
+            let lane = lane_of(&body);
+            let request = Encoded::new(&GroupRequest { group, body });
+            let deadline = self.env.now() + timeout;
+            let mut may_have_happened = false;
+            let mut reason = String::from("no member of the group is known");
+            let mut pause = RETRY_PAUSE;
+            // Once only, so that a wrong report cannot keep a request from a leader that is merely slow.
+            let mut may_abandon = true;
+            loop {
+                let mut next: Vec<Peer> = self.directory.candidates(group, self.env.now());
+                next.reverse();
+                // Leader hints may point round in circles; a round ends after a few.
+                let mut hops = next.len() + 3;
+                while let Some(peer) = next.pop() {
+                    if self.env.now() >= deadline || hops == 0 {
+                        break;
                     }
-                    attempt => attempt,
+                    hops -= 1;
+                    let to = (group, &peer);
+                    let direct = self.attempt(to, lane, &request, deadline);
+                    let attempt = match self.watched(group, peer.node, may_abandon, direct).await {
+                        Attempt::Redirected(leader)
+                            if self.directory.is_silent(leader.node, self.env.now())
+                                && !active(Mutant::UnreachedLeaderAwaited) =>
+                        {
+                            self.inquire(group, leader.node);
+                            let relayed =
+                                self.attempt_through(&peer, &leader, &request.head, deadline);
+                            self.watched(group, Some(leader.node), may_abandon, relayed)
+                                .await
+                        }
+                        attempt => attempt,
+                    };
+                    match attempt {
+                        Attempt::Answered(reply) => return Ok(reply),
+                        Attempt::Redirected(member) => {
+                            next.push(self.peer_of(&member));
+                            self.directory.set_leader(group, Some(member));
+                        }
+                        Attempt::Overtaken(member) => {
+                            (may_have_happened, may_abandon) = (true, false);
+                            reason = "the leader changed".into();
+                            next.push(self.peer_of(&member));
+                        }
+                        Attempt::Refused(text) => reason = text,
+                        Attempt::Unknown(text) => {
+                            may_have_happened = true;
+                            reason = text;
+                            self.directory.forget_leader(group, peer.node);
+                        }
+                    }
+                }
+                if self.env.now() + pause >= deadline {
+                    return Err(if may_have_happened {
+                        GroupError::Unknown { group, reason }
+                    } else {
+                        GroupError::Unavailable { group, reason }
+                    });
+                }
+                let backoff = async {
+                    self.env.sleep(pause).await;
+                    if pause >= REFRESH_FROM {
+                        self.refresh(deadline).await;
+                    }
                 };
-                match attempt {
-                    Attempt::Answered(reply) => return Ok(reply),
-                    Attempt::Redirected(member) => {
-                        next.push(self.peer_of(&member));
-                        self.directory.set_leader(group, Some(member));
-                    }
-                    Attempt::Overtaken(member) => {
-                        (may_have_happened, may_abandon) = (true, false);
-                        reason = "the leader changed".into();
-                        next.push(self.peer_of(&member));
-                    }
-                    Attempt::Refused(text) => reason = text,
-                    Attempt::Unknown(text) => {
-                        may_have_happened = true;
-                        reason = text;
-                        self.directory.forget_leader(group, peer.node);
-                    }
-                }
+                self.unless_leader_found(group, backoff).await;
+                pause = (pause * 2).min(RETRY_PAUSE_MAX);
             }
-            if self.env.now() + pause >= deadline {
-                return Err(if may_have_happened {
-                    GroupError::Unknown { group, reason }
-                } else {
-                    GroupError::Unavailable { group, reason }
-                });
-            }
-            let backoff = async {
-                self.env.sleep(pause).await;
-                if pause >= REFRESH_FROM {
-                    self.refresh(deadline).await;
-                }
-            };
-            self.unless_leader_found(group, backoff).await;
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
-        }
+        })
     }
 
     async fn attempt(

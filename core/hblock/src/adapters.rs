@@ -9,7 +9,7 @@ mod units;
 
 use std::sync::Arc;
 
-use hedgerow_env::Env;
+use hedgerow_env::{BoxFuture, Env};
 use hedgerow_net::{GroupClient, Rpc, ServiceId};
 use hedgerow_protocol::SERVICE_HBLOCK;
 
@@ -31,17 +31,30 @@ impl HBlock {
         groups: GroupClient,
         config: HBlockConfig,
     ) -> Result<Self, HBlockError> {
-        let stores = stores
-            .into_iter()
-            .map(|store| Arc::new(store) as Arc<dyn BlobStore>)
-            .collect();
-        let directory = Arc::clone(groups.directory());
-        let members = network::RpcMembers::new(rpc.clone(), directory);
-        let shards = network::GroupShards::new(groups);
-        let hblock =
-            Self::with_ports(env, stores, Arc::new(members), Arc::new(shards), config).await?;
-        let service = network::HBlockService::new(&hblock);
-        rpc.serve(ServiceId(SERVICE_HBLOCK), Arc::new(service));
-        Ok(hblock)
+        Self::start_boxed(env, rpc, stores, groups, config).await
+    }
+
+    #[inline(never)]
+    fn start_boxed(
+        env: Env,
+        rpc: Rpc,
+        stores: Vec<DiskStore>,
+        groups: GroupClient,
+        config: HBlockConfig,
+    ) -> BoxFuture<'static, Result<Self, HBlockError>> {
+        Box::pin(async move {
+            let stores = stores
+                .into_iter()
+                .map(|store| Arc::new(store) as Arc<dyn BlobStore>)
+                .collect();
+            let directory = Arc::clone(groups.directory());
+            let members = network::RpcMembers::new(rpc.clone(), directory);
+            let shards = network::GroupShards::new(groups);
+            let hblock =
+                Self::with_ports(env, stores, Arc::new(members), Arc::new(shards), config).await?;
+            let service = network::HBlockService::new(&hblock);
+            rpc.serve(ServiceId(SERVICE_HBLOCK), Arc::new(service));
+            Ok(hblock)
+        })
     }
 }

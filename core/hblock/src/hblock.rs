@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{Env, GroupId, Instant, StoreId, TaskHandle, event};
+use hedgerow_env::{BoxFuture, Env, GroupId, Instant, StoreId, TaskHandle, event};
 use hedgerow_protocol::{
     CodecError, HBlockReply, HBlockRequest, ScrubAction, ScrubProgress, decode,
 };
@@ -102,40 +102,54 @@ impl HBlock {
         shards: Arc<dyn Shards>,
         config: HBlockConfig,
     ) -> Result<Self, HBlockError> {
-        let context = Context::new(env.clone(), config, members, shards);
-        let mut locals = Locals::new();
-        let mut positions = BTreeMap::new();
-        for store in stores {
-            let id = store.id();
-            let (member, handled) = recover(store.as_ref()).await?;
-            let local = LocalStore::new(env.clone(), store, Arc::clone(&context.shards), member);
-            local.doubt.load(local.store().has_lost_records(), &handled);
-            for name in local.store().damaged() {
-                local.wound(name);
+        Self::with_ports_boxed(env, stores, members, shards, config).await
+    }
+
+    #[inline(never)]
+    fn with_ports_boxed(
+        env: Env,
+        stores: Vec<Arc<dyn BlobStore>>,
+        members: Arc<dyn Members>,
+        shards: Arc<dyn Shards>,
+        config: HBlockConfig,
+    ) -> BoxFuture<'static, Result<Self, HBlockError>> {
+        Box::pin(async move {
+            let context = Context::new(env.clone(), config, members, shards);
+            let mut locals = Locals::new();
+            let mut positions = BTreeMap::new();
+            for store in stores {
+                let id = store.id();
+                let (member, handled) = recover(store.as_ref()).await?;
+                let local =
+                    LocalStore::new(env.clone(), store, Arc::clone(&context.shards), member);
+                local.doubt.load(local.store().has_lost_records(), &handled);
+                for name in local.store().damaged() {
+                    local.wound(name);
+                }
+                drop_what_came_back(&env, &local).await;
+                positions.insert(id, handled);
+                locals.insert(id, local);
             }
-            drop_what_came_back(&env, &local).await;
-            positions.insert(id, handled);
-            locals.insert(id, local);
-        }
-        let mut tasks = Vec::new();
-        let mut scrubbers = BTreeMap::new();
-        for (id, local) in &locals {
-            let handled = positions.remove(id).unwrap_or_default();
-            tasks.extend(start_store(&context, local, handled));
-            let scrubber = Scrubber::new(Arc::clone(&context), Arc::clone(local));
-            tasks.push(env.spawn("hblock-scrub-now", Arc::clone(&scrubber).run()));
-            scrubbers.insert(*id, scrubber);
-        }
-        let front = Front {
-            context: Arc::clone(&context),
-            locals,
-        };
-        Ok(Self(Arc::new(Inner {
-            context,
-            front,
-            scrubbers,
-            tasks: Mutex::new(tasks),
-        })))
+            let mut tasks = Vec::new();
+            let mut scrubbers = BTreeMap::new();
+            for (id, local) in &locals {
+                let handled = positions.remove(id).unwrap_or_default();
+                tasks.extend(start_store(&context, local, handled));
+                let scrubber = Scrubber::new(Arc::clone(&context), Arc::clone(local));
+                tasks.push(env.spawn("hblock-scrub-now", Arc::clone(&scrubber).run()));
+                scrubbers.insert(*id, scrubber);
+            }
+            let front = Front {
+                context: Arc::clone(&context),
+                locals,
+            };
+            Ok(Self(Arc::new(Inner {
+                context,
+                front,
+                scrubbers,
+                tasks: Mutex::new(tasks),
+            })))
+        })
     }
 
     /// Answers one request.
@@ -208,22 +222,29 @@ impl HBlock {
     /// Stops: new requests are refused at once, running writes may finish for the configured time,
     /// then every loop ends. The stores stay open.
     pub async fn shutdown(&self) {
-        let context = &self.0.context;
-        context.stop();
-        let drained = async {
-            context.writes.drained().await;
-            context.stores.drained().await;
-        };
-        let limit = context.config.drain_limit;
-        if context.env.timeout(limit, drained).await.is_err() {
-            event!(
-                context.env,
-                Info,
-                "hblock",
-                "stopping with writes under way"
-            );
-        }
-        self.0.end_tasks();
+        self.shutdown_boxed().await
+    }
+
+    #[inline(never)]
+    fn shutdown_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let context = &self.0.context;
+            context.stop();
+            let drained = async {
+                context.writes.drained().await;
+                context.stores.drained().await;
+            };
+            let limit = context.config.drain_limit;
+            if context.env.timeout(limit, drained).await.is_err() {
+                event!(
+                    context.env,
+                    Info,
+                    "hblock",
+                    "stopping with writes under way"
+                );
+            }
+            self.0.end_tasks();
+        })
     }
 }
 

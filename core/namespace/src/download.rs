@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
-use hedgerow_env::Grant;
+use hedgerow_env::{BoxFuture, Grant};
 use hedgerow_protocol::{
     OBJECT_PIECE_BYTES, ObjectAction, ObjectError, ObjectHead, ObjectRange, ObjectReply,
     TransferId, VersionChoice,
@@ -45,35 +45,38 @@ impl Drop for Download {
 }
 
 impl Download {
-    pub(crate) async fn open(
+    #[inline(never)]
+    pub(crate) fn open(
         bucket: Bucket,
         key: &str,
         version: VersionChoice,
         range: ObjectRange,
-    ) -> Result<Self, ObjectError> {
-        let action = ObjectAction::Open {
-            key: key.into(),
-            version,
-            range,
-        };
-        let (reply, first) = bucket.call(action, Bytes::new()).await?;
-        let ObjectReply::Opened {
-            head,
-            range,
-            reader,
-        } = reply
-        else {
-            return Err(unexpected());
-        };
-        Ok(Self {
-            bucket,
-            head: *head,
-            reader,
-            returned: range.start,
-            requested: range.start + first.len() as u64,
-            range,
-            first,
-            reading: VecDeque::new(),
+    ) -> BoxFuture<'_, Result<Self, ObjectError>> {
+        Box::pin(async move {
+            let action = ObjectAction::Open {
+                key: key.into(),
+                version,
+                range,
+            };
+            let (reply, first) = bucket.call(action, Bytes::new()).await?;
+            let ObjectReply::Opened {
+                head,
+                range,
+                reader,
+            } = reply
+            else {
+                return Err(unexpected());
+            };
+            Ok(Self {
+                bucket,
+                head: *head,
+                reader,
+                returned: range.start,
+                requested: range.start + first.len() as u64,
+                range,
+                first,
+                reading: VecDeque::new(),
+            })
         })
     }
 
@@ -154,13 +157,16 @@ impl Download {
     }
 
     /// Goes on under a new reader, and returns its first bytes.
-    async fn reopen(&mut self) -> Result<Bytes, ObjectError> {
-        let version = VersionChoice::Exactly(self.head.stamp);
-        let rest = ObjectRange::Between(self.returned, self.range.end);
-        let mut again = Self::open(self.bucket.clone(), &self.head.key, version, rest).await?;
-        self.reader = again.reader.take();
-        self.requested = again.requested;
-        self.reading.clear();
-        Ok(std::mem::take(&mut again.first))
+    #[inline(never)]
+    fn reopen(&mut self) -> BoxFuture<'_, Result<Bytes, ObjectError>> {
+        Box::pin(async move {
+            let version = VersionChoice::Exactly(self.head.stamp);
+            let rest = ObjectRange::Between(self.returned, self.range.end);
+            let mut again = Self::open(self.bucket.clone(), &self.head.key, version, rest).await?;
+            self.reader = again.reader.take();
+            self.requested = again.requested;
+            self.reading.clear();
+            Ok(std::mem::take(&mut again.first))
+        })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use hedgerow_env::{Env, VirtualDiskId};
+use hedgerow_env::{BoxFuture, Env, VirtualDiskId};
 use hedgerow_protocol::{
     BucketConfig, BucketEntry, ObjectAction, ObjectError, ObjectReply, encode,
 };
@@ -90,26 +90,36 @@ impl ObjectStore {
     /// # Errors
     /// [`ObjectError`].
     pub async fn describe(&self, entry: Arc<BucketEntry>) -> Result<Bucket, ObjectError> {
-        let disk = entry.disk.record.disk;
-        let cached = self
-            .configs()
-            .entries
-            .get(&disk)
-            .map(|one| Arc::clone(&one.0));
-        let known = cached.as_ref().map(|config| config.revision);
-        let action = ObjectAction::Describe { known };
-        let (reply, _) = self.service().call(&entry, action, Bytes::new()).await?;
-        let config = match (reply, cached) {
-            (ObjectReply::Config(None), Some(cached)) => cached,
-            (ObjectReply::Config(Some(config)), _) => {
-                let config = Arc::from(config);
-                let bytes_max = self.env().tuning().memory_bytes / CONFIGS_SHARE;
-                self.configs().insert(disk, Arc::clone(&config), bytes_max);
-                config
-            }
-            _ => return Err(crate::bucket::unexpected()),
-        };
-        Ok(Bucket::new(self.clone(), entry, config))
+        self.describe_boxed(entry).await
+    }
+
+    #[inline(never)]
+    fn describe_boxed(
+        &self,
+        entry: Arc<BucketEntry>,
+    ) -> BoxFuture<'_, Result<Bucket, ObjectError>> {
+        Box::pin(async move {
+            let disk = entry.disk.record.disk;
+            let cached = self
+                .configs()
+                .entries
+                .get(&disk)
+                .map(|one| Arc::clone(&one.0));
+            let known = cached.as_ref().map(|config| config.revision);
+            let action = ObjectAction::Describe { known };
+            let (reply, _) = self.service().call(&entry, action, Bytes::new()).await?;
+            let config = match (reply, cached) {
+                (ObjectReply::Config(None), Some(cached)) => cached,
+                (ObjectReply::Config(Some(config)), _) => {
+                    let config = Arc::from(config);
+                    let bytes_max = self.env().tuning().memory_bytes / CONFIGS_SHARE;
+                    self.configs().insert(disk, Arc::clone(&config), bytes_max);
+                    config
+                }
+                _ => return Err(crate::bucket::unexpected()),
+            };
+            Ok(Bucket::new(self.clone(), entry, config))
+        })
     }
 
     fn configs(&self) -> MutexGuard<'_, Configs> {

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
+use hedgerow_env::BoxFuture;
 use hedgerow_protocol::{
     BODY_BYTES_MAX, Content, OBJECT_PIECE_BYTES, ObjectAction, ObjectError, ObjectReply, TransferId,
 };
@@ -128,39 +129,42 @@ impl Staging {
         ObjectError::Invalid(format!("the body does not have the {size} bytes announced"))
     }
 
-    async fn send_piece(&mut self) -> Result<(), ObjectError> {
-        let bucket = self.stage.bucket.clone();
-        let stage = match self.stage.id {
-            Some(stage) => stage,
-            None => {
-                let size = self.announced;
-                match bucket
-                    .call(ObjectAction::Begin { size }, Bytes::new())
-                    .await?
-                {
-                    (ObjectReply::Stage(stage), _) => *self.stage.id.insert(stage),
-                    _ => return Err(unexpected()),
+    #[inline(never)]
+    fn send_piece(&mut self) -> BoxFuture<'_, Result<(), ObjectError>> {
+        Box::pin(async move {
+            let bucket = self.stage.bucket.clone();
+            let stage = match self.stage.id {
+                Some(stage) => stage,
+                None => {
+                    let size = self.announced;
+                    match bucket
+                        .call(ObjectAction::Begin { size }, Bytes::new())
+                        .await?
+                    {
+                        (ObjectReply::Stage(stage), _) => *self.stage.id.insert(stage),
+                        _ => return Err(unexpected()),
+                    }
                 }
+            };
+            self.wait_until(PIECES_AT_ONCE - 1).await?;
+            let (piece, data) = (self.pieces, std::mem::take(&mut self.buffer).freeze());
+            self.pieces += 1;
+            let write = bucket.call(ObjectAction::Write { stage, piece }, data);
+            // A task, so that it goes on while the caller waits for its client.
+            let (env, (done, written)) = (bucket.store().env(), oneshot::channel());
+            let spare = env.client_memory().spare(OBJECT_PIECE_BYTES as u64);
+            let has_spare = spare.is_some();
+            env.spawn("object-write", async move {
+                let _unless_abandoned = done.send(write.await.map(drop));
+                drop(spare);
+            });
+            self.writing.push_back(written);
+            if !has_spare {
+                // The caller has paid for one piece, so the next may not begin before this one has gone.
+                self.wait_until(0).await?;
             }
-        };
-        self.wait_until(PIECES_AT_ONCE - 1).await?;
-        let (piece, data) = (self.pieces, std::mem::take(&mut self.buffer).freeze());
-        self.pieces += 1;
-        let write = bucket.call(ObjectAction::Write { stage, piece }, data);
-        // A task, so that it goes on while the caller waits for its client.
-        let (env, (done, written)) = (bucket.store().env(), oneshot::channel());
-        let spare = env.client_memory().spare(OBJECT_PIECE_BYTES as u64);
-        let has_spare = spare.is_some();
-        env.spawn("object-write", async move {
-            let _unless_abandoned = done.send(write.await.map(drop));
-            drop(spare);
-        });
-        self.writing.push_back(written);
-        if !has_spare {
-            // The caller has paid for one piece, so the next may not begin before this one has gone.
-            self.wait_until(0).await?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     async fn wait_until(&mut self, pieces: usize) -> Result<(), ObjectError> {

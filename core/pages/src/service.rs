@@ -245,8 +245,15 @@ impl GroupService {
 
     /// Answers a request to a group; also for callers within the process.
     pub async fn answer(&self, request: GroupRequest) -> GroupReply {
-        self.answer_caller(request, VersionRange::SPOKEN.newest)
-            .await
+        self.answer_boxed(request).await
+    }
+
+    #[inline(never)]
+    fn answer_boxed(&self, request: GroupRequest) -> BoxFuture<'_, GroupReply> {
+        Box::pin(async move {
+            self.answer_caller(request, VersionRange::SPOKEN.newest)
+                .await
+        })
     }
 
     /// Answers a caller that speaks the protocol `version`.

@@ -160,34 +160,41 @@ impl Shared {
         }
     }
 
-    pub(super) async fn get(self: &Arc<Self>, key: CacheKey, access: Access) -> Option<Bytes> {
-        let (queued, stored) = {
-            let mut stripe = self.stripe(key);
-            let queued = stripe.queued.get(&key).map(|queued| queued.value.clone());
-            let stored = stripe.index.find(key);
-            let stored = stored.map(|(file, location)| (Arc::clone(file), location));
-            if access == Access::Client {
-                stripe.index.touch(key, self.env.now());
-            }
-            (queued, stored)
-        };
-        let value = match (queued, stored) {
-            (None, Some((file, location))) => match self.read(&*file, location).await {
-                Ok(record) => record.filter(|(found, _)| *found == key).map(|one| one.1),
-                Err(problem) => {
-                    self.stripe(key).index.remove(key, Some(location));
-                    self.note_problem(problem);
-                    None
+    #[inline(never)]
+    pub(super) fn get(
+        self: &Arc<Self>,
+        key: CacheKey,
+        access: Access,
+    ) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            let (queued, stored) = {
+                let mut stripe = self.stripe(key);
+                let queued = stripe.queued.get(&key).map(|queued| queued.value.clone());
+                let stored = stripe.index.find(key);
+                let stored = stored.map(|(file, location)| (Arc::clone(file), location));
+                if access == Access::Client {
+                    stripe.index.touch(key, self.env.now());
                 }
-            },
-            (queued, _) => queued,
-        };
-        match (access, &value) {
-            (Access::Client, Some(_)) => self.counters.hits.increment(),
-            (Access::Client, None) => self.counters.misses.increment(),
-            (Access::Background, _) => {}
-        }
-        value
+                (queued, stored)
+            };
+            let value = match (queued, stored) {
+                (None, Some((file, location))) => match self.read(&*file, location).await {
+                    Ok(record) => record.filter(|(found, _)| *found == key).map(|one| one.1),
+                    Err(problem) => {
+                        self.stripe(key).index.remove(key, Some(location));
+                        self.note_problem(problem);
+                        None
+                    }
+                },
+                (queued, _) => queued,
+            };
+            match (access, &value) {
+                (Access::Client, Some(_)) => self.counters.hits.increment(),
+                (Access::Client, None) => self.counters.misses.increment(),
+                (Access::Background, _) => {}
+            }
+            value
+        })
     }
 
     /// The key and value at `location`; `None` if the device is too slow. The error says what is

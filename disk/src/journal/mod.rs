@@ -27,7 +27,9 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{AbortOnDrop, DIRECT_ALIGNMENT, DiskError, Env, File, StoreId, Tuning};
+use hedgerow_env::{
+    AbortOnDrop, BoxFuture, DIRECT_ALIGNMENT, DiskError, Env, File, StoreId, Tuning,
+};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 pub use driver::SILENCE_TIMEOUT;
@@ -335,11 +337,18 @@ impl Journal {
     /// # Errors
     /// See [`JournalReadError`].
     pub async fn read(&self, position: Position) -> Result<Record, JournalReadError> {
-        let in_memory = self.shared.core().in_memory(position);
-        match in_memory {
-            Some(record) => Ok(Record::clone(&record)),
-            None => self.read_from_device(position).await,
-        }
+        self.read_boxed(position).await
+    }
+
+    #[inline(never)]
+    fn read_boxed(&self, position: Position) -> BoxFuture<'_, Result<Record, JournalReadError>> {
+        Box::pin(async move {
+            let in_memory = self.shared.core().in_memory(position);
+            match in_memory {
+                Some(record) => Ok(Record::clone(&record)),
+                None => self.read_from_device(position).await,
+            }
+        })
     }
 
     /// As [`Journal::read`], of a durable record, ignoring any copy in memory.

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
+use futures_util::future::LocalBoxFuture;
 use futures_util::future::{Either, select};
 use hedgerow_env::{Env, event};
 use hedgerow_jepsen::report;
@@ -28,20 +29,30 @@ const RUNS_A_SECOND_MAX: u32 = 1_000;
 /// # Errors
 /// The options contradict each other, the target cannot be set up, or the run was interrupted.
 pub async fn run(host: &dyn Host, options: &Options) -> anyhow::Result<(Results, PathBuf)> {
-    if let TargetName::Remote(address) = &options.target {
-        return remote::run(host, options, address).await;
-    }
-    options.remote.check(None)?;
-    let mut plan = plan(host, options)?;
-    check_possible(host, options, &plan)?;
-    for left in (0..options.tries.max(1)).rev() {
-        let tested = test(host, options, plan.clone()).await?;
-        if left == 0 || tested.0.verdict == VerdictName::Invalid {
-            return Ok(tested);
+    run_boxed(host, options).await
+}
+
+#[inline(never)]
+fn run_boxed<'a>(
+    host: &'a dyn Host,
+    options: &'a Options,
+) -> LocalBoxFuture<'a, anyhow::Result<(Results, PathBuf)>> {
+    Box::pin(async move {
+        if let TargetName::Remote(address) = &options.target {
+            return remote::run(host, options, address).await;
         }
-        plan.seed = plan.seed.wrapping_add(1);
-    }
-    unreachable!("the last try returns")
+        options.remote.check(None)?;
+        let mut plan = plan(host, options)?;
+        check_possible(host, options, &plan)?;
+        for left in (0..options.tries.max(1)).rev() {
+            let tested = test(host, options, plan.clone()).await?;
+            if left == 0 || tested.0.verdict == VerdictName::Invalid {
+                return Ok(tested);
+            }
+            plan.seed = plan.seed.wrapping_add(1);
+        }
+        unreachable!("the last try returns")
+    })
 }
 
 /// Whether the target can be tested so, before anything is begun.

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{Either, join, join_all, select};
-use hedgerow_env::{DiskError, Env, event};
+use hedgerow_env::{BoxFuture, DiskError, Env, event};
 
 use super::clients::{Shared, Slot, each_once, with};
 use super::coverage;
@@ -64,58 +64,69 @@ impl From<DiskError> for RunError {
 /// # Errors
 /// See [`RunError`]; the target is torn down then, too.
 pub async fn run(env: &Env, plan: &TestPlan, target: Arc<dyn Target>) -> Result<Results, RunError> {
-    plan.check()?;
-    let started = env.wall();
-    let began = env.now();
-    write_json(env, PLAN_FILE, plan).await?;
-    if let Err(error) = target.set_up(plan).await {
-        target.tear_down().await;
-        return Err(error.into());
-    }
-    let recorder = Recorder::begin(env).await?;
-    let history_began = env.wall();
-    let shared = Shared {
-        env: env.clone(),
-        plan: plan.clients,
-        rest: Duration::from_millis(plan.rest_ms),
-        target: Arc::clone(&target),
-        recorder: recorder.clone(),
-        generator: Mutex::new(plan.workload.generator()),
-        stopped: AtomicBool::new(false),
-        script: Shared::script_of(plan),
-    };
-    let (records, not_recovered) = phases(&shared, plan).await;
-    let recovered = not_recovered.is_none();
-    let mut incidents = target.tear_down().await;
-    incidents.extend(not_recovered.flatten());
-    let history = recorder.finish().await?;
-    write_faults(env, &records).await?;
-    let counts = recorder.counts();
-    let succeeded = counts
-        .iter()
-        .map(|(name, count)| ((*name).to_owned(), count.ok))
-        .collect();
-    let times = recorder.succeeded_ns();
-    let functions: BTreeMap<String, OperationCounts> = counts
-        .into_iter()
-        .map(|(name, count)| {
-            let (ok, fail, info) = (count.ok, count.fail, count.info);
-            (name.to_owned(), OperationCounts { ok, fail, info })
-        })
-        .collect();
-    let ended = Ended {
-        plan,
-        target: target.name(),
-        functions,
-        coverage: coverage::weigh(plan, &records, succeeded, &times, recovered),
-        incidents,
-        started,
-        history_began,
-        duration_s: env.now().since(began).as_secs_f64(),
-    };
-    let results = ended.judge(&history);
-    write_json(env, RESULTS_FILE, &results).await?;
-    Ok(results)
+    run_boxed(env, plan, target).await
+}
+
+#[inline(never)]
+fn run_boxed<'a>(
+    env: &'a Env,
+    plan: &'a TestPlan,
+    target: Arc<dyn Target>,
+) -> BoxFuture<'a, Result<Results, RunError>> {
+    Box::pin(async move {
+        plan.check()?;
+        let started = env.wall();
+        let began = env.now();
+        write_json(env, PLAN_FILE, plan).await?;
+        if let Err(error) = target.set_up(plan).await {
+            target.tear_down().await;
+            return Err(error.into());
+        }
+        let recorder = Recorder::begin(env).await?;
+        let history_began = env.wall();
+        let shared = Shared {
+            env: env.clone(),
+            plan: plan.clients,
+            rest: Duration::from_millis(plan.rest_ms),
+            target: Arc::clone(&target),
+            recorder: recorder.clone(),
+            generator: Mutex::new(plan.workload.generator()),
+            stopped: AtomicBool::new(false),
+            script: Shared::script_of(plan),
+        };
+        let (records, not_recovered) = phases(&shared, plan).await;
+        let recovered = not_recovered.is_none();
+        let mut incidents = target.tear_down().await;
+        incidents.extend(not_recovered.flatten());
+        let history = recorder.finish().await?;
+        write_faults(env, &records).await?;
+        let counts = recorder.counts();
+        let succeeded = counts
+            .iter()
+            .map(|(name, count)| ((*name).to_owned(), count.ok))
+            .collect();
+        let times = recorder.succeeded_ns();
+        let functions: BTreeMap<String, OperationCounts> = counts
+            .into_iter()
+            .map(|(name, count)| {
+                let (ok, fail, info) = (count.ok, count.fail, count.info);
+                (name.to_owned(), OperationCounts { ok, fail, info })
+            })
+            .collect();
+        let ended = Ended {
+            plan,
+            target: target.name(),
+            functions,
+            coverage: coverage::weigh(plan, &records, succeeded, &times, recovered),
+            incidents,
+            started,
+            history_began,
+            duration_s: env.now().since(began).as_secs_f64(),
+        };
+        let results = ended.judge(&history);
+        write_json(env, RESULTS_FILE, &results).await?;
+        Ok(results)
+    })
 }
 
 /// Preparation, faults under load, healing and final reads; what became of the faults, and whether

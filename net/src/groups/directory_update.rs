@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{Instant, event};
+use hedgerow_env::{BoxFuture, Instant, event};
 use hedgerow_protocol::{
     NodeReply, NodeRequest, SERVICE_NODE, ShardTable, Topology, decode, encode,
 };
@@ -26,29 +26,36 @@ impl GroupClient {
     /// Asks acquaintances for a newer table and topology until one has news. Who comes while somebody
     /// else asks waits for what that finds: all who miss a leader come at once.
     pub async fn refresh(&self, deadline: Instant) {
-        let Ok(mut next) = self.refreshing.try_lock() else {
-            let limit = deadline.since(self.env.now());
-            drop(self.env.timeout(limit, self.refreshing.lock()).await);
-            return;
-        };
-        let mut peers = self.directory.acquaintances();
-        if peers.len() > REFRESH_PEERS {
-            // The node's id makes different nodes begin with different peers.
-            let first = self.rpc.identity().node.0.wrapping_add(*next) % peers.len() as u64;
-            peers.rotate_left(usize::try_from(first).expect("below the length"));
-            peers.truncate(REFRESH_PEERS);
-        }
-        for peer in peers {
-            let now = self.env.now();
-            if now >= deadline {
+        self.refresh_boxed(deadline).await
+    }
+
+    #[inline(never)]
+    fn refresh_boxed(&self, deadline: Instant) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Ok(mut next) = self.refreshing.try_lock() else {
+                let limit = deadline.since(self.env.now());
+                drop(self.env.timeout(limit, self.refreshing.lock()).await);
                 return;
+            };
+            let mut peers = self.directory.acquaintances();
+            if peers.len() > REFRESH_PEERS {
+                // The node's id makes different nodes begin with different peers.
+                let first = self.rpc.identity().node.0.wrapping_add(*next) % peers.len() as u64;
+                peers.rotate_left(usize::try_from(first).expect("below the length"));
+                peers.truncate(REFRESH_PEERS);
             }
-            *next += 1;
-            let limit = deadline.since(now).min(TABLE_TIMEOUT);
-            if self.refresh_from(&peer, limit).await {
-                return;
+            for peer in peers {
+                let now = self.env.now();
+                if now >= deadline {
+                    return;
+                }
+                *next += 1;
+                let limit = deadline.since(now).min(TABLE_TIMEOUT);
+                if self.refresh_from(&peer, limit).await {
+                    return;
+                }
             }
-        }
+        })
     }
 
     /// As [`GroupClient::refresh`], for at most `limit`.
@@ -72,30 +79,41 @@ impl GroupClient {
 
     /// As [`GroupClient::refresh_from`]; `None` when the node did not answer.
     pub async fn try_refresh_from(&self, peer: &Peer, limit: Duration) -> Option<bool> {
-        let known = self.directory.view();
-        let request = NodeRequest::Updates {
-            table: self.directory.epoch(),
-            topology: known.topology.index,
-            state: known.state.index,
-        };
-        let (table, topology) = match self.ask_node(peer, &request, limit).await {
-            Ok(NodeReply::Updates {
-                table,
-                topology,
-                state,
-            }) => {
-                if let Some(state) = state {
-                    self.directory.learn_state(*state);
+        self.try_refresh_from_boxed(peer, limit).await
+    }
+
+    #[inline(never)]
+    fn try_refresh_from_boxed<'a>(
+        &'a self,
+        peer: &'a Peer,
+        limit: Duration,
+    ) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async move {
+            let known = self.directory.view();
+            let request = NodeRequest::Updates {
+                table: self.directory.epoch(),
+                topology: known.topology.index,
+                state: known.state.index,
+            };
+            let (table, topology) = match self.ask_node(peer, &request, limit).await {
+                Ok(NodeReply::Updates {
+                    table,
+                    topology,
+                    state,
+                }) => {
+                    if let Some(state) = state {
+                        self.directory.learn_state(*state);
+                    }
+                    (table, topology)
                 }
-                (table, topology)
+                Err(CallError::Older { .. }) => self.news(peer, limit).await,
+                _ => return None,
+            };
+            if let Some(topology) = topology {
+                self.directory.learn_topology(topology);
             }
-            Err(CallError::Older { .. }) => self.news(peer, limit).await,
-            _ => return None,
-        };
-        if let Some(topology) = topology {
-            self.directory.learn_topology(topology);
-        }
-        Some(table.is_some_and(|table| self.directory.learn_table(table)))
+            Some(table.is_some_and(|table| self.directory.learn_table(table)))
+        })
     }
 
     /// What is new, of a node that knows no cluster state.
@@ -142,37 +160,40 @@ impl GroupClient {
         self.ask_node(peer, request, limit).await.ok()
     }
 
-    pub(super) async fn ask_node(
-        &self,
-        peer: &Peer,
-        request: &NodeRequest,
+    #[inline(never)]
+    pub(super) fn ask_node<'a>(
+        &'a self,
+        peer: &'a Peer,
+        request: &'a NodeRequest,
         limit: Duration,
-    ) -> Result<NodeReply, CallError> {
-        let message = Message::new(encode(request), Bytes::new());
-        let options = CallOptions {
-            least_version: request.since_version(),
-            ..CallOptions::urgent(limit)
-        };
-        let reply = self
-            .rpc
-            .call_with(peer, ServiceId(SERVICE_NODE), message, options)
-            .await;
-        if let Err(CallError::Refused(refusal)) = &reply
-            && refusal.code == RefusalCode::Malformed
-        {
-            // It agreed to a version, and so to everything that this version has.
-            event!(
-                self.env,
-                Error,
-                "net",
-                "broken invariant: {} cannot read {request:?}: {}",
-                peer.address,
-                refusal.text
-            );
-        }
-        decode::<NodeReply>(&reply?.head).map_err(|error| CallError::Unknown {
-            address: peer.address.clone(),
-            reason: error.to_string(),
+    ) -> BoxFuture<'a, Result<NodeReply, CallError>> {
+        Box::pin(async move {
+            let message = Message::new(encode(request), Bytes::new());
+            let options = CallOptions {
+                least_version: request.since_version(),
+                ..CallOptions::urgent(limit)
+            };
+            let reply = self
+                .rpc
+                .call_with(peer, ServiceId(SERVICE_NODE), message, options)
+                .await;
+            if let Err(CallError::Refused(refusal)) = &reply
+                && refusal.code == RefusalCode::Malformed
+            {
+                // It agreed to a version, and so to everything that this version has.
+                event!(
+                    self.env,
+                    Error,
+                    "net",
+                    "broken invariant: {} cannot read {request:?}: {}",
+                    peer.address,
+                    refusal.text
+                );
+            }
+            decode::<NodeReply>(&reply?.head).map_err(|error| CallError::Unknown {
+                address: peer.address.clone(),
+                reason: error.to_string(),
+            })
         })
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
-use hedgerow_env::{ClusterId, GroupId, StoreId};
+use hedgerow_env::{BoxFuture, ClusterId, GroupId, StoreId};
 use hedgerow_protocol::{
     GroupBody, GroupMember, GroupRequest, NodeRecord, NodeReply, NodeRequest, ROOT_GROUP,
     RootAnswer, RootCommand, RootOutcome, RootQuery, RootReply, RootRequest, SERVICE_GROUP,
@@ -185,26 +185,39 @@ impl GroupClient {
         feature_level: u16,
         timeout: Duration,
     ) -> Result<(), FinaliseError> {
-        let RootAnswer::Table(table) = self.root_query(RootQuery::Table, timeout).await? else {
-            return Err(GroupError::Unexpected { group: ROOT_GROUP }.into());
-        };
-        self.directory.learn_table(table.clone());
-        let refused = |group, reason: String| FinaliseError::Refused { group, reason };
-        let groups: Vec<GroupId> = table.distinct().iter().map(|shard| shard.group).collect();
-        let shards = groups.into_iter().map(|group| async move {
-            let command = vec![ShardCommand::Finalise { feature_level }];
-            match self.shard_commands(group, command, timeout).await?.pop() {
-                Some(ShardOutcome::Done) => Ok(()),
-                Some(ShardOutcome::Refused(refusal)) => Err(refused(group, refusal.to_string())),
-                _ => Err(GroupError::Unexpected { group }.into()),
+        self.finalise_boxed(feature_level, timeout).await
+    }
+
+    #[inline(never)]
+    fn finalise_boxed(
+        &self,
+        feature_level: u16,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<(), FinaliseError>> {
+        Box::pin(async move {
+            let RootAnswer::Table(table) = self.root_query(RootQuery::Table, timeout).await? else {
+                return Err(GroupError::Unexpected { group: ROOT_GROUP }.into());
+            };
+            self.directory.learn_table(table.clone());
+            let refused = |group, reason: String| FinaliseError::Refused { group, reason };
+            let groups: Vec<GroupId> = table.distinct().iter().map(|shard| shard.group).collect();
+            let shards = groups.into_iter().map(|group| async move {
+                let command = vec![ShardCommand::Finalise { feature_level }];
+                match self.shard_commands(group, command, timeout).await?.pop() {
+                    Some(ShardOutcome::Done) => Ok(()),
+                    Some(ShardOutcome::Refused(refusal)) => {
+                        Err(refused(group, refusal.to_string()))
+                    }
+                    _ => Err(GroupError::Unexpected { group }.into()),
+                }
+            });
+            try_join_all(shards).await?;
+            let command = RootCommand::Finalise { feature_level };
+            match self.root_command(command, timeout).await? {
+                RootOutcome::Done => Ok(()),
+                RootOutcome::Refused(refusal) => Err(refused(ROOT_GROUP, refusal.to_string())),
+                _ => Err(GroupError::Unexpected { group: ROOT_GROUP }.into()),
             }
-        });
-        try_join_all(shards).await?;
-        let command = RootCommand::Finalise { feature_level };
-        match self.root_command(command, timeout).await? {
-            RootOutcome::Done => Ok(()),
-            RootOutcome::Refused(refusal) => Err(refused(ROOT_GROUP, refusal.to_string())),
-            _ => Err(GroupError::Unexpected { group: ROOT_GROUP }.into()),
-        }
+        })
     }
 }

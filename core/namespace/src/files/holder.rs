@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, VirtualDiskId};
+use hedgerow_env::{BoxFuture, Env, VirtualDiskId};
 use hedgerow_protocol::{RowChange, RowScan, encode};
 use tokio::sync::Notify;
 
@@ -224,13 +224,16 @@ impl Holder {
         })
     }
 
-    async fn fetch(&self, view: &View, keys: Vec<Key>) -> Result<(), FileError> {
-        let rows = self.get(view, &keys).await?;
-        let mut state = self.state();
-        for (key, row) in keys.into_iter().zip(rows) {
-            state.cache.fill((view.id, key), row.map(Arc::new));
-        }
-        Ok(())
+    #[inline(never)]
+    fn fetch<'a>(&'a self, view: &'a View, keys: Vec<Key>) -> BoxFuture<'a, Result<(), FileError>> {
+        Box::pin(async move {
+            let rows = self.get(view, &keys).await?;
+            let mut state = self.state();
+            for (key, row) in keys.into_iter().zip(rows) {
+                state.cache.fill((view.id, key), row.map(Arc::new));
+            }
+            Ok(())
+        })
     }
 
     /// The durable rows of `keys`.

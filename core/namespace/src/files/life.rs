@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, select, try_join_all};
-use hedgerow_env::{Env, event};
+use hedgerow_env::{BoxFuture, Env, event};
 use hedgerow_protocol::TRANSACTION_ROWS_MAX;
 use tokio::sync::Notify;
 
@@ -303,18 +303,21 @@ impl Holder {
         self.life.busy.load(SeqCst) == 0 && (is_unused || self.has_ended())
     }
 
-    pub(super) async fn settle(&self) -> Result<(), FileError> {
-        self.life.is_closing.store(true, SeqCst);
-        self.changed.notify_waiters();
-        (self.wait_until(|| self.life.busy.load(SeqCst) == 0 || self.has_ended())).await;
-        let mut retired = Ok(());
-        if !self.setup.is_read_only {
-            retired = self.retire(Duration::ZERO).await;
-        }
-        let latest = self.state().latest();
-        self.queued.notify_one();
-        let committed = self.durable(latest).await;
-        self.stop();
-        committed.and(retired)
+    #[inline(never)]
+    pub(super) fn settle(&self) -> BoxFuture<'_, Result<(), FileError>> {
+        Box::pin(async move {
+            self.life.is_closing.store(true, SeqCst);
+            self.changed.notify_waiters();
+            (self.wait_until(|| self.life.busy.load(SeqCst) == 0 || self.has_ended())).await;
+            let mut retired = Ok(());
+            if !self.setup.is_read_only {
+                retired = self.retire(Duration::ZERO).await;
+            }
+            let latest = self.state().latest();
+            self.queued.notify_one();
+            let committed = self.durable(latest).await;
+            self.stop();
+            committed.and(retired)
+        })
     }
 }

@@ -6,6 +6,7 @@
 //! others.
 
 use bytes::Bytes;
+use hedgerow_env::BoxFuture;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::IoKind;
 
@@ -84,38 +85,55 @@ impl FileSystem {
         new: NewFile,
         set: SetAttributes,
     ) -> Result<Created, FileError> {
-        let capacity_bytes = self.0.host.capacity_bytes();
-        let create = |edit: &mut Edit| {
-            names::create(
-                edit,
-                caller,
-                (directory, name),
-                (&new, &set),
-                capacity_bytes,
-            )
-        };
-        let outcome = self.change(caller, &[directory], create).await?;
-        let created = self.created(&outcome)?;
-        if created.is_new || set.size.is_none() || new != NewFile::Regular(CreateMode::Unchecked) {
-            return Ok(created);
-        }
-        let setting = Setting {
-            caller: Caller {
-                has_opened: false,
-                ..caller.clone()
-            },
-            file: created.file.handle,
-            set: SetAttributes {
-                size: set.size,
-                ..SetAttributes::default()
-            },
-            guard: None,
-            creation: Some(outcome),
-        };
-        match self.serve(self.set(setting)).await {
-            Err(FileError::Stale) => Err(FileError::Unavailable("the file was removed".into())),
-            outcome => self.created(&outcome?),
-        }
+        self.create_boxed(caller, directory, name, new, set).await
+    }
+
+    #[inline(never)]
+    fn create_boxed<'a>(
+        &'a self,
+        caller: &'a Caller,
+        directory: FileHandle,
+        name: &'a [u8],
+        new: NewFile,
+        set: SetAttributes,
+    ) -> BoxFuture<'a, Result<Created, FileError>> {
+        Box::pin(async move {
+            let capacity_bytes = self.0.host.capacity_bytes();
+            let create = |edit: &mut Edit| {
+                names::create(
+                    edit,
+                    caller,
+                    (directory, name),
+                    (&new, &set),
+                    capacity_bytes,
+                )
+            };
+            let outcome = self.change(caller, &[directory], create).await?;
+            let created = self.created(&outcome)?;
+            if created.is_new
+                || set.size.is_none()
+                || new != NewFile::Regular(CreateMode::Unchecked)
+            {
+                return Ok(created);
+            }
+            let setting = Setting {
+                caller: Caller {
+                    has_opened: false,
+                    ..caller.clone()
+                },
+                file: created.file.handle,
+                set: SetAttributes {
+                    size: set.size,
+                    ..SetAttributes::default()
+                },
+                guard: None,
+                creation: Some(outcome),
+            };
+            match self.serve(self.set(setting)).await {
+                Err(FileError::Stale) => Err(FileError::Unavailable("the file was removed".into())),
+                outcome => self.created(&outcome?),
+            }
+        })
     }
 
     /// Gives `file` another name.
@@ -187,8 +205,23 @@ impl FileSystem {
         limit: usize,
         with_attributes: bool,
     ) -> Result<Listing, FileError> {
-        let page = (after, limit.clamp(1, LISTING_ENTRIES_MAX));
-        (self.serve(self.0.list(caller, directory, page, with_attributes))).await
+        self.list_boxed(caller, directory, after, limit, with_attributes)
+            .await
+    }
+
+    #[inline(never)]
+    fn list_boxed<'a>(
+        &'a self,
+        caller: &'a Caller,
+        directory: FileHandle,
+        after: u64,
+        limit: usize,
+        with_attributes: bool,
+    ) -> BoxFuture<'a, Result<Listing, FileError>> {
+        Box::pin(async move {
+            let page = (after, limit.clamp(1, LISTING_ENTRIES_MAX));
+            (self.serve(self.0.list(caller, directory, page, with_attributes))).await
+        })
     }
 
     /// Reads. The owner always may, and so may who may execute the file.
@@ -199,18 +232,31 @@ impl FileSystem {
         offset: u64,
         length: u32,
     ) -> Result<Data, FileError> {
-        if file.is_snapshots() {
-            return Err(FileError::IsDirectory);
-        }
-        let length = length.min(IO_BYTES_MAX).into();
-        let range = offset..offset.saturating_add(length);
-        let reading = async {
-            self.0
-                .read(&self.0.view(file).await?, caller, file, range)
-                .await
-        };
-        let moved = |data: &Data| data.bytes.len() as u64;
-        self.transfer((IoKind::Read, length), reading, moved).await
+        self.read_boxed(caller, file, offset, length).await
+    }
+
+    #[inline(never)]
+    fn read_boxed<'a>(
+        &'a self,
+        caller: &'a Caller,
+        file: FileHandle,
+        offset: u64,
+        length: u32,
+    ) -> BoxFuture<'a, Result<Data, FileError>> {
+        Box::pin(async move {
+            if file.is_snapshots() {
+                return Err(FileError::IsDirectory);
+            }
+            let length = length.min(IO_BYTES_MAX).into();
+            let range = offset..offset.saturating_add(length);
+            let reading = async {
+                self.0
+                    .read(&self.0.view(file).await?, caller, file, range)
+                    .await
+            };
+            let moved = |data: &Data| data.bytes.len() as u64;
+            self.transfer((IoKind::Read, length), reading, moved).await
+        })
     }
 
     /// Writes up to [`IO_BYTES_MAX`] bytes. The owner always may.
@@ -222,37 +268,60 @@ impl FileSystem {
         data: Bytes,
         stability: Stability,
     ) -> Result<Written, FileError> {
-        self.check_writable(&[file])?;
-        let length = data.len() as u64;
-        if length > IO_BYTES_MAX.into() {
-            return Err(FileError::Invalid("a write has at most 1 MiB"));
-        }
-        if offset > FILE_BYTES_MAX - length {
-            return Err(FileError::TooLarge);
-        }
-        let writing = async {
-            let (busy, caller) = (self.0.busy(), caller.clone());
-            let task = Box::pin(async move {
-                let holder = &busy.0;
-                (holder.patiently(|| holder.write(&caller, file, (offset, &data), stability))).await
-            });
-            self.0.env.to_the_end("share-write", task).await
-        };
-        (self.transfer((IoKind::Write, length), writing, |_| length)).await
+        self.write_boxed(caller, file, offset, data, stability)
+            .await
+    }
+
+    #[inline(never)]
+    fn write_boxed<'a>(
+        &'a self,
+        caller: &'a Caller,
+        file: FileHandle,
+        offset: u64,
+        data: Bytes,
+        stability: Stability,
+    ) -> BoxFuture<'a, Result<Written, FileError>> {
+        Box::pin(async move {
+            self.check_writable(&[file])?;
+            let length = data.len() as u64;
+            if length > IO_BYTES_MAX.into() {
+                return Err(FileError::Invalid("a write has at most 1 MiB"));
+            }
+            if offset > FILE_BYTES_MAX - length {
+                return Err(FileError::TooLarge);
+            }
+            let writing = async {
+                let (busy, caller) = (self.0.busy(), caller.clone());
+                let task = Box::pin(async move {
+                    let holder = &busy.0;
+                    (holder.patiently(|| holder.write(&caller, file, (offset, &data), stability)))
+                        .await
+                });
+                self.0.env.to_the_end("share-write", task).await
+            };
+            (self.transfer((IoKind::Write, length), writing, |_| length)).await
+        })
     }
 
     /// Makes the writes to `file` stable that have returned under this [`FileSystem::verifier`].
     pub async fn commit(&self, file: FileHandle) -> Result<Attributes, FileError> {
-        let _busy = self.0.admit().await?;
-        if active(Mutant::FileSizeNotCommitted) && self.is_writable(file) {
-            let lazily = |edit: &mut Edit| {
-                edit.changes.is_lazy = true;
-                edit.file(file).map(|it| it.attributes(file, file.inode))
-            };
-            return self.0.decide(LIVE, lazily).await;
-        }
-        // Their bytes are durable, and a look at the inode waits for the rows that name them.
-        self.0.attributes(file).await
+        self.commit_boxed(file).await
+    }
+
+    #[inline(never)]
+    fn commit_boxed(&self, file: FileHandle) -> BoxFuture<'_, Result<Attributes, FileError>> {
+        Box::pin(async move {
+            let _busy = self.0.admit().await?;
+            if active(Mutant::FileSizeNotCommitted) && self.is_writable(file) {
+                let lazily = |edit: &mut Edit| {
+                    edit.changes.is_lazy = true;
+                    edit.file(file).map(|it| it.attributes(file, file.inode))
+                };
+                return self.0.decide(LIVE, lazily).await;
+            }
+            // Their bytes are durable, and a look at the inode waits for the rows that name them.
+            self.0.attributes(file).await
+        })
     }
 
     /// Runs a request that moves no data.
@@ -309,13 +378,16 @@ impl FileSystem {
         self.serve(self.0.decide(LIVE, once)).await
     }
 
-    async fn set(&self, setting: Setting) -> Result<Outcome, FileError> {
-        let busy = self.0.busy();
-        let task = Box::pin(async move {
-            let holder = &busy.0;
-            holder.patiently(|| holder.set_attributes(&setting)).await
-        });
-        self.0.env.to_the_end("share-set", task).await
+    #[inline(never)]
+    fn set(&self, setting: Setting) -> BoxFuture<'_, Result<Outcome, FileError>> {
+        Box::pin(async move {
+            let busy = self.0.busy();
+            let task = Box::pin(async move {
+                let holder = &busy.0;
+                holder.patiently(|| holder.set_attributes(&setting)).await
+            });
+            self.0.env.to_the_end("share-set", task).await
+        })
     }
 
     /// The attributes of an outcome's files.

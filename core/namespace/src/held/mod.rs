@@ -189,23 +189,34 @@ impl HeldBucket {
         action: ObjectAction,
         data: Bytes,
     ) -> Result<(ObjectReply, Bytes), ObjectError> {
-        let is_transfer = match &action {
-            ObjectAction::Close(transfer) => {
-                drop(self.0.end_transfer(*transfer));
-                return Ok((ObjectReply::Done, Bytes::new()));
+        self.serve_boxed(action, data).await
+    }
+
+    #[inline(never)]
+    fn serve_boxed(
+        &self,
+        action: ObjectAction,
+        data: Bytes,
+    ) -> BoxFuture<'_, Result<(ObjectReply, Bytes), ObjectError>> {
+        Box::pin(async move {
+            let is_transfer = match &action {
+                ObjectAction::Close(transfer) => {
+                    drop(self.0.end_transfer(*transfer));
+                    return Ok((ObjectReply::Done, Bytes::new()));
+                }
+                ObjectAction::Write { .. }
+                | ObjectAction::Lend { .. }
+                | ObjectAction::Stored { .. }
+                | ObjectAction::Read { .. } => true,
+                _ => false,
+            };
+            match self.admit_and_serve(action, data).await {
+                Err(ObjectError::Unavailable(_)) if is_transfer && !self.0.is_serving() => {
+                    Err(ObjectError::Interrupted)
+                }
+                served => served,
             }
-            ObjectAction::Write { .. }
-            | ObjectAction::Lend { .. }
-            | ObjectAction::Stored { .. }
-            | ObjectAction::Read { .. } => true,
-            _ => false,
-        };
-        match self.admit_and_serve(action, data).await {
-            Err(ObjectError::Unavailable(_)) if is_transfer && !self.0.is_serving() => {
-                Err(ObjectError::Interrupted)
-            }
-            served => served,
-        }
+        })
     }
 
     async fn admit_and_serve(&self, action: ObjectAction, data: Bytes) -> Served {
@@ -282,7 +293,12 @@ impl HeldBucket {
     /// # Errors
     /// [`ObjectError`]: it is not settled, and serves no more.
     pub async fn settle(&self) -> Result<Option<WallTime>, ObjectError> {
-        Box::pin(self.0.settle()).await
+        self.settle_boxed().await
+    }
+
+    #[inline(never)]
+    fn settle_boxed(&self) -> BoxFuture<'_, Result<Option<WallTime>, ObjectError>> {
+        Box::pin(async move { Box::pin(self.0.settle()).await })
     }
 }
 

@@ -17,8 +17,8 @@ use hedgerow_disk::journal::{
 use hedgerow_disk::{Reserve, VerifiedConfig, VerifiedFile, descriptors};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
-    AbortOnDrop, DiskError, Env, GroupId, HaltReason, NodeId, ReplicaNumber, StoreId, event,
-    with_current_env,
+    AbortOnDrop, BoxFuture, DiskError, Env, GroupId, HaltReason, NodeId, ReplicaNumber, StoreId,
+    event, with_current_env,
 };
 use hedgerow_net::{Rpc, ServiceId};
 use hedgerow_protocol::{GroupMember, MemberId, SERVICE_LOG, SERVICE_QUIET, SERVICE_RAFT};
@@ -451,61 +451,69 @@ impl PagesHost {
     ///
     /// # Errors
     /// [`HostError`]: the node cannot serve Pages.
-    pub async fn start(mut config: HostConfig) -> Result<Self, HostError> {
-        let records = config
-            .recovered
-            .remove(&REGISTRY_STREAM)
-            .unwrap_or_default();
-        let (registry, lost) = Registry::recover(config.journal.clone(), records, &config.damaged);
-        config
-            .timing
-            .config(String::new())
-            .map_err(HostError::Configuration)?;
-        let reserve = new_reserve(&config.env, &config.directory, &config.verified);
-        let shared = Arc::new(HostState {
-            memory: Memory::new(config.env.tuning()),
-            env: config.env,
-            rpc: config.rpc,
-            store: config.store,
-            node: config.node,
-            journal: config.journal,
-            directory: config.directory,
-            timing: config.timing,
-            verified: config.verified,
-            reserve,
-            addresses: config.addresses,
-            registry,
-            running: Mutex::default(),
-            damaged: Mutex::default(),
-            healing: Mutex::default(),
-            departing: Mutex::default(),
-            unjudged: Mutex::default(),
-            unopened: Mutex::default(),
-            paces: Mutex::default(),
-            changing: tokio::sync::Mutex::new(()),
-        });
-        let host = Self(shared);
-        if config.damaged.iter().any(may_hide_registrations) {
-            host.0.registry.doubt().await?;
-        }
-        host.0.register_again(lost).await?;
-        host.judge_orphans(&config.recovered).await?;
-        host.remove_strangers().await?;
-        host.0.hold_reserve().await;
-        host.spawn_watchers();
-        for record in host.0.registry.records() {
-            let found = config.recovered.remove(&StreamTag::raft(record.group));
-            let found = found.unwrap_or_default();
-            let (damaged, machines) = (&config.damaged, &config.machines);
-            host.0.resume(record, found, damaged, machines).await?;
-        }
-        let service = RaftService(Arc::downgrade(&host.0));
-        host.0.rpc.serve(ServiceId(SERVICE_RAFT), Arc::new(service));
-        let quiet = QuiesceService(Arc::downgrade(&host.0));
-        host.0.rpc.serve(ServiceId(SERVICE_QUIET), Arc::new(quiet));
-        let logs = LogService(Arc::downgrade(&host.0));
-        host.0.rpc.serve(ServiceId(SERVICE_LOG), Arc::new(logs));
-        Ok(host)
+    pub async fn start(config: HostConfig) -> Result<Self, HostError> {
+        Self::start_boxed(config).await
+    }
+
+    #[inline(never)]
+    fn start_boxed(mut config: HostConfig) -> BoxFuture<'static, Result<Self, HostError>> {
+        Box::pin(async move {
+            let records = config
+                .recovered
+                .remove(&REGISTRY_STREAM)
+                .unwrap_or_default();
+            let (registry, lost) =
+                Registry::recover(config.journal.clone(), records, &config.damaged);
+            config
+                .timing
+                .config(String::new())
+                .map_err(HostError::Configuration)?;
+            let reserve = new_reserve(&config.env, &config.directory, &config.verified);
+            let shared = Arc::new(HostState {
+                memory: Memory::new(config.env.tuning()),
+                env: config.env,
+                rpc: config.rpc,
+                store: config.store,
+                node: config.node,
+                journal: config.journal,
+                directory: config.directory,
+                timing: config.timing,
+                verified: config.verified,
+                reserve,
+                addresses: config.addresses,
+                registry,
+                running: Mutex::default(),
+                damaged: Mutex::default(),
+                healing: Mutex::default(),
+                departing: Mutex::default(),
+                unjudged: Mutex::default(),
+                unopened: Mutex::default(),
+                paces: Mutex::default(),
+                changing: tokio::sync::Mutex::new(()),
+            });
+            let host = Self(shared);
+            if config.damaged.iter().any(may_hide_registrations) {
+                host.0.registry.doubt().await?;
+            }
+            host.0.register_again(lost).await?;
+            host.judge_orphans(&config.recovered).await?;
+            host.remove_strangers().await?;
+            host.0.hold_reserve().await;
+            host.spawn_watchers();
+            for record in host.0.registry.records() {
+                let found = config.recovered.remove(&StreamTag::raft(record.group));
+                let found = found.unwrap_or_default();
+                let (damaged, machines) = (&config.damaged, &config.machines);
+                host.0.resume(record, found, damaged, machines).await?;
+            }
+            let service = RaftService(Arc::downgrade(&host.0));
+            host.0.rpc.serve(ServiceId(SERVICE_RAFT), Arc::new(service));
+            let quiet = QuiesceService(Arc::downgrade(&host.0));
+            host.0.rpc.serve(ServiceId(SERVICE_QUIET), Arc::new(quiet));
+            let logs = LogService(Arc::downgrade(&host.0));
+            host.0.rpc.serve(ServiceId(SERVICE_LOG), Arc::new(logs));
+            Ok(host)
+        })
     }
 
     /// Logs without a registration: it is lost, for a replica is registered before it writes. Where registrations may be
@@ -591,9 +599,23 @@ impl PagesHost {
         machine: Arc<dyn Machine>,
         initialise: Option<Vec<GroupMember>>,
     ) -> Result<Arc<dyn GroupReplica>, HostError> {
-        let host = Self(Arc::clone(&self.0));
-        let starting = async move { host.started(group, me, machine, initialise).await };
-        self.0.env.to_the_end("raft-start", starting).await
+        self.start_replica_boxed(group, me, machine, initialise)
+            .await
+    }
+
+    #[inline(never)]
+    fn start_replica_boxed(
+        &self,
+        group: GroupId,
+        me: GroupMember,
+        machine: Arc<dyn Machine>,
+        initialise: Option<Vec<GroupMember>>,
+    ) -> BoxFuture<'_, Result<Arc<dyn GroupReplica>, HostError>> {
+        Box::pin(async move {
+            let host = Self(Arc::clone(&self.0));
+            let starting = async move { host.started(group, me, machine, initialise).await };
+            self.0.env.to_the_end("raft-start", starting).await
+        })
     }
 
     async fn started(

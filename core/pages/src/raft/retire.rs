@@ -156,22 +156,29 @@ impl PagesHost {
     /// # Errors
     /// [`HostError`].
     pub async fn retire_replica(&self, group: GroupId) -> Result<(), HostError> {
-        if let Some(running) = self.0.running(group) {
-            let reason = "it was retired".to_owned();
-            let member = running.me.member;
-            drop(running);
-            self.0.condemn_running(group, member, reason).await;
-            return Ok(());
-        }
-        let _changing = self.0.changing.lock().await;
-        self.0.all_healing().remove(&group);
-        match self.0.registry.record(group) {
-            Some(record) if !record.retired => {
+        self.retire_replica_boxed(group).await
+    }
+
+    #[inline(never)]
+    fn retire_replica_boxed(&self, group: GroupId) -> BoxFuture<'_, Result<(), HostError>> {
+        Box::pin(async move {
+            if let Some(running) = self.0.running(group) {
                 let reason = "it was retired".to_owned();
-                self.0.condemn(group, record.member, reason).await
+                let member = running.me.member;
+                drop(running);
+                self.0.condemn_running(group, member, reason).await;
+                return Ok(());
             }
-            _ => Ok(()),
-        }
+            let _changing = self.0.changing.lock().await;
+            self.0.all_healing().remove(&group);
+            match self.0.registry.record(group) {
+                Some(record) if !record.retired => {
+                    let reason = "it was retired".to_owned();
+                    self.0.condemn(group, record.member, reason).await
+                }
+                _ => Ok(()),
+            }
+        })
     }
 
     /// Stops the replica `member`, which `group` has removed, and frees its log and state. Its number
