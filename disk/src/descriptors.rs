@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::{DiskError, Env, File, OpenMode, event};
+use hedgerow_env::{Backoff, DiskError, Env, File, OpenMode, event};
 
 /// Most shortages end as soon as a concurrent call closes its file.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
@@ -54,7 +54,7 @@ pub async fn retry<T, F>(
 where
     F: Future<Output = Result<T, DiskError>>,
 {
-    let (mut pause, mut retries) = (PAUSE_FIRST, 0_u64);
+    let (mut backoff, mut retries) = (Backoff::new(PAUSE_FIRST, PAUSE_MAX), 0_u64);
     loop {
         let error = match call().await {
             Err(error @ DiskError::NoDescriptors { .. }) => error,
@@ -64,8 +64,7 @@ where
             event!(env, Warn, "disk", "{error}; retrying");
         }
         on_shortage();
-        env.sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        env.sleep(backoff.next_pause()).await;
         retries += 1;
     }
 }

@@ -8,48 +8,36 @@
 
 use std::time::Duration;
 
-use hedgerow_env::Instant;
+use hedgerow_env::{Backoff, Instant};
 
 /// The pauses for one peer.
 #[derive(Debug)]
-pub(crate) struct Backoff {
-    first: Duration,
+pub(crate) struct PeerBackoff {
+    pauses: Backoff,
     limit: Duration,
-    failures: u32,
     until: Instant,
 }
 
-impl Backoff {
+impl PeerBackoff {
     /// Nothing failed yet.
     #[must_use]
     pub(crate) fn new(first: Duration, limit: Duration) -> Self {
         Self {
-            first,
+            pauses: Backoff::new(first, limit),
             limit,
-            failures: 0,
             until: Instant::default(),
         }
     }
 
     /// An attempt failed at `now`; `jitter` is 64 uniform bits.
     pub(crate) fn failed(&mut self, now: Instant, jitter: u64) {
-        // 16 doublings exceed every sensible limit; the shift must not.
-        let whole = self
-            .first
-            .saturating_mul(1 << self.failures.min(16))
-            .min(self.limit);
-        self.failures = self.failures.saturating_add(1);
-        let half = whole / 2;
-        let half_ns = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX);
-        let part = (u128::from(jitter) * u128::from(half_ns)) >> 64;
-        let part = u64::try_from(part).expect("less than half_ns");
-        self.until = now + half + Duration::from_nanos(part);
+        self.until = now + self.pauses.next_jittered(jitter);
     }
 
     /// A connection that began at `began` ended at `now`; `useful` when it brought an answer.
     pub(crate) fn ended(&mut self, began: Instant, now: Instant, useful: bool, jitter: u64) {
         if useful || now.since(began) >= self.limit {
-            self.failures = 0;
+            self.pauses.reset();
         }
         self.failed(now, jitter);
     }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BoxFuture, Env, GroupId, Instant, NodeId};
+use hedgerow_env::{Backoff, BoxFuture, Env, GroupId, Instant, NodeId};
 use hedgerow_protocol::{
     GroupBody, GroupMember, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer,
     RootCommand, RootOutcome, RootQuery, RootRefusal, RootReply, RootRequest, ShardCommand,
@@ -254,7 +254,7 @@ impl GroupClient {
             let deadline = self.env.now() + timeout;
             let mut may_have_happened = false;
             let mut reason = String::from("no member of the group is known");
-            let mut pause = RETRY_PAUSE;
+            let mut pauses = Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX);
             // Once only, so that a wrong report cannot keep a request from a leader that is merely slow.
             let mut may_abandon = true;
             loop {
@@ -301,6 +301,7 @@ impl GroupClient {
                         }
                     }
                 }
+                let pause = pauses.next_pause();
                 if self.env.now() + pause >= deadline {
                     return Err(if may_have_happened {
                         GroupError::Unknown { group, reason }
@@ -315,7 +316,6 @@ impl GroupClient {
                     }
                 };
                 self.unless_leader_found(group, backoff).await;
-                pause = (pause * 2).min(RETRY_PAUSE_MAX);
             }
         })
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use hedgerow_env::Instant;
 use tokio::sync::Notify;
 
-use crate::backoff::Backoff;
+use crate::backoff::PeerBackoff;
 use crate::connect;
 use crate::link::Link;
 use crate::node::Inner;
@@ -40,7 +40,7 @@ pub(crate) struct Entry {
 }
 
 struct State {
-    backoff: Backoff,
+    backoff: PeerBackoff,
     connecting: bool,
     failure: Option<CallError>,
     open: Option<(Arc<Link>, Arc<Outbound>)>,
@@ -83,7 +83,7 @@ impl Pool {
         let entry = Arc::new(Entry {
             key: key.clone(),
             state: Mutex::new(State {
-                backoff: Backoff::new(config.back_off_first, config.back_off_limit),
+                backoff: PeerBackoff::new(config.back_off_first, config.back_off_limit),
                 connecting: false,
                 failure: None,
                 open: None,

@@ -8,6 +8,7 @@
 //! implementation may hand them to the kernel without changing a signature.
 //! Does not: implement any seam, or know of a protocol.
 
+mod backoff;
 mod certificate;
 mod client_memory;
 mod clock;
@@ -27,6 +28,7 @@ mod tasks;
 mod tuning;
 mod units;
 
+pub use backoff::Backoff;
 pub use certificate::{Authentication, CertificateInfo, CertificateSubject, ClientRole, Denial};
 pub use client_memory::{Account, ClientMemory, ClientMemoryUsage, Direction, Grant};
 pub use clock::{Clock, Instant, WallTime};

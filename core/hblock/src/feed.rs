@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, Instant, PlacementEpoch, StoreId};
+use hedgerow_env::{Backoff, BlobName, Instant, PlacementEpoch, StoreId};
 
 /// Times and limits of a feed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,7 +117,7 @@ struct Item {
     batches: Vec<u64>,
     state: State,
     listed_at: Instant,
-    failures: u32,
+    backoff: Backoff,
     unknowns: u32,
 }
 
@@ -434,7 +434,7 @@ impl Feed {
             batches: vec![number],
             state: State::Waiting(now),
             listed_at: now,
-            failures: 0,
+            backoff: Backoff::new(self.config.retry_first, self.config.retry_limit),
             unknowns: 0,
         };
         self.items.insert(expected.name, item);
@@ -445,10 +445,7 @@ impl Feed {
         let Some(item) = self.items.get_mut(&name) else {
             return;
         };
-        let doublings = item.failures.min(16);
-        item.failures = item.failures.saturating_add(1);
-        let pause = self.config.retry_first * 2_u32.pow(doublings);
-        let due = now + pause.min(self.config.retry_limit);
+        let due = now + item.backoff.next_pause();
         self.wait(name, due);
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ByteCount, Disk, DiskError, File, Instant, OpenMode, event};
+use hedgerow_env::{Backoff, ByteCount, Disk, DiskError, File, Instant, OpenMode, event};
 
 use super::format::{ENTRY_BYTES, Location, Queue, SegmentName, put_entry, put_record};
 use super::geometry::stored_bytes;
@@ -82,16 +82,15 @@ pub(super) struct Writer {
 
 /// Runs until it is aborted.
 pub(super) async fn run(shared: Arc<Shared>, device: OpenDevice) {
-    let (env, mut pause) = (&shared.env, RETRY_FIRST);
+    let (env, mut backoff) = (&shared.env, Backoff::new(RETRY_FIRST, RETRY_MAX));
     loop {
         let began = env.now();
         let Err(failure) = serve(&shared, &device).await;
         shared.fail(&failure.to_string());
         if env.now().since(began) > 2 * RETRY_MAX {
-            pause = RETRY_FIRST;
+            backoff.reset();
         }
-        env.sleep(pause).await;
-        pause = (pause * 2).min(RETRY_MAX);
+        env.sleep(backoff.next_pause()).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! The pure cores: request tables, keep-alive, back-off, the decisions of a handshake.
 
 use super::*;
-use crate::backoff::Backoff;
+use crate::backoff::PeerBackoff;
 use crate::frame::RequestId;
 use crate::handshake::{answer, common_version, conclude};
 use crate::hello::{Hello, Introduction, Verdict, VersionRange};
@@ -164,7 +164,7 @@ fn latency_follows_slowly() {
 #[test]
 fn pauses_double_up_to_the_limit_and_use_forgives() {
     let limit = Duration::from_millis(1000);
-    let mut backoff = Backoff::new(Duration::from_millis(20), limit);
+    let mut backoff = PeerBackoff::new(Duration::from_millis(20), limit);
     assert_eq!(backoff.paused_until(at(0)), None);
     let mut shortest = Vec::new();
     for _ in 0..8 {

@@ -18,6 +18,7 @@ use super::decide::state::Mark;
 use super::format::keys::{ChunkId, Key};
 use super::format::rows::Chunk;
 use super::holder::{Holder, LIVE};
+use super::life::BACKOFF;
 
 /// An open chunk or a ceiling is retired once it has been unused for this long.
 const UNUSED_FOR: Duration = Duration::from_secs(1);
@@ -73,7 +74,7 @@ impl Holder {
     }
 
     async fn keep_trimming(self: &Arc<Self>) {
-        let (mut backoff, mut last) = (Duration::ZERO, None);
+        let (mut backoff, mut last) = (BACKOFF, None);
         loop {
             (self.wait_until(|| self.state().due_orphans().next().is_some())).await;
             let due = next_turn(self.state().due_orphans(), &mut last, ORPHANS_AT_ONCE);
@@ -104,7 +105,7 @@ impl Holder {
     }
 
     async fn keep_sweeping(self: &Arc<Self>) {
-        let (mut backoff, mut last) = (Duration::ZERO, None);
+        let (mut backoff, mut last) = (BACKOFF, None);
         loop {
             self.wait_until(|| !self.state().unswept.is_empty()).await;
             let due = next_turn(
@@ -146,7 +147,7 @@ impl Holder {
     }
 
     async fn keep_retiring(self: &Arc<Self>) {
-        let mut backoff = Duration::ZERO;
+        let mut backoff = BACKOFF;
         let has_work = || {
             let state = self.state();
             !state.open.is_empty() || !state.overwriting.is_empty()

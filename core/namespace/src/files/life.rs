@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, select, try_join_all};
-use hedgerow_env::{BoxFuture, Env, event};
+use hedgerow_env::{Backoff, BoxFuture, Env, event};
 use hedgerow_protocol::TRANSACTION_ROWS_MAX;
 use tokio::sync::Notify;
 
@@ -31,6 +31,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(25);
 const BACKOFF_FIRST: Duration = Duration::from_millis(250);
 /// The pause doubles up to this.
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
+pub(super) const BACKOFF: Backoff = Backoff::new(BACKOFF_FIRST, BACKOFF_MAX);
 
 #[derive(Default)]
 pub(super) struct Life {
@@ -166,7 +167,7 @@ impl Holder {
     pub(super) async fn round(
         self: &Arc<Self>,
         what: &str,
-        backoff: &mut Duration,
+        backoff: &mut Backoff,
         work: impl Future<Output = Result<(), FileError>>,
     ) -> bool {
         let Ok(busy) = self.enter() else {
@@ -177,13 +178,12 @@ impl Holder {
         match result {
             Err(error) if self.is_serving() => {
                 let name = &self.setup.name;
-                if backoff.is_zero() {
+                if backoff.failures() == 0 {
                     event!(self.env, Warn, "share", "{name}: cannot {what}: {error}");
                 }
-                *backoff = (*backoff * 2).clamp(BACKOFF_FIRST, BACKOFF_MAX);
-                self.env.sleep(*backoff).await;
+                self.env.sleep(backoff.next_pause()).await;
             }
-            _ => *backoff = Duration::ZERO,
+            _ => backoff.reset(),
         }
         true
     }
@@ -203,7 +203,7 @@ impl Holder {
     }
 
     async fn maintain(self: &Arc<Self>) {
-        let mut backoff = Duration::ZERO;
+        let mut backoff = BACKOFF;
         while !self.is_loaded() {
             let loading = async {
                 let result = self.load().await;

@@ -14,6 +14,7 @@ use hedgerow_protocol::{ObjectError, RowChange, SCAN_ROWS_MAX, Stamp, TRANSACTIO
 
 use super::Holder;
 use super::io::run_all;
+use super::life::BACKOFF;
 use crate::format::keys::{self, FIRST_PARTITION, Table};
 use crate::format::records::{Extent, Freed, Garbage, Manifest, PartRecord, read};
 
@@ -68,7 +69,7 @@ impl Holder {
     }
 
     pub(super) async fn keep_cleaning(&self) {
-        let mut backoff = Duration::ZERO;
+        let mut backoff = BACKOFF;
         while self.is_serving() {
             let cleaning = async {
                 let _entered = self.enter().await?;

@@ -16,6 +16,7 @@ use hedgerow_protocol::{
 
 use super::edit::Edit;
 use super::io::{holder_gone, run_all};
+use super::life::BACKOFF;
 use super::{Holder, rules};
 use crate::format::keys::{self, FIRST_PARTITION, Table};
 use crate::format::records::{
@@ -107,7 +108,7 @@ impl Holder {
     }
 
     pub(super) async fn keep_expiring(&self) {
-        let mut backoff = Duration::ZERO;
+        let mut backoff = BACKOFF;
         while self.wait_for(Schedule::index_due).await {
             let expiring = async {
                 let now = self.env.wall();
@@ -167,7 +168,7 @@ impl Holder {
     }
 
     pub(super) async fn keep_applying_rules(&self) {
-        let (mut backoff, partitions) = (Duration::ZERO, self.geometry.partitions);
+        let (mut backoff, partitions) = (BACKOFF, self.geometry.partitions);
         while self.wait_for(|all| all.rules_due(partitions)).await {
             let scanning = self.scan_next_partition();
             self.step("apply its rules of expiry", &mut backoff, scanning)

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, join, join3, select};
-use hedgerow_env::{WallTime, event};
+use hedgerow_env::{Backoff, WallTime, event};
 use hedgerow_protocol::ObjectError;
 
 use super::Holder;
@@ -28,6 +28,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(25);
 const BACKOFF_FIRST: Duration = Duration::from_millis(250);
 /// The pause doubles up to this.
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
+pub(super) const BACKOFF: Backoff = Backoff::new(BACKOFF_FIRST, BACKOFF_MAX);
 
 #[derive(Default)]
 pub(super) struct Life {
@@ -145,7 +146,7 @@ impl Holder {
     pub(super) async fn step(
         &self,
         what: &str,
-        backoff: &mut Duration,
+        backoff: &mut Backoff,
         work: impl Future<Output = Result<(), ObjectError>>,
     ) {
         self.life.with(|life| life.busy += 1);
@@ -154,13 +155,12 @@ impl Holder {
         match work.await {
             Err(error) if self.is_serving() => {
                 let name = &self.name;
-                if backoff.is_zero() {
+                if backoff.failures() == 0 {
                     event!(self.env, Warn, "bucket", "{name}: cannot {what}: {error}");
                 }
-                *backoff = (*backoff * 2).clamp(BACKOFF_FIRST, BACKOFF_MAX);
-                self.pause(*backoff).await;
+                self.pause(backoff.next_pause()).await;
             }
-            _ => *backoff = Duration::ZERO,
+            _ => backoff.reset(),
         }
     }
 
@@ -175,7 +175,7 @@ impl Holder {
     }
 
     async fn maintain(&self) {
-        let mut backoff = Duration::ZERO;
+        let mut backoff = BACKOFF;
         while !self.is_loaded() {
             let loading = async {
                 self.load().await.inspect_err(|error| {

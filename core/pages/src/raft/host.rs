@@ -17,8 +17,8 @@ use hedgerow_disk::journal::{
 use hedgerow_disk::{Reserve, VerifiedConfig, VerifiedFile, descriptors};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
-    AbortOnDrop, BoxFuture, DiskError, Env, GroupId, HaltReason, NodeId, ReplicaNumber, StoreId,
-    event, with_current_env,
+    AbortOnDrop, Backoff, BoxFuture, DiskError, Env, GroupId, HaltReason, NodeId, ReplicaNumber,
+    StoreId, event, with_current_env,
 };
 use hedgerow_net::{Rpc, ServiceId};
 use hedgerow_protocol::{GroupMember, MemberId, SERVICE_LOG, SERVICE_QUIET, SERVICE_RAFT};
@@ -377,14 +377,13 @@ pub(crate) async fn copy_forward<F: Future<Output = ()>>(
 ) {
     while let Some(request) = requests.recv().await {
         // The journal asks once for each segment, and frees none behind it meanwhile.
-        let mut pause = COPY_RETRY_FIRST;
+        let mut backoff = Backoff::new(COPY_RETRY_FIRST, COPY_RETRY_MAX);
         while let Err(error) = log.free_segment(request.clone(), make_snapshot()).await {
             let group = log.group();
             event!(env, Warn, "raft", "{group}: copying forward: {error}");
             // The next read may succeed. If not, a purge may make the entry unnecessary.
             make_snapshot().await;
-            env.sleep(pause).await;
-            pause = (pause * 2).min(COPY_RETRY_MAX);
+            env.sleep(backoff.next_pause()).await;
         }
     }
 }

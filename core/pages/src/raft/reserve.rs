@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use hedgerow_disk::journal::{DamagedRange, RecoveredRecord};
 use hedgerow_disk::{Reserve, VerifiedConfig};
-use hedgerow_env::{AbortOnDrop, DiskError, Env, GroupId, HaltReason, Instant, event};
+use hedgerow_env::{AbortOnDrop, Backoff, DiskError, Env, GroupId, HaltReason, Instant, event};
 use hedgerow_protocol::{GroupMember, MemberId};
 
 use super::host::{HostState, stop};
@@ -70,26 +70,26 @@ pub(crate) async fn keep_reserve(env: Env, host: Weak<HostState>) {
 /// How long to wait before the next start of a replica that found no room, or could not be read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pace {
-    pause: Duration,
+    backoff: Backoff,
     started: Option<Instant>,
     unreadable_since: Option<Instant>,
 }
 
 impl Pace {
     const FIRST: Self = Self {
-        pause: PAUSE_MIN,
+        backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
         started: None,
         unreadable_since: None,
     };
 
     /// The pace after room was wanting once more.
-    fn next(self, now: Instant) -> Self {
+    fn next(mut self, now: Instant) -> Self {
         let ran = self.started.map(|started| now.since(started));
         if ran.is_some_and(|ran| ran >= SETTLED_AFTER) {
             return Self::FIRST;
         }
+        self.backoff.next_pause();
         Self {
-            pause: (self.pause * 2).min(PAUSE_MAX),
             started: None,
             ..self
         }
@@ -205,7 +205,9 @@ impl HostState {
 
     fn pause(&self, group: GroupId) -> Duration {
         let paces = self.paces.lock().expect("no panic under this lock");
-        paces.get(&group).map_or(PAUSE_MIN, |pace| pace.pause)
+        paces
+            .get(&group)
+            .map_or(PAUSE_MIN, |pace| pace.backoff.peek())
     }
 
     fn note_start(&self, group: GroupId) {
