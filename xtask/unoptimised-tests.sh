@@ -4,7 +4,7 @@
 # Not sh: dash drops variables such as CARGO_BIN_EXE_hedgerow-sim from the environment.
 for argument; do
     if [ "$argument" = --test ]; then
-        exec "$@" -C opt-level=0
+        exec "$@" -C opt-level=0 -C codegen-units=16
     fi
 done
 exec "$@"
