@@ -12,6 +12,7 @@ mod e2e;
 mod index_scale;
 mod jepsen;
 mod mutants;
+mod namespace;
 mod nfs;
 mod repository;
 mod run;

@@ -31,6 +31,14 @@ impl Usage {
     }
 }
 
+/// What a process has read from files and pipes.
+pub(crate) fn bytes_read(pid: u32) -> anyhow::Result<u64> {
+    let path = format!("/proc/{pid}/io");
+    let text = std::fs::read_to_string(&path).context(path.clone())?;
+    let count = text.lines().find_map(|line| line.strip_prefix("rchar: "));
+    Ok(count.context(path)?.parse()?)
+}
+
 /// Fields 14 and 15, user and system; the second field is a name that may hold spaces and brackets.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, rest) = stat.rsplit_once(')')?;

@@ -1,5 +1,8 @@
-//! Runs the steps of CI. Tests of real processes mostly wait, so the simulator runs beside them, on
-//! the processor time that they leave. Its limits are on processor time, so that delays it safely.
+//! Runs the steps of CI in three phases, so that the processors work while a step waits.
+//!
+//! Packages are installed beside the compiler. Unit tests run alone. Then the simulator runs on
+//! the processor time that tests of real processes leave; its limits are on processor time, so
+//! that delays it safely.
 
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard};
@@ -7,24 +10,30 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 
+use super::summary::{self, Timing};
 use super::{Check, Step, Tally};
 use crate::run::expected;
 
 /// When a step runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {
-    /// Before the others, alone.
-    First,
-    /// At idle priority.
-    Simulated,
-    /// Beside those.
+    /// First.
+    Compile,
+    /// Beside `Compile`.
+    Install,
+    /// After both.
+    Alone,
+    /// Last.
     Processes,
+    /// Beside `Processes`, at idle priority.
+    Idle,
 }
 
 /// What the steps have counted, and which have failed.
 pub(super) struct Progress {
     began: Instant,
     results: Mutex<(Tally, Vec<String>)>,
+    timings: Mutex<Vec<Timing>>,
 }
 
 impl Progress {
@@ -32,6 +41,7 @@ impl Progress {
         Self {
             began: Instant::now(),
             results: Mutex::default(),
+            timings: Mutex::default(),
         }
     }
 
@@ -43,11 +53,23 @@ impl Progress {
         self.lock().clone()
     }
 
+    /// The table of the steps that have ended.
+    pub(super) fn times(&self) -> String {
+        let timings = self.timings.lock().expect("no panic under this lock");
+        summary::times(timings.clone(), self.began.elapsed())
+    }
+
     fn lock(&self) -> MutexGuard<'_, (Tally, Vec<String>)> {
         self.results.lock().expect("no panic under this lock")
     }
 
-    fn record(&self, name: &str, result: anyhow::Result<Tally>, began: Instant) {
+    fn record(&self, name: &'static str, result: anyhow::Result<Tally>, began: Instant) {
+        let mut timings = self.timings.lock().expect("no panic under this lock");
+        timings.push(Timing {
+            name,
+            start: began - self.began,
+            length: began.elapsed(),
+        });
         let (total, failures) = &mut *self.lock();
         match result {
             Ok(Tally { passed, failed: 0 }) => {
@@ -85,20 +107,24 @@ pub(super) fn run(
             }
         }
     };
-    run_lane(Lane::First);
+    std::thread::scope(|scope| {
+        scope.spawn(|| run_lane(Lane::Install));
+        run_lane(Lane::Compile);
+    });
+    run_lane(Lane::Alone);
     let shares = |step: &Step| step.lane == Lane::Processes && check(step).is_some();
     if !steps.iter().any(shares) {
-        return run_lane(Lane::Simulated);
+        return run_lane(Lane::Idle);
     }
     std::thread::scope(|scope| {
         let (lowered, is_lowered) = std::sync::mpsc::channel();
-        let simulated = scope.spawn(move || {
+        let idle = scope.spawn(move || {
             lowered.send(use_idle_time()).ok();
-            run_lane(Lane::Simulated);
+            run_lane(Lane::Idle);
         });
         if let Ok(Err(error)) = is_lowered.recv() {
             eprintln!("the lanes run one after the other: {error:#}");
-            simulated.join().expect("a step does not panic");
+            idle.join().expect("a step does not panic");
         }
         run_lane(Lane::Processes);
     });
@@ -125,12 +151,18 @@ mod tests {
     fn every_lane_is_counted_and_a_failure_ends_what_follows() {
         let passes = |lane| Step::always("good", || Ok(Tally::passed(2))).on(lane);
         let fails = |lane| Step::always("bad", || anyhow::bail!("no")).on(lane);
-        let all = [Lane::First, Lane::Simulated, Lane::Processes];
-        assert_eq!(results(&all.map(passes)), (Tally::passed(6), Vec::new()));
+        let all = [
+            Lane::Compile,
+            Lane::Install,
+            Lane::Alone,
+            Lane::Idle,
+            Lane::Processes,
+        ];
+        assert_eq!(results(&all.map(passes)), (Tally::passed(10), Vec::new()));
         for lane in all {
             let (total, failures) = results(&[fails(lane), passes(lane), passes(Lane::Processes)]);
             assert_eq!((total.failed, failures), (1, vec!["bad: no".to_owned()]));
-            assert!(total.passed <= if lane == Lane::Simulated { 2 } else { 0 });
+            assert!(total.passed <= if lane == Lane::Idle { 2 } else { 0 });
         }
     }
 }

@@ -1,21 +1,26 @@
 //! `cargo xtask ci`: everything that has to pass before a change lands.
 //!
-//! Steps run in order, fast ones first, and the first failure ends the run. The last ones run in
-//! two [`lanes`]. The closing lines name whatever `--quick` or `--skip` left out, and every stale tape.
+//! Steps run in [`lanes`], and the first failure ends the run. The closing lines give each step's
+//! time, and name whatever `--quick` or `--skip` left out.
 
 mod lanes;
 pub(crate) mod packages;
 mod scripts;
 pub(crate) mod seeds;
+mod summary;
 mod tapes;
+mod unit_tests;
+
+use std::process::Command;
 
 use anyhow::bail;
 use clap::builder::PossibleValuesParser;
 
 use self::lanes::{Lane, Progress};
 pub(crate) use self::packages::seaweedfs;
-use crate::run::{Finished, collected, is_root, shown, teed};
-use crate::{e2e, jepsen, mutants, repository, tidy};
+pub(crate) use self::unit_tests::UnitTests;
+use crate::run::{Finished, is_root, shown, teed};
+use crate::{dist, e2e, jepsen, mutants, repository, tidy};
 
 /// The one profile of tests, end-to-end runs and seeds.
 pub(crate) const PROFILE: &str = "ci";
@@ -58,7 +63,7 @@ impl Step {
             full,
             quick,
             long: full,
-            lane: Lane::First,
+            lane: Lane::Alone,
         }
     }
 
@@ -76,22 +81,24 @@ impl Step {
 }
 
 const STEPS: &[Step] = &[
-    Step::new("packages", packages::install, None),
-    Step::always("format", format),
-    Step::always("tidy", || tidy::check().map(Tally::passed)),
-    Step::new("scripts", scripts::check, None),
-    Step::always("clippy", clippy),
-    Step::always("ships", ships),
+    Step::new("packages", packages::install, None).on(Lane::Install),
+    Step::always("format", format).on(Lane::Compile),
+    Step::always("tidy", || tidy::check().map(Tally::passed)).on(Lane::Compile),
+    Step::new("scripts", scripts::check, None).on(Lane::Install),
+    Step::always("clippy", clippy).on(Lane::Compile),
+    Step::always("build", build_all).on(Lane::Compile),
     Step::always("tests", tests),
-    Step::always("build", || build().map(|()| Tally::default())),
-    Step::new("mutants", mutants::kill_by_tests, None).or_long(mutants::kill_sample),
+    Step::new("mutants", mutants::kill_by_tests, None)
+        .or_long(mutants::kill_sample)
+        .on(Lane::Idle),
     Step::always("seeds", seeds::sweep)
         .or_long(seeds::sweep_long)
-        .on(Lane::Simulated),
-    Step::new("repeat", seeds::repeat, None).on(Lane::Simulated),
+        .on(Lane::Idle),
+    Step::new("repeat", seeds::repeat, None).on(Lane::Idle),
     Step::always("regressions", tapes::replay_clean)
         .or_long(tapes::replay)
-        .on(Lane::Simulated),
+        .on(Lane::Idle),
+    Step::always("ships", ships).on(Lane::Idle),
     Step::new("e2e", e2e::usual, None)
         .or_long(e2e::all)
         .on(Lane::Processes),
@@ -133,18 +140,15 @@ impl Options {
 pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     let skipped = options.skipped();
     packages::check_user(is_root()?, &skipped)?;
-    tapes::remove_results()?;
     let progress = Progress::new();
     lanes::run(&progress, STEPS, |step| options.check(step));
     let (total, failures) = progress.results();
+    println!("\n{}\n{}", progress.times(), summary::code_sizes());
     if !options.long {
         println!("--long adds seeds, end-to-end tests, and the mutants that seeds and tapes kill");
     }
     for name in &skipped {
         println!("skipped as asked for: {name}");
-    }
-    for tape in tapes::stale()? {
-        println!("stale: {tape} no longer kills its mutant; see docs/mutants.md");
     }
     for failure in &failures {
         println!("failed: {failure}");
@@ -204,19 +208,6 @@ fn tests() -> anyhow::Result<Tally> {
     counted(&finished, libtest_tally(&finished.text))
 }
 
-/// The unit tests of this name with a bug planted, in the programs that the step `tests` has built.
-pub(crate) fn test_with_mutant(test: &str, mutant: &str) -> anyhow::Result<Tally> {
-    let mut command = repository::cargo();
-    command.args(["test", "--profile", PROFILE, "--workspace", "--lib"]);
-    command.args(["--features", FEATURES, "--", test]);
-    let finished = collected(command.env("HEDGEROW_MUTANT", mutant))?;
-    let tally = libtest_tally(&finished.text);
-    if !finished.status.success() && tally.failed == 0 {
-        bail!("{test}: {}\n{}", finished.status, finished.text.trim_end());
-    }
-    Ok(tally)
-}
-
 /// A tally holds only together with the exit code: a build that fails runs no test.
 fn counted(finished: &Finished, tally: Tally) -> anyhow::Result<Tally> {
     match (finished.status.success(), tally) {
@@ -268,19 +259,29 @@ fn number_before(text: &str, word: &str) -> usize {
     pair.and_then(|pair| pair[0].parse().ok()).unwrap_or(0)
 }
 
-/// Builds the two programs that the later steps run. The tests are named beside them since their
-/// dependencies ask for features: without them every crate would be compiled a second time.
+/// Builds every program and every test.
+fn build_all() -> anyhow::Result<Tally> {
+    shown(build_command().args(["--bins", "--tests", "--timings"]))?;
+    Ok(Tally::default())
+}
+
+/// Builds the programs that ship, as tests run them.
 pub(crate) fn build() -> anyhow::Result<()> {
-    shown(repository::cargo().args([
-        "build",
-        "--profile",
-        PROFILE,
-        "--workspace",
-        "--bins",
-        "--tests",
-        "--features",
-        FEATURES,
-    ]))
+    build_programs(&dist::PROGRAMS)
+}
+
+/// Builds these programs, and one small test. That makes cargo apply the features of
+/// dev-dependencies, so the libraries are those that the tests use and are compiled only once.
+pub(crate) fn build_programs(names: &[&str]) -> anyhow::Result<()> {
+    let programs = names.iter().flat_map(|name| ["--bin", name]);
+    shown(build_command().args(programs).args(["--test", "output"]))
+}
+
+fn build_command() -> Command {
+    let mut command = repository::cargo();
+    command.args(["build", "--profile", PROFILE]);
+    command.args(["--workspace", "--features", FEATURES]);
+    command
 }
 
 #[cfg(test)]

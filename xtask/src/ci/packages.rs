@@ -6,12 +6,13 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::bail;
 
 use super::Tally;
-use crate::repository;
 use crate::run::{collected, expected, is_root, shown};
+use crate::{namespace, repository};
 
 /// Seconds that apt waits while another process holds its lock.
 const APT_LOCK_SECONDS: u32 = 400;
@@ -73,7 +74,17 @@ pub(super) fn install() -> anyhow::Result<Tally> {
     seaweedfs()?;
     grpcurl()?;
     object_clients()?;
-    Ok(Tally::passed(PROGRAMS.len() + 4))
+    virtual_environment("cinder")?;
+    Ok(Tally::passed(PROGRAMS.len() + 5))
+}
+
+/// Runs an installation with access to the network, and never beside another. Not reentrant.
+pub(crate) fn installing<T: Send>(
+    install: impl FnOnce() -> anyhow::Result<T> + Send,
+) -> anyhow::Result<T> {
+    static LOCK: Mutex<()> = Mutex::new(());
+    let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    namespace::outside(install)
 }
 
 /// The interpreter of a virtual environment with boto3, aws-cli, python-swiftclient and pytest.
@@ -84,43 +95,47 @@ pub(crate) fn object_clients() -> anyhow::Result<PathBuf> {
 /// The interpreter of a virtual environment with the packages that `tests/NAME/requirements.txt`
 /// pins, installed when they change.
 pub(crate) fn virtual_environment(name: &str) -> anyhow::Result<PathBuf> {
-    let venv = repository::target().join(format!("venv-{name}"));
-    let (python, installed) = (venv.join("bin/python"), venv.join("requirements.txt"));
-    let wanted = repository::root().join(format!("tests/{name}/requirements.txt"));
-    if !python.exists() || std::fs::read(&installed).ok() != Some(std::fs::read(&wanted)?) {
-        expected(
-            Command::new("python3")
-                .args(["-m", "venv", "--clear"])
-                .arg(&venv),
-        )?;
-        let install = ["-m", "pip", "install", "--quiet", "--no-compile", "-r"];
-        expected(Command::new(&python).args(install).arg(&wanted))?;
-        std::fs::copy(&wanted, &installed)?;
-    }
-    Ok(python)
+    installing(|| {
+        let venv = repository::target().join(format!("venv-{name}"));
+        let (python, installed) = (venv.join("bin/python"), venv.join("requirements.txt"));
+        let wanted = repository::root().join(format!("tests/{name}/requirements.txt"));
+        if !python.exists() || std::fs::read(&installed).ok() != Some(std::fs::read(&wanted)?) {
+            expected(
+                Command::new("python3")
+                    .args(["-m", "venv", "--clear"])
+                    .arg(&venv),
+            )?;
+            let install = ["-m", "pip", "install", "--quiet", "--no-compile", "-r"];
+            expected(Command::new(&python).args(install).arg(&wanted))?;
+            std::fs::copy(&wanted, &installed)?;
+        }
+        Ok(python)
+    })
 }
 
 /// The S3 service of the end-to-end test `backup`. Debian has none, so it comes from conda-forge.
 pub(crate) fn seaweedfs() -> anyhow::Result<PathBuf> {
-    let prefix = repository::target().join("seaweedfs");
-    let own = prefix.join("bin/weed");
-    if own.is_file() {
-        return Ok(own);
-    }
-    if installed("weed") {
-        return Ok("weed".into());
-    }
-    if !installed("micromamba") {
-        bail!(
-            "install SeaweedFS first: put its `weed` in PATH, or install micromamba, with which \
-             this command takes it from conda-forge"
-        );
-    }
-    let mut command = Command::new("micromamba");
-    command.args(["create", "-y", "-q", "-p"]).arg(prefix);
-    // The test's flags are those of this version.
-    shown(command.args(["-c", "conda-forge", "seaweedfs=4.18"]))?;
-    Ok(own)
+    installing(|| {
+        let prefix = repository::target().join("seaweedfs");
+        let own = prefix.join("bin/weed");
+        if own.is_file() {
+            return Ok(own);
+        }
+        if installed("weed") {
+            return Ok("weed".into());
+        }
+        if !installed("micromamba") {
+            bail!(
+                "install SeaweedFS first: put its `weed` in PATH, or install micromamba, with \
+                 which this command takes it from conda-forge"
+            );
+        }
+        let mut command = Command::new("micromamba");
+        command.args(["create", "-y", "-q", "-p"]).arg(prefix);
+        // The test's flags are those of this version.
+        shown(command.args(["-c", "conda-forge", "seaweedfs=4.18"]))?;
+        Ok(own)
+    })
 }
 
 /// The client of the CSI driver's tests.
@@ -130,20 +145,23 @@ pub(crate) fn grpcurl() -> anyhow::Result<PathBuf> {
 
 /// The path of `program`, from a package of conda-forge that is installed below the target folder.
 pub(crate) fn conda_forge(program: &str, package: &str) -> anyhow::Result<PathBuf> {
-    let prefix = repository::target().join(package.replace('=', "-"));
-    let path = prefix.join("bin").join(program);
-    if !path.is_file() {
-        if !installed("micromamba") {
-            let path = path.display();
-            bail!(
-                "put {program} at {path}, or install micromamba, which takes it from conda-forge"
-            );
+    installing(|| {
+        let prefix = repository::target().join(package.replace('=', "-"));
+        let path = prefix.join("bin").join(program);
+        if !path.is_file() {
+            if !installed("micromamba") {
+                let path = path.display();
+                bail!(
+                    "put {program} at {path}, or install micromamba, which takes it from \
+                     conda-forge"
+                );
+            }
+            let mut command = Command::new("micromamba");
+            command.args(["create", "-y", "-q", "-p"]).arg(prefix);
+            shown(command.args(["-c", "conda-forge", package]))?;
         }
-        let mut command = Command::new("micromamba");
-        command.args(["create", "-y", "-q", "-p"]).arg(prefix);
-        shown(command.args(["-c", "conda-forge", package]))?;
-    }
-    Ok(path)
+        Ok(path)
+    })
 }
 
 fn install_with_apt() -> anyhow::Result<()> {
@@ -171,8 +189,7 @@ fn install_with_apt() -> anyhow::Result<()> {
 /// Installs the package of a program that only one long scenario needs, or fails and names it.
 pub(crate) fn provide(program: &str, package: &str) -> anyhow::Result<()> {
     if !installed(program) && can_install() {
-        shown(apt().arg("update"))?;
-        shown(apt().args(["install", "-y", "--no-install-recommends", package]))?;
+        install_packages(&[package])?;
     }
     require(&[(program, package)])
 }
@@ -191,21 +208,23 @@ pub(crate) fn require(programs: &[(&str, &str)]) -> anyhow::Result<()> {
 
 /// Installs those of these packages that are missing, for a test that few runs include.
 pub(crate) fn install_packages(packages: &[&str]) -> anyhow::Result<()> {
-    if collected(Command::new("dpkg").arg("--status").args(packages))?
-        .status
-        .success()
-    {
-        return Ok(());
-    }
-    if !can_install() {
-        bail!("{}", advice(packages));
-    }
-    shown(apt().arg("update"))?;
-    shown(
-        apt()
-            .args(["install", "-y", "--no-install-recommends"])
-            .args(packages),
-    )
+    installing(|| {
+        if collected(Command::new("dpkg").arg("--status").args(packages))?
+            .status
+            .success()
+        {
+            return Ok(());
+        }
+        if !can_install() {
+            bail!("{}", advice(packages));
+        }
+        shown(apt().arg("update"))?;
+        shown(
+            apt()
+                .args(["install", "-y", "--no-install-recommends"])
+                .args(packages),
+        )
+    })
 }
 
 /// The packages that lack, each once.

@@ -1,9 +1,8 @@
 //! The `regressions` step: replays the tapes in `sim/regressions`.
 //!
-//! Every tape must pass without a mutant. A tape that names a mutant should also fail with it, but
+//! Every tape must pass without a mutant. A tape that names a mutant must also fail with it, but
 //! that may depend on an order of tasks which any change of the code reshuffles. So the tape is
-//! tried under other seeds, and one that fails under none of them is *stale*. Stale tapes are named
-//! in CI's closing lines, and more than [`STALE_MAX`] fail the step.
+//! tried under other seeds, and one that fails under none of them is *stale*, which fails the step.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -17,12 +16,6 @@ use crate::repository;
 /// Other seeds tried before a tape counts as stale. A tape that one seed in 25 makes fail is found
 /// within these 98 times in 100.
 const OTHER_SEEDS: &str = "100";
-/// Stale tapes that are tolerated: enough for bad luck with traces, and few enough that they
-/// cannot pile up unnoticed.
-const STALE_MAX: usize = 3;
-
-/// The simulator's exit code for a tape that passes with its mutant.
-const STALE: u8 = 1;
 
 /// What `hedgerow-sim regressions --json` writes.
 #[derive(Deserialize)]
@@ -32,7 +25,6 @@ struct Results {
 
 #[derive(Deserialize)]
 struct Replayed {
-    tape: String,
     exit_code: u8,
 }
 
@@ -47,6 +39,7 @@ pub(super) fn replay_clean() -> anyhow::Result<Tally> {
 }
 
 fn replay_with(options: &[&str]) -> anyhow::Result<Tally> {
+    remove_results()?;
     let mut command = Command::new(seeds::simulator());
     command.current_dir(repository::root()).arg("regressions");
     command.args(options).arg("--json").arg(results_path());
@@ -59,26 +52,16 @@ fn replay_with(options: &[&str]) -> anyhow::Result<Tally> {
     Ok(tally(&results))
 }
 
-/// A tolerated stale tape counts as neither passed nor failed.
 fn tally(results: &[Replayed]) -> Tally {
-    let count = |code| results.iter().filter(|one| one.exit_code == code).count();
-    let (passed, stale) = (count(0), count(STALE));
-    let tolerated = if stale <= STALE_MAX { stale } else { 0 };
+    let passed = results.iter().filter(|one| one.exit_code == 0).count();
     Tally {
         passed,
-        failed: results.len() - passed - tolerated,
+        failed: results.len() - passed,
     }
 }
 
-/// The tapes that this run of CI found stale.
-pub(super) fn stale() -> anyhow::Result<Vec<String>> {
-    let results = read_results()?.into_iter();
-    let stale = results.filter(|one| one.exit_code == STALE);
-    Ok(stale.map(|one| one.tape).collect())
-}
-
 /// Removes the results of an earlier run, so that they are not taken for this one's.
-pub(super) fn remove_results() -> anyhow::Result<()> {
+fn remove_results() -> anyhow::Result<()> {
     let path = results_path();
     if path.exists() {
         std::fs::remove_file(&path).with_context(|| path.display().to_string())?;
@@ -90,7 +73,7 @@ fn results_path() -> PathBuf {
     repository::target().join("ci-regressions.json")
 }
 
-/// Empty if the step did not run or the simulator wrote nothing.
+/// Empty if the simulator wrote nothing.
 fn read_results() -> anyhow::Result<Vec<Replayed>> {
     let path = results_path();
     let text = std::fs::read_to_string(&path).unwrap_or_default();
@@ -106,19 +89,15 @@ mod tests {
     use super::*;
 
     fn check(codes: &[u8]) -> (usize, usize) {
-        let replayed = |code: &u8| Replayed {
-            tape: "a.json".into(),
-            exit_code: *code,
-        };
+        let replayed = |code: &u8| Replayed { exit_code: *code };
         let tally = tally(&codes.iter().map(replayed).collect::<Vec<_>>());
         (tally.passed, tally.failed)
     }
 
     #[test]
-    fn a_few_stale_tapes_are_tolerated_and_no_other_failure_is() {
-        assert_eq!(check(&[0, 0, STALE]), (2, 0));
-        assert_eq!(check(&[STALE; STALE_MAX]), (0, 0));
-        assert_eq!(check(&[STALE; STALE_MAX + 1]), (0, STALE_MAX + 1));
-        assert_eq!(check(&[0, STALE, 2, 10, 11, 12]), (1, 4));
+    fn a_stale_tape_fails_like_any_other() {
+        let stale = 1;
+        assert_eq!(check(&[0, 0, stale]), (2, 1));
+        assert_eq!(check(&[0, 2, 10, 11, 12]), (1, 4));
     }
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::cluster::program;
-use super::nfs::namespace::isolated;
 use super::{api, step};
 use crate::ci::packages::{install_packages, virtual_environment};
+use crate::namespace::isolated;
 use crate::repository;
 use crate::run::{expected, limited};
 

@@ -12,9 +12,9 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::cluster::{ask_node, free_ports, program, wait_until, whole};
-use super::nfs::namespace::isolated;
 use super::{qemu, step};
 use crate::ci::packages::install_packages;
+use crate::namespace::isolated;
 use crate::run::{Background, expected, shown};
 use crate::{dist, repository};
 

@@ -32,6 +32,7 @@ mod paths;
 mod power;
 mod process;
 pub(crate) mod qemu;
+mod runner;
 mod s3;
 mod scrub;
 mod secure;
@@ -46,6 +47,7 @@ pub(crate) mod ui;
 mod unsynced;
 mod volumes;
 
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -63,8 +65,58 @@ struct Scenario {
     tell: fn(&Path) -> anyhow::Result<String>,
 }
 
-/// What every change has to pass.
+/// What every change has to pass. Long ones come first, so that the workers finish together.
 const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "lifecycle",
+        claim: "every node is replaced, the cluster grows and shrinks, and no client sees an error",
+        tell: lifecycle::tell,
+    },
+    Scenario {
+        name: "pair-faults",
+        claim: "no client sees an error when a proxy hangs or is cut off, or every node restarts",
+        tell: pair::tell_faults,
+    },
+    Scenario {
+        name: "cinder",
+        claim: "Cinder's scheduler and volume service manage volumes through the driver",
+        tell: drivers::cinder,
+    },
+    Scenario {
+        name: "secure",
+        claim: "the manual's commands build a cluster with TLS, whose certificates renew",
+        tell: secure::tell_new,
+    },
+    Scenario {
+        name: "backup",
+        claim: "full, incremental and resumed backups restore in a second cluster; damaged ones do not",
+        tell: backup::tell,
+    },
+    Scenario {
+        name: "services",
+        claim: "deduplicated, compressed, encrypted data outlives its first writer, a node and a key",
+        tell: services::tell,
+    },
+    Scenario {
+        name: "tiers",
+        claim: "a journal moves to flash and back, and containers follow their use",
+        tell: tiers::tell,
+    },
+    Scenario {
+        name: "swift",
+        claim: "python-swiftclient works through two nodes, with access keys and with Keystone",
+        tell: swift::tell,
+    },
+    Scenario {
+        name: "tenants",
+        claim: "masking, dedicated proxies, CHAP for each disk and QoS limits hold for real clients",
+        tell: tenants::tell,
+    },
+    Scenario {
+        name: "cache",
+        claim: "a client cache is warm after kill -9; a damaged or missing one costs only speed",
+        tell: cache::tell,
+    },
     Scenario {
         name: "dev",
         claim: "a disk of `hedgerow dev` holds a file system through kill -9 and Ctrl-C",
@@ -155,16 +207,6 @@ const LONG_SCENARIOS: &[Scenario] = &[
         tell: alerts::tell,
     },
     Scenario {
-        name: "lifecycle",
-        claim: "every node is replaced, the cluster grows and shrinks, and no client sees an error",
-        tell: lifecycle::tell,
-    },
-    Scenario {
-        name: "secure",
-        claim: "the manual's commands build a cluster with TLS, whose certificates renew",
-        tell: secure::tell_new,
-    },
-    Scenario {
         name: "scrub",
         claim: "a scrub finds and repairs a flipped byte, and names a node that it could not check",
         tell: scrub::tell,
@@ -185,21 +227,6 @@ const LONG_SCENARIOS: &[Scenario] = &[
         tell: space::tell,
     },
     Scenario {
-        name: "cache",
-        claim: "a client cache is warm after kill -9; a damaged or missing one costs only speed",
-        tell: cache::tell,
-    },
-    Scenario {
-        name: "services",
-        claim: "deduplicated, compressed, encrypted data outlives its first writer, a node and a key",
-        tell: services::tell,
-    },
-    Scenario {
-        name: "backup",
-        claim: "full, incremental and resumed backups restore in a second cluster; damaged ones do not",
-        tell: backup::tell,
-    },
-    Scenario {
         name: "kms",
         claim: "KMIP, a command and key files keep master keys; encrypted backups restore elsewhere",
         tell: kms::tell,
@@ -210,11 +237,6 @@ const LONG_SCENARIOS: &[Scenario] = &[
         tell: s3::failover::tell,
     },
     Scenario {
-        name: "swift",
-        claim: "python-swiftclient works through two nodes, with access keys and with Keystone",
-        tell: swift::tell,
-    },
-    Scenario {
         name: "process",
         claim: "a node survives SIGHUP and a lack of descriptors, and refuses an empty pool",
         tell: process::tell,
@@ -223,16 +245,6 @@ const LONG_SCENARIOS: &[Scenario] = &[
         name: "chap",
         claim: "an initiator gets in with the secret, and with nothing else",
         tell: chap::tell,
-    },
-    Scenario {
-        name: "tenants",
-        claim: "masking, dedicated proxies, CHAP for each disk and QoS limits hold for real clients",
-        tell: tenants::tell,
-    },
-    Scenario {
-        name: "pair-faults",
-        claim: "no client sees an error when a proxy hangs or is cut off, or every node restarts",
-        tell: pair::tell_faults,
     },
     Scenario {
         name: "pair-ipv6",
@@ -248,11 +260,6 @@ const LONG_SCENARIOS: &[Scenario] = &[
         name: "install",
         claim: "the programs of the tarball and of the Debian package work outside the checkout",
         tell: install::tell,
-    },
-    Scenario {
-        name: "cinder",
-        claim: "Cinder's scheduler and volume service manage volumes through the driver",
-        tell: drivers::cinder,
     },
     Scenario {
         name: "vsphere",
@@ -274,11 +281,6 @@ const LONG_SCENARIOS: &[Scenario] = &[
         claim: "`jepsen run` strikes a running cluster with its operator's commands, and undoes them",
         tell: checks::cluster::tell,
     },
-    Scenario {
-        name: "tiers",
-        claim: "a journal moves to flash and back, and containers follow their use",
-        tell: tiers::tell,
-    },
 ];
 
 fn scenarios() -> impl Iterator<Item = &'static Scenario> {
@@ -291,6 +293,9 @@ pub(crate) struct Options {
     /// Use the binaries as they were last built
     #[arg(long)]
     no_build: bool,
+    /// Scenarios to run at a time; without root always 1
+    #[arg(long, default_value_t = runner::JOBS)]
+    jobs: NonZeroUsize,
     /// The scenarios to run [default: all]
     #[arg(value_name = "NAME")]
     #[arg(value_parser = PossibleValuesParser::new(scenarios().map(|one| one.name)))]
@@ -298,12 +303,16 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
-    if !options.no_build {
-        ci::build()?;
-    }
     let names = &options.names;
+    // Only `install` runs the simulator, which takes as long to build as the node.
+    let needs_simulator = names.is_empty() || names.iter().any(|name| name == "install");
+    match (options.no_build, needs_simulator) {
+        (true, _) => {}
+        (false, true) => ci::build()?,
+        (false, false) => ci::build_programs(&["hedgerow", "hedgerow-csi", "hedgerow-docker"])?,
+    }
     let wanted = |one: &&Scenario| names.is_empty() || names.iter().any(|name| name == one.name);
-    let tally = run(scenarios().filter(wanted))?;
+    let tally = runner::run(scenarios().filter(wanted).collect(), options.jobs)?;
     println!("{} passed, {} failed", tally.passed, tally.failed);
     if tally.failed > 0 {
         bail!("e2e: {} scenarios failed", tally.failed);
@@ -313,36 +322,12 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
 
 /// The scenarios that every change has to pass; the programs are built already.
 pub(crate) fn usual() -> anyhow::Result<Tally> {
-    run(SCENARIOS.iter())
+    runner::run(SCENARIOS.iter().collect(), runner::JOBS)
 }
 
 /// Every scenario; the programs are built already.
 pub(crate) fn all() -> anyhow::Result<Tally> {
-    run(scenarios())
-}
-
-fn run(scenarios: impl Iterator<Item = &'static Scenario>) -> anyhow::Result<Tally> {
-    let mut tally = Tally::default();
-    for scenario in scenarios {
-        eprintln!("-- {}: {}", scenario.name, scenario.claim);
-        let folder = empty_folder(&format!("e2e/{}", scenario.name))?;
-        let began = Instant::now();
-        let result = (scenario.tell)(&folder);
-        let seconds = began.elapsed().as_secs_f64();
-        match result {
-            Ok(figures) => {
-                eprintln!("-- {}: pass in {seconds:.1} s: {figures}", scenario.name);
-                tally.passed += 1;
-                std::fs::remove_dir_all(&folder).context("the scenario's folder")?;
-            }
-            Err(error) => {
-                eprintln!("-- {}: FAIL after {seconds:.1} s: {error:#}", scenario.name);
-                eprintln!("   its folder is kept: {}", folder.display());
-                tally.failed += 1;
-            }
-        }
-    }
-    Ok(tally)
+    runner::run(scenarios().collect(), runner::JOBS)
 }
 
 /// An empty folder below the target folder, which is on a real disk.
@@ -360,6 +345,10 @@ pub(crate) fn empty_folder(name: &str) -> anyhow::Result<PathBuf> {
 pub(crate) fn step<T>(text: &str, run: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let began = Instant::now();
     let result = run().with_context(|| text.to_owned())?;
-    eprintln!("   {:6.1} s  {text}", began.elapsed().as_secs_f64());
+    let seconds = began.elapsed().as_secs_f64();
+    match std::thread::current().name() {
+        None | Some("" | "main") => eprintln!("   {seconds:6.1} s  {text}"),
+        Some(scenario) => eprintln!("   {seconds:6.1} s  {scenario}: {text}"),
+    }
     Ok(result)
 }

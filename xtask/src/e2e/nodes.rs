@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::cluster::{Node, ask_node, free_ports, url_of, wait_until, whole};
 use super::{image, qemu, step};
+use crate::usage::bytes_read;
 
 /// The cluster forms within the time that a person waits for `dev`.
 const FORM_TIMEOUT: Duration = Duration::from_secs(30);
@@ -20,7 +21,7 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(90);
 /// The copy takes a few seconds, however fast the machine is; the node is killed well within them.
 const COPY_RATE: &str = "64M";
-const KILL_AFTER: Duration = Duration::from_millis(900);
+const KILL_AFTER_BYTES: u64 = 48 << 20;
 const DISK: &str = "volume";
 /// The node that exports.
 const EXPORTER: usize = 0;
@@ -276,7 +277,9 @@ impl Cluster {
     /// Returns who was killed.
     fn copy_while_killing(&mut self, image: &Path, victim: Victim) -> anyhow::Result<usize> {
         let mut copy = qemu::start_copy(image, &self.url, COPY_RATE)?;
-        std::thread::sleep(KILL_AFTER);
+        let copied = || Ok(Value::from(bytes_read(copy.pid())?));
+        let is_under_way = |bytes: &Value| (bytes.as_u64()? >= KILL_AFTER_BYTES).then_some(());
+        wait_until(FORM_TIMEOUT, copied, is_under_way).with_context(|| copy.tail())?;
         let killed = match victim {
             Victim::Leader => self.await_leader(EXPORTER, |_| true)?,
             Victim::Node(number) => number,

@@ -18,8 +18,6 @@ use crate::run::{Background, expected, limited};
 const DISK: &str = "shared";
 /// Covers a start, a lease and an election on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
-/// A former holder stays standby this long after a hand-over (`YIELD_TIME` of the proxy).
-const YIELD_TIME: Duration = Duration::from_secs(3);
 /// NOT READY: LOGICAL UNIT NOT ACCESSIBLE, TARGET PORT IN STANDBY STATE.
 const STANDBY: &str = "status 2 sense 2/040b";
 
@@ -86,11 +84,18 @@ impl Lab {
     }
 
     /// Has `host` send `command` through the portal of this index.
-    fn check(&mut self, host: &str, at: usize, command: &str, wanted: &str) -> anyhow::Result<()> {
+    fn send(&mut self, host: &str, at: usize, command: &str) -> anyhow::Result<String> {
         let line = format!("{host} {} {command}", self.portals[at]);
         self.hosts.say(&line)?;
-        let answer = self.hosts.wait_line("answer", TIMEOUT)?;
-        ensure!(answer == wanted, "{line}: {answer}, not {wanted}");
+        self.hosts.wait_line("answer", TIMEOUT)
+    }
+
+    fn check(&mut self, host: &str, at: usize, command: &str, wanted: &str) -> anyhow::Result<()> {
+        let answer = self.send(host, at, command)?;
+        ensure!(
+            answer == wanted,
+            "{host} at portal {at}, {command}: {answer}, not {wanted}"
+        );
         Ok(())
     }
 
@@ -161,8 +166,10 @@ impl Lab {
         // The disk follows the host that is left.
         self.check("a", 1, "leave", "good")?;
         self.await_states(["active", "active"])?;
-        std::thread::sleep(YIELD_TIME);
-        self.check("b", 0, "read", "4")?;
+        // A former holder stays standby for a few seconds after a hand-over.
+        let read = || Ok(Value::from(self.send("b", 0, "read")?));
+        let answer = wait_until(TIMEOUT, read, |it| (it != STANDBY).then(|| it.clone()))?;
+        ensure!(answer == "4", "b read {answer}, not 4");
         self.check("b", 0, "write 6", "good")
     }
 

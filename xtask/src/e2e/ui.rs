@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::{api, step};
+use crate::ci::packages::installing;
 use crate::repository;
 use crate::run::{expected, limited};
 
@@ -45,6 +46,6 @@ pub(crate) fn install() -> anyhow::Result<()> {
     if std::fs::read(&installed).is_ok_and(|present| present == wanted) {
         return Ok(());
     }
-    expected(Command::new("npm").arg("ci").current_dir(&tests))?;
+    installing(|| expected(Command::new("npm").arg("ci").current_dir(&tests)))?;
     Ok(std::fs::write(installed, wanted)?)
 }

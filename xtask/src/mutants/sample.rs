@@ -9,7 +9,7 @@ use anyhow::Context as _;
 
 use super::table::Table;
 use crate::ci::seeds::{self, SEEDS};
-use crate::ci::{self, Tally};
+use crate::ci::{Tally, UnitTests};
 
 /// How a mutant was killed, or why it was not.
 type Verdict = Result<String, String>;
@@ -42,8 +42,9 @@ fn kill_all(table: &Table) -> anyhow::Result<Tally> {
         let sweep = |range| Ok(seeds::run("ci-mutant", range, &options)?.failures);
         count(name, by_seeds(oracle, &sweep).context(name.clone())?);
     }
+    let programs = UnitTests::list()?;
     for (name, test) in &table.tests {
-        count(name, by_test(test, ci::test_with_mutant(test, name)?));
+        count(name, by_test(test, programs.run_with_mutant(test, name)?));
     }
     Ok(tally)
 }

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -11,9 +10,6 @@ use crate::e2e::cluster::{READY_TIMEOUT, free_ports, wait_until};
 use crate::e2e::qemu;
 use crate::repository;
 use crate::run::{Background, expected};
-
-/// A node repeats a failure of its key service for this long without asking again.
-const FAILURE_CACHED: Duration = Duration::from_millis(500);
 
 /// An authority, and the certificates that it gives the server and the nodes.
 fn make_certificates(folder: &Path) -> anyhow::Result<()> {
@@ -116,6 +112,8 @@ pub(super) fn command(folder: &Path) -> anyhow::Result<()> {
     site.refused("kms status", "wrong master key")?;
     site.refused("disk export scripted wrong.raw", "wrong master key")?;
     std::fs::write(&key, right)?;
-    std::thread::sleep(FAILURE_CACHED);
+    // A node caches a failure of its key service for a moment.
+    let export = || site.ask("disk export scripted right.raw");
+    wait_until(READY_TIMEOUT, export, |_| Some(()))?;
     site.holds("scripted", &contents())
 }

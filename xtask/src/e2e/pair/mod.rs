@@ -17,8 +17,8 @@ use serde_json::Value;
 use self::clients::{Clients, nbd};
 use self::site::{Site, TIMEOUT, ip, mac, partner};
 use super::cluster::{program, wait_until};
-use super::nfs::namespace;
 use super::{qemu, step};
+use crate::namespace;
 use crate::run::{Background, send_signal};
 
 type Event = (&'static str, fn(&mut Lab<'_>) -> anyhow::Result<()>);

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::e2e::cluster::{Node, ask_node, program, wait_until, whole};
 use crate::e2e::image::path_with_sbin;
-use crate::e2e::nfs::namespace;
+use crate::namespace;
 use crate::run::expected;
 
 /// Only bounds a hang.

@@ -29,8 +29,7 @@ pub(crate) fn isolated<T: Send>(
         expected(ip.args(["link", "set", "lo", "up"]))?;
         test()
     };
-    let ended = std::thread::scope(|scope| scope.spawn(run).join());
-    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    on_new_thread(run)
 }
 
 /// Runs `test` on a thread in the network namespace that `namespace` refers to.
@@ -45,6 +44,27 @@ pub(crate) fn within<T: Send>(
         }
         test()
     };
-    let ended = std::thread::scope(|scope| scope.spawn(run).join());
-    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    on_new_thread(run)
+}
+
+/// Runs `work` in the machine's own namespace, from which package registries can be reached.
+pub(crate) fn outside<T: Send>(
+    work: impl FnOnce() -> anyhow::Result<T> + Send,
+) -> anyhow::Result<T> {
+    // The main thread never leaves it.
+    let own = "/proc/self/ns/net";
+    if std::fs::read_link(own)? == std::fs::read_link("/proc/thread-self/ns/net")? {
+        return work();
+    }
+    within(&File::open(own)?, work)
+}
+
+/// The thread takes the caller's name, which the output of a scenario shows.
+fn on_new_thread<T: Send>(work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
+    let name = std::thread::current().name().unwrap_or_default().to_owned();
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name(name);
+        let ended = thread.spawn_scoped(scope, work)?.join();
+        ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }

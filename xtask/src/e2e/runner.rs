@@ -1,0 +1,101 @@
+//! Runs scenarios side by side, since they mostly wait.
+//!
+//! Each has a network namespace of its own: a port that one has found free stays free. Without
+//! root there are no namespaces, and scenarios run one at a time.
+
+use std::num::NonZeroUsize;
+use std::sync::Mutex;
+use std::time::Instant;
+
+use anyhow::{Context as _, anyhow};
+
+use super::{Scenario, empty_folder};
+use crate::ci::Tally;
+use crate::namespace;
+use crate::run::is_root;
+
+/// Scenarios at a time. More would starve each other's leases on two cores.
+pub(super) const JOBS: NonZeroUsize = NonZeroUsize::new(2).expect("2 is not zero");
+
+/// Runs all of `scenarios`, even after a failure.
+pub(super) fn run(scenarios: Vec<&Scenario>, jobs: NonZeroUsize) -> anyhow::Result<Tally> {
+    let isolate = is_root()?;
+    let total = scenarios.len();
+    let (queue, failed) = (Mutex::new(scenarios.into_iter()), Mutex::new(Vec::new()));
+    let next = || queue.lock().expect("no panic under this lock").next();
+    let work = || {
+        while let Some(scenario) = next() {
+            if !passes(scenario, isolate) {
+                let mut failed = failed.lock().expect("no panic under this lock");
+                failed.push(scenario.name);
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..if isolate { jobs.get().min(total) } else { 1 } {
+            scope.spawn(work);
+        }
+    });
+    let failed = failed.into_inner().expect("no panic under this lock");
+    if !failed.is_empty() {
+        eprintln!("-- to repeat: cargo xtask e2e {}", failed.join(" "));
+    }
+    Ok(Tally {
+        passed: total - failed.len(),
+        failed: failed.len(),
+    })
+}
+
+fn passes(scenario: &Scenario, isolate: bool) -> bool {
+    let (name, began) = (scenario.name, Instant::now());
+    eprintln!("-- {name}: {}", scenario.claim);
+    // `step` prints the thread's name.
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    let result = std::thread::scope(|scope| {
+        let thread = thread.spawn_scoped(scope, || run_in_folder(scenario, isolate))?;
+        thread.join().map_err(|_| anyhow!("it panicked"))?
+    });
+    let seconds = began.elapsed().as_secs_f64();
+    match &result {
+        Ok(figures) => eprintln!("-- {name}: pass in {seconds:.1} s: {figures}"),
+        Err(error) => eprintln!("-- {name}: FAIL after {seconds:.1} s: {error:#}"),
+    }
+    result.is_ok()
+}
+
+fn run_in_folder(scenario: &Scenario, isolate: bool) -> anyhow::Result<String> {
+    let folder = empty_folder(&format!("e2e/{}", scenario.name))?;
+    let result = match isolate {
+        true => namespace::isolated(|| (scenario.tell)(&folder)),
+        false => (scenario.tell)(&folder),
+    };
+    let kept = |error| anyhow!("{error:#}\n   its folder is kept: {}", folder.display());
+    let figures = result.map_err(kept)?;
+    std::fs::remove_dir_all(&folder).context("the scenario's folder")?;
+    Ok(figures)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_and_a_panic_are_counted_and_stop_no_other_scenario() {
+        let scenario = |name, tell| Scenario {
+            name,
+            claim: "",
+            tell,
+        };
+        let scenarios = [
+            scenario("runner-error", |_| Err(anyhow!("no"))),
+            scenario("runner-panic", |_| panic!("no")),
+            scenario("runner-pass", |_| Ok(String::new())),
+        ];
+        let tally = run(scenarios.iter().collect(), JOBS).unwrap();
+        assert_eq!((tally.passed, tally.failed), (1, 2));
+        let was_kept = |one: Scenario| {
+            std::fs::remove_dir(crate::repository::target().join("e2e").join(one.name)).is_ok()
+        };
+        assert_eq!(scenarios.map(was_kept), [true, true, false]);
+    }
+}
