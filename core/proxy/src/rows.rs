@@ -15,9 +15,9 @@ use hedgerow_protocol::{
     Transaction,
 };
 
-use crate::container::Container;
-use crate::disk::{Attachment, BACKOFF_FIRST, READ_TIMEOUT};
-use crate::inflight::Operation;
+use crate::attachment::container::Container;
+use crate::attachment::disk::{Attachment, BACKOFF_FIRST, READ_TIMEOUT};
+use crate::attachment::inflight::Operation;
 use crate::metrics::Trace;
 use crate::read::{Holes, LOOK_UP_TIMEOUT};
 use crate::{IoError, VirtualDisk};

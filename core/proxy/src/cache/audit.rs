@@ -10,8 +10,8 @@ use hedgerow_protocol::MapTarget;
 
 use super::DiskCache;
 use super::map::with_saved;
-use crate::container::{Container, known_extents};
-use crate::disk::{Attachment, VirtualDisk};
+use crate::attachment::container::{Container, known_extents};
+use crate::attachment::disk::{Attachment, VirtualDisk};
 use crate::metacache::KnownExtent;
 use crate::metacache::saved::blocks_of;
 use crate::metrics::Trace;

@@ -21,8 +21,8 @@ use hedgerow_protocol::{
 };
 
 use super::DiskCache;
-use crate::container::Container;
-use crate::disk::Attachment;
+use crate::attachment::container::Container;
+use crate::attachment::disk::Attachment;
 use crate::metacache::saved::{LastChange, SavedPages, blocks_of, pages_of, stamp_of};
 use crate::metacache::{KnownExtent, Metacache, PAGE_BLOCKS};
 use crate::read::LOOK_UP_TIMEOUT;

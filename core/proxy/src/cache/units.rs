@@ -12,9 +12,9 @@ use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
 use hedgerow_protocol::{Digest, Move, UnitEncoding, UnitRecord, digest};
 
 use super::DiskCache;
-use crate::disk::Attachment;
-use crate::map_update::MapUpdate;
+use crate::attachment::disk::Attachment;
 use crate::write::Attempt;
+use crate::write::map_update::MapUpdate;
 
 /// A disk that has written this part of the cache's size since it was last read is not likely to
 /// read it back, and its writes no longer wear the flash.

@@ -12,7 +12,7 @@ use hedgerow_protocol::{
 
 use super::RingError;
 use crate::Proxy;
-use crate::compactor::{CompactError, Compacted, Compactor, interrupted};
+use crate::compaction::compactor::{CompactError, Compacted, Compactor, interrupted};
 
 /// A proxy works this long on one request, which is enough for the slowest step.
 const TURN: Duration = Duration::from_secs(20);

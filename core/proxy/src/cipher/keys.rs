@@ -11,7 +11,7 @@ use hedgerow_protocol::{Digest, Encryption, Policy, SEAL_BYTES, UnitEncoding, Un
 
 use super::aead::{Cipher, KEY_BYTES, NONCE_BYTES, Nonce, Subkey, TAG_BYTES};
 use crate::unit::{UnitError, check_digest, compress_units, decompress, encode_units};
-use crate::write_piece::Encoded;
+use crate::write::write_piece::Encoded;
 
 const SEAL: usize = SEAL_BYTES as usize;
 const _: () = assert!(SEAL == 1 + size_of::<u32>() + NONCE_BYTES + TAG_BYTES);

@@ -13,8 +13,8 @@ use hedgerow_protocol::{
 };
 
 use super::{by_shard, follow};
-use crate::container::Container;
-use crate::disk::Attachment;
+use crate::attachment::container::Container;
+use crate::attachment::disk::Attachment;
 use crate::metacache::KnownExtent;
 use crate::read::LOOK_UP_TIMEOUT;
 

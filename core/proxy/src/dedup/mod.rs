@@ -41,9 +41,9 @@ pub(crate) use self::publish::NewBlob;
 use self::publish::Publisher;
 use self::spill::Spill;
 pub(crate) use self::write::{Mixed, MixedCommit};
-use crate::commit::Committers;
-use crate::disk::Attachment;
-use crate::fetch::REFRESH_TIMEOUT;
+use crate::attachment::disk::Attachment;
+use crate::read::fetch::REFRESH_TIMEOUT;
+use crate::write::commit::Committers;
 
 /// Deduplication takes this fraction of [`MemoryShare::Metacache`].
 const SHARE_DIVISOR: u64 = 3;

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use super::cache::Indexed;
 use super::chunks::{aligned, bytes_of, fingerprint, short};
 use super::{Dedup, by_shard, follow, locked};
-use crate::disk::{Attachment, BACKOFF_MAX};
+use crate::attachment::disk::{Attachment, BACKOFF_MAX};
 
 /// Manifests gather for this long, so that small writes share a command.
 const GATHER_TIME: Duration = Duration::from_millis(20);

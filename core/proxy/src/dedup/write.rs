@@ -24,15 +24,15 @@ use super::layout::{Extent, Layout, Place};
 use super::locate::learn;
 use super::matches::Matches;
 use super::pin::Pins;
-use crate::batch::concatenate;
-use crate::container::Container;
-use crate::disk::{Attachment, IoError};
-use crate::inflight::Operation;
-use crate::map_update::MapUpdate;
+use crate::attachment::container::Container;
+use crate::attachment::disk::{Attachment, IoError};
+use crate::attachment::inflight::Operation;
+use crate::compaction::pacer::Changed;
 use crate::metacache::KnownExtent;
-use crate::pacer::Changed;
+use crate::write::batch::concatenate;
+use crate::write::map_update::MapUpdate;
+use crate::write::write_piece::{Payload, Prepared};
 use crate::write::{Attempt, Ended, Frame, Rounds};
-use crate::write_piece::{Payload, Prepared};
 
 /// A write of which some chunks need not be stored.
 pub(crate) struct Mixed {

@@ -5,7 +5,7 @@ use hedgerow_protocol::Digest;
 
 use super::table::PAGE_BLOCKS;
 use super::*;
-use crate::container::Container;
+use crate::attachment::container::Container;
 
 const CONTAINER_BLOCKS: u32 = 1 << 21;
 

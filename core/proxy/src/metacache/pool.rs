@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use super::Metacache;
-use crate::container::Container;
+use crate::attachment::container::Container;
 
 /// Eviction frees this part of the limit beyond what it must, so that it does not run at every insert.
 const SLACK_SHARE: usize = 256;

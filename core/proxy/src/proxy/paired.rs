@@ -12,8 +12,8 @@ use hedgerow_protocol::{
 };
 
 use super::Proxy;
-use crate::gate::Gate;
-use crate::lease::Lease;
+use crate::attachment::lease::Lease;
+use crate::proxy::gate::Gate;
 
 impl Proxy {
     /// Makes it a member of a pair.

@@ -20,9 +20,9 @@ use hedgerow_protocol::{
 
 use super::audit::{self, StagingStep};
 use super::seals::{Copies, Seals};
-use crate::container::Container;
-use crate::disk::{Attachment, BACKOFF_FIRST, IoError};
-use crate::map_update::extents_of_header;
+use crate::attachment::container::Container;
+use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError};
+use crate::write::map_update::extents_of_header;
 
 /// One request to a member. Clients wait for a failover meanwhile.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -310,7 +310,7 @@ impl Recovery<'_> {
         let members = placement.writable().map(|one| (one.store, one.node));
         let (stores, nodes): (Vec<_>, Vec<_>) = members.unzip();
         let view = attachment.groups.directory().view();
-        let domains = crate::domains::domains(&view, attachment.policy().placement, &nodes);
+        let domains = crate::write::domains::domains(&view, attachment.policy().placement, &nodes);
         let quorum = Quorum::new(&stores, &domains, placement.write_quorum);
         let quorum = quorum.map_err(Unfinished::Waits)?;
         let storing = |store| async move {

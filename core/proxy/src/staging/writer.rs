@@ -18,10 +18,10 @@ use tokio::sync::Notify;
 
 use super::audit::{self, StagingStep};
 use super::ranges::{Cover, Next, Offer, Ranges, Stored};
-use crate::commit::Committers;
-use crate::container::Container;
-use crate::disk::{Attachment, BACKOFF_FIRST, BACKOFF_MAX};
-use crate::fetch::REFRESH_TIMEOUT;
+use crate::attachment::container::Container;
+use crate::attachment::disk::{Attachment, BACKOFF_FIRST, BACKOFF_MAX};
+use crate::read::fetch::REFRESH_TIMEOUT;
+use crate::write::commit::Committers;
 
 /// How long a pause or a release waits for its ranges to close. A shard that answers at all does so
 /// sooner, and a range that stays open only costs a recovery.
@@ -219,7 +219,7 @@ impl Attachment {
             .writable()
             .map(|one| (one.store, one.node))
             .unzip();
-        let domains = crate::domains::domains(&view, self.policy().placement, &nodes);
+        let domains = crate::write::domains::domains(&view, self.policy().placement, &nodes);
         let is_up = |store| view.store_liveness(store) == Liveness::Up;
         // Else the range would have a weaker rule than the writes, and need more seals.
         let whole = Quorum::new(&stores, &domains, placement.write_quorum).ok()?;

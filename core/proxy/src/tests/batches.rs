@@ -6,7 +6,7 @@ use futures_util::future::{join, join_all};
 use hedgerow_env::Tuning;
 
 use super::*;
-use crate::map_update::extents_of_header;
+use crate::write::map_update::extents_of_header;
 use crate::{ChangeError, NO_SPACE_TIMEOUT, WriteRequest};
 
 pub(super) const BLOCK: u64 = 4096;

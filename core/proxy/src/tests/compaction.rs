@@ -4,7 +4,7 @@ use futures_util::future::join;
 use hedgerow_protocol::{ClusterState, GarbageCount, MARKS_MAX};
 
 use super::*;
-use crate::pacer::Changed;
+use crate::compaction::pacer::Changed;
 use crate::{CompactError, Compacted};
 
 const MIB: u64 = 1 << 20;

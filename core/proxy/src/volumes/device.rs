@@ -25,7 +25,7 @@ use super::reservations::ReservationGate;
 use super::throttle::Queued;
 use super::volume::{ATTACH_PAUSE, ATTACH_TIMEOUT, SessionGuard, Volume};
 use crate::metrics::{Timer, Trace};
-use crate::rewrite::Comparison;
+use crate::write::rewrite::Comparison;
 use crate::{ChangeError, IoError, VirtualDisk, WriteRequest};
 
 /// How long a client's write waits for space. Space that a trim has freed comes back within it, and

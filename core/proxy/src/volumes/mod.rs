@@ -19,6 +19,7 @@ mod catalog;
 mod clients;
 mod detachable;
 mod device;
+pub(crate) mod path_client;
 mod portals;
 mod reports;
 mod reservations;

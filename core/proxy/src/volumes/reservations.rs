@@ -21,7 +21,7 @@ use hedgerow_protocol::{
 
 use super::LIST_TIMEOUT;
 use super::volume::{ATTACH_TIMEOUT, Volume};
-use crate::path_client::record_of;
+use crate::volumes::path_client::record_of;
 use crate::{PathClient, VirtualDisk};
 
 /// For reading or changing the record: the lease of a dead holder and its floor fit into it several

@@ -9,8 +9,8 @@ use hedgerow_protocol::{DedupCommand, DedupQuery, ReadSource, Retention};
 use self::cluster::{Cluster, record};
 use super::*;
 use crate::SnapshotReader;
-use crate::cursor::Cursor;
-use crate::map_update::extents_of_header;
+use crate::compaction::cursor::Cursor;
+use crate::write::map_update::extents_of_header;
 
 const CHUNK: usize = 4096;
 const MIB: usize = 1 << 20;

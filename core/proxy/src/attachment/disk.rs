@@ -1,0 +1,699 @@
+//! [`VirtualDisk`]: one attachment of a disk, from attach until detach or loss.
+//!
+//! Invariant: nobody else has the disk while an attachment lives, although each snapshot gives it a
+//! new generation and writer id (`term`). When the shard or the root says that it was fenced it is
+//! *lost* for good: outstanding writes end as [`IoError::Fenced`], whose outcome is unknown, and a
+//! new attachment begins anew. Whoever has to tell an outcome uses [`crate::Proxy::change`], which
+//! sees a write through beyond the loss. A clustered disk has several attachments (`clustered`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use hedgerow_env::{
+    ContainerId, ContainerIndex, Env, Generation, GroupId, Instant, LayerId, Sequence,
+    VirtualDiskId, WriterId, event,
+};
+use hedgerow_net::{GroupClient, Rpc};
+use hedgerow_protocol::{DiskRecord, Grant, Lineage, ShardCommand, ShardOutcome, ShardRefusal};
+use tokio::sync::Notify;
+
+use crate::attachment::clustered::Clustered;
+use crate::attachment::container::Container;
+use crate::attachment::fence::{FENCE_TIMEOUT, FENCES_AT_ONCE};
+use crate::attachment::inflight::{InflightOperations, Operation, OperationTag};
+use crate::attachment::lease::Lease;
+use crate::attachment::policy::KnownPolicy;
+use crate::attachment::term::Term;
+use crate::cipher::Keys;
+use crate::compaction::Compaction;
+use crate::compaction::budget::Budget;
+use crate::dedup::Dedup;
+use crate::metacache::CachePool;
+use crate::metrics::Trace;
+use crate::metrics::heat::DiskHeat;
+use crate::pieces::{Piece, pieces};
+use crate::read::Holes;
+use crate::read::fetch::{Fetcher, REFRESH_TIMEOUT};
+use crate::write::change::WriteRequest;
+use crate::write::commit::Committers;
+use crate::write::range_locks::Sharing;
+
+/// Pause between attempts that failed for reasons which pass.
+pub(crate) const BACKOFF_FIRST: Duration = Duration::from_millis(20);
+/// The pause doubles up to this.
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_millis(640);
+/// How long a read is tried before it is answered [`IoError::Unavailable`]; initiators time out
+/// after 30 s or more.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Containers cleared at once beyond the end of a disk.
+const CLEARED_AT_ONCE: usize = 16;
+
+/// Why an operation did not succeed, by what the caller should do.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum IoError {
+    /// The request is wrong: beyond the end of the disk.
+    #[error("beyond the end of the disk")]
+    OutOfRange,
+    /// The request is wrong: not a multiple of the disk's block size.
+    #[error("not aligned to the block size of {block_size} bytes")]
+    Misaligned {
+        /// The disk's block size.
+        block_size: u32,
+    },
+    /// This attachment was fenced. The outcome of a write is unknown.
+    #[error("the attachment was fenced")]
+    Fenced,
+    /// The operation was cancelled, and has no effect from here on. Of one that spans several
+    /// pieces (of one container, 1 MiB at most) some may have been done before; none is in part.
+    #[error("cancelled")]
+    Cancelled,
+    /// For [`crate::NO_SPACE_TIMEOUT`] too few stores had room, and the write was withdrawn. It has no effect
+    /// from here on; try again when there is space.
+    #[error("no room in the cluster")]
+    NoRoom {
+        /// Some pieces of it (of one container, 1 MiB at most) were done; none is in part.
+        in_part: bool,
+    },
+    /// A read reached no usable copy in time: try again later.
+    #[error("unavailable: {0}")]
+    Unavailable(String),
+    /// Every member that should hold the data answered, and none has an intact copy. A retry will
+    /// not help; writing the range again does.
+    #[error("no intact copy of {0}")]
+    Damaged(String),
+}
+
+/// What the driver files share.
+pub(crate) struct Attachment {
+    pub(crate) env: Env,
+    pub(crate) rpc: Rpc,
+    pub(crate) groups: GroupClient,
+    pub(crate) committers: Arc<Committers>,
+    pub(crate) lease: Arc<Mutex<Lease>>,
+    pub(crate) inflight: Arc<InflightOperations>,
+    /// As it was granted; [`Attachment::policy`] follows changes.
+    pub(crate) record: DiskRecord,
+    pub(crate) policy: Mutex<KnownPolicy>,
+    pub(crate) keys: Arc<Keys>,
+    pub(crate) fetcher: Fetcher,
+    pub(crate) term: Mutex<Term>,
+    /// The generation that it last asked the root for after a pause; 0 before the first.
+    pub(crate) asked_generation: AtomicU64,
+    /// Set for a holder of a clustered disk.
+    pub(crate) clustered: Option<Clustered>,
+    /// Held by a pause and by a detach, so that a detach names the last writer.
+    pub(crate) term_change: Arc<tokio::sync::Mutex<()>>,
+    /// Somebody other than a holder request uses it, and will release it.
+    pub(crate) is_owned: AtomicBool,
+    /// A client's change has been attempted under it.
+    pub(crate) is_written: AtomicBool,
+    /// Known once a holder request has written, or [`VirtualDisk::set_read_only`] has said so.
+    pub(crate) is_read_only: OnceLock<bool>,
+    pub(crate) compaction: Compaction,
+    pub(crate) heat: DiskHeat,
+    /// Set for a deduplicating disk.
+    pub(crate) dedup: OnceLock<Arc<Dedup>>,
+    size_bytes: AtomicU64,
+    containers: Mutex<BTreeMap<ContainerIndex, Arc<Container>>>,
+    /// Set for a client's attachment.
+    cache_pool: OnceLock<Arc<CachePool>>,
+    inherited_indices: Mutex<BTreeSet<ContainerIndex>>,
+    /// Every container that existed at the attach is fenced.
+    pub(crate) fenced_all: AtomicBool,
+    pub(crate) fenced_signal: Notify,
+    /// A range of which some copy was missing is being looked up again.
+    pub(crate) looking_again: AtomicBool,
+    lost: AtomicBool,
+    pub(crate) lost_at: OnceLock<Instant>,
+    lost_signal: Notify,
+    /// A newer map is being got.
+    following: AtomicBool,
+    under_way: AtomicU64,
+    idle_signal: Notify,
+}
+
+/// One attachment of a disk.
+#[derive(Clone)]
+pub struct VirtualDisk(pub(crate) Arc<Attachment>);
+
+/// Counts an operation as under way until dropped.
+pub(crate) struct UnderWay<'a>(&'a Attachment);
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        if self.0.under_way.fetch_sub(1, Ordering::SeqCst) == 1 {
+            self.0.idle_signal.notify_waiters();
+        }
+    }
+}
+
+impl VirtualDisk {
+    pub(crate) fn new(
+        env: Env,
+        rpc: Rpc,
+        groups: GroupClient,
+        committers: Arc<Committers>,
+        lease: Arc<Mutex<Lease>>,
+        inflight: Arc<InflightOperations>,
+        ((grant, lineage), keys): ((Grant, Option<Lineage>), Arc<Keys>),
+    ) -> Self {
+        let size_bytes = AtomicU64::new(grant.disk.size_bytes);
+        Self(Arc::new(Attachment {
+            fetcher: Fetcher::new(env.clone(), rpc.clone(), groups.clone(), Arc::clone(&keys)),
+            keys,
+            env,
+            rpc,
+            groups,
+            committers,
+            lease,
+            term: Mutex::new(Term::new(&grant, lineage)),
+            asked_generation: AtomicU64::new(0),
+            clustered: Clustered::of(&grant),
+            term_change: Arc::default(),
+            is_owned: AtomicBool::new(false),
+            is_written: AtomicBool::new(false),
+            is_read_only: OnceLock::new(),
+            policy: Mutex::new(KnownPolicy::granted(grant.disk.policy.clone())),
+            heat: DiskHeat::new(&grant.disk.policy),
+            dedup: OnceLock::new(),
+            record: grant.disk,
+            size_bytes,
+            compaction: Compaction::default(),
+            containers: Mutex::default(),
+            cache_pool: OnceLock::new(),
+            inherited_indices: Mutex::default(),
+            inflight,
+            fenced_all: AtomicBool::new(false),
+            fenced_signal: Notify::new(),
+            looking_again: AtomicBool::new(false),
+            lost: AtomicBool::new(false),
+            lost_at: OnceLock::new(),
+            lost_signal: Notify::new(),
+            following: AtomicBool::new(false),
+            under_way: AtomicU64::new(0),
+            idle_signal: Notify::new(),
+        }))
+    }
+
+    /// Starts the tasks of a client's attachment.
+    pub(crate) fn start(&self, budget: Arc<Budget>, cache_pool: &Arc<CachePool>) {
+        self.0.cache_pool.get_or_init(|| Arc::clone(cache_pool));
+        let (env, shared) = (&self.0.env, Arc::clone(&self.0));
+        env.spawn("proxy-fence", async move { shared.fence_existing().await });
+        env.spawn("proxy-relocate", Arc::clone(&self.0).compact(budget));
+        if self.0.is_clustered() {
+            env.spawn("proxy-clustered", Arc::clone(&self.0).follow_holders());
+        }
+    }
+
+    /// The disk as it stood when it was attached.
+    #[must_use]
+    pub fn record(&self) -> &DiskRecord {
+        &self.0.record
+    }
+
+    /// The disk.
+    #[must_use]
+    pub fn id(&self) -> VirtualDiskId {
+        self.0.record.disk
+    }
+
+    /// The writer id of this attachment. It rises with each snapshot.
+    #[must_use]
+    pub fn writer(&self) -> WriterId {
+        self.0.writer()
+    }
+
+    /// The generation of this attachment. It rises with each snapshot.
+    #[must_use]
+    pub fn generation(&self) -> Generation {
+        self.0.generation()
+    }
+
+    /// The present size in bytes.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        self.0.size_bytes.load(Ordering::SeqCst)
+    }
+
+    /// The root said that the disk has this size now.
+    pub fn set_size_bytes(&self, size_bytes: u64) {
+        self.0.size_bytes.store(size_bytes, Ordering::SeqCst);
+    }
+
+    /// Whether this attachment was fenced.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.0.is_lost()
+    }
+
+    /// Completes when this attachment is fenced.
+    pub async fn lost(&self) {
+        self.0.wait_lost().await;
+    }
+
+    /// Ends this attachment here: nothing more is read or written under it.
+    pub fn lose(&self, reason: &str) {
+        self.0.lose(reason);
+    }
+
+    /// The same, without a warning: the disk was released, or deleted at its holder's request.
+    pub fn detached(&self) {
+        self.0.detached();
+    }
+
+    fn check_alignment(&self, bytes: u64) -> Result<(), IoError> {
+        let block_size = self.0.record.policy.block_size;
+        if bytes.is_multiple_of(u64::from(block_size)) {
+            Ok(())
+        } else {
+            Err(IoError::Misaligned { block_size })
+        }
+    }
+
+    pub(crate) fn check(&self, offset: u64, length: u64) -> Result<(), IoError> {
+        self.check_alignment(offset | length)?;
+        match offset.checked_add(length) {
+            Some(end) if end <= self.size_bytes() => Ok(()),
+            _ => Err(IoError::OutOfRange),
+        }
+    }
+
+    /// Reads `length` bytes at `offset`, both multiples of the block size.
+    ///
+    /// # Errors
+    /// [`IoError`].
+    pub async fn read(&self, offset: u64, length: u64) -> Result<Bytes, IoError> {
+        self.read_traced(offset, length, &Trace::default()).await
+    }
+
+    pub(crate) async fn read_traced(
+        &self,
+        offset: u64,
+        length: u64,
+        trace: &Trace,
+    ) -> Result<Bytes, IoError> {
+        self.read_range(offset, length, Holes::Zeros, trace).await
+    }
+
+    pub(crate) async fn read_range(
+        &self,
+        offset: u64,
+        length: u64,
+        holes: Holes,
+        trace: &Trace,
+    ) -> Result<Bytes, IoError> {
+        self.check(offset, length)?;
+        let _under_way = self.0.begin();
+        let container_bytes = self.0.record.container_bytes;
+        let cut = pieces(offset, length, container_bytes, container_bytes);
+        if let [piece] = &cut[..] {
+            return self.0.read_piece(piece, holes, trace).await;
+        }
+        let parts = cut
+            .iter()
+            .map(|piece| self.0.read_piece(piece, holes, trace));
+        let parts: Result<Vec<Bytes>, IoError> = join_all(parts).await.into_iter().collect();
+        Ok(parts?.concat().into())
+    }
+
+    /// Writes `data` at `offset`; durable and visible when it returns.
+    ///
+    /// # Errors
+    /// [`IoError`]; after [`IoError::Fenced`] the outcome is unknown.
+    pub async fn write(&self, offset: u64, data: Bytes, tag: OperationTag) -> Result<(), IoError> {
+        self.once(WriteRequest::write(offset, data), tag).await
+    }
+
+    /// Makes `[offset, offset + length)` read as zeros and gives its space back.
+    ///
+    /// # Errors
+    /// [`IoError`]; after [`IoError::Fenced`] the outcome is unknown.
+    pub async fn zero(&self, offset: u64, length: u64, tag: OperationTag) -> Result<(), IoError> {
+        self.once(WriteRequest::zero(offset, length), tag).await
+    }
+
+    /// Waits until every container that existed when this disk was attached is fenced under this
+    /// attachment: from then on nothing that an earlier holder began can take effect any more.
+    /// Detach, resets and the reinstatement of a session wait for it.
+    ///
+    /// # Errors
+    /// [`IoError::Fenced`].
+    pub async fn settled(&self) -> Result<(), IoError> {
+        loop {
+            let fenced = self.0.fenced_signal.notified();
+            let lost = self.0.lost_signal.notified();
+            if self.is_lost() {
+                return Err(IoError::Fenced);
+            }
+            if self.0.fenced_all.load(Ordering::SeqCst) {
+                return Ok(());
+            }
+            futures_util::future::select(std::pin::pin!(fenced), std::pin::pin!(lost)).await;
+        }
+    }
+
+    /// Makes everything in `range` (bytes, whole blocks; also beyond the end) read as zeros, should
+    /// the disk ever reach there. Only containers that exist in it or in an ancestor are touched, a
+    /// few at a time, so cutting a sparse disk is cheap.
+    ///
+    /// # Errors
+    /// [`IoError`]; after [`IoError::Fenced`] the outcome is unknown.
+    pub async fn clear(&self, range: Range<u64>, tag: OperationTag) -> Result<(), IoError> {
+        self.check_alignment(range.start | range.end)?;
+        // Every container that existed is known from then on, and an older one cannot be filled.
+        self.settled().await?;
+        let container_bytes = self.0.record.container_bytes;
+        let mut existing = self.0.inherited_indices().clone();
+        let own = self.0.known_containers();
+        existing.extend(own.iter().map(|container| container.id.index));
+        let cut: Vec<Piece> = existing
+            .into_iter()
+            .filter_map(|index| Piece::within(index, &range, container_bytes))
+            .collect();
+        self.operation(tag, (range, Sharing::Shared), |operation| {
+            let shared = Arc::clone(&self.0);
+            async move {
+                let _under_way = shared.begin();
+                for some in cut.chunks(CLEARED_AT_ONCE) {
+                    let parts = some
+                        .iter()
+                        .map(|piece| shared.write_piece(piece, None, &operation));
+                    let parts: Result<(), IoError> = join_all(parts).await.into_iter().collect();
+                    parts?;
+                }
+                Ok(())
+            }
+        })
+        .await
+    }
+
+    /// Everything acknowledged is durable already; this only tells whether the attachment stands.
+    ///
+    /// # Errors
+    /// [`IoError::Fenced`].
+    pub fn flush(&self) -> Result<(), IoError> {
+        if self.is_lost() {
+            Err(IoError::Fenced)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Runs an operation under this attachment, in a task of its own.
+    pub(crate) async fn operation<F, W>(
+        &self,
+        tag: OperationTag,
+        claim: (Range<u64>, Sharing),
+        work: F,
+    ) -> Result<(), IoError>
+    where
+        F: FnOnce(Arc<Operation>) -> W,
+        W: Future<Output = Result<(), IoError>> + Send + 'static,
+    {
+        if self.is_lost() {
+            return Err(IoError::Fenced);
+        }
+        let done = self
+            .0
+            .inflight
+            .run(&self.0.env, tag, claim, Trace::default(), work)
+            .await;
+        done.unwrap_or(Err(IoError::Fenced))
+    }
+
+    /// Asks for the end of an operation, whichever attachment it was begun under, and returns when
+    /// its outcome is settled: from then on it changes nothing.
+    pub async fn cancel(&self, tag: OperationTag) {
+        self.0.inflight.cancel(tag).await;
+    }
+
+    /// Waits until no operation is under way.
+    pub async fn idle(&self) {
+        loop {
+            let idle = self.0.idle_signal.notified();
+            if self.0.is_idle() {
+                return;
+            }
+            idle.await;
+        }
+    }
+
+    /// Tells shards low-water marks that no commit has carried, once per mark. The last marks of
+    /// earlier terms are replaced by a fence.
+    pub(crate) async fn tell_low_water(&self) {
+        if self.is_lost() {
+            return;
+        }
+        let mut containers = self.0.known_containers();
+        for container in &containers {
+            let due = self.0.with_term(|term| {
+                let low_water = container.with(|state| state.untold_low_water());
+                low_water.map(|low_water| (term.writer, low_water))
+            });
+            if let Some((writer, low_water)) = due {
+                self.0.tell_mark(container, writer, low_water).await;
+            }
+        }
+        containers.retain(|container| container.with(|state| state.owes_fence));
+        for some in containers.chunks(FENCES_AT_ONCE) {
+            let fences = join_all(some.iter().map(|one| self.0.ensure_fenced(one)));
+            if self.0.env.timeout(FENCE_TIMEOUT, fences).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+impl Attachment {
+    /// Tells the shard of `container` a low-water mark; where the container moves, its new shard. Any
+    /// other answer is left to a later round.
+    async fn tell_mark(&self, container: &Container, writer: WriterId, low_water: Sequence) {
+        let mut pause = BACKOFF_FIRST;
+        while let Some(group) = self.group_of(container) {
+            let command = ShardCommand::Void {
+                container: container.id,
+                writer,
+                sequences: Vec::new(),
+                low_water,
+            };
+            match self.committers.propose(group, command).await {
+                Ok(ShardOutcome::Ended(_) | ShardOutcome::Done) => {
+                    self.with_term(|term| {
+                        // The next term counts its sequences from the start.
+                        if term.writer == writer {
+                            container.with(|state| {
+                                state.told_low_water = state.told_low_water.max(low_water);
+                            });
+                        }
+                    });
+                    return;
+                }
+                Ok(ShardOutcome::Refused(
+                    refusal @ (ShardRefusal::Moved { .. } | ShardRefusal::NotServing),
+                )) if !self.is_lost() => {
+                    self.follow(&refusal).await;
+                    self.pause(&mut pause, None).await;
+                }
+                _ => return,
+            }
+        }
+    }
+
+    pub(crate) fn begin(&self) -> UnderWay<'_> {
+        self.under_way.fetch_add(1, Ordering::SeqCst);
+        self.compaction.requests.fetch_add(1, Ordering::Relaxed);
+        UnderWay(self)
+    }
+
+    /// Whether no client's operation is under way.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.under_way.load(Ordering::SeqCst) == 0
+    }
+
+    /// The layer that is written.
+    pub(crate) fn layer(&self) -> LayerId {
+        *self.record.layers.first().expect("a disk has a layer")
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        self.lost.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn lose(&self, reason: &str) {
+        let name = &self.record.name;
+        if self.end() && !self.compaction.is_background() {
+            event!(self.env, Warn, "proxy", "{name} lost: {reason}");
+        }
+    }
+
+    /// The same, since somebody else is fenced in. While the lease stands nobody can be: the disk was
+    /// deleted, or the root gave it away too soon.
+    pub(crate) fn lose_fenced(&self, reason: &str) {
+        if !self.lease_holds() {
+            self.lose(reason);
+            return;
+        }
+        let name = &self.record.name;
+        if self.end() {
+            event!(
+                self.env,
+                Error,
+                "proxy",
+                "{name} lost while its lease stood: {reason}"
+            );
+        }
+    }
+
+    /// Ends the attachment as its holder wished.
+    fn detached(&self) {
+        let name = &self.record.name;
+        if self.end() {
+            event!(self.env, Info, "proxy", "{name} detached");
+        }
+    }
+
+    /// True when it had not ended before.
+    fn end(&self) -> bool {
+        self.lost_at.get_or_init(|| self.env.now());
+        let ends = !self.lost.swap(true, Ordering::SeqCst);
+        if ends {
+            self.lost_signal.notify_waiters();
+        }
+        ends
+    }
+
+    pub(crate) async fn wait_lost(&self) {
+        loop {
+            let signal = self.lost_signal.notified();
+            if self.is_lost() {
+                return;
+            }
+            signal.await;
+        }
+    }
+
+    pub(crate) fn lease_holds(&self) -> bool {
+        self.lease
+            .lock()
+            .expect("no panic under this lock")
+            .holds(self.env.now())
+    }
+
+    pub(crate) fn container(&self, index: ContainerIndex) -> Arc<Container> {
+        let id = ContainerId {
+            family: self.record.family,
+            disk: self.record.disk,
+            index,
+        };
+        let mut containers = self.containers.lock().expect("no panic under this lock");
+        let new = || match self.cache_pool.get() {
+            Some(pool) => Container::pooled(id, pool),
+            None => Arc::new(Container::new(id)),
+        };
+        Arc::clone(containers.entry(index).or_insert_with(new))
+    }
+
+    /// The end of the containers from byte `offset` on that are known never to have been used;
+    /// `offset` or less when there are none.
+    ///
+    /// Once all containers are fenced this attachment knows each one that exists, and while its
+    /// lease holds nobody else can add one. A clone's ancestors count as using theirs.
+    pub(crate) fn unused_until(&self, offset: u64) -> u64 {
+        let knows_all = self.fenced_all.load(Ordering::SeqCst) && !self.is_clustered();
+        if !knows_all || self.record.layers.len() > 1 {
+            return offset;
+        }
+        let container_bytes = self.record.container_bytes;
+        let index = u32::try_from(offset / container_bytes).expect("sizes keep indices within u32");
+        let next = {
+            let containers = self.containers.lock().expect("no panic under this lock");
+            let mut later = containers.range(ContainerIndex(index)..);
+            later.next().map(|(index, _)| *index)
+        };
+        let inherited = self
+            .inherited_indices()
+            .range(ContainerIndex(index)..)
+            .next()
+            .copied();
+        let next = next.into_iter().chain(inherited).min();
+        if self.is_lost() || !self.lease_holds() {
+            return offset;
+        }
+        next.map_or(u64::MAX, |index| u64::from(index.0) * container_bytes)
+    }
+
+    /// Where a clone's ancestors have containers; complete once the attachment is settled.
+    pub(crate) fn inherited_indices(&self) -> MutexGuard<'_, BTreeSet<ContainerIndex>> {
+        self.inherited_indices
+            .lock()
+            .expect("no panic under this lock")
+    }
+
+    pub(crate) fn known_containers(&self) -> Vec<Arc<Container>> {
+        let containers = self.containers.lock().expect("no panic under this lock");
+        containers.values().cloned().collect()
+    }
+
+    pub(crate) fn group_of(&self, container: &Container) -> Option<GroupId> {
+        self.groups.directory().shard_of(container.id)
+    }
+
+    /// Pauses, or returns early when the attachment is lost or the operation cancelled.
+    pub(crate) async fn pause(&self, pause: &mut Duration, operation: Option<&Operation>) {
+        let sleep = self.env.sleep(*pause);
+        *pause = (*pause * 2).min(BACKOFF_MAX);
+        let lost = self.lost_signal.notified();
+        match operation {
+            Some(operation) if !operation.is_cancelled() => {
+                let woken = operation.wake.notified();
+                futures_util::future::select(
+                    std::pin::pin!(futures_util::future::select(sleep, std::pin::pin!(woken))),
+                    std::pin::pin!(lost),
+                )
+                .await;
+            }
+            _ => {
+                futures_util::future::select(sleep, std::pin::pin!(lost)).await;
+            }
+        }
+    }
+
+    /// What a shard's refusal means for the attachment; `Ok` when it may pass.
+    pub(crate) fn refused(&self, refusal: &ShardRefusal) -> Result<(), IoError> {
+        match refusal {
+            ShardRefusal::StaleGeneration { current } => {
+                self.overtaken(*current, &refusal.to_string())
+            }
+            ShardRefusal::NotAdmitted | ShardRefusal::FrozenLayer | ShardRefusal::Deleted => {
+                self.lose_fenced(&refusal.to_string());
+                Err(IoError::Fenced)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Gets a newer map where a refusal says that there is one: the container has moved. Until the
+    /// new shard serves no map shows it, and the old one still refuses.
+    pub(crate) async fn follow(&self, refusal: &ShardRefusal) {
+        let ShardRefusal::Moved { epoch } = refusal else {
+            return;
+        };
+        let is_known = self.groups.directory().epoch() >= *epoch;
+        if is_known || self.following.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        self.refresh_directory().await;
+        self.following.store(false, Ordering::SeqCst);
+    }
+
+    pub(crate) async fn refresh_directory(&self) {
+        self.groups.refresh(self.env.now() + REFRESH_TIMEOUT).await;
+    }
+}

@@ -1,0 +1,118 @@
+//! [`Term`]: the generation and writer id of an attachment between two snapshots.
+//!
+//! Invariant: the term changes only during a pause, when no write or move has a sequence. Whoever
+//! holds a range lock or an open move therefore sees one term throughout. Only on a clustered disk
+//! the generation also rises within a term (`clustered`).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use hedgerow_env::{Generation, WriterId};
+use hedgerow_protocol::{
+    DomainId, Grant, LayerView, Lineage, Retention, RootOutcome, SnapshotOutcome,
+};
+
+use crate::attachment::container::ContainerState;
+use crate::attachment::disk::Attachment;
+
+/// What one grant of the root gave.
+#[derive(Debug, Clone)]
+pub(crate) struct Term {
+    pub(crate) generation: Generation,
+    pub(crate) writer: WriterId,
+    /// Those that `generation` admits: on a clustered disk, the other holders' too.
+    pub(crate) writers: Vec<WriterId>,
+    /// `None` for a disk that never had a snapshot or a parent.
+    pub(crate) lineage: Option<Arc<Lineage>>,
+    /// Of a deduplicating disk; the same in every term.
+    pub(crate) domain: Option<DomainId>,
+}
+
+impl Term {
+    pub(crate) fn new(grant: &Grant, lineage: Option<Lineage>) -> Self {
+        let domain = lineage.as_ref().and_then(Lineage::dedup_domain);
+        // A deduplicating disk is granted a lineage even if that only carries its domain.
+        let has_history = |lineage: &Lineage| {
+            lineage.retention != Retention::default() || !lineage.ancestors.is_empty()
+        };
+        let lineage = lineage.filter(|lineage| domain.is_none() || has_history(lineage));
+        let holders = grant.disk.attachments.iter().map(|held| held.writer);
+        let is_peer = |writer: &WriterId| grant.disk.policy.clustered && *writer != grant.writer;
+        Self {
+            writers: holders.filter(is_peer).chain([grant.writer]).collect(),
+            domain: domain.map(DomainId),
+            generation: grant.disk.generation,
+            writer: grant.writer,
+            lineage: lineage.map(Arc::new),
+        }
+    }
+}
+
+/// The grant in an answer of the root, with or without a lineage.
+pub(crate) fn grant_of(outcome: &RootOutcome) -> Option<(Grant, Option<Lineage>)> {
+    match outcome {
+        RootOutcome::Granted(grant) => Some((grant.clone(), None)),
+        RootOutcome::Snapshots(SnapshotOutcome::Granted(grant, lineage)) => {
+            Some((Grant::clone(grant), Some(lineage.clone())))
+        }
+        _ => None,
+    }
+}
+
+impl Attachment {
+    /// The term does not change during `act`, which may lock containers.
+    pub(crate) fn with_term<T>(&self, act: impl FnOnce(&mut Term) -> T) -> T {
+        act(&mut self.term.lock().expect("no panic under this lock"))
+    }
+
+    pub(crate) fn term(&self) -> Term {
+        self.with_term(|term| term.clone())
+    }
+
+    pub(crate) fn generation(&self) -> Generation {
+        self.with_term(|term| term.generation)
+    }
+
+    pub(crate) fn writer(&self) -> WriterId {
+        self.with_term(|term| term.writer)
+    }
+
+    pub(crate) fn lineage(&self) -> Option<Arc<Lineage>> {
+        self.with_term(|term| term.lineage.clone())
+    }
+
+    /// The views that a read looks through: the disk's own layer, then its ancestors.
+    pub(crate) fn chain(&self) -> Vec<LayerView> {
+        let mut chain = vec![LayerView {
+            disk: self.record.disk,
+            layer: self.layer(),
+            watermark: None,
+        }];
+        if let Some(lineage) = self.lineage() {
+            chain.extend(&lineage.ancestors);
+        }
+        chain
+    }
+
+    /// Call this before asking the root for the next term, which raises the generation by one.
+    pub(crate) fn expect_next_term(&self) {
+        let next = self.generation().0 + 1;
+        self.asked_generation.store(next, Ordering::SeqCst);
+    }
+
+    /// Whether this attachment has raised the generation to `seen` itself, or is about to. Reads
+    /// are not paused, so one that began in the term before can meet the next.
+    pub(crate) fn has_asked_for(&self, seen: Generation) -> bool {
+        (1..=self.asked_generation.load(Ordering::SeqCst)).contains(&seen.0)
+    }
+
+    /// Goes on under `next`, the next term of this attachment. The disk must be paused.
+    pub(crate) fn begin_term(&self, next: Term) {
+        self.with_term(|term| {
+            for container in self.known_containers() {
+                container.with(ContainerState::change_writer);
+            }
+            *term = next;
+        });
+    }
+}

@@ -1,0 +1,179 @@
+//! Puts pieces of several blobs together as one new blob.
+//!
+//! Invariants: each range lies within one unit of the new blob; bytes that several rows refer to
+//! (a revert makes a map entry share them with a history row) are stored once.
+
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use hedgerow_env::mutants::Mutant;
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
+use hedgerow_protocol::{MapTarget, Move, MovedRange, UNIT_BYTES_MAX, UnitRecord};
+
+use crate::metacache::KnownExtent;
+use crate::read::fetch::{Units, unit_to_copy};
+use crate::unit::encode_units;
+
+/// A new blob put together from pieces of others, under no name yet.
+pub(crate) struct Packed {
+    pub(crate) units: Vec<UnitRecord>,
+    pub(crate) payload: Bytes,
+    pub(crate) moved: Vec<MovedRange>,
+    /// The plain bytes of each unit.
+    pub(crate) plain: Vec<Bytes>,
+}
+
+/// Blocks of an old unit that are copied in one piece.
+struct Source {
+    blob: BlobName,
+    unit: u16,
+    blocks: Range<u32>,
+}
+
+fn bytes_of(blocks: u32) -> usize {
+    usize::try_from(u64::from(blocks) * BLOCK_UNIT_BYTES).expect("a blob is at most 1 MiB")
+}
+
+/// Adds `new` to a source in which it begins, or else as one of its own; returns its position.
+fn add_source(sources: &mut Vec<Source>, new: Source) -> usize {
+    let shared = sources.iter().position(|source| {
+        (source.blob, source.unit) == (new.blob, new.unit)
+            && source.blocks.contains(&new.blocks.start)
+    });
+    let Some(at) = shared else {
+        sources.push(new);
+        return sources.len() - 1;
+    };
+    sources[at].blocks.end = sources[at].blocks.end.max(new.blocks.end);
+    at
+}
+
+/// The plain units of the new blob, and for each source its unit and offset in blocks.
+fn copy(sources: &[Source], units: &Units) -> (Vec<BytesMut>, Vec<(u16, u16)>) {
+    let unit_bytes = usize::try_from(UNIT_BYTES_MAX).expect("64 KiB");
+    let (mut plain, mut places) = (Vec::<BytesMut>::new(), Vec::new());
+    for Source { blob, unit, blocks } in sources {
+        let copied = unit_to_copy(units, *blob, *unit, Mutant::MoveCopiesFirstUnit);
+        let bytes = &units[&(*blob, copied)][bytes_of(blocks.start)..bytes_of(blocks.end)];
+        if plain
+            .last()
+            .is_none_or(|unit| unit.len() + bytes.len() > unit_bytes)
+        {
+            plain.push(BytesMut::new());
+        }
+        let last = plain.len() - 1;
+        let offset = plain[last].len() / bytes_of(1);
+        places.push((
+            u16::try_from(last).expect("a blob has few units"),
+            u16::try_from(offset).expect("a unit is at most 64 KiB"),
+        ));
+        plain[last].extend_from_slice(bytes);
+    }
+    (plain, places)
+}
+
+/// Packs the data of `extents`, which ascend by first block. Also returns a move for each.
+pub(crate) fn pack(
+    extents: &[KnownExtent],
+    units: &Units,
+    compression: bool,
+) -> (Packed, Vec<Move>) {
+    let (mut sources, mut wanted) = (Vec::new(), Vec::new());
+    for extent in extents {
+        let (
+            MapTarget::Data {
+                blob,
+                unit,
+                unit_offset_blocks,
+                digest,
+            },
+            Some(version),
+        ) = (extent.target, extent.version)
+        else {
+            continue;
+        };
+        let start = u32::from(unit_offset_blocks);
+        let blocks = start..start + extent.blocks;
+        let at = add_source(&mut sources, Source { blob, unit, blocks });
+        wanted.push((extent, at, unit_offset_blocks, digest, version));
+    }
+    let (plain, places) = copy(&sources, units);
+    let mut records = Vec::with_capacity(plain.len());
+    let mut payload = BytesMut::new();
+    let plain: Vec<Bytes> = plain.into_iter().map(BytesMut::freeze).collect();
+    for unit in &plain {
+        let (record, stored) = encode_units(unit, compression);
+        records.extend(record);
+        payload.extend_from_slice(&stored);
+    }
+    let (mut moved, mut moves) = (Vec::new(), Vec::new());
+    for (extent, at, from_offset_blocks, from_digest, version) in wanted {
+        let (source, (unit, offset)) = (&sources[at], places[at]);
+        let start = u16::try_from(source.blocks.start).expect("it was an offset");
+        let unit_offset_blocks = offset + (from_offset_blocks - start);
+        moved.push(MovedRange {
+            first_block: extent.first_block,
+            blocks: extent.blocks,
+            unit,
+            unit_offset_blocks,
+            version,
+        });
+        moves.push(Move {
+            first_block: extent.first_block,
+            blocks: extent.blocks,
+            from: source.blob,
+            from_unit: source.unit,
+            from_offset_blocks,
+            from_digest,
+            unit,
+            unit_offset_blocks,
+            digest: records[usize::from(unit)].digest,
+        });
+    }
+    let packed = Packed {
+        units: records,
+        payload: payload.freeze(),
+        moved,
+        plain,
+    };
+    (packed, moves)
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::{ContainerId, Sequence, WriterId};
+    use hedgerow_protocol::{Digest, Version};
+
+    use super::*;
+
+    #[test]
+    fn bytes_that_rows_share_are_stored_once() {
+        let (writer, sequence) = (WriterId(1), Sequence(1));
+        let blob = BlobName {
+            container: ContainerId::default(),
+            writer,
+            sequence,
+        };
+        // Each block of the old unit is filled with its number.
+        let old: Vec<u8> = (0..32).flat_map(|block| [block; 512]).collect();
+        let units = Units::from([((blob, 0), Bytes::from(old))]);
+        let row = |(first, blocks): (u16, u32)| KnownExtent {
+            first_block: first.into(),
+            blocks,
+            target: MapTarget::Data {
+                blob,
+                unit: 0,
+                unit_offset_blocks: first,
+                digest: Digest(1),
+            },
+            version: Some(Version { writer, sequence }),
+            missing: None,
+        };
+        let rows = [(2, 4), (2, 2), (4, 6), (20, 1)].map(row);
+        let (packed, moves) = pack(&rows, &units, false);
+        let stored: Vec<u8> = packed.payload.iter().step_by(512).copied().collect();
+        assert_eq!(stored, [2, 3, 4, 5, 6, 7, 8, 9, 20]);
+        let offsets: Vec<u16> = moves.iter().map(|one| one.unit_offset_blocks).collect();
+        assert_eq!(offsets, [0, 0, 2, 8]);
+    }
+}

@@ -1,0 +1,390 @@
+//! Relocation: what is left of mostly dead blobs is read, written as one new blob, and moved to it.
+//!
+//! Invariants: the bytes that are written are those that were read under the digests of the map;
+//! the shard moves only entries that still refer to what was read, whatever was written meanwhile;
+//! a step moves at most one blob's worth, and one that is cancelled or cannot end soon is made void,
+//! so that it does not hold the low-water mark.
+//!
+//! Does not: choose blobs (the shard does, by its accounts), or decide when a step is taken
+//! (`compaction` does for an attached disk, `compactor` for a detached one).
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::pin::pin;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Phase, WriterId, event};
+use hedgerow_net::GroupClient;
+use hedgerow_protocol::{
+    BlobHeader, HistoryAnswer, HistoryQuery, MapTarget, MapView, RootAnswer, RootQuery,
+    RowPosition, ShardReply, ShardRequest, SnapshotAnswer, SnapshotQuery, Version,
+};
+
+use crate::attachment::container::{Container, known_extents};
+use crate::attachment::disk::{Attachment, IoError};
+use crate::compaction::crowding::Crowding;
+use crate::compaction::cursor::Cursor;
+use crate::compaction::pacer::Outcome;
+use crate::compaction::pack::{Packed, pack};
+use crate::dedup::Freshness;
+use crate::metacache::KnownExtent;
+use crate::metrics::Trace;
+use crate::read::fetch::{FetchError, Units};
+use crate::write::map_update::MapUpdate;
+use crate::write::{Attempt, Ended, Frame};
+
+/// A question to the shard.
+pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// A relocation that has not ended by then is made void: nobody waits for it, and while it is open it
+/// keeps the low-water mark down.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Ranges read at once. Each may need a whole unit, so that 2 MiB are ahead of clients' reads.
+const RANGES_AT_ONCE: usize = 32;
+
+/// One page of the rows that refer to mostly dead blobs.
+struct Sparse {
+    extents: Vec<KnownExtent>,
+    /// For each extent, the overwriter of its history row. `None`: the disk has no history.
+    overwritten: Option<Vec<Option<WriterId>>>,
+    next: Option<RowPosition>,
+}
+
+/// The blob that an extent refers to.
+fn blob_of(extent: &KnownExtent) -> Option<BlobName> {
+    match extent.target {
+        MapTarget::Data { blob, .. } => Some(blob),
+        MapTarget::Hole => None,
+    }
+}
+
+/// The same blocks with neighbours joined: every read looks through the ranges of open commits.
+fn joined(mut ranges: Vec<Range<u32>>) -> Vec<Range<u32>> {
+    ranges.dedup_by(|next, kept| {
+        let touches = next.start == kept.end;
+        if touches {
+            kept.end = next.end;
+        }
+        touches
+    });
+    ranges
+}
+
+/// Asks the shard for one page of a container's garbage.
+pub(crate) async fn count_garbage(
+    groups: &GroupClient,
+    container: ContainerId,
+    after: Option<BlobName>,
+    crowding: Crowding,
+) -> Outcome {
+    let Some(group) = groups.directory().shard_of(container) else {
+        return Outcome::Failed;
+    };
+    let request = match crowding {
+        Crowding::Roomy => ShardRequest::Garbage { container, after },
+        _ => ShardRequest::GarbageBelow {
+            container,
+            after,
+            live_percent: crowding.live_percent(),
+        },
+    };
+    match groups.shard(group, request, ASK_TIMEOUT).await {
+        Ok(ShardReply::Garbage { count, next }) => Outcome::Counted { count, next },
+        // The answer to the fallback that an older leader gets.
+        Ok(ShardReply::Names(_)) => Outcome::Uncounted,
+        Ok(_) | Err(_) => Outcome::Failed,
+    }
+}
+
+impl Attachment {
+    /// Moves what one page of the container's map, and of its history if it can have one, has in
+    /// mostly dead blobs. Also returns the bytes that it read and wrote.
+    pub(crate) async fn relocate(
+        &self,
+        container: &Container,
+        from: Cursor,
+    ) -> Result<(Outcome, u64), IoError> {
+        self.ensure_fenced(container).await?;
+        let Some(listed) = self.ask_sparse(container, from).await? else {
+            return Ok((Outcome::Failed, 0));
+        };
+        let Some(next) = self.cursor_after(container, from, &listed).await else {
+            return Ok((Outcome::Failed, 0));
+        };
+        let _phase = (!listed.extents.is_empty()).then(|| self.env.phase(Phase::Relocation));
+        let Some((read, units)) = self.fetch_intact(container, &listed.extents).await else {
+            return Ok((Outcome::Failed, 0));
+        };
+        let extents: Vec<_> = read.iter().map(|at| listed.extents[*at].clone()).collect();
+        let blocks: u32 = extents.iter().map(|extent| extent.blocks).sum();
+        let moved = Outcome::Moved {
+            bytes: u64::from(blocks) * BLOCK_UNIT_BYTES,
+            next,
+            skipped: extents.len() < listed.extents.len(),
+        };
+        if extents.is_empty() {
+            return Ok((moved, 0));
+        }
+        let (packed, moves) = pack(&extents, &units, self.policy().compression);
+        let transferred = packed.payload.len() + units.values().map(Bytes::len).sum::<usize>();
+        drop(units);
+        let blobs: BTreeSet<BlobName> = moves.iter().map(|one| one.from).collect();
+        let change = match listed.overwritten {
+            None => MapUpdate::Relocate(moves),
+            Some(overwritten) => {
+                let rows = read.iter().map(|at| overwritten[*at]).collect();
+                MapUpdate::RelocateRows(moves, rows, from.clone)
+            }
+        };
+        let outcome = match self.move_to_new(container, packed, change).await? {
+            Ok(name) => {
+                let text = format!("{blocks} blocks of {} blobs move to {name}", blobs.len());
+                event!(self.env, Debug, "proxy", "{text}");
+                moved
+            }
+            Err(unmoved) => unmoved,
+        };
+        Ok((outcome, transferred as u64))
+    }
+
+    /// Where the pass goes on after the page `listed`, if it does. None: the root did not answer.
+    async fn cursor_after(
+        &self,
+        container: &Container,
+        from: Cursor,
+        listed: &Sparse,
+    ) -> Option<Option<Cursor>> {
+        let has_listed = from.has_listed || !listed.extents.is_empty();
+        let at = Cursor { has_listed, ..from };
+        if let Some(row) = listed.next {
+            return Some(Some(Cursor { row, ..at }));
+        }
+        if at.clone.is_none() {
+            if has_listed || self.lineage().is_none() {
+                return Some(None);
+            }
+            let query = RootQuery::Snapshots(SnapshotQuery::Family(self.record.disk));
+            let answer = self.groups.root_query(query, ASK_TIMEOUT).await;
+            let Ok(RootAnswer::Snapshots(SnapshotAnswer::Entries(family))) = answer else {
+                return None;
+            };
+            let layers = family
+                .entries
+                .into_iter()
+                .flat_map(|entry| entry.record.layers);
+            let mut later: Vec<_> = layers.filter(|layer| *layer > self.layer()).collect();
+            later.sort();
+            container.with(|state| state.clone_layers = later);
+        }
+        Some(container.with(|state| at.next_layer(&state.clone_layers)))
+    }
+
+    /// Reads `listed`, less the ranges of blobs without an intact copy: they were overwritten and freed
+    /// meanwhile, or are damaged. Returns the positions read. None: a member did not answer.
+    pub(crate) async fn fetch_intact(
+        &self,
+        container: &Container,
+        listed: &[KnownExtent],
+    ) -> Option<(Vec<usize>, Units)> {
+        let mut listed = listed.to_vec();
+        // Under a stale placement an intact blob would seem to have no copy.
+        let is_fresh = self.locate(container, &mut listed, Freshness::Fresh).await;
+        let (mut read, mut units) = (Vec::new(), Units::new());
+        for positions in Vec::from_iter(0..listed.len()).chunks(RANGES_AT_ONCE) {
+            let mut positions = positions.to_vec();
+            let fetched = loop {
+                let some: Vec<_> = positions.iter().map(|at| listed[*at].clone()).collect();
+                let (lacking, trace) = (Mutex::default(), Trace::default());
+                match self
+                    .fetcher
+                    .fetch_units(container, &some, &lacking, &trace)
+                    .await
+                {
+                    Ok(fetched) => break fetched,
+                    Err(FetchError::Unreachable) => return None,
+                    Err(FetchError::NoIntactCopy(_)) if !is_fresh => return None,
+                    Err(FetchError::NoIntactCopy(gone)) => {
+                        positions.retain(|at| blob_of(&listed[*at]) != Some(gone));
+                    }
+                }
+            };
+            units.extend(fetched);
+            read.extend(positions);
+        }
+        Some((read, units))
+    }
+
+    /// Asks what refers to mostly dead blobs. None: not now.
+    async fn ask_sparse(
+        &self,
+        container: &Container,
+        from: Cursor,
+    ) -> Result<Option<Sparse>, IoError> {
+        let (layer, from) = (from.clone.unwrap_or(self.layer()), from.row);
+        let crowding = self.compaction.crowding();
+        let request = match self.lineage() {
+            None if crowding > Crowding::Roomy => ShardRequest::SparseBelow {
+                container: container.id,
+                layer,
+                first_block: from.first_block,
+                live_percent: crowding.live_percent(),
+            },
+            None => ShardRequest::Sparse {
+                container: container.id,
+                layer,
+                first_block: from.first_block,
+            },
+            Some(_) => ShardRequest::History(HistoryQuery::Sparse {
+                container: container.id,
+                layer,
+                from,
+            }),
+        };
+        let (view, overwritten, next) = match self.ask_for_moves(container, request).await? {
+            Some(ShardReply::Sparse { view, next }) => {
+                let entry_at = |first_block| RowPosition {
+                    first_block,
+                    overwritten: None,
+                };
+                (view, None, next.map(entry_at))
+            }
+            Some(ShardReply::History(HistoryAnswer::Sparse {
+                view,
+                overwritten,
+                next,
+            })) if overwritten.len() == view.extents.len() => (view, Some(overwritten), next),
+            _ => return Ok(None),
+        };
+        Ok(Some(Sparse {
+            extents: self.extents_to_move(container, &view)?,
+            overwritten,
+            next,
+        }))
+    }
+
+    /// Asks the container's shard, and acts on a refusal. None: not now.
+    pub(crate) async fn ask_for_moves(
+        &self,
+        container: &Container,
+        request: ShardRequest,
+    ) -> Result<Option<ShardReply>, IoError> {
+        let Some(group) = self.group_of(container) else {
+            return Ok(None);
+        };
+        match self.groups.shard(group, request, ASK_TIMEOUT).await {
+            Ok(ShardReply::Refused(refusal)) => {
+                self.refused(&refusal)?;
+                self.follow(&refusal).await;
+                Ok(None)
+            }
+            reply => Ok(reply.ok()),
+        }
+    }
+
+    /// The extents of a listing; its placements are remembered, so that they can be read.
+    pub(crate) fn extents_to_move(
+        &self,
+        container: &Container,
+        view: &MapView,
+    ) -> Result<Vec<KnownExtent>, IoError> {
+        // A holder of a clustered disk may go on: its moves are conditional, and fenced.
+        self.is_current(view)?;
+        for (id, placement) in &view.placements {
+            container.learn(*id, placement.clone());
+        }
+        Ok(known_extents(view))
+    }
+
+    /// Stores the new blob, unless it is empty, and proposes `change`, under one name. Returns that
+    /// name, or why nothing moved.
+    pub(crate) async fn move_to_new(
+        &self,
+        container: &Container,
+        mut packed: Packed,
+        mut change: MapUpdate,
+    ) -> Result<Result<BlobName, Outcome>, IoError> {
+        let chunks = self.moved_chunks(&packed.moved, &std::mem::take(&mut packed.plain));
+        let Some((sequence, operation)) = self.open_move(container).await? else {
+            return Ok(Err(Outcome::Failed));
+        };
+        let name = BlobName {
+            container: container.id,
+            writer: self.writer(),
+            sequence,
+        };
+        if self.keys.is_sealing() && !active(Mutant::MoveNotSealed) {
+            let encoded = (packed.units, packed.payload);
+            (packed.units, packed.payload) = self.keys.seal(&self.env, name, encoded);
+            change.set_digests(&packed.units);
+        }
+        let frame = packed.moved.first().copied().map(|first| Frame {
+            header: BlobHeader {
+                name,
+                layer: self.layer_of(&change),
+                first_block: first.first_block,
+                version: Version {
+                    writer: self.writer(),
+                    sequence,
+                },
+                units: packed.units,
+                key: self.keys.key_id(),
+                moved: packed.moved,
+            },
+            payload: packed.payload,
+        });
+        // What the cache knows of these ranges is dropped, and nothing older fills them.
+        let tokens: Vec<_> = container.with(|state| {
+            let ranges = joined(change.ranges()).into_iter();
+            ranges
+                .map(|range| state.cache.begin_commit(range))
+                .collect()
+        });
+        let attempt = Attempt {
+            container,
+            operation: &operation,
+            change,
+            sequence,
+            frame,
+        };
+        let ended = self.run_or_void(&attempt).await;
+        container.with(|state| {
+            for token in tokens {
+                state.cache.end_commit(token, Vec::new());
+            }
+            if ended.is_ok() {
+                state.sequences.settle(sequence);
+            }
+        });
+        if let (Ok(None), Some(frame)) = (&ended, &attempt.frame)
+            && let Some(blob) = self.new_blob(&frame.header, chunks)
+        {
+            blob.committed();
+        }
+        self.compaction.close_move(&operation);
+        Ok(ended?.map_or(Ok(name), Err))
+    }
+
+    /// Drives a move to its end. When it is cancelled or overdue, the calls in flight are not waited
+    /// for: the shard's answer to VOID decides.
+    async fn run_or_void(&self, attempt: &Attempt<'_>) -> Result<Option<Outcome>, IoError> {
+        let otherwise = {
+            let cancelled = pin!(attempt.operation.cancelled());
+            let racing = pin!(self.run_attempt(attempt));
+            let raced = self.env.timeout(MOVE_TIMEOUT, select(cancelled, racing));
+            match raced.await {
+                Ok(Either::Right((ended, _))) => {
+                    let is_applied = matches!(ended?.0, Ended::Applied);
+                    return Ok((!is_applied).then_some(Outcome::Failed));
+                }
+                Ok(Either::Left(_)) => Outcome::Yielded,
+                Err(_) => Outcome::Failed,
+            }
+        };
+        attempt.operation.cancel();
+        let is_applied = matches!(self.run_attempt(attempt).await?.0, Ended::Applied);
+        Ok((!is_applied).then_some(otherwise))
+    }
+}

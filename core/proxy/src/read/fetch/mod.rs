@@ -1,0 +1,500 @@
+//! [`Fetcher`]: reads the units that map extents name, and checks their digests.
+//!
+//! Invariants: *missing* or damaged at one member sends the reader to another; a slow member is not
+//! waited for alone. Does not: look anything up, or know whether the extents are still current.
+
+mod assemble;
+mod cached;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{Either, poll_immediate, try_join_all};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use hedgerow_env::metrics::Counter;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BlobName, Env, Instant, NodeId, Phase, StoreId, event};
+use hedgerow_net::{CallOptions, GroupClient, Message, Peer, Rpc, ServiceId};
+use hedgerow_protocol::{
+    Digest, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, MapTarget, PlacementMember,
+    SERVICE_HBLOCK, UnitEncoding, decode, encode,
+};
+
+use self::assemble::{Plain, Reply, assemble};
+use crate::attachment::container::Container;
+use crate::cache::DiskCache;
+use crate::cipher::Keys;
+use crate::metacache::KnownExtent;
+use crate::metrics::Trace;
+use crate::read::hedge::{EarlyHedges, HedgeDelay, SizeClass};
+use crate::read::nearest::Nearest;
+use crate::read::suspects::{Lacking, suspects};
+
+/// How long peers are asked for a newer shard table and topology.
+pub(crate) const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+/// One member is given this long to answer a read.
+const MEMBER_TIMEOUT: Duration = Duration::from_millis(800);
+/// Members asked for one blob at once: hedging at most doubles the load.
+const MEMBERS_AT_ONCE: usize = 2;
+/// A blob is reported as damaged when every member has denied having an intact copy for this long.
+/// A fault on the way, or a copy that is being moved, passes within it.
+const DAMAGE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why units were not fetched.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FetchError {
+    /// A member that may have a copy did not answer.
+    Unreachable,
+    /// Every member answered, and none has an intact copy of this blob.
+    NoIntactCopy(BlobName),
+}
+
+/// The plain bytes of units, by (blob, unit).
+pub(crate) type Units = BTreeMap<(BlobName, u16), Bytes>;
+
+/// Since when each blob that one read's fresh look-ups name has had no intact copy.
+#[derive(Default)]
+pub(crate) struct DamageWatch(BTreeMap<BlobName, Instant>);
+
+impl DamageWatch {
+    /// Notes that `blob` has no intact copy; true once that has lasted for [`DAMAGE_TIMEOUT`].
+    pub(crate) fn is_lasting(&mut self, blob: BlobName, now: Instant) -> bool {
+        now.since(*self.0.entry(blob).or_insert(now)) >= DAMAGE_TIMEOUT
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+/// Fetches the blobs of one disk or snapshot.
+pub(crate) struct Fetcher {
+    env: Env,
+    rpc: Rpc,
+    groups: GroupClient,
+    keys: Arc<Keys>,
+    hedging: Mutex<Hedging>,
+    hedged_reads: OnceLock<Counter>,
+    /// Set for a client's attachment at a node that has a client cache.
+    pub(crate) cache: OnceLock<DiskCache>,
+}
+
+#[derive(Default)]
+struct Hedging {
+    late: HedgeDelay,
+    early: EarlyHedges,
+}
+
+impl Fetcher {
+    pub(crate) fn new(env: Env, rpc: Rpc, groups: GroupClient, keys: Arc<Keys>) -> Self {
+        Self {
+            env,
+            rpc,
+            groups,
+            keys,
+            hedging: Mutex::default(),
+            hedged_reads: OnceLock::new(),
+            cache: OnceLock::new(),
+        }
+    }
+
+    /// Fetches what the extents name and puts it together.
+    pub(crate) async fn fetch(
+        &self,
+        container: &Container,
+        range: &Range<u32>,
+        extents: &[KnownExtent],
+        lacking: &Mutex<Vec<Lacking>>,
+        trace: &Trace,
+    ) -> Result<Bytes, FetchError> {
+        let _phase = self.env.phase(Phase::Read);
+        if let Some(cache) = self.cache.get().filter(|cache| cache.is_on()) {
+            // Boxed, so that the future of other disks' reads stays small.
+            let replies = Box::pin(self.fetch_cached(cache, container, extents, lacking, trace));
+            return Ok(assemble(range, extents, &replies.await?));
+        }
+        let wanted = wanted(extents, self.env.tuning().hedge_by_member);
+        let replies = self.fetch_blobs(container, &wanted, lacking, trace).await?;
+        Ok(assemble(range, extents, &replies))
+    }
+
+    /// Fetches every unit that the extents name, checked against their digests, for background work.
+    pub(crate) async fn fetch_units(
+        &self,
+        container: &Container,
+        extents: &[KnownExtent],
+        lacking: &Mutex<Vec<Lacking>>,
+        trace: &Trace,
+    ) -> Result<Units, FetchError> {
+        let (wanted, mut units) = (wanted(extents, false), Units::new());
+        for reply in self.fetch_blobs(container, &wanted, lacking, trace).await? {
+            for (number, unit) in &reply.units {
+                let (buffer, within) = reply.locate(unit);
+                units.insert((reply.blob, *number), buffer.slice(within));
+            }
+        }
+        Ok(units)
+    }
+
+    async fn fetch_blobs(
+        &self,
+        container: &Container,
+        wanted: &[Wanted],
+        lacking: &Mutex<Vec<Lacking>>,
+        trace: &Trace,
+    ) -> Result<Vec<Reply>, FetchError> {
+        let fetch = |want| async move {
+            match self.fetch_blob(container, want, lacking, trace).await {
+                Err(_) if active(Mutant::MissingUnitReadsAsZeros) => Ok(None),
+                fetched => fetched.map(Some),
+            }
+        };
+        if let [want] = wanted {
+            return Ok(Vec::from_iter(fetch(want).await?));
+        }
+        let fetched = try_join_all(wanted.iter().map(fetch)).await?;
+        Ok(fetched.into_iter().flatten().collect())
+    }
+
+    async fn fetch_blob(
+        &self,
+        container: &Container,
+        want: &Wanted,
+        lacking: &Mutex<Vec<Lacking>>,
+        trace: &Trace,
+    ) -> Result<Reply, FetchError> {
+        let (blob, readers) = (want.blob, self.readers(container, want));
+        let readers = readers.ok_or(FetchError::Unreachable)?;
+        let mut error = FetchError::NoIntactCopy(blob);
+        let first = want.hedges_early.then(|| readers.first()).flatten();
+        let first = pin!(first.map(|member| self.read_from(*member, want, trace)));
+        let mut left = readers[usize::from(first.is_some())..].iter();
+        // Nearly every read ends here, without the allocations and the extra wake-up of a set of futures.
+        let mut slow = None;
+        if let Some(mut first) = first.as_pin_mut() {
+            match self.wait_alone(first.as_mut(), &readers, want).await {
+                Some((_, Fetched::Units(reply))) => return Ok(reply),
+                Some(failed) => self.note_failure(failed, want, lacking, &mut error),
+                None => slow = Some(Either::Left(first)),
+            }
+        }
+        let mut asked = FuturesUnordered::from_iter(slow);
+        loop {
+            // Each turn follows a failed request, or one that has become slow.
+            let next = left.next();
+            asked.extend(next.map(|member| Either::Right(self.read_from(*member, want, trace))));
+            let answer = if asked.len() < MEMBERS_AT_ONCE && left.len() > 0 {
+                let delay = self.hedging().late.get();
+                match self.env.timeout(delay, asked.next()).await {
+                    Ok(answer) => answer,
+                    Err(_) => {
+                        self.count_hedge();
+                        continue;
+                    }
+                }
+            } else {
+                asked.next().await
+            };
+            match answer.ok_or(error)? {
+                (_, Fetched::Units(reply)) => return Ok(reply),
+                failed => self.note_failure(failed, want, lacking, &mut error),
+            }
+        }
+    }
+
+    /// The members to ask, in order; `None` if the placement is not known.
+    fn readers(&self, container: &Container, want: &Wanted) -> Option<Vec<PlacementMember>> {
+        let nearest = self.nearest();
+        container.with(|state| {
+            let placement = state.placements.get(&want.blob.container)?;
+            let mut missing = want.missing.clone();
+            if want.hedges_early {
+                // A member that missed a write's quorum has it a moment later. Asking one on this
+                // node costs no message.
+                for own in placement
+                    .members
+                    .iter()
+                    .filter(|one| one.node == nearest.own)
+                {
+                    missing.remove(&own.store);
+                }
+            }
+            Some(nearest.readers(placement, &missing))
+        })
+    }
+
+    /// Awaits `read`, which went to the first of `readers`. `None`: the second is to be asked as well.
+    async fn wait_alone<F: Future>(
+        &self,
+        mut read: Pin<&mut F>,
+        readers: &[PlacementMember],
+        want: &Wanted,
+    ) -> Option<F::Output> {
+        let [first, second, ..] = readers else {
+            return Some(read.await);
+        };
+        // A store on this node may answer from memory, and then no timer is needed.
+        if let Some(answer) = poll_immediate(read.as_mut()).await {
+            return Some(answer);
+        }
+        let began = self.env.now();
+        let (early, late) = {
+            let hedging = self.hedging();
+            let early = hedging.early.delay(first.store, want.size());
+            (early, hedging.late.get())
+        };
+        let mut is_hedged = false;
+        if let Some(early) = early.filter(|early| *early < late) {
+            if let Ok(answer) = self.env.deadline(began + early, read.as_mut()).await {
+                return Some(answer);
+            }
+            is_hedged = self.nearest().is_stand_in(first, second) && self.hedging().early.spend();
+        }
+        if !is_hedged && let Ok(answer) = self.env.deadline(began + late, read).await {
+            return Some(answer);
+        }
+        self.count_hedge();
+        None
+    }
+
+    fn count_hedge(&self) {
+        let counter = self.hedged_reads.get_or_init(|| {
+            let help = "Reads that went to a second member because the first was slow.";
+            let metrics = self.env.metrics();
+            metrics.counter("hedgerow_hedged_reads_total", help, &[])
+        });
+        counter.increment();
+    }
+
+    /// Takes in an answer without the units.
+    fn note_failure(
+        &self,
+        (store, answer): (StoreId, Fetched),
+        want: &Wanted,
+        lacking: &Mutex<Vec<Lacking>>,
+        error: &mut FetchError,
+    ) {
+        let name = want.blob;
+        match answer {
+            Fetched::Missing if !want.missing.contains(&store) => {
+                let mut lacking = lacking.lock().expect("no panic under this lock");
+                lacking.push(Lacking { store, name });
+            }
+            Fetched::Nothing => {
+                *error = FetchError::Unreachable;
+                event!(self.env, Debug, "proxy", "{name}: no answer from {store}");
+            }
+            Fetched::Missing | Fetched::Damaged | Fetched::Units(_) => {}
+        }
+    }
+
+    async fn read_from(
+        &self,
+        PlacementMember { store, node, .. }: PlacementMember,
+        want: &Wanted,
+        trace: &Trace,
+    ) -> (StoreId, Fetched) {
+        let _wait = trace.wait(IoStage::Read, || Some(node));
+        let Some(address) = self.groups.directory().address_of(node) else {
+            self.groups.refresh(self.env.now() + REFRESH_TIMEOUT).await;
+            return (store, Fetched::Nothing);
+        };
+        let (peer, began) = (Peer::new(address, node), self.env.now());
+        let fetched = self.read_units(&peer, store, want).await;
+        if matches!(fetched, Fetched::Units(_)) {
+            let latency = self.env.now().since(began);
+            let mut hedging = self.hedging();
+            hedging.late.record(latency);
+            if want.hedges_early {
+                hedging.early.record(store, want.size(), latency);
+            }
+        }
+        (store, fetched)
+    }
+
+    fn hedging(&self) -> MutexGuard<'_, Hedging> {
+        self.hedging.lock().expect("no panic under this lock")
+    }
+
+    /// Orders members by the present view of the cluster.
+    pub(crate) fn nearest(&self) -> Nearest<impl Fn(NodeId) -> u32> {
+        Nearest {
+            view: self.groups.directory().view(),
+            own: self.rpc.identity().node,
+            // Powers of two of 128 microseconds.
+            latency_class: |node| {
+                let micros = self.rpc.latency(&node).map_or(0, |rtt| rtt.as_micros());
+                u128::BITS - (micros / 128).leading_zeros()
+            },
+        }
+    }
+
+    async fn read_units(&self, peer: &Peer, store: StoreId, want: &Wanted) -> Fetched {
+        let (name, wanted) = (want.blob, &want.units);
+        let units = wanted.iter().map(|(unit, _)| *unit).collect();
+        let request = HBlockRequest::Read { store, name, units };
+        let Some(reply) = self.ask_member(peer, &request).await else {
+            return Fetched::Nothing;
+        };
+        let records = match decode::<HBlockReply>(&reply.head) {
+            Ok(HBlockReply::Units(records)) if records.len() == wanted.len() => records,
+            Ok(HBlockReply::Refused(HBlockRefusal::Missing)) => return Fetched::Missing,
+            Ok(HBlockReply::Refused(HBlockRefusal::Damaged)) => return Fetched::Damaged,
+            Ok(_) | Err(_) => return Fetched::Nothing,
+        };
+        let mut at = 0;
+        let mut decoded = Vec::with_capacity(records.len());
+        for ((unit, digest), record) in wanted.iter().zip(&records) {
+            let end = at + record.stored_bytes as usize;
+            if end > reply.payload.len() {
+                return Fetched::Nothing;
+            }
+            let stored = reply.payload.slice(at..end);
+            match self.keys.open((name, *unit), record, stored, *digest) {
+                Ok(_) if record.encoding == UnitEncoding::Plain && !self.keys.is_sealing() => {
+                    decoded.push((*unit, Plain::Stored(at..end)));
+                }
+                Ok(plain) => decoded.push((*unit, Plain::Decompressed(plain))),
+                Err(error) => {
+                    event!(
+                        self.env,
+                        Warn,
+                        "proxy",
+                        "{name} unit {unit} at {store}: {error}"
+                    );
+                    self.report_suspect(peer.clone(), store, name);
+                    return Fetched::Damaged;
+                }
+            }
+            self.fill_cache(want, *unit, record, &reply.payload[at..end]);
+            at = end;
+        }
+        Fetched::Units(Reply {
+            blob: name,
+            payload: reply.payload,
+            units: decoded,
+        })
+    }
+
+    async fn ask_member(&self, peer: &Peer, request: &HBlockRequest) -> Option<Message> {
+        let message = Message::new(encode(request), Bytes::new());
+        let options = CallOptions::within(MEMBER_TIMEOUT);
+        self.rpc
+            .call_with(peer, ServiceId(SERVICE_HBLOCK), message, options)
+            .await
+            .ok()
+    }
+
+    /// Tells those of `lacking` that should have their blob, going by the `fresh` look-up.
+    pub(crate) fn report_lacking(
+        &self,
+        container: &Container,
+        lacking: &[Lacking],
+        fresh: &[KnownExtent],
+    ) {
+        let placements = container.with(|state| state.placements.clone());
+        for Lacking { store, name } in suspects(lacking, fresh, &placements) {
+            event!(
+                self.env,
+                Warn,
+                "proxy",
+                "{store} should have {name} and has not"
+            );
+            if let Some(peer) = self.groups.directory().peer_of_store(store) {
+                self.report_suspect(peer, store, name);
+            }
+        }
+    }
+
+    /// Tells a member that a copy of it looks damaged; it checks for itself.
+    fn report_suspect(&self, peer: Peer, store: StoreId, name: BlobName) {
+        let message = Message::new(
+            encode(&HBlockRequest::Suspect { store, name }),
+            Bytes::new(),
+        );
+        let options = CallOptions::within(MEMBER_TIMEOUT);
+        let call = self
+            .rpc
+            .call_with(&peer, ServiceId(SERVICE_HBLOCK), message, options);
+        self.env.spawn("proxy-suspect", async move {
+            // Advice only: the member scrubs by itself when this is lost.
+            drop(call.await);
+        });
+    }
+}
+
+/// What a member answered to a read of units.
+enum Fetched {
+    /// Them, with the digests that the map has.
+    Units(Reply),
+    /// It does not have the blob.
+    Missing,
+    /// Its copy is damaged.
+    Damaged,
+    /// No answer, or none that says anything about its copy.
+    Nothing,
+}
+
+/// What is wanted of one blob.
+struct Wanted {
+    blob: BlobName,
+    /// Ascending.
+    units: Vec<(u16, Digest)>,
+    blocks: u32,
+    missing: BTreeSet<StoreId>,
+    hedges_early: bool,
+    fills_cache: bool,
+}
+
+impl Wanted {
+    fn size(&self) -> SizeClass {
+        SizeClass::of(self.blocks)
+    }
+}
+
+/// What `extents` need of each blob, ascending by name.
+fn wanted(extents: &[KnownExtent], hedges_early: bool) -> Vec<Wanted> {
+    let mut wanted: Vec<Wanted> = Vec::with_capacity(1);
+    for extent in extents {
+        let MapTarget::Data {
+            blob, unit, digest, ..
+        } = extent.target
+        else {
+            continue;
+        };
+        let found = wanted.binary_search_by_key(&blob, |want| want.blob);
+        let at = found.unwrap_or_else(|at| {
+            let want = Wanted {
+                blob,
+                units: Vec::new(),
+                blocks: 0,
+                missing: BTreeSet::new(),
+                hedges_early,
+                fills_cache: false,
+            };
+            wanted.insert(at, want);
+            at
+        });
+        let want = &mut wanted[at];
+        if let Err(at) = want.units.binary_search_by_key(&unit, |(unit, _)| *unit) {
+            want.units.insert(at, (unit, digest));
+        }
+        want.blocks += extent.blocks;
+        want.missing
+            .extend(extent.missing.iter().flat_map(|missing| missing.iter()));
+    }
+    wanted
+}
+
+/// `unit`; with `mutant`, the first unit of `blob` that was fetched.
+pub(crate) fn unit_to_copy(units: &Units, blob: BlobName, unit: u16, mutant: Mutant) -> u16 {
+    if unit == 0 || !active(mutant) {
+        return unit;
+    }
+    let first = units.range((blob, 0)..(blob, unit)).next();
+    first.map_or(unit, |((_, first), _)| *first)
+}

@@ -1,0 +1,329 @@
+//! [`SnapshotReader`]: reads a snapshot on any node, without a lease, a fence or a log entry.
+//!
+//! Invariant: a shard's answer is used only if the snapshot was seen to exist at that shard's
+//! revision of the retention or a later one. A pruned snapshot therefore never reads as zeros.
+//! Does not: cache the map, or keep the snapshot from being deleted.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, Env, KeyError};
+use hedgerow_net::{GroupClient, Rpc};
+use hedgerow_protocol::{
+    HistoryAnswer, HistoryQuery, ReadSource, RootAnswer, RootQuery, ShardRefusal, ShardReply,
+    ShardRequest, SnapshotAnswer, SnapshotQuery,
+};
+
+use crate::attachment::container::{Container, known_extents};
+use crate::attachment::disk::{BACKOFF_FIRST, BACKOFF_MAX, READ_TIMEOUT};
+use crate::cipher::Keys;
+use crate::dedup::{Freshness, locate};
+use crate::metacache::KnownExtent;
+use crate::metrics::Trace;
+use crate::pieces::{Piece, pieces};
+use crate::read::LOOK_UP_TIMEOUT;
+use crate::read::fetch::{DamageWatch, FetchError, Fetcher, REFRESH_TIMEOUT};
+use crate::read::suspects::Lacking;
+use crate::{AttachError, Proxy};
+
+/// The longest read: that of a gateway, whose look-up is known to fit one message.
+const READ_BYTES_MAX: u64 = 16 << 20;
+/// How long the root is asked whether the snapshot exists; an election ends within it.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why a snapshot was not read.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SnapshotReadError {
+    /// The request is wrong; the text says why.
+    #[error("{0}")]
+    Invalid(String),
+    /// The snapshot or its disk was deleted. A retry will not help.
+    #[error("the snapshot was deleted")]
+    Deleted,
+    /// The root, a shard or the stores did not answer in time: try again later.
+    #[error("unavailable: {0}")]
+    Unavailable(String),
+    /// Every member that should hold this blob answered, and none has an intact copy.
+    #[error("no intact copy of {0}")]
+    Damaged(String),
+    /// The disk is encrypted, and its keys are not available.
+    #[error(transparent)]
+    Key(KeyError),
+}
+
+fn unavailable(reason: impl ToString) -> SnapshotReadError {
+    SnapshotReadError::Unavailable(reason.to_string())
+}
+
+/// Reads one snapshot. Clones share what is known of it.
+///
+/// A source without a snapshot gives the disk as each look-up finds it, which is consistent only
+/// while nobody writes.
+#[derive(Clone)]
+pub struct SnapshotReader(Arc<Shared>);
+
+struct Shared {
+    env: Env,
+    groups: GroupClient,
+    fetcher: Fetcher,
+    source: ReadSource,
+    /// The disk is encrypted, and this reader has no keys.
+    is_locked: bool,
+    /// The newest revision of the disk's retention at which the snapshot existed.
+    confirmed: AtomicU64,
+    /// A range of which some copy was missing is being looked up again.
+    looking_again: AtomicBool,
+}
+
+impl Proxy {
+    /// A reader of `source` that has the disk's keys.
+    ///
+    /// # Errors
+    /// [`SnapshotReadError`].
+    pub async fn snapshot_reader(
+        &self,
+        source: ReadSource,
+    ) -> Result<SnapshotReader, SnapshotReadError> {
+        let keys = self.keys_for(&source.disk).await;
+        let keys = keys.map_err(|error| match error {
+            AttachError::Key(error) => SnapshotReadError::Key(error),
+            AttachError::NoSuchDisk(_) => SnapshotReadError::Deleted,
+            other => unavailable(other),
+        })?;
+        let (env, rpc, groups) = (
+            self.env().clone(),
+            self.rpc().clone(),
+            self.groups().clone(),
+        );
+        Ok(SnapshotReader::with_keys(env, rpc, groups, source, keys))
+    }
+}
+
+impl SnapshotReader {
+    /// A reader of `source`, as the root answered it. Only one from [`Proxy::snapshot_reader`] can
+    /// read the contents of an encrypted disk.
+    #[must_use]
+    pub fn new(env: Env, rpc: Rpc, groups: GroupClient, source: ReadSource) -> Self {
+        let keys = Arc::new(Keys::none(&source.disk.policy));
+        Self::with_keys(env, rpc, groups, source, keys)
+    }
+
+    fn with_keys(
+        env: Env,
+        rpc: Rpc,
+        groups: GroupClient,
+        source: ReadSource,
+        keys: Arc<Keys>,
+    ) -> Self {
+        Self(Arc::new(Shared {
+            is_locked: keys.is_sealing() && keys.key_id() == 0,
+            fetcher: Fetcher::new(env.clone(), rpc, groups.clone(), keys),
+            env,
+            groups,
+            confirmed: AtomicU64::new(source.retention.revision),
+            source,
+            looking_again: AtomicBool::new(false),
+        }))
+    }
+
+    /// The size of the disk when the snapshot was taken.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        let ReadSource { disk, snapshot, .. } = &self.0.source;
+        snapshot
+            .as_ref()
+            .map_or(disk.size_bytes, |snapshot| snapshot.size_bytes)
+    }
+
+    /// Reads `length` bytes at `offset`. Both are multiples of 512, and `length` is at most 16 MiB.
+    ///
+    /// # Errors
+    /// [`SnapshotReadError`].
+    pub async fn read(&self, offset: u64, length: u64) -> Result<Bytes, SnapshotReadError> {
+        self.check(offset, length)?;
+        if self.0.is_locked {
+            return Err(SnapshotReadError::Key(KeyError::NotConfigured));
+        }
+        let container_bytes = self.0.source.disk.container_bytes;
+        let cut = pieces(offset, length, container_bytes, container_bytes);
+        let mut parts = try_join_all(cut.iter().map(|piece| self.read_piece(piece))).await?;
+        if parts.len() == 1 {
+            return Ok(parts.remove(0));
+        }
+        Ok(parts.concat().into())
+    }
+
+    /// Returns when a shard's answer that carries `revision` may be used. It asks the root only if
+    /// the snapshot has not been seen to exist at that revision.
+    ///
+    /// # Errors
+    /// [`SnapshotReadError::Deleted`] or [`SnapshotReadError::Unavailable`].
+    pub async fn confirm(&self, revision: u64) -> Result<(), SnapshotReadError> {
+        let Shared {
+            source,
+            groups,
+            confirmed,
+            ..
+        } = &*self.0;
+        let is_news = revision > confirmed.load(Ordering::SeqCst);
+        let Some(snapshot) = source.snapshot.as_ref().filter(|_| is_news) else {
+            return Ok(());
+        };
+        let query = RootQuery::Snapshots(SnapshotQuery::ById(snapshot.id));
+        match groups
+            .root_query(query, CONFIRM_TIMEOUT)
+            .await
+            .map_err(unavailable)?
+        {
+            RootAnswer::Snapshots(SnapshotAnswer::Source(found)) => {
+                let found = found.ok_or(SnapshotReadError::Deleted)?;
+                confirmed.fetch_max(found.retention.revision, Ordering::SeqCst);
+                Ok(())
+            }
+            _ => Err(unavailable("the root gave an unexpected answer")),
+        }
+    }
+
+    fn check(&self, offset: u64, length: u64) -> Result<(), SnapshotReadError> {
+        let size_bytes = self.size_bytes();
+        let reason = if !(offset | length).is_multiple_of(BLOCK_UNIT_BYTES) {
+            format!("both must be multiples of {BLOCK_UNIT_BYTES}")
+        } else if length > READ_BYTES_MAX {
+            format!("one read returns at most {READ_BYTES_MAX} bytes")
+        } else if offset
+            .checked_add(length)
+            .is_none_or(|end| end > size_bytes)
+        {
+            format!("the snapshot ends at {size_bytes}")
+        } else {
+            return Ok(());
+        };
+        Err(SnapshotReadError::Invalid(format!(
+            "cannot read {length} bytes at offset {offset}: {reason}"
+        )))
+    }
+
+    /// Every attempt looks the range up anew: compaction may have moved its blobs.
+    async fn read_piece(&self, piece: &Piece) -> Result<Bytes, SnapshotReadError> {
+        let Shared {
+            env,
+            source,
+            fetcher,
+            ..
+        } = &*self.0;
+        let container = Container::new(ContainerId {
+            family: source.disk.family,
+            disk: source.disk.disk,
+            index: piece.index,
+        });
+        let range = piece.first_block..piece.first_block + piece.blocks;
+        let give_up = env.now() + READ_TIMEOUT;
+        let (mut pause, mut damaged) = (BACKOFF_FIRST, DamageWatch::default());
+        loop {
+            let error = match self.look_up(&container, &range).await {
+                Ok(extents) => {
+                    let (lacking, trace) = (Mutex::default(), Trace::default());
+                    let fetched = fetcher.fetch(&container, &range, &extents, &lacking, &trace);
+                    match fetched.await {
+                        Ok(bytes) => {
+                            let lacking = lacking.into_inner().expect("no panic under this lock");
+                            self.look_again(container, range, lacking);
+                            return Ok(bytes);
+                        }
+                        Err(FetchError::NoIntactCopy(blob)) => {
+                            if damaged.is_lasting(blob, env.now()) {
+                                return Err(SnapshotReadError::Damaged(blob.to_string()));
+                            }
+                        }
+                        Err(FetchError::Unreachable) => damaged.clear(),
+                    }
+                    unavailable(format!("{}: no usable copy", container.id))
+                }
+                Err(error @ SnapshotReadError::Unavailable(_)) => error,
+                Err(error) => return Err(error),
+            };
+            if env.now() >= give_up {
+                return Err(error);
+            }
+            env.sleep(pause).await;
+            pause = (pause * 2).min(BACKOFF_MAX);
+        }
+    }
+
+    /// The extents of `range`; `container` learns their placements.
+    async fn look_up(
+        &self,
+        container: &Container,
+        range: &Range<u32>,
+    ) -> Result<Vec<KnownExtent>, SnapshotReadError> {
+        let Shared {
+            env,
+            source,
+            groups,
+            ..
+        } = &*self.0;
+        let request = ShardRequest::History(HistoryQuery::Lookup {
+            container: container.id,
+            chain: source.chain.clone(),
+            first_block: range.start,
+            blocks: range.end - range.start,
+        });
+        let reply = match groups.directory().shard_of(container.id) {
+            Some(group) => groups
+                .shard(group, request, LOOK_UP_TIMEOUT)
+                .await
+                .map_err(unavailable),
+            None => Err(unavailable("the shard table is not known")),
+        };
+        let error = match reply {
+            Ok(ShardReply::History(HistoryAnswer::View { view, revision })) => {
+                self.confirm(revision).await?;
+                for (id, placement) in &view.placements {
+                    container.learn(*id, placement.clone());
+                }
+                let (mut extents, fresh) = (known_extents(&view), Freshness::Fresh);
+                if !source.disk.policy.deduplication
+                    || locate((env, groups), container, &mut extents, fresh).await
+                {
+                    return Ok(extents);
+                }
+                unavailable("the shard of a shared blob does not answer")
+            }
+            Ok(ShardReply::Refused(refusal @ ShardRefusal::Deleted)) => {
+                if source.snapshot.is_none() {
+                    return Err(SnapshotReadError::Deleted);
+                }
+                self.confirm(u64::MAX).await?;
+                unavailable(refusal)
+            }
+            Ok(ShardReply::Refused(refusal)) => unavailable(refusal),
+            Ok(_) => unavailable("the shard gave an unexpected answer"),
+            Err(error) => error,
+        };
+        // The container may have moved to another shard.
+        groups.refresh(env.now() + REFRESH_TIMEOUT).await;
+        Err(error)
+    }
+
+    /// Has the members repaired that lack a blob which a later look-up still names. One range at a
+    /// time; a later read or a scrub finds the others.
+    fn look_again(&self, container: Container, range: Range<u32>, lacking: Vec<Lacking>) {
+        if lacking.is_empty() || self.0.looking_again.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        let reader = self.clone();
+        self.0.env.spawn("snapshot-look-again", async move {
+            if let Ok(fresh) = reader.look_up(&container, &range).await {
+                reader
+                    .0
+                    .fetcher
+                    .report_lacking(&container, &lacking, &fresh);
+            }
+            reader.0.looking_again.store(false, Ordering::SeqCst);
+        });
+    }
+}
