@@ -46,7 +46,7 @@ impl VirtualDisk {
     ) -> Result<Transacted, IoError> {
         let container = self.0.partition(partition)?;
         transaction.check().map_err(|_| IoError::OutOfRange)?;
-        if self.0.is_read_only.get() == Some(&true) {
+        if self.0.state.read_only() == Some(true) {
             return Err(IoError::Unavailable("the disk is read-only".into()));
         }
         let (shared, claim) = (Arc::clone(&self.0), self.0.inflight.claim_rows());
@@ -60,7 +60,7 @@ impl VirtualDisk {
 
     /// Makes this attachment refuse transactions, as the disk's options say: a grant has none.
     pub fn set_read_only(&self) {
-        self.0.is_read_only.get_or_init(|| true);
+        self.0.state.learn_read_only(true);
     }
 
     /// The values of `keys`; at one instant unless they exceed one answer.

@@ -15,14 +15,13 @@ use futures_util::future::{select, try_join_all};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Generation, GroupId};
 use hedgerow_protocol::{
-    DiskRecord, Grant, ProxySession, RootAnswer, RootQuery, ShardCommand, ShardOutcome,
-    ShardRefusal,
+    Grant, ProxySession, RootAnswer, RootQuery, ShardCommand, ShardOutcome, ShardRefusal,
 };
 use tokio::sync::Notify;
 
 use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError, VirtualDisk};
 use crate::attachment::fence::FENCE_TIMEOUT;
-use crate::attachment::term::Term;
+use crate::attachment::term::{Standing, Term};
 
 /// What one holder of a clustered disk knows beside its term.
 pub(crate) struct Clustered {
@@ -62,7 +61,7 @@ impl Attachment {
     /// attachment, unless it is its own. `Ok`: retry after a pause.
     pub(crate) fn overtaken(&self, current: Generation, reason: &str) -> Result<(), IoError> {
         let Some(clustered) = &self.clustered else {
-            if self.has_asked_for(current) {
+            if self.state.has_asked_for(current) {
                 return Ok(());
             }
             self.lose_fenced(reason);
@@ -94,7 +93,7 @@ impl Attachment {
                 }
             }
         });
-        select(pin!(self.wait_lost()), following).await;
+        select(pin!(self.state.wait_lost()), following).await;
     }
 
     /// Asks the root once. True if the term is then at least as new as the root was at the call.
@@ -108,7 +107,7 @@ impl Attachment {
             self.lose("the disk was deleted");
             return false;
         };
-        match self.with_term(|term| term.follow(&record, clustered.session)) {
+        match self.state.follow(&record, clustered.session) {
             Standing::Admitted => true,
             Standing::Renewing => false,
             Standing::Removed => {
@@ -176,34 +175,6 @@ impl VirtualDisk {
         match &self.0.clustered {
             Some(clustered) => Box::pin(self.0.floor_shards(clustered)).await,
             None => self.settled().await,
-        }
-    }
-}
-
-/// What a disk's record says of one holder's term.
-#[derive(Debug, PartialEq, Eq)]
-enum Standing {
-    Admitted,
-    /// Its session has a later writer: the grant of the next term is on its way.
-    Renewing,
-    Removed,
-}
-
-impl Term {
-    /// Goes on to the generation of `record`, if that is newer and admits this writer.
-    fn follow(&mut self, record: &DiskRecord, session: ProxySession) -> Standing {
-        if record.generation <= self.generation {
-            return Standing::Admitted;
-        }
-        let holders = record.attachments.iter();
-        match holders.clone().find(|held| held.session == session) {
-            None => Standing::Removed,
-            Some(own) if own.writer != self.writer => Standing::Renewing,
-            Some(_) => {
-                self.generation = record.generation;
-                self.writers = holders.map(|held| held.writer).collect();
-                Standing::Admitted
-            }
         }
     }
 }

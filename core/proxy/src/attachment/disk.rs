@@ -8,19 +8,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_env::{
-    ContainerId, ContainerIndex, Env, Generation, GroupId, Instant, LayerId, Sequence,
-    VirtualDiskId, WriterId, event,
+    ContainerId, ContainerIndex, Env, Generation, GroupId, LayerId, Sequence, VirtualDiskId,
+    WriterId, event,
 };
 use hedgerow_net::{GroupClient, Rpc};
 use hedgerow_protocol::{DiskRecord, Grant, Lineage, ShardCommand, ShardOutcome, ShardRefusal};
-use tokio::sync::Notify;
 
 use crate::attachment::clustered::Clustered;
 use crate::attachment::container::Container;
@@ -28,6 +27,7 @@ use crate::attachment::fence::{FENCE_TIMEOUT, FENCES_AT_ONCE};
 use crate::attachment::inflight::{InflightOperations, Operation, OperationTag};
 use crate::attachment::lease::Lease;
 use crate::attachment::policy::KnownPolicy;
+use crate::attachment::state::{AttachmentState, Job, UnderWay};
 use crate::attachment::term::Term;
 use crate::cipher::Keys;
 use crate::compaction::Compaction;
@@ -102,19 +102,11 @@ pub(crate) struct Attachment {
     pub(crate) policy: Mutex<KnownPolicy>,
     pub(crate) keys: Arc<Keys>,
     pub(crate) fetcher: Fetcher,
-    pub(crate) term: Mutex<Term>,
-    /// The generation that it last asked the root for after a pause; 0 before the first.
-    pub(crate) asked_generation: AtomicU64,
+    pub(crate) state: AttachmentState,
     /// Set for a holder of a clustered disk.
     pub(crate) clustered: Option<Clustered>,
     /// Held by a pause and by a detach, so that a detach names the last writer.
     pub(crate) term_change: Arc<tokio::sync::Mutex<()>>,
-    /// Somebody other than a holder request uses it, and will release it.
-    pub(crate) is_owned: AtomicBool,
-    /// A client's change has been attempted under it.
-    pub(crate) is_written: AtomicBool,
-    /// Known once a holder request has written, or [`VirtualDisk::set_read_only`] has said so.
-    pub(crate) is_read_only: OnceLock<bool>,
     pub(crate) compaction: Compaction,
     pub(crate) heat: DiskHeat,
     /// Set for a deduplicating disk.
@@ -124,34 +116,11 @@ pub(crate) struct Attachment {
     /// Set for a client's attachment.
     cache_pool: OnceLock<Arc<CachePool>>,
     inherited_indices: Mutex<BTreeSet<ContainerIndex>>,
-    /// Every container that existed at the attach is fenced.
-    pub(crate) fenced_all: AtomicBool,
-    pub(crate) fenced_signal: Notify,
-    /// A range of which some copy was missing is being looked up again.
-    pub(crate) looking_again: AtomicBool,
-    lost: AtomicBool,
-    pub(crate) lost_at: OnceLock<Instant>,
-    lost_signal: Notify,
-    /// A newer map is being got.
-    following: AtomicBool,
-    under_way: AtomicU64,
-    idle_signal: Notify,
 }
 
 /// One attachment of a disk.
 #[derive(Clone)]
 pub struct VirtualDisk(pub(crate) Arc<Attachment>);
-
-/// Counts an operation as under way until dropped.
-pub(crate) struct UnderWay<'a>(&'a Attachment);
-
-impl Drop for UnderWay<'_> {
-    fn drop(&mut self) {
-        if self.0.under_way.fetch_sub(1, Ordering::SeqCst) == 1 {
-            self.0.idle_signal.notify_waiters();
-        }
-    }
-}
 
 impl VirtualDisk {
     pub(crate) fn new(
@@ -172,13 +141,9 @@ impl VirtualDisk {
             groups,
             committers,
             lease,
-            term: Mutex::new(Term::new(&grant, lineage)),
-            asked_generation: AtomicU64::new(0),
+            state: AttachmentState::new(Term::new(&grant, lineage)),
             clustered: Clustered::of(&grant),
             term_change: Arc::default(),
-            is_owned: AtomicBool::new(false),
-            is_written: AtomicBool::new(false),
-            is_read_only: OnceLock::new(),
             policy: Mutex::new(KnownPolicy::granted(grant.disk.policy.clone())),
             heat: DiskHeat::new(&grant.disk.policy),
             dedup: OnceLock::new(),
@@ -189,15 +154,6 @@ impl VirtualDisk {
             cache_pool: OnceLock::new(),
             inherited_indices: Mutex::default(),
             inflight,
-            fenced_all: AtomicBool::new(false),
-            fenced_signal: Notify::new(),
-            looking_again: AtomicBool::new(false),
-            lost: AtomicBool::new(false),
-            lost_at: OnceLock::new(),
-            lost_signal: Notify::new(),
-            following: AtomicBool::new(false),
-            under_way: AtomicU64::new(0),
-            idle_signal: Notify::new(),
         }))
     }
 
@@ -255,7 +211,7 @@ impl VirtualDisk {
 
     /// Completes when this attachment is fenced.
     pub async fn lost(&self) {
-        self.0.wait_lost().await;
+        self.0.state.wait_lost().await;
     }
 
     /// Ends this attachment here: nothing more is read or written under it.
@@ -346,17 +302,7 @@ impl VirtualDisk {
     /// # Errors
     /// [`IoError::Fenced`].
     pub async fn settled(&self) -> Result<(), IoError> {
-        loop {
-            let fenced = self.0.fenced_signal.notified();
-            let lost = self.0.lost_signal.notified();
-            if self.is_lost() {
-                return Err(IoError::Fenced);
-            }
-            if self.0.fenced_all.load(Ordering::SeqCst) {
-                return Ok(());
-            }
-            futures_util::future::select(std::pin::pin!(fenced), std::pin::pin!(lost)).await;
-        }
+        self.0.state.wait_settled().await
     }
 
     /// Makes everything in `range` (bytes, whole blocks; also beyond the end) read as zeros, should
@@ -436,13 +382,7 @@ impl VirtualDisk {
 
     /// Waits until no operation is under way.
     pub async fn idle(&self) {
-        loop {
-            let idle = self.0.idle_signal.notified();
-            if self.0.is_idle() {
-                return;
-            }
-            idle.await;
-        }
+        self.0.state.wait_idle().await;
     }
 
     /// Tells shards low-water marks that no commit has carried, once per mark. The last marks of
@@ -453,7 +393,7 @@ impl VirtualDisk {
         }
         let mut containers = self.0.known_containers();
         for container in &containers {
-            let due = self.0.with_term(|term| {
+            let due = self.0.state.with_term(|term| {
                 let low_water = container.with(|state| state.untold_low_water());
                 low_water.map(|low_water| (term.writer, low_water))
             });
@@ -485,7 +425,7 @@ impl Attachment {
             };
             match self.committers.propose(group, command).await {
                 Ok(ShardOutcome::Ended(_) | ShardOutcome::Done) => {
-                    self.with_term(|term| {
+                    self.state.with_term(|term| {
                         // The next term counts its sequences from the start.
                         if term.writer == writer {
                             container.with(|state| {
@@ -507,14 +447,14 @@ impl Attachment {
     }
 
     pub(crate) fn begin(&self) -> UnderWay<'_> {
-        self.under_way.fetch_add(1, Ordering::SeqCst);
+        let under_way = self.state.begin_operation();
         self.compaction.requests.fetch_add(1, Ordering::Relaxed);
-        UnderWay(self)
+        under_way
     }
 
     /// Whether no client's operation is under way.
     pub(crate) fn is_idle(&self) -> bool {
-        self.under_way.load(Ordering::SeqCst) == 0
+        self.state.is_idle()
     }
 
     /// The layer that is written.
@@ -523,7 +463,7 @@ impl Attachment {
     }
 
     pub(crate) fn is_lost(&self) -> bool {
-        self.lost.load(Ordering::SeqCst)
+        self.state.is_lost()
     }
 
     pub(crate) fn lose(&self, reason: &str) {
@@ -561,22 +501,7 @@ impl Attachment {
 
     /// True when it had not ended before.
     fn end(&self) -> bool {
-        self.lost_at.get_or_init(|| self.env.now());
-        let ends = !self.lost.swap(true, Ordering::SeqCst);
-        if ends {
-            self.lost_signal.notify_waiters();
-        }
-        ends
-    }
-
-    pub(crate) async fn wait_lost(&self) {
-        loop {
-            let signal = self.lost_signal.notified();
-            if self.is_lost() {
-                return;
-            }
-            signal.await;
-        }
+        !self.is_lost() && self.state.mark_lost(self.env.now())
     }
 
     pub(crate) fn lease_holds(&self) -> bool {
@@ -606,7 +531,7 @@ impl Attachment {
     /// Once all containers are fenced this attachment knows each one that exists, and while its
     /// lease holds nobody else can add one. A clone's ancestors count as using theirs.
     pub(crate) fn unused_until(&self, offset: u64) -> u64 {
-        let knows_all = self.fenced_all.load(Ordering::SeqCst) && !self.is_clustered();
+        let knows_all = self.state.is_settled() && !self.is_clustered();
         if !knows_all || self.record.layers.len() > 1 {
             return offset;
         }
@@ -649,7 +574,7 @@ impl Attachment {
     pub(crate) async fn pause(&self, pause: &mut Duration, operation: Option<&Operation>) {
         let sleep = self.env.sleep(*pause);
         *pause = (*pause * 2).min(BACKOFF_MAX);
-        let lost = self.lost_signal.notified();
+        let lost = self.state.on_loss();
         match operation {
             Some(operation) if !operation.is_cancelled() => {
                 let woken = operation.wake.notified();
@@ -686,11 +611,11 @@ impl Attachment {
             return;
         };
         let is_known = self.groups.directory().epoch() >= *epoch;
-        if is_known || self.following.swap(true, Ordering::SeqCst) {
+        if is_known || !self.state.try_start(Job::RefreshDirectory) {
             return;
         }
         self.refresh_directory().await;
-        self.following.store(false, Ordering::SeqCst);
+        self.state.finish(Job::RefreshDirectory);
     }
 
     pub(crate) async fn refresh_directory(&self) {

@@ -5,7 +5,6 @@
 //! written, and leaves the attachment settled. An earlier holder's staged writes are recovered first.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -111,7 +110,7 @@ impl Attachment {
     /// background.
     pub(crate) async fn fence_existing(&self) {
         if active(Mutant::FenceSkippedOnRead) {
-            self.fenced_all.store(true, Ordering::SeqCst);
+            self.state.mark_settled();
             return;
         }
         let mut pause = BACKOFF_FIRST;
@@ -134,8 +133,7 @@ impl Attachment {
             groups = shards;
             groups.retain(|group| !walked.contains(group));
         }
-        self.fenced_all.store(true, Ordering::SeqCst);
-        self.fenced_signal.notify_waiters();
+        self.state.mark_settled();
         event!(
             self.env,
             Debug,

@@ -79,7 +79,7 @@ impl Drop for Hold {
 impl VirtualDisk {
     /// The caller will release this attachment.
     pub(crate) fn own(&self) {
-        self.0.is_owned.store(true, Ordering::SeqCst);
+        self.0.state.mark_owned();
     }
 }
 
@@ -159,7 +159,7 @@ impl Proxy {
 
     fn borrowed(&self, disk: VirtualDiskId) -> Option<VirtualDisk> {
         let attached = self.unreleased(disk);
-        attached.filter(|disk| !disk.0.is_owned.load(Ordering::SeqCst))
+        attached.filter(|disk| !disk.0.state.is_owned())
     }
 
     /// Releases a borrowed attachment, unless it has more than the caller's `own_requests`.
@@ -244,10 +244,10 @@ impl Hold {
         }
         let disk = self.attach().await?;
         let is_beyond = disk.check(offset, length) == Err(IoError::OutOfRange);
-        if is_beyond || disk.0.is_read_only.get().is_none() {
+        if is_beyond || disk.0.state.read_only().is_none() {
             self.refresh(&disk).await?;
         }
-        if disk.0.is_read_only.get() == Some(&true) {
+        if disk.0.state.read_only() == Some(true) {
             return Err(refused(&"the disk is read-only"));
         }
         match self.change(&disk, WriteRequest::write(offset, data)).await {
@@ -278,9 +278,7 @@ impl Hold {
             let text = format!("{} is a share: only files can be written to it", self.name);
             return Err(HolderReply::Refused(text));
         }
-        disk.0
-            .is_read_only
-            .get_or_init(|| entry.options.is_read_only());
+        disk.0.state.learn_read_only(entry.options.is_read_only());
         disk.set_size_bytes(disk.size_bytes().max(entry.record.size_bytes));
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! One attachment of a disk, from attach until detach or loss.
 //!
-//! `disk` has the attachment and its public handle. `lease`, `term` and `fence` give it the right to
-//! read and write, and `clustered` shares that among several holders. `holder` and `pause` answer
-//! other nodes. `inflight` has the operations that outlast an attachment.
+//! `disk` has the attachment and its public handle, and `state` its transitions. `lease`, `term` and
+//! `fence` give it the right to read and write, and `clustered` shares that among several holders.
+//! `holder` and `pause` answer other nodes. `inflight` has the operations that outlast an attachment.
 
 pub(crate) mod clustered;
 pub(crate) mod container;
@@ -13,4 +13,5 @@ pub(crate) mod inflight;
 pub(crate) mod lease;
 pub(crate) mod pause;
 pub(crate) mod policy;
+pub(crate) mod state;
 pub(crate) mod term;

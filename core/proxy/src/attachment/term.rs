@@ -5,11 +5,11 @@
 //! the generation also rises within a term (`clustered`).
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use hedgerow_env::{Generation, WriterId};
 use hedgerow_protocol::{
-    DomainId, Grant, LayerView, Lineage, Retention, RootOutcome, SnapshotOutcome,
+    DiskRecord, DomainId, Grant, LayerView, Lineage, ProxySession, Retention, RootOutcome,
+    SnapshotOutcome,
 };
 
 use crate::attachment::container::ContainerState;
@@ -46,6 +46,32 @@ impl Term {
             lineage: lineage.map(Arc::new),
         }
     }
+
+    /// Goes on to the generation of `record`, if that is newer and admits this writer.
+    pub(super) fn follow(&mut self, record: &DiskRecord, session: ProxySession) -> Standing {
+        if record.generation <= self.generation {
+            return Standing::Admitted;
+        }
+        let holders = record.attachments.iter();
+        match holders.clone().find(|held| held.session == session) {
+            None => Standing::Removed,
+            Some(own) if own.writer != self.writer => Standing::Renewing,
+            Some(_) => {
+                self.generation = record.generation;
+                self.writers = holders.map(|held| held.writer).collect();
+                Standing::Admitted
+            }
+        }
+    }
+}
+
+/// What a disk's record says of one holder's term.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    Admitted,
+    /// Its session has a later writer: the grant of the next term is on its way.
+    Renewing,
+    Removed,
 }
 
 /// The grant in an answer of the root, with or without a lineage.
@@ -60,25 +86,20 @@ pub(crate) fn grant_of(outcome: &RootOutcome) -> Option<(Grant, Option<Lineage>)
 }
 
 impl Attachment {
-    /// The term does not change during `act`, which may lock containers.
-    pub(crate) fn with_term<T>(&self, act: impl FnOnce(&mut Term) -> T) -> T {
-        act(&mut self.term.lock().expect("no panic under this lock"))
-    }
-
     pub(crate) fn term(&self) -> Term {
-        self.with_term(|term| term.clone())
+        self.state.with_term(|term| term.clone())
     }
 
     pub(crate) fn generation(&self) -> Generation {
-        self.with_term(|term| term.generation)
+        self.state.with_term(|term| term.generation)
     }
 
     pub(crate) fn writer(&self) -> WriterId {
-        self.with_term(|term| term.writer)
+        self.state.with_term(|term| term.writer)
     }
 
     pub(crate) fn lineage(&self) -> Option<Arc<Lineage>> {
-        self.with_term(|term| term.lineage.clone())
+        self.state.with_term(|term| term.lineage.clone())
     }
 
     /// The views that a read looks through: the disk's own layer, then its ancestors.
@@ -94,25 +115,12 @@ impl Attachment {
         chain
     }
 
-    /// Call this before asking the root for the next term, which raises the generation by one.
-    pub(crate) fn expect_next_term(&self) {
-        let next = self.generation().0 + 1;
-        self.asked_generation.store(next, Ordering::SeqCst);
-    }
-
-    /// Whether this attachment has raised the generation to `seen` itself, or is about to. Reads
-    /// are not paused, so one that began in the term before can meet the next.
-    pub(crate) fn has_asked_for(&self, seen: Generation) -> bool {
-        (1..=self.asked_generation.load(Ordering::SeqCst)).contains(&seen.0)
-    }
-
     /// Goes on under `next`, the next term of this attachment. The disk must be paused.
     pub(crate) fn begin_term(&self, next: Term) {
-        self.with_term(|term| {
+        self.state.begin_term(next, || {
             for container in self.known_containers() {
                 container.with(ContainerState::change_writer);
             }
-            *term = next;
         });
     }
 }

@@ -189,7 +189,7 @@ impl Attachment {
             }
         };
         let working = pin!(join(self.take_steps(&budget), merging));
-        select(pin!(self.wait_lost()), working).await;
+        select(pin!(self.state.wait_lost()), working).await;
     }
 
     async fn take_steps(&self, budget: &Budget) -> Result<(), IoError> {
@@ -311,7 +311,7 @@ impl Attachment {
             }
         });
         let _wait = operation.trace.wait(IoStage::Pacing, || None);
-        let (cancelled, lost) = (pin!(operation.cancelled()), pin!(self.wait_lost()));
+        let (cancelled, lost) = (pin!(operation.cancelled()), pin!(self.state.wait_lost()));
         let over = select(select(cancelled, lost), below_limit);
         let _over_or_overdue = self.env.timeout(WRITE_DELAY_MAX, over).await;
     }

@@ -130,7 +130,7 @@ pub(crate) struct Dedup {
 impl Attachment {
     /// Starts deduplication, if the disk asks for it. Only then is `pool` called.
     pub(crate) fn start_dedup(&self, pool: impl FnOnce() -> Arc<DedupPool>) {
-        let (record, domain) = (&self.record, self.with_term(|term| term.domain));
+        let (record, domain) = (&self.record, self.state.with_term(|term| term.domain));
         let Some(domain) = domain.filter(|_| record.policy.deduplication) else {
             return;
         };

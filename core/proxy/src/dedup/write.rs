@@ -163,7 +163,7 @@ impl Attachment {
 
     /// Runs `work` until it ends, `operation` is cancelled or the attachment is lost.
     async fn unless_ended(&self, operation: &Operation, work: impl Future<Output = ()>) {
-        let (cancelled, lost) = (pin!(operation.cancelled()), pin!(self.wait_lost()));
+        let (cancelled, lost) = (pin!(operation.cancelled()), pin!(self.state.wait_lost()));
         select(select(cancelled, lost), pin!(work)).await;
     }
 

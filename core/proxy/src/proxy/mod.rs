@@ -442,7 +442,7 @@ impl Proxy {
         if disk.is_lost() || !Arc::ptr_eq(&lease, &disk.0.lease) {
             return disk.lose("its session has ended");
         }
-        disk.0.expect_next_term();
+        disk.0.state.expect_next_term();
         let (lost, asking) = (pin!(disk.lost()), pin!(self.next_grant(disk, session)));
         let Either::Right((granted, _)) = select(lost, asking).await else {
             // The root may grant it all the same.

@@ -13,7 +13,6 @@ pub(crate) mod suspects;
 
 use std::ops::Range;
 use std::pin::pin;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -26,6 +25,7 @@ use hedgerow_protocol::{
 
 use crate::attachment::container::{Container, known_extents};
 use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError, READ_TIMEOUT};
+use crate::attachment::state::Job;
 use crate::dedup::Freshness;
 use crate::metacache::saved::{blocks_of, pages_of};
 use crate::metacache::{FillToken, KnownExtent};
@@ -310,7 +310,7 @@ impl Attachment {
         range: &Range<u32>,
         lacking: Vec<Lacking>,
     ) {
-        if self.looking_again.swap(true, Ordering::SeqCst) {
+        if !self.state.try_start(Job::RecheckCopies) {
             return;
         }
         let (shared, container) = (Arc::clone(self), Arc::clone(container));
@@ -321,7 +321,7 @@ impl Attachment {
             {
                 shared.fetcher.report_lacking(&container, &lacking, &fresh);
             }
-            shared.looking_again.store(false, Ordering::SeqCst);
+            shared.state.finish(Job::RecheckCopies);
         });
     }
 

@@ -108,7 +108,7 @@ impl Volume {
         self.env().sleep(IDLE_TIME).await;
         let disk = self.idle_attachment()?;
         let age = self.env().now().since(self.takeover.state().last_opened);
-        let is_written = disk.0.is_written.load(Ordering::SeqCst);
+        let is_written = disk.0.state.is_written();
         (activity(&disk) == before).then(|| IdleHolder {
             activity: before,
             session_age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),

@@ -400,7 +400,7 @@ impl Volume {
             }
             disk.own();
             let former = state.attached.replace(disk.clone());
-            if let Some(lost_at) = former.and_then(|former| former.0.lost_at.get().copied()) {
+            if let Some(lost_at) = former.and_then(|former| former.0.state.lost_at()) {
                 state.quarantined_until = Some(lost_at + QUARANTINE);
             }
         });

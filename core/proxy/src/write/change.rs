@@ -10,7 +10,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -244,7 +243,7 @@ impl Attachment {
         operation: &Arc<Operation>,
     ) -> Result<(), IoError> {
         let _under_way = self.begin();
-        self.is_written.store(true, Ordering::SeqCst);
+        self.state.mark_written();
         operation.set_space_timeout(change.space_timeout);
         let cut = change.pieces(self.record.container_bytes);
         if let Some(original) = &change.original {

@@ -179,7 +179,10 @@ impl Attachment {
         // Boxed, so that the futures of all other reads stay small.
         Box::pin(async {
             let _waiter = self.inflight.waiter();
-            let (lost, committed) = (pin!(self.wait_lost()), pin!(replies.committed(range, last)));
+            let (lost, committed) = (
+                pin!(self.state.wait_lost()),
+                pin!(replies.committed(range, last)),
+            );
             let over = pin!(self.env.timeout(READ_TIMEOUT, select(lost, committed)));
             match self.at_shard(trace, IoStage::Commit, container, over).await {
                 _ if self.is_lost() => Err(IoError::Fenced),

@@ -87,7 +87,7 @@ impl Attachment {
         let name = self.take_name(&container, operation).await?;
         let loan = self.loan(name, piece, placement);
         let _seen_by_the_dropped_receipt = borrower.loan.send(loan);
-        let lost = pin!(self.wait_lost());
+        let lost = pin!(self.state.wait_lost());
         let returned = (self.env).timeout(LOAN_TIMEOUT, select(borrower.receipt, lost));
         let receipt = match returned.await {
             Ok(Either::Left((Ok(receipt), _))) => Some(receipt),
