@@ -262,15 +262,11 @@ impl Attachment {
             Ok(ShardReply::Refused(refusal)) => refusal,
             Ok(_) | Err(_) => return Ok(None),
         };
-        match refusal {
-            // A snapshot gave this attachment a new term while the question travelled.
-            ShardRefusal::StaleGeneration { current } if current <= self.generation() => {}
-            ShardRefusal::Malformed { .. } => return Err(IoError::OutOfRange),
-            _ => {
-                self.refused(&refusal)?;
-                self.follow(&refusal).await;
-            }
+        if matches!(refusal, ShardRefusal::Malformed { .. }) {
+            return Err(IoError::OutOfRange);
         }
+        self.refused(&refusal)?;
+        self.follow(&refusal).await;
         Ok(None)
     }
 }
