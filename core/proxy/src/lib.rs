@@ -13,6 +13,9 @@
 //! | `volumes` | [`Volumes`]: serves disks to gateways through the block port |
 //! | `metrics` | [`IoMetrics`]: counts and times clients' requests |
 //!
+//! A public `async fn` awaits a private `*_boxed` function. Otherwise rustc would compile its body and
+//! drop glue again in every crate that awaits it.
+//!
 //! Invariants: a write is acknowledged only after its map commit, or under an open range (`staging`);
 //! nothing of a container is read or
 //! cached before it is fenced under this attachment; a cached entry answers only while the lease

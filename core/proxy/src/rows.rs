@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hedgerow_env::{ContainerIndex, Phase, Sequence, event};
+use hedgerow_env::{BoxFuture, ContainerIndex, Phase, Sequence, event};
 use hedgerow_protocol::{
     PARTITIONS_MAX, RowAnswer, RowCommand, RowPage, RowQuery, RowRead, RowScan, ShardCommand,
     ShardOutcome, ShardRefusal, ShardReply, ShardRequest, TRANSACTION_ROWS_MAX, Transact,
@@ -44,18 +44,29 @@ impl VirtualDisk {
         partition: ContainerIndex,
         transaction: Transaction,
     ) -> Result<Transacted, IoError> {
-        let container = self.0.partition(partition)?;
-        transaction.check().map_err(|_| IoError::OutOfRange)?;
-        if self.0.state.read_only() == Some(true) {
-            return Err(IoError::Unavailable("the disk is read-only".into()));
-        }
-        let (shared, claim) = (Arc::clone(&self.0), self.0.inflight.claim_rows());
-        let work = async move {
-            let (_under_way, operation) = (shared.begin(), Operation::default());
-            claim.granted(&operation).await;
-            shared.transact(&container, transaction, &operation).await
-        };
-        self.0.env.to_the_end("proxy-transact", work).await
+        self.transact_boxed(partition, transaction).await
+    }
+
+    #[inline(never)]
+    fn transact_boxed(
+        &self,
+        partition: ContainerIndex,
+        transaction: Transaction,
+    ) -> BoxFuture<'_, Result<Transacted, IoError>> {
+        Box::pin(async move {
+            let container = self.0.partition(partition)?;
+            transaction.check().map_err(|_| IoError::OutOfRange)?;
+            if self.0.state.read_only() == Some(true) {
+                return Err(IoError::Unavailable("the disk is read-only".into()));
+            }
+            let (shared, claim) = (Arc::clone(&self.0), self.0.inflight.claim_rows());
+            let work = async move {
+                let (_under_way, operation) = (shared.begin(), Operation::default());
+                claim.granted(&operation).await;
+                shared.transact(&container, transaction, &operation).await
+            };
+            self.0.env.to_the_end("proxy-transact", work).await
+        })
     }
 
     /// Makes this attachment refuse transactions, as the disk's options say: a grant has none.
@@ -72,18 +83,31 @@ impl VirtualDisk {
         partition: ContainerIndex,
         keys: Vec<Bytes>,
     ) -> Result<Vec<Option<Bytes>>, IoError> {
-        let container = self.0.partition(partition)?;
-        let mut values = Vec::with_capacity(keys.len());
-        while values.len() < keys.len() {
-            let asked = keys[values.len()..].iter().take(TRANSACTION_ROWS_MAX);
-            let count = asked.len();
-            let read = RowRead::Get(asked.cloned().collect());
-            match self.0.read_rows(&container, read).await? {
-                RowAnswer::Values(some) if (1..=count).contains(&some.len()) => values.extend(some),
-                _ => return Err(unexpected(&container)),
+        self.get_rows_boxed(partition, keys).await
+    }
+
+    #[inline(never)]
+    fn get_rows_boxed(
+        &self,
+        partition: ContainerIndex,
+        keys: Vec<Bytes>,
+    ) -> BoxFuture<'_, Result<Vec<Option<Bytes>>, IoError>> {
+        Box::pin(async move {
+            let container = self.0.partition(partition)?;
+            let mut values = Vec::with_capacity(keys.len());
+            while values.len() < keys.len() {
+                let asked = keys[values.len()..].iter().take(TRANSACTION_ROWS_MAX);
+                let count = asked.len();
+                let read = RowRead::Get(asked.cloned().collect());
+                match self.0.read_rows(&container, read).await? {
+                    RowAnswer::Values(some) if (1..=count).contains(&some.len()) => {
+                        values.extend(some)
+                    }
+                    _ => return Err(unexpected(&container)),
+                }
             }
-        }
-        Ok(values)
+            Ok(values)
+        })
     }
 
     /// One page of rows.
@@ -95,11 +119,22 @@ impl VirtualDisk {
         partition: ContainerIndex,
         scan: RowScan,
     ) -> Result<RowPage, IoError> {
-        let container = self.0.partition(partition)?;
-        match self.0.read_rows(&container, RowRead::Scan(scan)).await? {
-            RowAnswer::Page(page) => Ok(page),
-            RowAnswer::Values(_) => Err(unexpected(&container)),
-        }
+        self.scan_rows_boxed(partition, scan).await
+    }
+
+    #[inline(never)]
+    fn scan_rows_boxed(
+        &self,
+        partition: ContainerIndex,
+        scan: RowScan,
+    ) -> BoxFuture<'_, Result<RowPage, IoError>> {
+        Box::pin(async move {
+            let container = self.0.partition(partition)?;
+            match self.0.read_rows(&container, RowRead::Scan(scan)).await? {
+                RowAnswer::Page(page) => Ok(page),
+                RowAnswer::Values(_) => Err(unexpected(&container)),
+            }
+        })
     }
 
     /// As [`VirtualDisk::read`], for a range that was written: a hole is [`IoError::Damaged`].
@@ -108,8 +143,15 @@ impl VirtualDisk {
     /// # Errors
     /// [`IoError`].
     pub async fn read_data(&self, offset: u64, length: u64) -> Result<Bytes, IoError> {
-        let trace = Trace::default();
-        self.read_range(offset, length, Holes::Fail, &trace).await
+        self.read_data_boxed(offset, length).await
+    }
+
+    #[inline(never)]
+    fn read_data_boxed(&self, offset: u64, length: u64) -> BoxFuture<'_, Result<Bytes, IoError>> {
+        Box::pin(async move {
+            let trace = Trace::default();
+            self.read_range(offset, length, Holes::Fail, &trace).await
+        })
     }
 
     /// Whether nobody else can have changed the disk by now. Ask it after a look into a cache.

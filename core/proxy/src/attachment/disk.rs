@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_env::{
-    ContainerId, ContainerIndex, Env, Generation, GroupId, LayerId, Sequence, VirtualDiskId,
-    WriterId, event,
+    BoxFuture, ContainerId, ContainerIndex, Env, Generation, GroupId, LayerId, Sequence,
+    VirtualDiskId, WriterId, event,
 };
 use hedgerow_net::{GroupClient, Rpc};
 use hedgerow_protocol::{DiskRecord, Grant, Lineage, ShardCommand, ShardOutcome, ShardRefusal};
@@ -246,7 +246,12 @@ impl VirtualDisk {
     /// # Errors
     /// [`IoError`].
     pub async fn read(&self, offset: u64, length: u64) -> Result<Bytes, IoError> {
-        self.read_traced(offset, length, &Trace::default()).await
+        self.read_boxed(offset, length).await
+    }
+
+    #[inline(never)]
+    fn read_boxed(&self, offset: u64, length: u64) -> BoxFuture<'_, Result<Bytes, IoError>> {
+        Box::pin(async move { self.read_traced(offset, length, &Trace::default()).await })
     }
 
     pub(crate) async fn read_traced(
@@ -284,7 +289,17 @@ impl VirtualDisk {
     /// # Errors
     /// [`IoError`]; after [`IoError::Fenced`] the outcome is unknown.
     pub async fn write(&self, offset: u64, data: Bytes, tag: OperationTag) -> Result<(), IoError> {
-        self.once(WriteRequest::write(offset, data), tag).await
+        self.write_boxed(offset, data, tag).await
+    }
+
+    #[inline(never)]
+    fn write_boxed(
+        &self,
+        offset: u64,
+        data: Bytes,
+        tag: OperationTag,
+    ) -> BoxFuture<'_, Result<(), IoError>> {
+        Box::pin(self.once(WriteRequest::write(offset, data), tag))
     }
 
     /// Makes `[offset, offset + length)` read as zeros and gives its space back.
@@ -292,7 +307,17 @@ impl VirtualDisk {
     /// # Errors
     /// [`IoError`]; after [`IoError::Fenced`] the outcome is unknown.
     pub async fn zero(&self, offset: u64, length: u64, tag: OperationTag) -> Result<(), IoError> {
-        self.once(WriteRequest::zero(offset, length), tag).await
+        self.zero_boxed(offset, length, tag).await
+    }
+
+    #[inline(never)]
+    fn zero_boxed(
+        &self,
+        offset: u64,
+        length: u64,
+        tag: OperationTag,
+    ) -> BoxFuture<'_, Result<(), IoError>> {
+        Box::pin(self.once(WriteRequest::zero(offset, length), tag))
     }
 
     /// Waits until every container that existed when this disk was attached is fenced under this
@@ -302,7 +327,12 @@ impl VirtualDisk {
     /// # Errors
     /// [`IoError::Fenced`].
     pub async fn settled(&self) -> Result<(), IoError> {
-        self.0.state.wait_settled().await
+        self.settled_boxed().await
+    }
+
+    #[inline(never)]
+    fn settled_boxed(&self) -> BoxFuture<'_, Result<(), IoError>> {
+        Box::pin(self.0.state.wait_settled())
     }
 
     /// Makes everything in `range` (bytes, whole blocks; also beyond the end) read as zeros, should
@@ -312,32 +342,44 @@ impl VirtualDisk {
     /// # Errors
     /// [`IoError`]; after [`IoError::Fenced`] the outcome is unknown.
     pub async fn clear(&self, range: Range<u64>, tag: OperationTag) -> Result<(), IoError> {
-        self.check_alignment(range.start | range.end)?;
-        // Every container that existed is known from then on, and an older one cannot be filled.
-        self.settled().await?;
-        let container_bytes = self.0.record.container_bytes;
-        let mut existing = self.0.inherited_indices().clone();
-        let own = self.0.known_containers();
-        existing.extend(own.iter().map(|container| container.id.index));
-        let cut: Vec<Piece> = existing
-            .into_iter()
-            .filter_map(|index| Piece::within(index, &range, container_bytes))
-            .collect();
-        self.operation(tag, (range, Sharing::Shared), |operation| {
-            let shared = Arc::clone(&self.0);
-            async move {
-                let _under_way = shared.begin();
-                for some in cut.chunks(CLEARED_AT_ONCE) {
-                    let parts = some
-                        .iter()
-                        .map(|piece| shared.write_piece(piece, None, &operation));
-                    let parts: Result<(), IoError> = join_all(parts).await.into_iter().collect();
-                    parts?;
+        self.clear_boxed(range, tag).await
+    }
+
+    #[inline(never)]
+    fn clear_boxed(
+        &self,
+        range: Range<u64>,
+        tag: OperationTag,
+    ) -> BoxFuture<'_, Result<(), IoError>> {
+        Box::pin(async move {
+            self.check_alignment(range.start | range.end)?;
+            // Every container that existed is known from then on, and an older one cannot be filled.
+            self.settled().await?;
+            let container_bytes = self.0.record.container_bytes;
+            let mut existing = self.0.inherited_indices().clone();
+            let own = self.0.known_containers();
+            existing.extend(own.iter().map(|container| container.id.index));
+            let cut: Vec<Piece> = existing
+                .into_iter()
+                .filter_map(|index| Piece::within(index, &range, container_bytes))
+                .collect();
+            self.operation(tag, (range, Sharing::Shared), |operation| {
+                let shared = Arc::clone(&self.0);
+                async move {
+                    let _under_way = shared.begin();
+                    for some in cut.chunks(CLEARED_AT_ONCE) {
+                        let parts = some
+                            .iter()
+                            .map(|piece| shared.write_piece(piece, None, &operation));
+                        let parts: Result<(), IoError> =
+                            join_all(parts).await.into_iter().collect();
+                        parts?;
+                    }
+                    Ok(())
                 }
-                Ok(())
-            }
+            })
+            .await
         })
-        .await
     }
 
     /// Everything acknowledged is durable already; this only tells whether the attachment stands.
@@ -377,7 +419,12 @@ impl VirtualDisk {
     /// Asks for the end of an operation, whichever attachment it was begun under, and returns when
     /// its outcome is settled: from then on it changes nothing.
     pub async fn cancel(&self, tag: OperationTag) {
-        self.0.inflight.cancel(tag).await;
+        self.cancel_boxed(tag).await;
+    }
+
+    #[inline(never)]
+    fn cancel_boxed(&self, tag: OperationTag) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.inflight.cancel(tag))
     }
 
     /// Waits until no operation is under way.

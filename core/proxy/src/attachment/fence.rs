@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerIndex, GroupId, Phase, event};
+use hedgerow_env::{BoxFuture, ContainerIndex, GroupId, Phase, event};
 use hedgerow_protocol::{
     HistoryAnswer, HistoryCommand, HistoryQuery, RootAnswer, RootQuery, ShardCommand, ShardOutcome,
     ShardRefusal, ShardReply, ShardRequest,
@@ -44,46 +44,54 @@ impl Attachment {
         if self.is_fenced(container) {
             return Ok(());
         }
-        let _phase = self.env.phase(Phase::Fence);
-        let _one = container.fencing.lock().await;
-        let mut pause = BACKOFF_FIRST;
-        while !self.is_fenced(container) {
-            if self.is_lost() {
-                return Err(IoError::Fenced);
-            }
-            let Some(group) = self.group_of(container) else {
-                self.refresh_directory().await;
-                self.pause(&mut pause, None).await;
-                continue;
-            };
-            let term = self.term();
-            let command = self.fence_command(container, &term);
-            match self.committers.propose(group, command).await {
-                Ok(ShardOutcome::Fenced {
-                    placement,
-                    last_change,
-                }) => {
-                    self.note_fence(container, group, last_change);
-                    if let Some(placement) = placement {
-                        container.learn(container.id, placement);
-                    }
-                    container.with(|state| state.fenced(term.generation));
-                    continue;
+        self.fence(container).await
+    }
+
+    /// Boxed, so that the future of each read and write does not carry this slow path.
+    #[inline(never)]
+    fn fence<'a>(&'a self, container: &'a Container) -> BoxFuture<'a, Result<(), IoError>> {
+        Box::pin(async move {
+            let _phase = self.env.phase(Phase::Fence);
+            let _one = container.fencing.lock().await;
+            let mut pause = BACKOFF_FIRST;
+            while !self.is_fenced(container) {
+                if self.is_lost() {
+                    return Err(IoError::Fenced);
                 }
-                Ok(ShardOutcome::Refused(ShardRefusal::Staged(unrecovered))) => {
-                    if self.recover(container, &unrecovered).await? {
+                let Some(group) = self.group_of(container) else {
+                    self.refresh_directory().await;
+                    self.pause(&mut pause, None).await;
+                    continue;
+                };
+                let term = self.term();
+                let command = self.fence_command(container, &term);
+                match self.committers.propose(group, command).await {
+                    Ok(ShardOutcome::Fenced {
+                        placement,
+                        last_change,
+                    }) => {
+                        self.note_fence(container, group, last_change);
+                        if let Some(placement) = placement {
+                            container.learn(container.id, placement);
+                        }
+                        container.with(|state| state.fenced(term.generation));
                         continue;
                     }
+                    Ok(ShardOutcome::Refused(ShardRefusal::Staged(unrecovered))) => {
+                        if self.recover(container, &unrecovered).await? {
+                            continue;
+                        }
+                    }
+                    Ok(ShardOutcome::Refused(refusal)) => {
+                        self.refused(&refusal)?;
+                        self.follow(&refusal).await;
+                    }
+                    Ok(_) | Err(_) => {}
                 }
-                Ok(ShardOutcome::Refused(refusal)) => {
-                    self.refused(&refusal)?;
-                    self.follow(&refusal).await;
-                }
-                Ok(_) | Err(_) => {}
+                self.pause(&mut pause, None).await;
             }
-            self.pause(&mut pause, None).await;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     fn fence_command(&self, container: &Container, term: &Term) -> ShardCommand {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use hedgerow_env::{Instant, VirtualDiskId, event};
+use hedgerow_env::{BoxFuture, Instant, VirtualDiskId, event};
 use hedgerow_protocol::{HolderAction, HolderReply, HolderRequest, TRANSFER_BYTES_MAX};
 
 use crate::attachment::disk::{IoError, VirtualDisk};
@@ -86,7 +86,12 @@ impl VirtualDisk {
 impl Proxy {
     /// Answers a holder request. The future may be dropped at any point.
     pub async fn hold(&self, request: HolderRequest) -> HolderReply {
-        self.answer(request).await.unwrap_or_else(|reply| reply)
+        self.hold_boxed(request).await
+    }
+
+    #[inline(never)]
+    fn hold_boxed(&self, request: HolderRequest) -> BoxFuture<'_, HolderReply> {
+        Box::pin(async move { self.answer(request).await.unwrap_or_else(|reply| reply) })
     }
 
     async fn answer(&self, request: HolderRequest) -> Result<HolderReply, HolderReply> {

@@ -6,6 +6,7 @@
 
 use std::sync::Mutex;
 
+use hedgerow_env::BoxFuture;
 use hedgerow_protocol::MapTarget;
 
 use super::DiskCache;
@@ -35,17 +36,24 @@ impl VirtualDisk {
     /// Compares each saved page of the map with its shard's, and its cached units with their
     /// members'.
     pub async fn audit_cache(&self) -> CacheAudit {
-        let mut audit = CacheAudit::default();
-        let Some(cache) = self.0.client_cache() else {
-            return audit;
-        };
-        for container in self.0.known_containers() {
-            for saved in with_saved(&container, |saved| saved.list()).unwrap_or_default() {
-                let compared = self.0.audit_page(cache, &container, saved, &mut audit);
-                compared.await;
+        self.audit_cache_boxed().await
+    }
+
+    #[inline(never)]
+    fn audit_cache_boxed(&self) -> BoxFuture<'_, CacheAudit> {
+        Box::pin(async move {
+            let mut audit = CacheAudit::default();
+            let Some(cache) = self.0.client_cache() else {
+                return audit;
+            };
+            for container in self.0.known_containers() {
+                for saved in with_saved(&container, |saved| saved.list()).unwrap_or_default() {
+                    let compared = self.0.audit_page(cache, &container, saved, &mut audit);
+                    compared.await;
+                }
             }
-        }
-        audit
+            audit
+        })
     }
 }
 

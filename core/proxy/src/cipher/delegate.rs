@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use hedgerow_env::{ContainerId, Env, KeyError, VirtualDiskId};
+use hedgerow_env::{BoxFuture, ContainerId, Env, KeyError, VirtualDiskId};
 use hedgerow_net::{GroupClient, Peer};
 use hedgerow_protocol::{
     FlattenStep, KeyedReply, KeyedRequest, Liveness, NodeReply, NodeRequest, Roles,
@@ -28,33 +28,47 @@ pub async fn ask_proxies(
     request: KeyedRequest,
     timeout: Duration,
 ) -> KeyedReply {
-    let deadline = env.now() + timeout;
-    let (topology, view) = (groups.directory().topology(), groups.directory().view());
-    let mut proxies: Vec<_> = (topology.nodes.iter())
-        .filter(|node| node.roles.contains(Roles::PROXY) && view.liveness_of(node) == Liveness::Up)
-        .collect();
-    if proxies.is_empty() {
-        return KeyedReply::TryAgain(
-            "this needs a node with the role proxy, and none is up".into(),
-        );
-    }
-    let first = env.random("keyed-proxy").index(proxies.len());
-    proxies.rotate_left(first);
-    let request = NodeRequest::Keyed(request);
-    let mut failure = KeyedReply::NoKey(KeyError::NotConfigured);
-    for node in proxies {
-        let peer = Peer::new(node.address.clone(), node.node);
-        let left = deadline.since(env.now());
-        match groups.node_request(&peer, &request, left).await {
-            Some(NodeReply::Keyed(KeyedReply::NoKey(KeyError::NotConfigured))) => {}
-            Some(NodeReply::Keyed(reply)) => return reply,
-            _ => failure = KeyedReply::TryAgain(format!("proxy {} did not answer", node.name)),
+    ask_proxies_boxed(env, groups, request, timeout).await
+}
+
+#[inline(never)]
+fn ask_proxies_boxed<'a>(
+    env: &'a Env,
+    groups: &'a GroupClient,
+    request: KeyedRequest,
+    timeout: Duration,
+) -> BoxFuture<'a, KeyedReply> {
+    Box::pin(async move {
+        let deadline = env.now() + timeout;
+        let (topology, view) = (groups.directory().topology(), groups.directory().view());
+        let mut proxies: Vec<_> = (topology.nodes.iter())
+            .filter(|node| {
+                node.roles.contains(Roles::PROXY) && view.liveness_of(node) == Liveness::Up
+            })
+            .collect();
+        if proxies.is_empty() {
+            return KeyedReply::TryAgain(
+                "this needs a node with the role proxy, and none is up".into(),
+            );
         }
-        if env.now() >= deadline {
-            break;
+        let first = env.random("keyed-proxy").index(proxies.len());
+        proxies.rotate_left(first);
+        let request = NodeRequest::Keyed(request);
+        let mut failure = KeyedReply::NoKey(KeyError::NotConfigured);
+        for node in proxies {
+            let peer = Peer::new(node.address.clone(), node.node);
+            let left = deadline.since(env.now());
+            match groups.node_request(&peer, &request, left).await {
+                Some(NodeReply::Keyed(KeyedReply::NoKey(KeyError::NotConfigured))) => {}
+                Some(NodeReply::Keyed(reply)) => return reply,
+                _ => failure = KeyedReply::TryAgain(format!("proxy {} did not answer", node.name)),
+            }
+            if env.now() >= deadline {
+                break;
+            }
         }
-    }
-    failure
+        failure
+    })
 }
 
 impl From<RingError> for KeyedReply {
@@ -78,14 +92,21 @@ impl From<CompactError> for KeyedReply {
 impl Proxy {
     /// Answers another node's request for work with keys. The future may be dropped at any point.
     pub async fn answer_keyed(&self, request: KeyedRequest) -> KeyedReply {
-        if let Err(error) = self.env().key_service() {
-            return KeyedReply::NoKey(error);
-        }
-        let work = Box::pin(self.work_keyed(request));
-        match self.env().timeout(TURN, work).await {
-            Ok(reply) => reply.unwrap_or_else(|failure| failure),
-            Err(_) => KeyedReply::NotYet,
-        }
+        self.answer_keyed_boxed(request).await
+    }
+
+    #[inline(never)]
+    fn answer_keyed_boxed(&self, request: KeyedRequest) -> BoxFuture<'_, KeyedReply> {
+        Box::pin(async move {
+            if let Err(error) = self.env().key_service() {
+                return KeyedReply::NoKey(error);
+            }
+            let work = Box::pin(self.work_keyed(request));
+            match self.env().timeout(TURN, work).await {
+                Ok(reply) => reply.unwrap_or_else(|failure| failure),
+                Err(_) => KeyedReply::NotYet,
+            }
+        })
     }
 
     async fn work_keyed(&self, request: KeyedRequest) -> Result<KeyedReply, KeyedReply> {

@@ -67,7 +67,12 @@ impl KeyRings {
     /// # Errors
     /// [`RingError`].
     pub async fn page(&self, after: KeyRingId) -> Result<KeyPage, RingError> {
-        self.ask(KeyQuery::Page { after }).await
+        self.page_boxed(after).await
+    }
+
+    #[inline(never)]
+    fn page_boxed(&self, after: KeyRingId) -> BoxFuture<'_, Result<KeyPage, RingError>> {
+        Box::pin(self.ask(KeyQuery::Page { after }))
     }
 
     /// The name of the current master key. A cluster without one gets the key service's first.
@@ -75,19 +80,26 @@ impl KeyRings {
     /// # Errors
     /// [`RingError`].
     pub async fn master(&self) -> Result<String, RingError> {
-        if let Some(master) = self.ask(KeyQuery::Master).await?.master {
-            return Ok(master);
-        }
-        let service = self.env.key_service()?;
-        let first = self.call("first-key", service.first_key()).await?;
-        // A mistyped name must not become the cluster's.
-        self.check(&first).await?;
-        match self.set_master(None, &first).await {
-            Err(changed @ RingError::Changed(_)) => {
-                self.ask(KeyQuery::Master).await?.master.ok_or(changed)
+        self.master_boxed().await
+    }
+
+    #[inline(never)]
+    fn master_boxed(&self) -> BoxFuture<'_, Result<String, RingError>> {
+        Box::pin(async move {
+            if let Some(master) = self.ask(KeyQuery::Master).await?.master {
+                return Ok(master);
             }
-            set => set.map(|()| first),
-        }
+            let service = self.env.key_service()?;
+            let first = self.call("first-key", service.first_key()).await?;
+            // A mistyped name must not become the cluster's.
+            self.check(&first).await?;
+            match self.set_master(None, &first).await {
+                Err(changed @ RingError::Changed(_)) => {
+                    self.ask(KeyQuery::Master).await?.master.ok_or(changed)
+                }
+                set => set.map(|()| first),
+            }
+        })
     }
 
     /// Makes `to` the current master key, if that is still `seen`. Idempotent.
@@ -95,8 +107,19 @@ impl KeyRings {
     /// # Errors
     /// [`RingError`].
     pub async fn set_master(&self, seen: Option<&str>, to: &str) -> Result<(), RingError> {
-        let (seen, master) = (seen.map(str::to_owned), to.to_owned());
-        self.propose(KeyCommand::SetMaster { seen, master }).await
+        self.set_master_boxed(seen, to).await
+    }
+
+    #[inline(never)]
+    fn set_master_boxed<'a>(
+        &'a self,
+        seen: Option<&'a str>,
+        to: &'a str,
+    ) -> BoxFuture<'a, Result<(), RingError>> {
+        Box::pin(async move {
+            let (seen, master) = (seen.map(str::to_owned), to.to_owned());
+            self.propose(KeyCommand::SetMaster { seen, master }).await
+        })
     }
 
     /// Checks that this node can wrap and unwrap under `master`.
@@ -104,9 +127,16 @@ impl KeyRings {
     /// # Errors
     /// [`KeyError`].
     pub async fn check(&self, master: &str) -> Result<(), KeyError> {
-        let probe = Secret::new(self.env.secret(2 * KEY_BYTES));
-        let wrapped = self.wrap(KeyRingId::default(), master, &probe).await;
-        wrapped.map(drop)
+        self.check_boxed(master).await
+    }
+
+    #[inline(never)]
+    fn check_boxed<'a>(&'a self, master: &'a str) -> BoxFuture<'a, Result<(), KeyError>> {
+        Box::pin(async move {
+            let probe = Secret::new(self.env.secret(2 * KEY_BYTES));
+            let wrapped = self.wrap(KeyRingId::default(), master, &probe).await;
+            wrapped.map(drop)
+        })
     }
 
     /// Checks that this node can unwrap the keys of `ring`.
@@ -114,10 +144,17 @@ impl KeyRings {
     /// # Errors
     /// [`KeyError`].
     pub async fn try_unwrap(&self, ring: &KeyRing) -> Result<(), KeyError> {
-        match &ring.keys {
-            Some(RingKeys::Wrapped(keys)) => self.unwrap(ring.ring, keys).await.map(drop),
-            Some(RingKeys::Clear(_)) | None => Ok(()),
-        }
+        self.try_unwrap_boxed(ring).await
+    }
+
+    #[inline(never)]
+    fn try_unwrap_boxed<'a>(&'a self, ring: &'a KeyRing) -> BoxFuture<'a, Result<(), KeyError>> {
+        Box::pin(async move {
+            match &ring.keys {
+                Some(RingKeys::Wrapped(keys)) => self.unwrap(ring.ring, keys).await.map(drop),
+                Some(RingKeys::Clear(_)) | None => Ok(()),
+            }
+        })
     }
 
     /// Wraps the keys of `ring` under `to`, the current master key. False if they need not be.
@@ -125,15 +162,26 @@ impl KeyRings {
     /// # Errors
     /// [`RingError`]. The ring is under its former master key, or under `to`.
     pub async fn rewrap(&self, ring: &KeyRing, to: &str) -> Result<bool, RingError> {
-        let (ring, stored) = match &ring.keys {
-            Some(RingKeys::Wrapped(stored)) if stored.master != to => (ring.ring, stored),
-            _ => return Ok(false),
-        };
-        let secret = self.unwrap(ring, stored).await?;
-        let (seen, keys) = (stored.master.clone(), self.wrap(ring, to, &secret).await?);
-        self.propose(KeyCommand::Rewrap { ring, seen, keys })
-            .await?;
-        Ok(true)
+        self.rewrap_boxed(ring, to).await
+    }
+
+    #[inline(never)]
+    fn rewrap_boxed<'a>(
+        &'a self,
+        ring: &'a KeyRing,
+        to: &'a str,
+    ) -> BoxFuture<'a, Result<bool, RingError>> {
+        Box::pin(async move {
+            let (ring, stored) = match &ring.keys {
+                Some(RingKeys::Wrapped(stored)) if stored.master != to => (ring.ring, stored),
+                _ => return Ok(false),
+            };
+            let secret = self.unwrap(ring, stored).await?;
+            let (seen, keys) = (stored.master.clone(), self.wrap(ring, to, &secret).await?);
+            self.propose(KeyCommand::Rewrap { ring, seen, keys })
+                .await?;
+            Ok(true)
+        })
     }
 
     /// The keys of `disk`, drawn now if its ring has none. `None`: the disk is gone.

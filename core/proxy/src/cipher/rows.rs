@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hedgerow_env::FamilyId;
+use hedgerow_env::{BoxFuture, FamilyId};
 use hedgerow_protocol::DiskRecord;
 
 use super::Keys;
@@ -67,8 +67,18 @@ impl Proxy {
     /// # Errors
     /// [`AttachError`].
     pub async fn row_cipher(&self, record: &DiskRecord) -> Result<RowCipher, AttachError> {
-        let (keys, family) = (self.keys_for(record).await?, record.family);
-        Ok(RowCipher { keys, family })
+        self.row_cipher_boxed(record).await
+    }
+
+    #[inline(never)]
+    fn row_cipher_boxed<'a>(
+        &'a self,
+        record: &'a DiskRecord,
+    ) -> BoxFuture<'a, Result<RowCipher, AttachError>> {
+        Box::pin(async move {
+            let (keys, family) = (self.keys_for(record).await?, record.family);
+            Ok(RowCipher { keys, family })
+        })
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
-use hedgerow_env::{ContainerId, Env, GroupId, KeyError, event};
+use hedgerow_env::{BoxFuture, ContainerId, Env, GroupId, KeyError, event};
 use hedgerow_net::{GroupClient, GroupError, Rpc};
 use hedgerow_protocol::{
     DiskRecord, Encryption, Grant, Lineage, RootCommand, RootOutcome, RootRefusal, ShardCommand,
@@ -116,12 +116,23 @@ impl Compactor {
         container: ContainerId,
         has_compactor: bool,
     ) -> Result<Compacted, CompactError> {
-        match self.compact_here(container, has_compactor).await {
-            Err(CompactError::NoKey(KeyError::NotConfigured)) => {
-                self.compact_elsewhere(container).await
+        self.compact_boxed(container, has_compactor).await
+    }
+
+    #[inline(never)]
+    fn compact_boxed(
+        &self,
+        container: ContainerId,
+        has_compactor: bool,
+    ) -> BoxFuture<'_, Result<Compacted, CompactError>> {
+        Box::pin(async move {
+            match self.compact_here(container, has_compactor).await {
+                Err(CompactError::NoKey(KeyError::NotConfigured)) => {
+                    self.compact_elsewhere(container).await
+                }
+                ended => ended,
             }
-            ended => ended,
-        }
+        })
     }
 
     /// The keys for moving the data of the disk `record`.

@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
-use hedgerow_env::{ContainerId, ContainerIndex, GroupId, Instant, KeyError, NodeId, event};
+use hedgerow_env::{
+    BoxFuture, ContainerId, ContainerIndex, GroupId, Instant, KeyError, NodeId, event,
+};
 use hedgerow_net::{GroupError, Peer};
 use hedgerow_protocol::{
     DiskRecord, DiskState, FlattenStep, HistoryAnswer, HistoryCommand, HistoryOutcome,
@@ -102,47 +104,59 @@ impl Compactor {
         progress: &mut FlattenProgress,
         until: Instant,
     ) -> Result<Flattened, CompactError> {
-        let disk = &clone.disk;
-        while self.env.now() < until {
-            let Some(pass) = &mut progress.pass else {
-                let indices = self.indices(clone).await?;
-                progress.pass = Some(Pass {
-                    indices,
-                    ..Pass::default()
-                });
-                continue;
-            };
-            let Some(index) = pass.indices.first().copied() else {
-                let (has_found, has_skipped) = (pass.has_found, pass.has_skipped);
-                progress.pass = None;
-                match (has_found, has_skipped) {
-                    (_, true) => return Err(interrupted("some blob has no intact copy")),
-                    (true, false) => continue,
-                    (false, false) => return self.report(clone).await,
-                }
-            };
-            let container = ContainerId {
-                family: disk.family,
-                disk: disk.disk,
-                index,
-            };
-            if pass.first_block == INHERITED_ROWS_FOLLOW {
-                match progress.rows.entry(index).or_insert(Some(Vec::new())) {
-                    None => pass.advance(None),
-                    at @ Some(_) => {
-                        let from = at.clone().unwrap_or_default();
-                        *at = self.copy_rows(clone, container, from).await?;
-                        progress.steps += 1;
+        self.flatten_boxed(clone, progress, until).await
+    }
+
+    #[inline(never)]
+    fn flatten_boxed<'a>(
+        &'a self,
+        clone: &'a PendingFlatten,
+        progress: &'a mut FlattenProgress,
+        until: Instant,
+    ) -> BoxFuture<'a, Result<Flattened, CompactError>> {
+        Box::pin(async move {
+            let disk = &clone.disk;
+            while self.env.now() < until {
+                let Some(pass) = &mut progress.pass else {
+                    let indices = self.indices(clone).await?;
+                    progress.pass = Some(Pass {
+                        indices,
+                        ..Pass::default()
+                    });
+                    continue;
+                };
+                let Some(index) = pass.indices.first().copied() else {
+                    let (has_found, has_skipped) = (pass.has_found, pass.has_skipped);
+                    progress.pass = None;
+                    match (has_found, has_skipped) {
+                        (_, true) => return Err(interrupted("some blob has no intact copy")),
+                        (true, false) => continue,
+                        (false, false) => return self.report(clone).await,
                     }
+                };
+                let container = ContainerId {
+                    family: disk.family,
+                    disk: disk.disk,
+                    index,
+                };
+                if pass.first_block == INHERITED_ROWS_FOLLOW {
+                    match progress.rows.entry(index).or_insert(Some(Vec::new())) {
+                        None => pass.advance(None),
+                        at @ Some(_) => {
+                            let from = at.clone().unwrap_or_default();
+                            *at = self.copy_rows(clone, container, from).await?;
+                            progress.steps += 1;
+                        }
+                    }
+                } else if self.inherits(clone, container, pass).await? {
+                    let steps = &mut progress.steps;
+                    let copier = self.copier(container).await?;
+                    self.copy((copier, disk), container, pass, steps, until)
+                        .await?;
                 }
-            } else if self.inherits(clone, container, pass).await? {
-                let steps = &mut progress.steps;
-                let copier = self.copier(container).await?;
-                self.copy((copier, disk), container, pass, steps, until)
-                    .await?;
             }
-        }
-        Ok(Flattened::NotYet)
+            Ok(Flattened::NotYet)
+        })
     }
 
     /// Whether the pass's page lists something; if not, the pass moves on.

@@ -1,5 +1,6 @@
 //! [`Proxy`]: the session of one process; attaches disks, keeps the lease, detaches.
 
+mod attach;
 pub(crate) mod gate;
 pub(crate) mod in_doubt;
 mod paired;
@@ -12,7 +13,9 @@ use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, KeyError, MemoryShare, NodeId, Phase, Random, VirtualDiskId, event};
+use hedgerow_env::{
+    BoxFuture, Env, KeyError, MemoryShare, NodeId, Phase, Random, VirtualDiskId, event,
+};
 use hedgerow_net::{GroupClient, GroupError, Rpc};
 use hedgerow_protocol::{
     DiskRecord, Grant, LEASE_RENEW_MS, Lineage, ProxySession, RootAnswer, RootCommand, RootOutcome,
@@ -298,139 +301,28 @@ impl Proxy {
     /// # Errors
     /// [`GroupError`].
     pub async fn find(&self, name: &str) -> Result<Option<DiskRecord>, GroupError> {
-        let query = RootQuery::DiskByName(name.to_owned());
-        match self
-            .0
-            .groups
-            .root_query(query, self.0.config.attach_limit)
-            .await?
-        {
-            RootAnswer::Disk(record) => Ok(record),
-            _ => Err(GroupError::Unexpected {
-                group: hedgerow_protocol::ROOT_GROUP,
-            }),
-        }
+        self.find_boxed(name).await
     }
 
-    /// Attaches the disk called `name`; the same attachment when it is attached here already.
-    ///
-    /// # Errors
-    /// [`AttachError`].
-    pub async fn attach(&self, name: &str) -> Result<VirtualDisk, AttachError> {
-        let record = self.find(name).await.map_err(try_again)?;
-        let record = record.ok_or_else(|| AttachError::NoSuchDisk(name.to_owned()))?;
-        self.attach_record(&record, Use::Owned).await
-    }
-
-    /// Attaches `disk` for a caller that will release it; `name` is for errors.
-    ///
-    /// # Errors
-    /// [`AttachError`].
-    pub async fn attach_by_id(
-        &self,
-        name: &str,
-        disk: VirtualDiskId,
-    ) -> Result<VirtualDisk, AttachError> {
-        self.attach_found(name, disk, Use::Owned).await
-    }
-
-    /// Attaches `disk`, and never another disk that has taken its `name`.
-    pub(crate) async fn attach_exactly(
-        &self,
-        name: &str,
-        disk: VirtualDiskId,
-        usage: Use,
-    ) -> Result<VirtualDisk, AttachError> {
-        let record = self.find(name).await.map_err(try_again)?;
-        let record = record.filter(|record| record.disk == disk);
-        let record = record.ok_or_else(|| AttachError::NoSuchDisk(name.to_owned()))?;
-        self.attach_record(&record, usage).await
-    }
-
-    /// Gets the keys first, so that an attach which fails for them costs no log entry.
-    async fn attach_record(
-        &self,
-        record: &DiskRecord,
-        usage: Use,
-    ) -> Result<VirtualDisk, AttachError> {
-        let _keys = self.keys_for(record).await?;
-        self.attach_found(&record.name, record.disk, usage).await
-    }
-
-    /// The present attachment of a disk, if there is one.
-    #[must_use]
-    pub fn attachment_of(&self, disk: VirtualDiskId) -> Option<VirtualDisk> {
-        self.unreleased(disk).filter(|disk| !disk.is_lost())
-    }
-
-    /// The attachment that the root still counts for this session, even a lost one.
-    pub(crate) fn unreleased(&self, disk: VirtualDiskId) -> Option<VirtualDisk> {
-        self.with(|state| state.disks.get(&disk).cloned())
-    }
-
-    /// Attaches `disk`; `name` is for errors.
-    pub(crate) async fn attach_found(
-        &self,
-        name: &str,
-        disk: VirtualDiskId,
-        usage: Use,
-    ) -> Result<VirtualDisk, AttachError> {
-        let _phase = self.0.env.phase(Phase::Attach);
-        let inflight = self.inflight(disk);
-        let _one = inflight.attaching.lock().await;
-        let attached = self.attach_locked(name, disk, &inflight).await?;
-        if usage == Use::Owned {
-            attached.own();
-        }
-        Ok(attached)
-    }
-
-    async fn attach_locked(
-        &self,
-        name: &str,
-        disk: VirtualDiskId,
-        inflight: &Arc<InflightOperations>,
-    ) -> Result<VirtualDisk, AttachError> {
-        if self.with(|state| state.stopping) {
-            return Err(AttachError::TryAgain("the node is stopping".into()));
-        }
-        if let Some(disk) = self.attachment_of(disk) {
-            return Ok(disk);
-        }
-        let (session, lease) = self.with(|state| (state.session, Arc::clone(&state.lease)));
-        let sent = self.0.env.now();
-        // Until the root has answered, which whoever asks may not wait for.
-        let end = InDoubt::Grant(self.with(|state| state.attaches));
-        self.mark_in_doubt(disk, end);
-        let outcome = self.grant_reclaiming(disk).await;
-        let outcome = outcome.map_err(try_again)?;
-        if let Some(grant) = grant_of(&outcome) {
-            let received = self.0.env.now();
-            // A grant without keys stays in doubt, and is released as such.
-            let keys = self.keys_for(&grant.0.disk).await?;
-            self.resolved(disk, end);
-            lease
-                .lock()
-                .expect("no panic under this lock")
-                .renewed(sent, received);
-            return Ok(self.keep(session, (lease, Arc::clone(inflight)), (grant, keys)));
-        }
-        self.resolved(disk, end);
-        match outcome {
-            RootOutcome::Refused(RootRefusal::Held { holder }) => Err(AttachError::Held { holder }),
-            RootOutcome::Refused(RootRefusal::NoSuchDisk { .. }) => {
-                Err(AttachError::NoSuchDisk(name.to_owned()))
+    #[inline(never)]
+    fn find_boxed<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Option<DiskRecord>, GroupError>> {
+        Box::pin(async move {
+            let query = RootQuery::DiskByName(name.to_owned());
+            match self
+                .0
+                .groups
+                .root_query(query, self.0.config.attach_limit)
+                .await?
+            {
+                RootAnswer::Disk(record) => Ok(record),
+                _ => Err(GroupError::Unexpected {
+                    group: hedgerow_protocol::ROOT_GROUP,
+                }),
             }
-            RootOutcome::Refused(refusal) => {
-                if refusal == RootRefusal::LeaseEnded {
-                    self.end_session(session);
-                }
-                Err(AttachError::TryAgain(refusal.to_string()))
-            }
-            other => Err(AttachError::TryAgain(format!(
-                "unexpected answer {other:?}"
-            ))),
-        }
+        })
     }
 
     /// Attaches a paused disk again, so that it goes on as a writer above the snapshot's watermark.
@@ -603,21 +495,28 @@ impl Proxy {
     /// answers, or the lease ends. Where a shard did not, the disk is still attached, for the caller to use
     /// or to release again ([`Proxy::release`]): nobody else gets it before.
     pub async fn detach(&self, disk: &VirtualDisk) -> Result<(), AttachError> {
-        disk.idle().await;
-        let settled = self
-            .0
-            .env
-            .timeout(self.0.config.attach_limit, disk.settled());
-        match settled.await {
-            // Fenced: it is somebody else's by now, and the release below changes nothing.
-            Ok(Ok(()) | Err(_)) => {}
-            Err(elapsed) => {
-                let text = format!("its containers are not all fenced yet: {elapsed}");
-                return Err(AttachError::TryAgain(text));
+        self.detach_boxed(disk).await
+    }
+
+    #[inline(never)]
+    fn detach_boxed<'a>(&'a self, disk: &'a VirtualDisk) -> BoxFuture<'a, Result<(), AttachError>> {
+        Box::pin(async move {
+            disk.idle().await;
+            let settled = self
+                .0
+                .env
+                .timeout(self.0.config.attach_limit, disk.settled());
+            match settled.await {
+                // Fenced: it is somebody else's by now, and the release below changes nothing.
+                Ok(Ok(()) | Err(_)) => {}
+                Err(elapsed) => {
+                    let text = format!("its containers are not all fenced yet: {elapsed}");
+                    return Err(AttachError::TryAgain(text));
+                }
             }
-        }
-        let _unpaused = disk.0.unpaused().await;
-        self.detach_settled(disk).await
+            let _unpaused = disk.0.unpaused().await;
+            self.detach_settled(disk).await
+        })
     }
 
     /// The rest of a detach. The caller keeps the term from changing.
@@ -670,23 +569,30 @@ impl Proxy {
     /// Releases everything, within [`RELEASE_TIMEOUT`]; for a clean stop. What cannot be released by
     /// then (a write without a quorum, a root without a leader) is left to the end of the lease.
     pub async fn shutdown(&self) {
-        self.with(|state| state.stopping = true);
-        self.pauses().resume_all();
-        let releasing = self.attached().into_iter().map(|disk| async move {
-            let release = self.0.env.timeout(RELEASE_TIMEOUT, self.detach(&disk));
-            let text = match release.await {
-                Ok(Ok(())) => return,
-                Ok(Err(error)) => error.to_string(),
-                Err(elapsed) => elapsed.to_string(),
-            };
-            disk.lose("the node is stopping");
-            let name = &disk.record().name;
-            event!(self.0.env, Warn, "proxy", "{name}: not released: {text}");
-        });
-        join_all(releasing).await;
-        if let Some(cache) = self.client_cache() {
-            cache.flash().close().await;
-        }
+        self.shutdown_boxed().await;
+    }
+
+    #[inline(never)]
+    fn shutdown_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.with(|state| state.stopping = true);
+            self.pauses().resume_all();
+            let releasing = self.attached().into_iter().map(|disk| async move {
+                let release = self.0.env.timeout(RELEASE_TIMEOUT, self.detach(&disk));
+                let text = match release.await {
+                    Ok(Ok(())) => return,
+                    Ok(Err(error)) => error.to_string(),
+                    Err(elapsed) => elapsed.to_string(),
+                };
+                disk.lose("the node is stopping");
+                let name = &disk.record().name;
+                event!(self.0.env, Warn, "proxy", "{name}: not released: {text}");
+            });
+            join_all(releasing).await;
+            if let Some(cache) = self.client_cache() {
+                cache.flash().close().await;
+            }
+        })
     }
 
     fn end_session(&self, session: ProxySession) {

@@ -6,6 +6,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hedgerow_env::BoxFuture;
 use hedgerow_net::GroupError;
 use hedgerow_protocol::{
     PairCommand, PairHeartbeat, ProxySession, RootCommand, RootOutcome, RootRefusal,
@@ -43,19 +44,31 @@ impl Proxy {
         beat: PairHeartbeat,
         limit: Duration,
     ) -> Result<RootOutcome, GroupError> {
-        let (session, sent) = (beat.member.session, self.env().now());
-        let lease = self.with(|state| (state.session == session).then(|| Arc::clone(&state.lease)));
-        let command = RootCommand::Pair(PairCommand::Heartbeat(Box::new(beat)));
-        let outcome = self.groups().root_command(command, limit).await?;
-        match (&outcome, lease) {
-            (RootOutcome::Pair(..), Some(lease)) => {
-                let mut lease = lease.lock().expect("no panic under this lock");
-                lease.renewed(sent, self.env().now());
+        self.heartbeat_boxed(beat, limit).await
+    }
+
+    #[inline(never)]
+    fn heartbeat_boxed(
+        &self,
+        beat: PairHeartbeat,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<RootOutcome, GroupError>> {
+        Box::pin(async move {
+            let (session, sent) = (beat.member.session, self.env().now());
+            let lease =
+                self.with(|state| (state.session == session).then(|| Arc::clone(&state.lease)));
+            let command = RootCommand::Pair(PairCommand::Heartbeat(Box::new(beat)));
+            let outcome = self.groups().root_command(command, limit).await?;
+            match (&outcome, lease) {
+                (RootOutcome::Pair(..), Some(lease)) => {
+                    let mut lease = lease.lock().expect("no panic under this lock");
+                    lease.renewed(sent, self.env().now());
+                }
+                (RootOutcome::Refused(RootRefusal::LeaseEnded), _) => self.end_session(session),
+                _ => {}
             }
-            (RootOutcome::Refused(RootRefusal::LeaseEnded), _) => self.end_session(session),
-            _ => {}
-        }
-        Ok(outcome)
+            Ok(outcome)
+        })
     }
 
     /// Gives `session` up with all that it holds, so that the root may end it at once.

@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::pin::pin;
 
-use hedgerow_env::BLOCK_UNIT_BYTES;
+use hedgerow_env::{BLOCK_UNIT_BYTES, BoxFuture};
 use hedgerow_ports::AllocationExtent;
 use hedgerow_protocol::{IoStage, MapTarget};
 
@@ -33,8 +33,19 @@ impl VirtualDisk {
         offset: u64,
         length: u64,
     ) -> Result<Vec<AllocationExtent>, IoError> {
-        self.allocation_traced(offset, length, &Trace::default())
-            .await
+        self.allocation_boxed(offset, length).await
+    }
+
+    #[inline(never)]
+    fn allocation_boxed(
+        &self,
+        offset: u64,
+        length: u64,
+    ) -> BoxFuture<'_, Result<Vec<AllocationExtent>, IoError>> {
+        Box::pin(async move {
+            self.allocation_traced(offset, length, &Trace::default())
+                .await
+        })
     }
 
     pub(crate) async fn allocation_traced(

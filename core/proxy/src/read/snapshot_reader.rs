@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, Env, KeyError};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BoxFuture, ContainerId, Env, KeyError};
 use hedgerow_net::{GroupClient, Rpc};
 use hedgerow_protocol::{
     HistoryAnswer, HistoryQuery, ReadSource, RootAnswer, RootQuery, ShardRefusal, ShardReply,
@@ -88,18 +88,28 @@ impl Proxy {
         &self,
         source: ReadSource,
     ) -> Result<SnapshotReader, SnapshotReadError> {
-        let keys = self.keys_for(&source.disk).await;
-        let keys = keys.map_err(|error| match error {
-            AttachError::Key(error) => SnapshotReadError::Key(error),
-            AttachError::NoSuchDisk(_) => SnapshotReadError::Deleted,
-            other => unavailable(other),
-        })?;
-        let (env, rpc, groups) = (
-            self.env().clone(),
-            self.rpc().clone(),
-            self.groups().clone(),
-        );
-        Ok(SnapshotReader::with_keys(env, rpc, groups, source, keys))
+        self.snapshot_reader_boxed(source).await
+    }
+
+    #[inline(never)]
+    fn snapshot_reader_boxed(
+        &self,
+        source: ReadSource,
+    ) -> BoxFuture<'_, Result<SnapshotReader, SnapshotReadError>> {
+        Box::pin(async move {
+            let keys = self.keys_for(&source.disk).await;
+            let keys = keys.map_err(|error| match error {
+                AttachError::Key(error) => SnapshotReadError::Key(error),
+                AttachError::NoSuchDisk(_) => SnapshotReadError::Deleted,
+                other => unavailable(other),
+            })?;
+            let (env, rpc, groups) = (
+                self.env().clone(),
+                self.rpc().clone(),
+                self.groups().clone(),
+            );
+            Ok(SnapshotReader::with_keys(env, rpc, groups, source, keys))
+        })
     }
 }
 
@@ -144,17 +154,28 @@ impl SnapshotReader {
     /// # Errors
     /// [`SnapshotReadError`].
     pub async fn read(&self, offset: u64, length: u64) -> Result<Bytes, SnapshotReadError> {
-        self.check(offset, length)?;
-        if self.0.is_locked {
-            return Err(SnapshotReadError::Key(KeyError::NotConfigured));
-        }
-        let container_bytes = self.0.source.disk.container_bytes;
-        let cut = pieces(offset, length, container_bytes, container_bytes);
-        let mut parts = try_join_all(cut.iter().map(|piece| self.read_piece(piece))).await?;
-        if parts.len() == 1 {
-            return Ok(parts.remove(0));
-        }
-        Ok(parts.concat().into())
+        self.read_boxed(offset, length).await
+    }
+
+    #[inline(never)]
+    fn read_boxed(
+        &self,
+        offset: u64,
+        length: u64,
+    ) -> BoxFuture<'_, Result<Bytes, SnapshotReadError>> {
+        Box::pin(async move {
+            self.check(offset, length)?;
+            if self.0.is_locked {
+                return Err(SnapshotReadError::Key(KeyError::NotConfigured));
+            }
+            let container_bytes = self.0.source.disk.container_bytes;
+            let cut = pieces(offset, length, container_bytes, container_bytes);
+            let mut parts = try_join_all(cut.iter().map(|piece| self.read_piece(piece))).await?;
+            if parts.len() == 1 {
+                return Ok(parts.remove(0));
+            }
+            Ok(parts.concat().into())
+        })
     }
 
     /// Returns when a shard's answer that carries `revision` may be used. It asks the root only if
@@ -163,29 +184,36 @@ impl SnapshotReader {
     /// # Errors
     /// [`SnapshotReadError::Deleted`] or [`SnapshotReadError::Unavailable`].
     pub async fn confirm(&self, revision: u64) -> Result<(), SnapshotReadError> {
-        let Shared {
-            source,
-            groups,
-            confirmed,
-            ..
-        } = &*self.0;
-        let is_news = revision > confirmed.load(Ordering::SeqCst);
-        let Some(snapshot) = source.snapshot.as_ref().filter(|_| is_news) else {
-            return Ok(());
-        };
-        let query = RootQuery::Snapshots(SnapshotQuery::ById(snapshot.id));
-        match groups
-            .root_query(query, CONFIRM_TIMEOUT)
-            .await
-            .map_err(unavailable)?
-        {
-            RootAnswer::Snapshots(SnapshotAnswer::Source(found)) => {
-                let found = found.ok_or(SnapshotReadError::Deleted)?;
-                confirmed.fetch_max(found.retention.revision, Ordering::SeqCst);
-                Ok(())
+        self.confirm_boxed(revision).await
+    }
+
+    #[inline(never)]
+    fn confirm_boxed(&self, revision: u64) -> BoxFuture<'_, Result<(), SnapshotReadError>> {
+        Box::pin(async move {
+            let Shared {
+                source,
+                groups,
+                confirmed,
+                ..
+            } = &*self.0;
+            let is_news = revision > confirmed.load(Ordering::SeqCst);
+            let Some(snapshot) = source.snapshot.as_ref().filter(|_| is_news) else {
+                return Ok(());
+            };
+            let query = RootQuery::Snapshots(SnapshotQuery::ById(snapshot.id));
+            match groups
+                .root_query(query, CONFIRM_TIMEOUT)
+                .await
+                .map_err(unavailable)?
+            {
+                RootAnswer::Snapshots(SnapshotAnswer::Source(found)) => {
+                    let found = found.ok_or(SnapshotReadError::Deleted)?;
+                    confirmed.fetch_max(found.retention.revision, Ordering::SeqCst);
+                    Ok(())
+                }
+                _ => Err(unavailable("the root gave an unexpected answer")),
             }
-            _ => Err(unavailable("the root gave an unexpected answer")),
-        }
+        })
     }
 
     fn check(&self, offset: u64, length: u64) -> Result<(), SnapshotReadError> {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use hedgerow_env::event;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BoxFuture, event};
 use hedgerow_ports::{BlockCatalog, BlockDevice, BlockSession, DiskInfo, OpenError, Peer};
 use hedgerow_protocol::{AccessRules, DiskRecord};
 
@@ -113,8 +113,15 @@ impl VolumeCatalog {
     /// # Errors
     /// [`OpenError::Unavailable`]: there is no fresh list, and the last one lacks the answer.
     pub async fn refresh(&self, name: Option<&str>) -> Result<(), OpenError> {
-        self.refresh_unless(name, |name| self.volume(name).is_some())
-            .await
+        self.refresh_boxed(name).await
+    }
+
+    #[inline(never)]
+    fn refresh_boxed<'a>(&'a self, name: Option<&'a str>) -> BoxFuture<'a, Result<(), OpenError>> {
+        Box::pin(async move {
+            self.refresh_unless(name, |name| self.volume(name).is_some())
+                .await
+        })
     }
 
     /// [`VolumeCatalog::refresh`] for `peer`, to whom a masked disk is unknown.
@@ -122,8 +129,19 @@ impl VolumeCatalog {
     /// # Errors
     /// As [`VolumeCatalog::refresh`].
     pub async fn refresh_for(&self, name: Option<&str>, peer: &Peer) -> Result<(), OpenError> {
-        self.refresh_unless(name, |name| self.is_visible(name, peer))
-            .await
+        self.refresh_for_boxed(name, peer).await
+    }
+
+    #[inline(never)]
+    fn refresh_for_boxed<'a>(
+        &'a self,
+        name: Option<&'a str>,
+        peer: &'a Peer,
+    ) -> BoxFuture<'a, Result<(), OpenError>> {
+        Box::pin(async move {
+            self.refresh_unless(name, |name| self.is_visible(name, peer))
+                .await
+        })
     }
 
     /// Insists on a fresh list unless the last one `has` the disk.

@@ -35,7 +35,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use hedgerow_env::{Env, VirtualDiskId, event};
+use hedgerow_env::{BoxFuture, Env, VirtualDiskId, event};
 use hedgerow_protocol::{DiskEntries, DiskEntry, DiskState, LEVEL_DISK_OPTIONS, Portal};
 use tokio::sync::Notify;
 
@@ -140,18 +140,25 @@ impl Volumes {
     /// Waits up to `timeout` for a list that is at least as new as this call; false without one.
     /// Concurrent callers share a request.
     pub async fn refresh(&self, timeout: Duration) -> bool {
-        let stale = self.state().begun;
-        let fresh = async {
-            loop {
-                let ended = self.0.list_ended.notified();
-                if self.state().answered > stale {
-                    return;
+        self.refresh_boxed(timeout).await
+    }
+
+    #[inline(never)]
+    fn refresh_boxed(&self, timeout: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let stale = self.state().begun;
+            let fresh = async {
+                loop {
+                    let ended = self.0.list_ended.notified();
+                    if self.state().answered > stale {
+                        return;
+                    }
+                    self.0.list_wanted.notify_one();
+                    ended.await;
                 }
-                self.0.list_wanted.notify_one();
-                ended.await;
-            }
-        };
-        self.env().timeout(timeout, fresh).await.is_ok()
+            };
+            self.env().timeout(timeout, fresh).await.is_ok()
+        })
     }
 
     /// Resolves when the next request for the list has ended: about once a second.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, NodeId, VirtualDiskId};
+use hedgerow_env::{BoxFuture, Env, NodeId, VirtualDiskId};
 use hedgerow_net::{GroupClient, GroupError, Peer};
 use hedgerow_ports::{BlockError, ReservationChange, ReservationRecord};
 use hedgerow_protocol::{
@@ -51,11 +51,18 @@ impl PathClient {
     /// # Errors
     /// [`GroupError`].
     pub async fn portals(&self, timeout: Duration) -> Result<PortalTable, GroupError> {
-        let query = RootQuery::Paths(PathQuery::Portals);
-        match self.groups.root_query(query, timeout).await? {
-            RootAnswer::Paths(PathAnswer::Portals(table)) => Ok(table),
-            _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
-        }
+        self.portals_boxed(timeout).await
+    }
+
+    #[inline(never)]
+    fn portals_boxed(&self, timeout: Duration) -> BoxFuture<'_, Result<PortalTable, GroupError>> {
+        Box::pin(async move {
+            let query = RootQuery::Paths(PathQuery::Portals);
+            match self.groups.root_query(query, timeout).await? {
+                RootAnswer::Paths(PathAnswer::Portals(table)) => Ok(table),
+                _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
+            }
+        })
     }
 
     /// A disk's newest reservations, enforced or not; `None` if the disk was deleted.
@@ -67,11 +74,22 @@ impl PathClient {
         disk: VirtualDiskId,
         timeout: Duration,
     ) -> Result<Option<StoredReservations>, GroupError> {
-        let query = RootQuery::Paths(PathQuery::Reservations(disk));
-        match self.groups.root_query(query, timeout).await? {
-            RootAnswer::Paths(PathAnswer::Reservations(stored)) => Ok(stored),
-            _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
-        }
+        self.stored_boxed(disk, timeout).await
+    }
+
+    #[inline(never)]
+    fn stored_boxed(
+        &self,
+        disk: VirtualDiskId,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Option<StoredReservations>, GroupError>> {
+        Box::pin(async move {
+            let query = RootQuery::Paths(PathQuery::Reservations(disk));
+            match self.groups.root_query(query, timeout).await? {
+                RootAnswer::Paths(PathAnswer::Reservations(stored)) => Ok(stored),
+                _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
+            }
+        })
     }
 
     /// Stores `bytes` as the record after `version`, and waits until every holder of the disk
@@ -87,27 +105,41 @@ impl PathClient {
         bytes: Bytes,
         timeout: Duration,
     ) -> Result<ReservationChange, BlockError> {
-        let command = RootCommand::Paths(PathCommand::SetReservations {
-            disk,
-            version,
-            nonce,
-            bytes: bytes.clone(),
-        });
-        let changing = async {
-            if !self.propose(&command).await? {
-                return Ok(ReservationChange::Outdated(self.read(disk).await?));
-            }
-            let version = version + 1;
-            if !active(Mutant::ReservationAnsweredEarly) {
-                let stored = self.wait_for(disk, |_| true).await?;
-                self.refresh_portals((disk, name), &stored).await;
-                self.wait_for(disk, |now| now.is_enforced(version)).await?;
-            }
-            let record = ReservationRecord { version, bytes };
-            Ok(ReservationChange::Stored(record))
-        };
-        let changed = self.env.timeout(timeout, Box::pin(changing)).await;
-        changed.unwrap_or(Err(BlockError::OutcomeUnknown))
+        self.change_boxed((disk, name), (version, nonce), bytes, timeout)
+            .await
+    }
+
+    #[inline(never)]
+    fn change_boxed<'a>(
+        &'a self,
+        (disk, name): (VirtualDiskId, &'a str),
+        (version, nonce): (u64, u64),
+        bytes: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<ReservationChange, BlockError>> {
+        Box::pin(async move {
+            let command = RootCommand::Paths(PathCommand::SetReservations {
+                disk,
+                version,
+                nonce,
+                bytes: bytes.clone(),
+            });
+            let changing = async {
+                if !self.propose(&command).await? {
+                    return Ok(ReservationChange::Outdated(self.read(disk).await?));
+                }
+                let version = version + 1;
+                if !active(Mutant::ReservationAnsweredEarly) {
+                    let stored = self.wait_for(disk, |_| true).await?;
+                    self.refresh_portals((disk, name), &stored).await;
+                    self.wait_for(disk, |now| now.is_enforced(version)).await?;
+                }
+                let record = ReservationRecord { version, bytes };
+                Ok(ReservationChange::Stored(record))
+            };
+            let changed = self.env.timeout(timeout, Box::pin(changing)).await;
+            changed.unwrap_or(Err(BlockError::OutcomeUnknown))
+        })
     }
 
     /// The disk's reservations, once they are enforced. The caller limits the wait.

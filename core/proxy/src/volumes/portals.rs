@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use hedgerow_env::event;
+use hedgerow_env::{BoxFuture, event};
 use hedgerow_protocol::{
     DedicatedProxies, DiskEntries, Extensions, LEVEL_CLUSTERED, PathAction, PathCall, PathCommand,
     PathUse, Portal, PortalTable, RootCommand, RootOutcome,
@@ -53,25 +53,32 @@ impl Volumes {
 
     /// Answers another portal.
     pub async fn answer(&self, call: PathCall) -> PathUse {
-        let volume = self.find(&call.name);
-        let Some(volume) = volume.filter(|volume| volume.id() == call.disk) else {
-            return PathUse::Unused;
-        };
-        match call.action {
-            PathAction::Probe => {}
-            PathAction::Refresh => volume.enforce_reservations().await,
-            PathAction::HandOver { to, clients } => volume.hand_over(to, &clients).await,
-            PathAction::Offer => {
-                if let Some(idle) = volume.offer().await {
-                    return PathUse::Idle(idle);
+        self.answer_boxed(call).await
+    }
+
+    #[inline(never)]
+    fn answer_boxed(&self, call: PathCall) -> BoxFuture<'_, PathUse> {
+        Box::pin(async move {
+            let volume = self.find(&call.name);
+            let Some(volume) = volume.filter(|volume| volume.id() == call.disk) else {
+                return PathUse::Unused;
+            };
+            match call.action {
+                PathAction::Probe => {}
+                PathAction::Refresh => volume.enforce_reservations().await,
+                PathAction::HandOver { to, clients } => volume.hand_over(to, &clients).await,
+                PathAction::Offer => {
+                    if let Some(idle) = volume.offer().await {
+                        return PathUse::Idle(idle);
+                    }
                 }
+                PathAction::Yield(offer) => volume.yield_disk(&offer).await,
             }
-            PathAction::Yield(offer) => volume.yield_disk(&offer).await,
-        }
-        match volume.is_in_use() {
-            true => PathUse::InUse,
-            false => PathUse::Unused,
-        }
+            match volume.is_in_use() {
+                true => PathUse::InUse,
+                false => PathUse::Unused,
+            }
+        })
     }
 
     /// Brings the portals up to date with `listed`; false if the root did not answer.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use hedgerow_env::BoxFuture;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{BLOB_BYTES_MAX, IoKind, IoStage};
 
@@ -274,14 +275,26 @@ impl Proxy {
         change: WriteRequest,
         tag: OperationTag,
     ) -> Result<(), ChangeError> {
-        let blocks = change.blocks(disk)?;
-        let claim = (blocks.clone(), Sharing::Exclusive);
-        let (proxy, first) = (self.clone(), disk.clone());
-        let (inflight, trace) = (&disk.0.inflight, change.trace.clone());
-        let done = inflight.run(self.env(), tag, claim, trace, |operation| async move {
-            proxy.see_through(first, change, blocks, &operation).await
-        });
-        done.await.unwrap_or(Err(ChangeError::OutcomeUnknown))
+        self.change_boxed(disk, change, tag).await
+    }
+
+    #[inline(never)]
+    fn change_boxed<'a>(
+        &'a self,
+        disk: &'a VirtualDisk,
+        change: WriteRequest,
+        tag: OperationTag,
+    ) -> BoxFuture<'a, Result<(), ChangeError>> {
+        Box::pin(async move {
+            let blocks = change.blocks(disk)?;
+            let claim = (blocks.clone(), Sharing::Exclusive);
+            let (proxy, first) = (self.clone(), disk.clone());
+            let (inflight, trace) = (&disk.0.inflight, change.trace.clone());
+            let done = inflight.run(self.env(), tag, claim, trace, |operation| async move {
+                proxy.see_through(first, change, blocks, &operation).await
+            });
+            done.await.unwrap_or(Err(ChangeError::OutcomeUnknown))
+        })
     }
 
     /// As [`Proxy::change`], for a caller that has a task of its own and polls this to its end.
@@ -292,7 +305,7 @@ impl Proxy {
         tag: OperationTag,
     ) -> Result<(), ChangeError> {
         if !self.env().tuning().batch_writes {
-            return Box::pin(self.change(disk, change, tag)).await;
+            return self.change_boxed(disk, change, tag).await;
         }
         let blocks = change.blocks(disk)?;
         let claim = (blocks.clone(), Sharing::Exclusive);

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, BoxFuture};
 use hedgerow_protocol::{BLOB_BYTES_MAX, BlobHeader, Grant, Loan, Placement, Receipt};
 use tokio::sync::oneshot;
 
@@ -52,22 +52,34 @@ impl VirtualDisk {
         borrower: Borrower,
         tag: OperationTag,
     ) -> Result<bool, IoError> {
-        self.check(offset, length)?;
-        let container_bytes = self.0.record.container_bytes;
-        let mut cut = pieces(offset, length, container_bytes, container_bytes);
-        let is_one_blob = cut.len() == 1 && length <= u64::from(BLOB_BYTES_MAX);
-        // Duplicates are found in the data, before a name is taken.
-        if !is_one_blob || self.0.dedup.get().is_some() {
-            return Ok(false);
-        }
-        let (shared, piece) = (Arc::clone(&self.0), cut.remove(0));
-        let lend = |operation: Arc<Operation>| async move {
-            shared.lend(&piece, borrower, &operation).await
-        };
-        let claim = (offset..offset + length, Sharing::Shared);
-        let (env, trace) = (&self.0.env, Trace::default());
-        let done = self.0.inflight.run(env, tag, claim, trace, lend).await;
-        done.unwrap_or(Err(IoError::Fenced))
+        self.write_lent_boxed((offset, length), borrower, tag).await
+    }
+
+    #[inline(never)]
+    fn write_lent_boxed(
+        &self,
+        (offset, length): (u64, u64),
+        borrower: Borrower,
+        tag: OperationTag,
+    ) -> BoxFuture<'_, Result<bool, IoError>> {
+        Box::pin(async move {
+            self.check(offset, length)?;
+            let container_bytes = self.0.record.container_bytes;
+            let mut cut = pieces(offset, length, container_bytes, container_bytes);
+            let is_one_blob = cut.len() == 1 && length <= u64::from(BLOB_BYTES_MAX);
+            // Duplicates are found in the data, before a name is taken.
+            if !is_one_blob || self.0.dedup.get().is_some() {
+                return Ok(false);
+            }
+            let (shared, piece) = (Arc::clone(&self.0), cut.remove(0));
+            let lend = |operation: Arc<Operation>| async move {
+                shared.lend(&piece, borrower, &operation).await
+            };
+            let claim = (offset..offset + length, Sharing::Shared);
+            let (env, trace) = (&self.0.env, Trace::default());
+            let done = self.0.inflight.run(env, tag, claim, trace, lend).await;
+            done.unwrap_or(Err(IoError::Fenced))
+        })
     }
 }
 
@@ -160,47 +172,54 @@ impl Proxy {
     /// Stores `data` on a write quorum under a name that the disk's holder has lent. `None`: it did
     /// not, or not at the first attempt.
     pub async fn store_lent(&self, loan: Loan, data: Bytes) -> Option<Receipt> {
-        let length = usize::try_from(u64::from(loan.blocks) * BLOCK_UNIT_BYTES).ok()?;
-        if !(data.len().max(1)..=BLOB_BYTES_MAX as usize).contains(&length) {
-            return None;
-        }
-        let data = if data.len() == length {
-            data
-        } else {
-            let mut padded = data.to_vec();
-            padded.resize(length, 0);
-            padded.into()
-        };
-        let keys = self.keys_for(&loan.grant.disk).await.ok()?;
-        // It has no lease and starts no task. It only stores.
-        let VirtualDisk(borrowed) = VirtualDisk::new(
-            self.env().clone(),
-            self.rpc().clone(),
-            self.groups().clone(),
-            Arc::clone(self.committers()),
-            Arc::default(),
-            Arc::default(),
-            ((loan.grant, None), keys),
-        );
-        borrowed.compaction.set_background();
-        let container = borrowed.container(loan.name.container.index);
-        borrowed.know_members(&loan.placement).await;
-        container.learn(container.id, loan.placement);
-        let range = loan.first_block..loan.first_block.checked_add(loan.blocks)?;
-        let encoded = borrowed.encode(&data).encoded;
-        let attempt = Attempt {
-            container: &container,
-            operation: &Operation::default(),
-            frame: Some(borrowed.frame(loan.name, std::slice::from_ref(&range), encoded)),
-            change: MapUpdate::Write(range),
-            sequence: loan.name.sequence,
-        };
-        let mut rounds = Rounds::default();
-        let (epoch, acknowledged) = borrowed.store_first(&attempt, &mut rounds).await?;
-        Some(Receipt {
-            epoch,
-            acknowledged: acknowledged.iter().copied().collect(),
-            header: attempt.frame?.header,
+        self.store_lent_boxed(loan, data).await
+    }
+
+    #[inline(never)]
+    fn store_lent_boxed(&self, loan: Loan, data: Bytes) -> BoxFuture<'_, Option<Receipt>> {
+        Box::pin(async move {
+            let length = usize::try_from(u64::from(loan.blocks) * BLOCK_UNIT_BYTES).ok()?;
+            if !(data.len().max(1)..=BLOB_BYTES_MAX as usize).contains(&length) {
+                return None;
+            }
+            let data = if data.len() == length {
+                data
+            } else {
+                let mut padded = data.to_vec();
+                padded.resize(length, 0);
+                padded.into()
+            };
+            let keys = self.keys_for(&loan.grant.disk).await.ok()?;
+            // It has no lease and starts no task. It only stores.
+            let VirtualDisk(borrowed) = VirtualDisk::new(
+                self.env().clone(),
+                self.rpc().clone(),
+                self.groups().clone(),
+                Arc::clone(self.committers()),
+                Arc::default(),
+                Arc::default(),
+                ((loan.grant, None), keys),
+            );
+            borrowed.compaction.set_background();
+            let container = borrowed.container(loan.name.container.index);
+            borrowed.know_members(&loan.placement).await;
+            container.learn(container.id, loan.placement);
+            let range = loan.first_block..loan.first_block.checked_add(loan.blocks)?;
+            let encoded = borrowed.encode(&data).encoded;
+            let attempt = Attempt {
+                container: &container,
+                operation: &Operation::default(),
+                frame: Some(borrowed.frame(loan.name, std::slice::from_ref(&range), encoded)),
+                change: MapUpdate::Write(range),
+                sequence: loan.name.sequence,
+            };
+            let mut rounds = Rounds::default();
+            let (epoch, acknowledged) = borrowed.store_first(&attempt, &mut rounds).await?;
+            Some(Receipt {
+                epoch,
+                acknowledged: acknowledged.iter().copied().collect(),
+                header: attempt.frame?.header,
+            })
         })
     }
 }
