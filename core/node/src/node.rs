@@ -18,17 +18,18 @@ use hedgerow_proxy::Proxy;
 use tokio::sync::Notify;
 
 use crate::admin::endpoint::{AdminEndpoint, AdminState};
-use crate::admin::pools;
 use crate::admin::snapshots::scheduler::Scheduler;
 use crate::bootstrap;
 use crate::config::NodeConfig;
 use crate::config::check::ConfigError;
 use crate::config::options::NodeOptions;
+use crate::control::ControlSlot as _;
 use crate::error::{self, NodeError, RolesError};
 use crate::gateways;
 use crate::metrics::{self, StatusCache};
 use crate::objects::{self, Objects, Visits};
 use crate::pair::Pair;
+use crate::pools;
 use crate::refresh;
 use crate::removal;
 use crate::reserve;
@@ -156,7 +157,7 @@ impl Node {
             limits: &limits,
             groups: &groups,
             running: &running,
-            admin: &admin_state,
+            control: Arc::<AdminState>::downgrade(&admin_state),
             node: stores.node,
             start: stores.system().session(),
         });
@@ -629,7 +630,7 @@ impl Node {
             pools: &inner.config.pools,
             stores: &inner.stores,
             running: &inner.running,
-            admin: inner.admin_state.service(),
+            control: inner.admin_state.control(),
             status: &inner.scraped_status,
             security,
         };

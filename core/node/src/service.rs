@@ -11,10 +11,10 @@ use hedgerow_protocol::{
 };
 use tokio::sync::Notify;
 
-use crate::admin::pools;
 use crate::bootstrap::accept_claim;
 use crate::config::PoolConfig;
 use crate::error;
+use crate::pools;
 use crate::roles::Running;
 use crate::stores::Stores;
 

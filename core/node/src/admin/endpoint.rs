@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 
 use crate::admin::AdminService;
 use crate::admin::pki::SignerSlot;
+use crate::control::{ControlPlane, ControlSlot};
 
 /// A start that takes longer than this is told in the log, and again when it waits for something
 /// else.
@@ -79,11 +80,6 @@ impl AdminState {
         Some((self.state().admin.clone()?, self.signer.get()?.as_ref()))
     }
 
-    /// What the node waits for, until it serves.
-    pub(crate) fn waits_for(&self) -> Option<String> {
-        self.state().waits_for.clone()
-    }
-
     /// Warns of what the node waits for, as long as it does.
     pub(crate) async fn warn_while_closed(self: Arc<Self>) {
         let mut told = None;
@@ -108,12 +104,22 @@ impl AdminState {
     pub(crate) async fn reply(&self, principal: &Principal, request: AdminRequest) -> AdminReply {
         let admin = self.state().admin.clone();
         match admin {
-            Some(admin) => Box::pin(admin.reply(principal, request)).await,
+            Some(admin) => AdminService::reply(&admin, principal, request).await,
             None => {
                 let reason = self.waits_for().unwrap_or_else(|| "starting".into());
                 AdminReply::TryAgain(format!("node {} does not serve yet: {reason}", self.name))
             }
         }
+    }
+}
+
+impl ControlSlot for AdminState {
+    fn control(&self) -> Option<Arc<dyn ControlPlane>> {
+        Some(self.service()?)
+    }
+
+    fn waits_for(&self) -> Option<String> {
+        self.state().waits_for.clone()
     }
 }
 

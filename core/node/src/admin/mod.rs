@@ -7,6 +7,7 @@ mod access;
 mod alerts;
 mod backup;
 mod buckets;
+mod control;
 mod copies;
 mod disks;
 pub(crate) mod drain;
@@ -21,7 +22,6 @@ mod pairs;
 mod paths;
 pub(crate) mod pki;
 mod policy;
-pub(crate) mod pools;
 mod records;
 mod report;
 pub(crate) mod resize;
@@ -53,6 +53,7 @@ use hedgerow_proxy::{Proxy, Volumes};
 
 use crate::admin::disks::{check_size, new_disk};
 use crate::admin::resize::Clearing;
+use crate::control::AdminError;
 
 /// One request to a group on behalf of an operator.
 pub(crate) const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,28 +87,6 @@ pub(crate) struct AdminService {
     audited_transfers: access::AuditedTransfers,
 }
 
-/// Why a request was not answered as asked.
-#[derive(Debug)]
-pub(crate) enum AdminError {
-    /// Nothing was changed.
-    Refused(RefusalKind, String),
-    /// Not possible now.
-    TryAgain(String),
-    /// It may have taken effect, or may yet.
-    Unknown(String),
-}
-
-impl AdminError {
-    fn invalid(text: impl ToString) -> Self {
-        Self::Refused(RefusalKind::INVALID, text.to_string())
-    }
-
-    fn text(&self) -> &str {
-        let (Self::Refused(_, text) | Self::TryAgain(text) | Self::Unknown(text)) = self;
-        text
-    }
-}
-
 /// An error may quote a name of any length. Its middle is cut, so that both the cause and the
 /// advice after the name remain.
 fn shortened(mut text: String) -> String {
@@ -127,25 +106,6 @@ pub(crate) fn unexpected(outcome: &RootOutcome) -> AdminError {
 /// An answer that does not fit the query.
 fn unexpected_answer() -> AdminError {
     AdminError::TryAgain("unexpected answer of the root".into())
-}
-
-impl From<GroupError> for AdminError {
-    fn from(error: GroupError) -> Self {
-        Self::TryAgain(format!("{error}; is a majority of the nodes up?"))
-    }
-}
-
-impl From<RootRefusal> for AdminError {
-    fn from(refusal: RootRefusal) -> Self {
-        let text = match refusal {
-            RootRefusal::FeatureLevel { needed, committed } => format!(
-                "this needs feature level {needed} and the cluster is at level {committed}: \
-                 install the new version on every node, then run `hedgerow cluster upgrade`"
-            ),
-            _ => refusal.to_string(),
-        };
-        Self::Refused(RefusalKind::from(&refusal), text)
-    }
 }
 
 /// Refuses a request with a critical field that this release does not know.

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use hedgerow_admin::Exposition;
+use hedgerow_env::Env;
 use hedgerow_protocol::{BUCKET_PAGE_MAX, BucketEntry, BucketQuery, LEVEL_OBJECTS};
 
-use crate::admin::AdminService;
+use crate::control::ControlPlane;
 
 /// Buckets with series of their own on one page, as for disks.
 const BUCKETS_MAX: usize = 2000;
@@ -16,8 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) type Listed = (Vec<BucketEntry>, bool);
 
 /// `None` below feature level 6, and if the root does not answer in time.
-pub(super) async fn collect(admin: &AdminService) -> Option<Listed> {
-    if admin.groups.directory().view().state.feature_level < LEVEL_OBJECTS {
+pub(super) async fn collect(env: &Env, control: &dyn ControlPlane) -> Option<Listed> {
+    if control.cached_level() < LEVEL_OBJECTS {
         return None;
     }
     let pages = async {
@@ -28,13 +29,13 @@ pub(super) async fn collect(admin: &AdminService) -> Option<Listed> {
                 after,
                 limit: BUCKET_PAGE_MAX,
             };
-            let page = admin.ask_buckets(query).await.ok()?;
+            let page = control.buckets(query).await.ok()?;
             buckets.extend(page.buckets);
             next = page.next;
         }
         Some((buckets, next.is_some()))
     };
-    admin.env.timeout(TIMEOUT, pages).await.ok()?
+    env.timeout(TIMEOUT, pages).await.ok()?
 }
 
 pub(super) fn series(page: &mut Exposition, (buckets, has_more): &Listed) {

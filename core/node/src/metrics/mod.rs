@@ -22,8 +22,9 @@ use hedgerow_protocol::{NodeRecord, SecurityReport};
 
 pub(crate) use status_cache::StatusCache;
 
-use crate::admin::{AdminService, pools};
 use crate::config::PoolConfig;
+use crate::control::ControlPlane;
+use crate::pools;
 use crate::roles::Running;
 use crate::stores::Stores;
 
@@ -35,7 +36,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) stores: &'a Stores,
     pub(crate) running: &'a Running,
     /// `None` until the node serves.
-    pub(crate) admin: Option<Arc<AdminService>>,
+    pub(crate) control: Option<Arc<dyn ControlPlane>>,
     pub(crate) status: &'a Arc<StatusCache>,
     pub(crate) security: Option<SecurityReport>,
 }
@@ -45,17 +46,17 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
     let Sources {
         env, own, running, ..
     } = sources;
-    let status = async { sources.status.get(sources.admin.as_ref()?).await };
+    let status = async { sources.status.get(env, sources.control.as_ref()?).await };
     let pools = pools::report(env, sources.pools, sources.stores);
-    let buckets = async { buckets::collect(sources.admin.as_ref()?).await };
-    let savings = async { Savings::of(&sources.admin.as_ref()?.cluster_savings().await) };
-    let shares = Box::pin(async { shares::collect(sources.admin.as_ref()?).await });
+    let buckets = async { buckets::collect(env, sources.control.as_deref()?).await };
+    let savings = async { Savings::of(&sources.control.clone()?.savings().await) };
+    let shares = async { shares::collect(env, sources.control.as_deref()?).await };
     let (status, pools, buckets, savings, shares) =
-        join5(status, pools, Box::pin(buckets), Box::pin(savings), shares).await;
+        join5(status, pools, buckets, savings, shares).await;
 
     let mut page = Exposition::default();
     let node = own.name.as_str();
-    local::node(&mut page, own, sources.admin.is_some(), running.damaged());
+    local::node(&mut page, own, sources.control.is_some(), running.damaged());
     memory::series(&mut page, node, env);
     local::pools(&mut page, node, &pools);
     if let Some(security) = &sources.security {

@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use hedgerow_admin::Exposition;
+use hedgerow_env::Env;
 use hedgerow_namespace::files::FileCounters;
 use hedgerow_protocol::{LEVEL_FILES, ShareQuery, ShareStatus};
 
-use crate::admin::AdminService;
+use crate::control::ControlPlane;
 
 /// Shares with series of their own on one page, as for disks.
 const SHARES_MAX: usize = 2000;
@@ -15,12 +16,12 @@ const SHARES_MAX: usize = 2000;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `None` below feature level 9, and if the root does not answer in time.
-pub(super) async fn collect(admin: &AdminService) -> Option<Vec<ShareStatus>> {
-    if admin.groups.directory().view().state.feature_level < LEVEL_FILES {
+pub(super) async fn collect(env: &Env, control: &dyn ControlPlane) -> Option<Vec<ShareStatus>> {
+    if control.cached_level() < LEVEL_FILES {
         return None;
     }
-    let asking = admin.ask_shares(ShareQuery::All);
-    admin.env.timeout(TIMEOUT, asking).await.ok()?.ok()
+    let asking = control.shares(ShareQuery::All);
+    env.timeout(TIMEOUT, asking).await.ok()?.ok()
 }
 
 pub(super) fn series(page: &mut Exposition, shares: &[ShareStatus]) {

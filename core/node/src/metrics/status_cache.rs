@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_admin::ClusterStatus;
-use hedgerow_env::Instant;
+use hedgerow_env::{Env, Instant};
 use tokio::sync::Notify;
 
-use crate::admin::AdminService;
+use crate::control::ControlPlane;
 
 /// How long a scrape waits: well within Prometheus's default time-out of 10 s.
 const WAIT: Duration = Duration::from_secs(2);
@@ -50,9 +50,10 @@ impl StatusCache {
     /// The status, if it can be had within [`WAIT`].
     pub(super) async fn get(
         self: &Arc<Self>,
-        admin: &Arc<AdminService>,
+        env: &Env,
+        control: &Arc<dyn ControlPlane>,
     ) -> Option<Arc<ClusterStatus>> {
-        let (env, collected) = (&admin.env, self.collected.notified());
+        let collected = self.collected.notified();
         {
             let mut state = self.state();
             if let Some(last) = &state.last
@@ -63,7 +64,7 @@ impl StatusCache {
             if !std::mem::replace(&mut state.is_collecting, true) {
                 env.spawn(
                     "metrics-status",
-                    Arc::clone(self).collect(Arc::clone(admin)),
+                    Arc::clone(self).collect(env.clone(), Arc::clone(control)),
                 );
             }
         }
@@ -74,13 +75,13 @@ impl StatusCache {
         last.status.filter(|_| is_in_time || stands_in)
     }
 
-    async fn collect(self: Arc<Self>, admin: Arc<AdminService>) {
-        let began = admin.env.now();
-        let report = admin.health().await.ok();
+    async fn collect(self: Arc<Self>, env: Env, control: Arc<dyn ControlPlane>) {
+        let began = env.now();
+        let report = control.health().await.ok();
         let last = Some(Collected {
             began,
             status: report.map(|report| Arc::new(report.into())),
-            ended: admin.env.now(),
+            ended: env.now(),
         });
         *self.state() = State {
             is_collecting: false,

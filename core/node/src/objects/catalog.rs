@@ -19,8 +19,7 @@ use hedgerow_protocol::{
 
 use super::cache::Cache;
 use super::{Parts, RETRY_TIMEOUT, ROOT_TIMEOUT, root_unavailable, unavailable};
-use crate::admin::endpoint::AdminState;
-use crate::admin::{AdminError, AdminService};
+use crate::control::{AdminError, ControlPlane, ControlSlot};
 
 /// Pause between looks at a node that is starting, and between attempts to create a bucket.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -29,7 +28,7 @@ pub(super) struct Catalog {
     env: Env,
     groups: GroupClient,
     /// Weak, since the administrative service uses objects in turn.
-    admin: Weak<AdminState>,
+    control: Weak<dyn ControlSlot>,
     buckets: Cache<BucketEntry>,
     keys: Cache<AccessKeyRecord>,
 }
@@ -71,20 +70,20 @@ impl Catalog {
         Self {
             env: parts.env.clone(),
             groups: parts.groups.clone(),
-            admin: Arc::downgrade(parts.admin),
+            control: Weak::clone(&parts.control),
             buckets: Cache::new(parts.env.clone()),
             keys: Cache::new(parts.env.clone()),
         }
     }
 
     /// Waits until the node serves.
-    async fn admin(&self) -> Result<Arc<AdminService>, ObjectError> {
+    async fn control(&self) -> Result<Arc<dyn ControlPlane>, ObjectError> {
         let give_up = self.env.now() + RETRY_TIMEOUT;
         loop {
-            let state = self.admin.upgrade();
+            let state = self.control.upgrade();
             let state = state.ok_or_else(|| unavailable("the node has stopped"))?;
-            if let Some(admin) = state.service() {
-                return Ok(admin);
+            if let Some(control) = state.control() {
+                return Ok(control);
             }
             if self.env.now() >= give_up {
                 let reason = state.waits_for().unwrap_or_default();
@@ -101,7 +100,7 @@ impl Catalog {
     ) -> Result<Arc<BucketEntry>, ObjectError> {
         check_bucket_name(name).map_err(|_| ObjectError::NoSuchBucket)?;
         let ask = async {
-            self.admin().await?;
+            self.control().await?;
             let page = ask_buckets(&self.groups, BucketQuery::Named(name.to_owned()));
             Ok(Box::pin(page).await?.buckets.pop())
         };
@@ -113,7 +112,7 @@ impl Catalog {
     }
 
     pub(super) async fn buckets(&self, tenant: TenantId) -> Result<Vec<BucketEntry>, ObjectError> {
-        self.admin().await?;
+        self.control().await?;
         let (mut all, mut next) = (Vec::new(), Some(String::new()));
         while let Some(after) = next {
             let query = BucketQuery::Page {
@@ -134,13 +133,12 @@ impl Catalog {
         principal: Principal,
         bucket: NewBucket,
     ) -> Result<BucketEntry, ObjectError> {
-        let (admin, name) = (self.admin().await?, bucket.name.clone());
+        let (control, name) = (self.control().await?, bucket.name.clone());
         let request = AdminRequest::Buckets(BucketRequest::Create(Box::new(bucket)));
         let (request, give_up) = (request.with_error_codes(), self.env.now() + RETRY_TIMEOUT);
         let mut is_in_doubt = false;
         loop {
-            let asked = (Arc::clone(&admin), principal.clone(), request.clone());
-            let asking = Box::pin(async move { asked.0.reply(&asked.1, asked.2).await });
+            let asking = Arc::clone(&control).reply(principal.clone(), request.clone());
             let reason = match self.env.to_the_end("admin-request", asking).await {
                 AdminReply::Buckets(ref reply) if let BucketReply::Bucket(entry) = &**reply => {
                     self.buckets.forget(&name);
@@ -174,8 +172,8 @@ impl Catalog {
             return Ok(None);
         }
         let ask = async {
-            let admin = self.admin().await?;
-            Box::pin(admin.access_key(id)).await.map_err(failed)
+            let control = self.control().await?;
+            control.access_key(id).await.map_err(failed)
         };
         self.keys.get(id, ask).await
     }
@@ -198,7 +196,7 @@ impl Catalog {
         &self,
         tenant: Option<String>,
     ) -> Result<Option<Account>, ObjectError> {
-        let admin = self.admin().await?;
+        let control = self.control().await?;
         let owner = match tenant {
             Some(name) => self.tenant(name).await?,
             None => Some(TenantRecord::default()),
@@ -206,9 +204,7 @@ impl Catalog {
         let Some(owner) = owner else {
             return Ok(None);
         };
-        let key = owner.tenant.0.to_be_bytes();
-        let found = admin.record(RecordTable::ACCOUNTS, &key).await;
-        let (record, revision) = found.map_err(failed)?;
+        let (record, revision) = control.account(owner.tenant).await.map_err(failed)?;
         Ok(Some(Account {
             tenant: owner.tenant,
             quota_bytes: owner.quota_bytes,
@@ -218,9 +214,9 @@ impl Catalog {
     }
 
     pub(super) async fn set_account(&self, account: Account) -> Result<(), ObjectError> {
-        let admin = self.admin().await?;
+        let control = self.control().await?;
         // The root itself takes a record of any table.
-        admin.check_level(LEVEL_OBJECTS).await.map_err(failed)?;
+        control.check_level(LEVEL_OBJECTS).await.map_err(failed)?;
         let value = encode(&account.record).to_vec();
         if value.len() > RECORD_VALUE_BYTES_MAX {
             let text = format!("an account's metadata has at most {RECORD_VALUE_BYTES_MAX} bytes");
@@ -233,14 +229,14 @@ impl Catalog {
             nonce: self.env.random("record-nonce").bits(),
             value: Some(value),
         });
-        match admin.command(command).await.map_err(failed)? {
+        match control.command(command).await.map_err(failed)? {
             RootOutcome::Refused(refusal) => Err(failed(refusal.into())),
             _ => Ok(()),
         }
     }
 
     pub(super) async fn classes(&self) -> Result<Vec<ClassRecord>, ObjectError> {
-        let mut classes = self.admin().await?.classes().await.map_err(failed)?;
+        let mut classes = self.control().await?.classes().await.map_err(failed)?;
         classes.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(classes)
     }

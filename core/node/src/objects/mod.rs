@@ -20,7 +20,7 @@ mod reservation;
 mod router;
 mod visits;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -39,7 +39,7 @@ pub(crate) use self::holder::any_proxy;
 use self::peers::Peers;
 use self::router::Router;
 pub(crate) use self::visits::Visits;
-use crate::admin::endpoint::AdminState;
+use crate::control::ControlSlot;
 use crate::roles::Running;
 
 /// How long a request is repeated. A dead holder's lease and a root election end within it.
@@ -85,7 +85,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) limits: &'a RpcConfig,
     pub(crate) groups: &'a GroupClient,
     pub(crate) running: &'a Arc<Running>,
-    pub(crate) admin: &'a Arc<AdminState>,
+    pub(crate) control: Weak<dyn ControlSlot>,
     pub(crate) node: NodeId,
     /// The start count of the node's system store.
     pub(crate) start: u64,

@@ -14,7 +14,7 @@ use hedgerow_pages::root::{has_shares, query};
 use hedgerow_pages::{GroupReplica, View};
 use hedgerow_protocol::{RootAnswer, RootQuery, ShareQuery, ShareStatus};
 
-use crate::admin::endpoint::AdminState;
+use crate::control::ControlSlot;
 use crate::roles::RootReplica;
 
 /// Pause between two looks at what is not settled.
@@ -26,7 +26,7 @@ const REVISIT_PAUSE: Duration = Duration::from_secs(10);
 
 pub(crate) struct ShareVisits {
     env: Env,
-    admin: Arc<AdminState>,
+    control: Arc<dyn ControlSlot>,
     root: RootReplica,
     is_needed: AtomicBool,
     is_started: AtomicBool,
@@ -48,10 +48,10 @@ async fn read_unsettled(replica: &dyn GroupReplica) -> Vec<ShareStatus> {
 }
 
 impl ShareVisits {
-    pub(crate) fn new(env: Env, admin: Arc<AdminState>, root: RootReplica) -> Arc<Self> {
+    pub(crate) fn new(env: Env, control: Arc<dyn ControlSlot>, root: RootReplica) -> Arc<Self> {
         Arc::new(Self {
             env,
-            admin,
+            control,
             root,
             is_needed: AtomicBool::new(false),
             is_started: AtomicBool::new(false),
@@ -95,11 +95,11 @@ impl ShareVisits {
     }
 
     fn visit(&self, ShareStatus { disk, name, .. }: ShareStatus) {
-        let (env, Some(admin)) = (self.env.clone(), self.admin.service()) else {
+        let (env, Some(control)) = (self.env.clone(), self.control.control()) else {
             return;
         };
         self.env.spawn("share-visit", async move {
-            if let Err(cause) = admin.visit_share(disk, &name).await {
+            if let Err(cause) = control.visit_share(disk, &name).await {
                 event!(env, Info, "shares", "{name}: not visited yet: {cause}");
             }
         });

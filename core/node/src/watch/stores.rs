@@ -15,7 +15,7 @@ use hedgerow_protocol::{
     ClusterState, NodeRecord, REASON_BYTES_MAX, RootCommand, StoreCondition, StoresReport,
 };
 
-use crate::admin::pools::used_bytes;
+use crate::pools::used_bytes;
 use crate::stores::Stores;
 
 /// Between two looks at the stores.

@@ -1,0 +1,45 @@
+//! [`AdminError`]: the failures of the control plane, by what the caller may assume.
+
+use hedgerow_net::GroupError;
+use hedgerow_protocol::{RefusalKind, RootRefusal};
+
+/// Why a request was not answered as asked.
+#[derive(Debug)]
+pub(crate) enum AdminError {
+    /// Nothing was changed.
+    Refused(RefusalKind, String),
+    /// Not possible now.
+    TryAgain(String),
+    /// It may have taken effect, or may yet.
+    Unknown(String),
+}
+
+impl AdminError {
+    pub(crate) fn invalid(text: impl ToString) -> Self {
+        Self::Refused(RefusalKind::INVALID, text.to_string())
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        let (Self::Refused(_, text) | Self::TryAgain(text) | Self::Unknown(text)) = self;
+        text
+    }
+}
+
+impl From<GroupError> for AdminError {
+    fn from(error: GroupError) -> Self {
+        Self::TryAgain(format!("{error}; is a majority of the nodes up?"))
+    }
+}
+
+impl From<RootRefusal> for AdminError {
+    fn from(refusal: RootRefusal) -> Self {
+        let text = match refusal {
+            RootRefusal::FeatureLevel { needed, committed } => format!(
+                "this needs feature level {needed} and the cluster is at level {committed}: \
+                 install the new version on every node, then run `hedgerow cluster upgrade`"
+            ),
+            _ => refusal.to_string(),
+        };
+        Self::Refused(RefusalKind::from(&refusal), text)
+    }
+}

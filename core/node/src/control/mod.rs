@@ -1,0 +1,75 @@
+//! [`ControlPlane`]: the cluster-wide operations that `objects`, `shares` and `metrics` need.
+//!
+//! The admin service implements them, and itself uses objects. This interface keeps the imports
+//! one-way: those modules depend on it, and never on `admin`.
+
+mod error;
+
+use std::sync::Arc;
+
+use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId};
+use hedgerow_protocol::{
+    AccessKeyRecord, AccountRecord, AdminReply, AdminRequest, BucketPage, BucketQuery, ClassRecord,
+    HealthReport, Principal, RootCommand, RootOutcome, SavingsReport, ShareQuery, ShareStatus,
+};
+
+pub(crate) use self::error::AdminError;
+
+/// An operation of the control plane in progress.
+pub(crate) type Pending<'a, T> = BoxFuture<'a, Result<T, AdminError>>;
+
+/// Operations on the cluster, at a node that serves.
+pub(crate) trait ControlPlane: Send + Sync {
+    /// The feature level in this node's directory, which may lag behind the root's.
+    fn cached_level(&self) -> u16;
+
+    /// Answers `request` after the same role check and audit as an operator's.
+    fn reply(
+        self: Arc<Self>,
+        principal: Principal,
+        request: AdminRequest,
+    ) -> BoxFuture<'static, AdminReply>;
+
+    /// Proposes `command` to the root.
+    fn command(&self, command: RootCommand) -> Pending<'_, RootOutcome>;
+
+    /// Fails unless the cluster has committed feature level `needed`.
+    fn check_level(&self, needed: u16) -> Pending<'_, ()>;
+
+    /// `None` if the key or its tenant does not exist.
+    fn access_key<'a>(&'a self, id: &'a str) -> Pending<'a, Option<AccessKeyRecord>>;
+
+    /// A tenant's account record, and the revision to name in a change of it.
+    fn account(&self, tenant: TenantId) -> Pending<'_, (Option<AccountRecord>, u64)>;
+
+    /// The built-in classes, then the cluster's own.
+    fn classes(&self) -> Pending<'_, Vec<ClassRecord>>;
+
+    /// Queries the root for buckets.
+    fn buckets(&self, query: BucketQuery) -> Pending<'_, BucketPage>;
+
+    /// Queries the root for shares.
+    fn shares(&self, query: ShareQuery) -> Pending<'_, Vec<ShareStatus>>;
+
+    /// Has a proxy attach the share, so that its holder settles it.
+    fn visit_share<'a>(
+        &'a self,
+        disk: VirtualDiskId,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Collects the status of every node and shard, which can take many seconds.
+    fn health(&self) -> Pending<'_, HealthReport>;
+
+    /// The last measurement of the cluster's space savings. Starts a new one if that is due.
+    fn savings(self: Arc<Self>) -> BoxFuture<'static, SavingsReport>;
+}
+
+/// Holds the [`ControlPlane`] for the parts of a node that are created before it.
+pub(crate) trait ControlSlot: Send + Sync {
+    /// `None` until the node serves.
+    fn control(&self) -> Option<Arc<dyn ControlPlane>>;
+
+    /// What the node waits for, until it serves.
+    fn waits_for(&self) -> Option<String>;
+}
