@@ -136,10 +136,6 @@ fn create_command(new: NewDisk) -> RootCommand {
 }
 
 impl AdminService {
-    pub(super) async fn create(&self, new: NewDisk) -> Result<DiskRecord, AdminError> {
-        self.create_with(new, None).await
-    }
-
     /// `tenancy` comes with a request of protocol version 6 or of a tenant. Any but the default one
     /// needs feature level 4.
     pub(super) async fn create_with(
@@ -197,6 +193,15 @@ impl AdminService {
         if join_all(levels).await.contains(&Some(1)) {
             self.env.sleep(OLD_PORTAL_DELAY).await;
         }
+    }
+
+    pub(super) async fn delete_named(
+        &self,
+        owner: Option<TenantId>,
+        name: &str,
+    ) -> Result<AdminReply, AdminError> {
+        let record = self.find_for(owner, name).await?;
+        self.delete(owner, record.disk).await
     }
 
     /// Deletes a disk; with an `owner`, only if it is that tenant's.
@@ -272,8 +277,21 @@ impl AdminService {
         Ok(listed)
     }
 
-    /// The reply that lists `records`.
-    pub(super) async fn list(&self, records: Vec<DiskRecord>) -> Result<AdminReply, AdminError> {
+    pub(super) async fn show(
+        &self,
+        owner: Option<TenantId>,
+        name: &str,
+    ) -> Result<AdminReply, AdminError> {
+        let record = self.find_for(owner, name).await?;
+        Ok(AdminReply::Disk(view(record, &self.exports().await)))
+    }
+
+    /// Lists the disks; with an `owner`, only that tenant's.
+    pub(super) async fn list(&self, owner: Option<TenantId>) -> Result<AdminReply, AdminError> {
+        let records = match owner {
+            Some(tenant) => self.tenant_disks(tenant).await?,
+            None => self.disks().await?,
+        };
         let exports = self.exports().await;
         let views: Vec<_> = records.into_iter().map(|one| view(one, &exports)).collect();
         check_fits(views.iter().map(view_bytes).sum())?;

@@ -9,7 +9,9 @@ mod backup;
 mod buckets;
 mod control;
 mod copies;
+mod create;
 mod disks;
+mod dispatch;
 pub(crate) mod drain;
 pub(crate) mod endpoint;
 mod keys;
@@ -40,7 +42,6 @@ mod upgrade;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use hedgerow_env::Env;
 use hedgerow_net::{GroupClient, GroupError, Peer, Rpc};
@@ -51,7 +52,6 @@ use hedgerow_protocol::{
 };
 use hedgerow_proxy::{Proxy, Volumes};
 
-use crate::admin::disks::{check_size, new_disk};
 use crate::admin::resize::Clearing;
 use crate::control::AdminError;
 
@@ -154,183 +154,6 @@ impl AdminService {
             Err(AdminError::Refused(_, text)) => AdminReply::Refused(shortened(text)),
             Err(AdminError::TryAgain(text)) => AdminReply::TryAgain(shortened(text)),
             Err(AdminError::Unknown(text)) => AdminReply::Unknown(shortened(text)),
-        }
-    }
-
-    async fn dispatch(
-        self: &Arc<Self>,
-        principal: &Principal,
-        request: AdminRequest,
-    ) -> Result<AdminReply, AdminError> {
-        Ok(match request {
-            AdminRequest::Access(request) => {
-                AdminReply::Access(Box::new(self.answer_access(principal, request).await?))
-            }
-            AdminRequest::Tenancy(request) => {
-                AdminReply::Tenancy(Box::new(self.answer_tenancy(principal, request).await?))
-            }
-            AdminRequest::Pki(request) => {
-                AdminReply::Pki(Box::new(self.answer_pki(principal, request).await?))
-            }
-            AdminRequest::Metrics(request) => {
-                AdminReply::Metrics(Box::new(self.answer_metrics(principal, request).await?))
-            }
-            AdminRequest::Snapshots(request) => {
-                let reply = self
-                    .answer_snapshots(principal.tenant(), request)
-                    .boxed()
-                    .await?;
-                AdminReply::Snapshots(Box::new(reply))
-            }
-            AdminRequest::Backup(request) => {
-                let reply = Box::pin(self.answer_backup(principal, request)).await?;
-                AdminReply::Backup(Box::new(reply))
-            }
-            AdminRequest::Buckets(request) => {
-                let reply = self.answer_buckets(principal, request).boxed().await?;
-                AdminReply::Buckets(Box::new(reply))
-            }
-            AdminRequest::Paths(request) => {
-                let reply = self
-                    .answer_paths(principal.tenant(), request)
-                    .boxed()
-                    .await?;
-                AdminReply::Paths(Box::new(reply))
-            }
-            AdminRequest::Pairs(request) => {
-                AdminReply::Pairs(self.answer_pairs(request).boxed().await?)
-            }
-            AdminRequest::Alerts(request) => {
-                AdminReply::Alerts(Box::new(self.answer_alerts(principal, request).await?))
-            }
-            AdminRequest::ReportSavings { disk } => AdminReply::Savings(match disk {
-                Some(name) => self.disk_savings(principal.tenant(), &name).boxed().await?,
-                None => self.cluster_savings().boxed().await,
-            }),
-            AdminRequest::Kms(request) => {
-                AdminReply::Kms(Box::new(self.answer_kms(request).boxed().await?))
-            }
-            older => Box::pin(self.answer(older)).await?,
-        })
-    }
-
-    async fn answer(self: &Arc<Self>, request: AdminRequest) -> Result<AdminReply, AdminError> {
-        match request {
-            AdminRequest::CreateDisk {
-                nonce,
-                name,
-                size_bytes,
-                policy,
-                description,
-            } => {
-                let new = new_disk(nonce, name, size_bytes, policy, description);
-                let record = self.create(new).await?;
-                Ok(AdminReply::Disk(view(record, &self.exports().await)))
-            }
-            AdminRequest::ListDisks => self.list(self.disks().await?).await,
-            AdminRequest::ShowDisk { name } => {
-                let record = self.find(&name).await?;
-                Ok(AdminReply::Disk(view(record, &self.exports().await)))
-            }
-            AdminRequest::ResizeDisk { name, size_bytes } => {
-                let record = self.find(&name).await?;
-                check_size(size_bytes, record.policy.block_size)?;
-                let seen = (self.shown_size(&record).await?, record.generation);
-                self.resize(record.disk, seen, size_bytes).await
-            }
-            AdminRequest::ResizeSeenDisk {
-                disk,
-                from_bytes,
-                generation,
-                size_bytes,
-            } => {
-                // The root checks the size against the disk's block size.
-                check_size(size_bytes, 1)?;
-                let seen = (from_bytes, generation);
-                self.resize(disk, seen, size_bytes).await
-            }
-            AdminRequest::DeleteDisk { name } => {
-                self.delete(None, self.find(&name).await?.disk).await
-            }
-            AdminRequest::DeleteDiskById { disk } => self.delete(None, disk).await,
-            AdminRequest::Status => Ok(AdminReply::Status(self.status().await?.status.view)),
-            AdminRequest::SetDraining { node, draining } => {
-                self.set_draining(&node, draining).await
-            }
-            AdminRequest::Scrub { action, node } => self.scrub(action, node.as_deref()).await,
-            AdminRequest::ShowSplit => Ok(AdminReply::Split(self.split_under_way().await?)),
-            AdminRequest::ListShards => self.list_shards().await,
-            AdminRequest::SplitShard { group, epoch } => self.split_shard(group, epoch).await,
-            AdminRequest::StatusInFull => Ok(AdminReply::StatusInFull(self.status().await?.status)),
-            newer => self.answer_version_4(newer).await,
-        }
-    }
-
-    async fn answer_version_4(&self, request: AdminRequest) -> Result<AdminReply, AdminError> {
-        match request {
-            AdminRequest::CreateDiskWithOptions {
-                nonce,
-                name,
-                size_bytes,
-                policy,
-                description,
-                protected,
-                extensions,
-            } => {
-                check_extensions(&extensions)?;
-                let mut new = new_disk(nonce, name, size_bytes, policy, description);
-                new.options.protected = protected;
-                let record = self.create(new).await?;
-                self.wait_for_old_portals().await;
-                Ok(self.report_changed(record, protected).await)
-            }
-            AdminRequest::SetPolicy(request) => self.set_policy(request).await,
-            create @ AdminRequest::CreateDiskInDataCentres { .. } => {
-                self.create_in_data_centres(create).await
-            }
-            AdminRequest::ReportDisk { name } => self.report_disk(None, &name).await,
-            AdminRequest::ReportDisks => self.report_disks().await,
-            AdminRequest::ReportCluster => {
-                Ok(AdminReply::ClusterReport(self.health().await?.cluster))
-            }
-            AdminRequest::ReportHealth => {
-                Ok(AdminReply::HealthReport(Box::new(self.health().await?)))
-            }
-            AdminRequest::SetDiskOptions {
-                disk,
-                revision,
-                protected,
-                extensions,
-            } => {
-                check_extensions(&extensions)?;
-                self.set_options(disk, revision, protected).await
-            }
-            AdminRequest::AdmitClients { disk, clients } => self.admit(disk, clients).await,
-            AdminRequest::ReportLevels => Ok(AdminReply::LevelReport(self.levels().await?)),
-            AdminRequest::Finalise { level, ignore_down } => {
-                self.finalise(level, ignore_down).await
-            }
-            newer => self.answer_lifecycle(newer).await,
-        }
-    }
-
-    /// The requests on settings and on the life of a node.
-    async fn answer_lifecycle(&self, request: AdminRequest) -> Result<AdminReply, AdminError> {
-        match request {
-            AdminRequest::ReportSettings => self.report_settings().await,
-            AdminRequest::SetSettings { revision, settings } => {
-                self.set_settings(revision, settings).await
-            }
-            AdminRequest::ReportNode { node } => self.report_node(&node).await,
-            AdminRequest::SetMaintenance {
-                node,
-                duration_ms,
-                force,
-            } => self.set_maintenance(&node, duration_ms, force).await,
-            AdminRequest::RemoveNode { node, check_only } => {
-                self.remove_node(&node, check_only).await
-            }
-            _ => Err(AdminError::invalid("WithErrorCodes cannot be nested")),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Changes the policy of disks, creates disks within data centres, and warns of disks that their
+//! Changes the policy of disks, checks the data centres of new ones, and warns of disks that their
 //! data centres cannot hold.
 //!
 //! Does not: check a policy against the cluster. The root does, as part of the command.
@@ -7,11 +7,10 @@ use std::collections::BTreeSet;
 
 use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEntry, LEVEL_HEALING, PlacementRule, RootCommand, RootRefusal,
-    SetPolicy, Topology, check_data_centre_names,
+    AdminReply, DiskEntry, LEVEL_HEALING, PlacementRule, RootCommand, RootRefusal, SetPolicy,
+    Topology, check_data_centre_names,
 };
 
-use crate::admin::disks::new_disk;
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
 
 impl AdminService {
@@ -21,30 +20,6 @@ impl AdminService {
         options.protected = request.change.protected.unwrap_or(options.protected);
         let record = self.disk_command(RootCommand::SetPolicy(request)).await?;
         Ok(self.report_changed(record, options.protected).await)
-    }
-
-    pub(super) async fn create_in_data_centres(
-        &self,
-        request: AdminRequest,
-    ) -> Result<AdminReply, AdminError> {
-        let AdminRequest::CreateDiskInDataCentres {
-            nonce,
-            name,
-            size_bytes,
-            policy,
-            description,
-            protected,
-            data_centres,
-        } = request
-        else {
-            unreachable!("called for this request alone");
-        };
-        self.check_data_centres(&name, &data_centres).await?;
-        let mut new = new_disk(nonce, name, size_bytes, policy, description);
-        new.options.protected = protected;
-        new.options.set_data_centres(&data_centres);
-        let record = self.create(new).await?;
-        Ok(self.report_changed(record, protected).await)
     }
 
     /// Checks that the new disk `name` can be kept within data centres of these names.

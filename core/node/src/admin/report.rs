@@ -42,12 +42,13 @@ struct Sessions {
 }
 
 impl AdminService {
-    pub(super) async fn report_disks(&self) -> Result<AdminReply, AdminError> {
-        let listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
-        self.report_all(listed).await
-    }
-
-    pub(super) async fn report_all(&self, listed: DiskEntries) -> Result<AdminReply, AdminError> {
+    /// Reports on the disks; with an `owner`, only on that tenant's.
+    pub(super) async fn report_disks(
+        &self,
+        owner: Option<TenantId>,
+    ) -> Result<AdminReply, AdminError> {
+        let mut listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
+        listed.entries.retain(|entry| owns(owner, &entry.record));
         let reports = self.reports(listed).await;
         check_fits(reports.iter().map(report_bytes).sum())?;
         Ok(AdminReply::DiskReports(reports))

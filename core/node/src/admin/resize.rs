@@ -17,6 +17,7 @@ use hedgerow_protocol::{
 use hedgerow_proxy::{AttachError, OperationTag, Proxy, VirtualDisk};
 use tokio::sync::oneshot;
 
+use crate::admin::disks::check_size;
 use crate::admin::{AdminError, AdminService, unexpected, view};
 
 /// An answer comes within this time, be it that the work goes on: an operator hears soon when the
@@ -63,18 +64,34 @@ impl Drop for Claim {
 }
 
 impl AdminService {
-    /// Gives a disk that is as the requester saw it (size and generation) its new size.
-    pub(crate) async fn resize(
+    /// Resizes the disk `name` from whatever size it has now.
+    pub(super) async fn resize_named(
         self: &Arc<Self>,
+        owner: Option<TenantId>,
+        name: &str,
+        size_bytes: u64,
+    ) -> Result<AdminReply, AdminError> {
+        let record = self.find_for(owner, name).await?;
+        check_size(size_bytes, record.policy.block_size)?;
+        let seen = (self.shown_size(&record).await?, record.generation);
+        self.resize(owner, record.disk, seen, size_bytes).await
+    }
+
+    /// Gives a disk that is as the requester saw it (size and generation) its new size.
+    pub(super) async fn resize_seen(
+        self: &Arc<Self>,
+        owner: Option<TenantId>,
         disk: VirtualDiskId,
         seen: (u64, Generation),
         size_bytes: u64,
     ) -> Result<AdminReply, AdminError> {
-        self.resize_for(None, disk, seen, size_bytes).await
+        // The root checks the size against the disk's block size.
+        check_size(size_bytes, 1)?;
+        self.resize(owner, disk, seen, size_bytes).await
     }
 
-    /// As [`AdminService::resize`]; with an `owner`, only if the disk is that tenant's.
-    pub(super) async fn resize_for(
+    /// With an `owner`, resizes the disk only if it is that tenant's.
+    async fn resize(
         self: &Arc<Self>,
         owner: Option<TenantId>,
         disk: VirtualDiskId,

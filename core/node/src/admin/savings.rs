@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hedgerow_env::{Instant, TenantId};
-use hedgerow_protocol::{DiskEntry, DiskState, DiskUsage, LEVEL_SERVICES, SavingsReport, Space};
+use hedgerow_protocol::{
+    AdminReply, DiskEntry, DiskState, DiskUsage, LEVEL_SERVICES, SavingsReport, Space,
+};
 use tokio::sync::Notify;
 
 use super::disks::no_such_disk;
@@ -86,6 +88,18 @@ fn space_of(entry: &DiskEntry, mut usage: DiskUsage) -> Space {
 }
 
 impl AdminService {
+    /// Reports the savings of one disk, or else of the cluster.
+    pub(super) async fn report_savings(
+        self: &Arc<Self>,
+        owner: Option<TenantId>,
+        disk: Option<&str>,
+    ) -> Result<AdminReply, AdminError> {
+        Ok(AdminReply::Savings(match disk {
+            Some(name) => self.disk_savings(owner, name).await?,
+            None => self.cluster_savings().await,
+        }))
+    }
+
     /// The space of the disk `name`, measured now; with an `owner`, only if it is that tenant's.
     pub(super) async fn disk_savings(
         &self,

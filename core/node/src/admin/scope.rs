@@ -1,9 +1,9 @@
 //! Confines a tenant to its own disks.
 //!
-//! Invariants: a request that is not listed here is forbidden to a tenant; another's disk or tenant
+//! Invariants: every request is listed here as allowed or forbidden; another's disk or tenant
 //! is *not found*; a change is conditional in the root on the owner, or on a revision that a change
 //! of owner raises, so it cannot reach a disk that has changed hands meanwhile.
-//! Does not: confine requests on tokens, tasks, metrics, snapshots and buckets. Their handlers do.
+//! Does not: confine the requests that it allows outright. Their handlers do.
 
 use std::slice;
 use std::sync::Arc;
@@ -12,14 +12,13 @@ use futures_util::FutureExt as _;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEntry, DiskRecord, DiskReport, DiskTenancy, NewDisk, Principal,
-    RefusalKind, RootRefusal, SetPolicy, SnapshotReply, TenancyReply, TenancyRequest,
-    check_data_centre_names,
+    AdminReply, AdminRequest, DiskEntry, DiskRecord, DiskReport, Principal, RefusalKind,
+    RootRefusal, SetPolicy, SnapshotReply, TenancyReply, TenancyRequest,
 };
 
-use super::disks::{check_size, new_disk, no_such_disk};
-use super::tenancy::{changed_meanwhile, no_such_tenant};
-use super::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions, view};
+use super::disks::no_such_disk;
+use super::tenancy::changed_meanwhile;
+use super::{AdminError, AdminService};
 
 /// Whether a caller that is confined to `owner` may reach the disk.
 pub(super) fn owns(owner: Option<TenantId>, record: &DiskRecord) -> bool {
@@ -60,46 +59,24 @@ fn reports_in(reply: &mut AdminReply) -> &mut [DiskReport] {
     }
 }
 
-/// The disk that a creation from before protocol version 6 asks for.
-fn requested_disk(request: AdminRequest) -> Result<NewDisk, AdminError> {
+/// Refuses the requests on tenancy that a tenant may not make.
+fn check_tenancy_scope(request: &TenancyRequest) -> Result<(), AdminError> {
+    use TenancyRequest as R;
     match request {
-        AdminRequest::CreateDisk {
-            nonce,
-            name,
-            size_bytes,
-            policy,
-            description,
-        } => Ok(new_disk(nonce, name, size_bytes, policy, description)),
-        AdminRequest::CreateDiskWithOptions {
-            nonce,
-            name,
-            size_bytes,
-            policy,
-            description,
-            protected,
-            extensions,
-        } => {
-            check_extensions(&extensions)?;
-            let mut new = new_disk(nonce, name, size_bytes, policy, description);
-            new.options.protected = protected;
-            Ok(new)
-        }
-        AdminRequest::CreateDiskInDataCentres {
-            nonce,
-            name,
-            size_bytes,
-            policy,
-            description,
-            protected,
-            data_centres,
-        } => {
-            check_data_centre_names(&data_centres).map_err(AdminError::invalid)?;
-            let mut new = new_disk(nonce, name, size_bytes, policy, description);
-            new.options.protected = protected;
-            new.options.set_data_centres(&data_centres);
-            Ok(new)
-        }
-        _ => Err(forbidden()),
+        R::ListTenants
+        | R::ShowTenant { .. }
+        | R::ListClasses
+        | R::CreateDisk { .. }
+        | R::ChangeDisk { .. }
+        | R::DeleteUnattachedDisk { .. }
+        | R::PageDisks { .. }
+        | R::LocateDisk { .. } => Ok(()),
+        R::CreateTenant { .. }
+        | R::SetTenant { .. }
+        | R::DeleteTenant { .. }
+        | R::CreateClass { .. }
+        | R::SetClass { .. }
+        | R::DeleteClass { .. } => Err(forbidden()),
     }
 }
 
@@ -132,119 +109,78 @@ impl AdminService {
         if tenant == TenantId(0) {
             return Err(forbidden());
         }
-        let mut reply = match request {
-            AdminRequest::Access(_)
-            | AdminRequest::Metrics(_)
-            | AdminRequest::ReportSavings { disk: Some(_) }
-            | AdminRequest::Paths(_)
-            | AdminRequest::Snapshots(_)
-            | AdminRequest::Buckets(_) => self.dispatch(principal, request).await?,
-            AdminRequest::Tenancy(request) => {
-                let reply = self.answer_own_tenancy(principal, tenant, request).await?;
-                AdminReply::Tenancy(Box::new(reply))
-            }
-            AdminRequest::SetDiskOptions { disk, revision, .. }
-            | AdminRequest::SetPolicy(SetPolicy { disk, revision, .. }) => {
-                // The root applies it only at `revision`, which must not be that of a later owner.
-                if revision > self.entry_for(Some(tenant), disk).await?.revision {
-                    return Err(changed_meanwhile("disk"));
-                }
-                self.dispatch(principal, request).await?
-            }
-            AdminRequest::AdmitClients { disk, .. } => {
-                self.entry_for(Some(tenant), disk).await?;
-                let text = "only an operator can admit the hosts of a deleted disk";
-                return Err(AdminError::Refused(RefusalKind::FORBIDDEN, text.into()));
-            }
-            older => self.answer_own_disks(tenant, older).await?,
-        };
+        self.check_scope(tenant, &request).boxed().await?;
+        let mut reply = self.dispatch(principal, request).await?;
         let reports = reports_in(&mut reply);
         reports.iter_mut().for_each(hide_refused_clients);
         self.hide_others_parents(tenant, reports).boxed().await;
         Ok(reply)
     }
 
-    async fn answer_own_tenancy(
-        self: &Arc<Self>,
-        principal: &Principal,
+    /// Refuses the requests that `tenant` may not make.
+    async fn check_scope(
+        &self,
         tenant: TenantId,
-        request: TenancyRequest,
-    ) -> Result<TenancyReply, AdminError> {
-        match request {
-            TenancyRequest::ListTenants => {
-                let own = self.tenant_by_id(tenant).await?;
-                Ok(TenancyReply::Tenants(own.into_iter().collect()))
-            }
-            TenancyRequest::ShowTenant { name } => match self.tenant_by_id(tenant).await? {
-                Some(own) if own.record.name == name => Ok(TenancyReply::Tenant(Box::new(own))),
-                _ => Err(no_such_tenant(&name)),
-            },
-            // The handlers of the requests on disks take the tenant from the principal.
-            TenancyRequest::ListClasses
-            | TenancyRequest::CreateDisk { .. }
-            | TenancyRequest::ChangeDisk { .. }
-            | TenancyRequest::DeleteUnattachedDisk { .. }
-            | TenancyRequest::PageDisks { .. }
-            | TenancyRequest::LocateDisk { .. } => self.answer_tenancy(principal, request).await,
-            _ => Err(forbidden()),
-        }
-    }
-
-    /// The requests on disks from before protocol version 6.
-    async fn answer_own_disks(
-        self: &Arc<Self>,
-        tenant: TenantId,
-        request: AdminRequest,
-    ) -> Result<AdminReply, AdminError> {
+        request: &AdminRequest,
+    ) -> Result<(), AdminError> {
+        use AdminRequest as R;
         let owner = Some(tenant);
         match request {
-            AdminRequest::ListDisks => self.list(self.tenant_disks(tenant).await?).await,
-            AdminRequest::ShowDisk { name } => {
-                let record = self.find_for(owner, &name).await?;
-                Ok(AdminReply::Disk(view(record, &self.exports().await)))
+            // The handlers of these are given the owner, and confine it.
+            R::CreateDisk { .. }
+            | R::CreateDiskWithOptions { .. }
+            | R::CreateDiskInDataCentres { .. }
+            | R::ListDisks
+            | R::ShowDisk { .. }
+            | R::ReportDisks
+            | R::ReportDisk { .. }
+            | R::ResizeDisk { .. }
+            | R::DeleteDisk { .. }
+            | R::DeleteDiskById { .. }
+            | R::Access(_)
+            | R::Buckets(_)
+            | R::Metrics(_)
+            | R::Paths(_)
+            | R::Snapshots(_)
+            | R::ReportSavings { disk: Some(_) } => Ok(()),
+            R::Tenancy(request) => check_tenancy_scope(request),
+            R::ResizeSeenDisk { disk, .. } => self.entry_for(owner, *disk).await.map(drop),
+            R::SetDiskOptions { disk, revision, .. }
+            | R::SetPolicy(SetPolicy { disk, revision, .. }) => {
+                // The root applies it only at `revision`, which must not be that of a later owner.
+                if *revision > self.entry_for(owner, *disk).await?.revision {
+                    return Err(changed_meanwhile("disk"));
+                }
+                Ok(())
             }
-            AdminRequest::ReportDisks => {
-                let mut listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
-                listed.entries.retain(|entry| owns(owner, &entry.record));
-                self.report_all(listed).await
+            R::AdmitClients { disk, .. } => {
+                self.entry_for(owner, *disk).await?;
+                let text = "only an operator can admit the hosts of a deleted disk";
+                Err(AdminError::Refused(RefusalKind::FORBIDDEN, text.into()))
             }
-            AdminRequest::ReportDisk { name } => self.report_disk(owner, &name).await,
-            AdminRequest::ResizeDisk { name, size_bytes } => {
-                let record = self.find_for(owner, &name).await?;
-                check_size(size_bytes, record.policy.block_size)?;
-                let seen = (self.shown_size(&record).await?, record.generation);
-                self.resize_for(owner, record.disk, seen, size_bytes).await
-            }
-            AdminRequest::ResizeSeenDisk {
-                disk,
-                from_bytes,
-                generation,
-                size_bytes,
-            } => {
-                self.entry_for(owner, disk).await?;
-                check_size(size_bytes, 1)?;
-                let seen = (from_bytes, generation);
-                self.resize_for(owner, disk, seen, size_bytes).await
-            }
-            AdminRequest::DeleteDisk { name } => {
-                let record = self.find_for(owner, &name).await?;
-                self.delete(owner, record.disk).await
-            }
-            AdminRequest::DeleteDiskById { disk } => self.delete(owner, disk).await,
-            other => {
-                let wants_report = other.since_version() > 1;
-                let new = requested_disk(other)?;
-                let protected = new.options.protected;
-                let tenancy = DiskTenancy {
-                    tenant,
-                    ..DiskTenancy::default()
-                };
-                let record = self.create_with(new, Some(tenancy)).await?;
-                Ok(match wants_report {
-                    true => self.report_changed(record, protected).await,
-                    false => AdminReply::Disk(view(record, &self.exports().await)),
-                })
-            }
+            R::ReportSavings { disk: None }
+            | R::Status
+            | R::StatusInFull
+            | R::ReportCluster
+            | R::ReportHealth
+            | R::ReportLevels
+            | R::Finalise { .. }
+            | R::ReportSettings
+            | R::SetSettings { .. }
+            | R::ListShards
+            | R::ShowSplit
+            | R::SplitShard { .. }
+            | R::ReportNode { .. }
+            | R::SetDraining { .. }
+            | R::SetMaintenance { .. }
+            | R::RemoveNode { .. }
+            | R::Scrub { .. }
+            | R::Alerts(_)
+            | R::Backup(_)
+            | R::Kms(_)
+            | R::Pairs(_)
+            | R::Pki(_)
+            | R::WithErrorCodes { .. } => Err(forbidden()),
         }
     }
 

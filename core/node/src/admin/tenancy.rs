@@ -14,12 +14,15 @@ mod tenants;
 
 use std::sync::Arc;
 
+use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    Principal, RootAnswer, RootQuery, TenancyAnswer, TenancyQuery, TenancyReply, TenancyRequest,
+    RootAnswer, RootQuery, TenancyAnswer, TenancyQuery, TenancyReply, TenancyRequest,
 };
 
 pub(super) use self::tenants::no_such_tenant;
+use super::dispatch::match_boxed;
 use super::{AdminError, AdminService, GROUP_TIMEOUT};
+use crate::control::Pending;
 
 /// An attempt whose answer was lost may have been applied before the other change, so this is not
 /// called a refusal.
@@ -31,82 +34,45 @@ pub(super) fn changed_meanwhile(kind: &str) -> AdminError {
 }
 
 impl AdminService {
-    pub(super) async fn answer_tenancy(
-        self: &Arc<Self>,
-        principal: &Principal,
+    pub(super) fn answer_tenancy<'a>(
+        self: &'a Arc<Self>,
+        owner: Option<TenantId>,
         request: TenancyRequest,
-    ) -> Result<TenancyReply, AdminError> {
-        let owner = principal.tenant();
-        let report = match request {
-            TenancyRequest::CreateDisk {
-                nonce,
-                name,
-                size_bytes,
-                edit,
-            } => (self.provision(owner, nonce, name, size_bytes, &edit)).await?,
-            TenancyRequest::ChangeDisk {
-                name,
-                disk,
-                revision,
-                edit,
-            } => (self.change_disk(owner, (&name, disk), revision, &edit)).await?,
-            TenancyRequest::DeleteUnattachedDisk { name, disk } => {
-                self.delete_unattached(owner, (&name, disk)).await?;
-                return Ok(TenancyReply::Done);
-            }
-            TenancyRequest::PageDisks { range, tenant } => {
-                return self.page_disks(owner, range, tenant.as_deref()).await;
-            }
-            TenancyRequest::LocateDisk { name } => {
+    ) -> Pending<'a, TenancyReply> {
+        use TenancyRequest as R;
+        let one_disk = |report| TenancyReply::Disk(Box::new(report));
+        let one_tenant = |report| TenancyReply::Tenant(Box::new(report));
+        let one_class = |class| TenancyReply::Class(Box::new(class));
+        let done = |()| TenancyReply::Done;
+        match_boxed!(request {
+            R::CreateDisk { nonce, name, size_bytes, edit } =>
+                self.provision(owner, nonce, name, size_bytes, &edit).await.map(one_disk),
+            R::ChangeDisk { name, disk, revision, edit } =>
+                self.change_disk(owner, (&name, disk), revision, &edit).await.map(one_disk),
+            R::DeleteUnattachedDisk { name, disk } =>
+                self.delete_unattached(owner, (&name, disk)).await.map(done),
+            R::PageDisks { range, tenant } =>
+                self.page_disks(owner, range, tenant.as_deref()).await,
+            R::LocateDisk { name } => {
                 let record = self.find_for(owner, &name).await?;
-                return Ok(TenancyReply::Copies(self.locate(&record).await));
-            }
-            other => return self.answer_tenants(other).await,
-        };
-        Ok(TenancyReply::Disk(Box::new(report)))
-    }
+                Ok(TenancyReply::Copies(self.locate(&record).await))
+            },
 
-    async fn answer_tenants(&self, request: TenancyRequest) -> Result<TenancyReply, AdminError> {
-        let report = match request {
-            TenancyRequest::ListTenants => return Ok(TenancyReply::Tenants(self.tenants().await?)),
-            TenancyRequest::ShowTenant { name } => self.tenant_named(&name).await?,
-            TenancyRequest::CreateTenant { nonce, name, edit } => {
-                self.create_tenant(nonce, &name, &edit).await?
-            }
-            TenancyRequest::SetTenant {
-                name,
-                tenant,
-                revision,
-                edit,
-            } => self.set_tenant((&name, tenant), revision, &edit).await?,
-            TenancyRequest::DeleteTenant { name, tenant } => {
-                self.delete_tenant(&name, tenant).await?;
-                return Ok(TenancyReply::Done);
-            }
-            other => return self.answer_classes(other).await,
-        };
-        Ok(TenancyReply::Tenant(Box::new(report)))
-    }
+            R::ListTenants => self.tenants_for(owner).await.map(TenancyReply::Tenants),
+            R::ShowTenant { name } => self.tenant_for(owner, &name).await.map(one_tenant),
+            R::CreateTenant { nonce, name, edit } =>
+                self.create_tenant(nonce, &name, &edit).await.map(one_tenant),
+            R::SetTenant { name, tenant, revision, edit } =>
+                self.set_tenant((&name, tenant), revision, &edit).await.map(one_tenant),
+            R::DeleteTenant { name, tenant } => self.delete_tenant(&name, tenant).await.map(done),
 
-    async fn answer_classes(&self, request: TenancyRequest) -> Result<TenancyReply, AdminError> {
-        let class = match request {
-            TenancyRequest::ListClasses => return Ok(TenancyReply::Classes(self.classes().await?)),
-            TenancyRequest::CreateClass { nonce, name, edit } => {
-                self.create_class(nonce, &name, &edit).await?
-            }
-            TenancyRequest::SetClass {
-                name,
-                nonce,
-                revision,
-                edit,
-            } => self.set_class(&name, (nonce, revision), &edit).await?,
-            TenancyRequest::DeleteClass { name, nonce } => {
-                self.delete_class(&name, nonce).await?;
-                return Ok(TenancyReply::Done);
-            }
-            _ => unreachable!("requests on disks and tenants were answered before"),
-        };
-        Ok(TenancyReply::Class(Box::new(class)))
+            R::ListClasses => self.classes().await.map(TenancyReply::Classes),
+            R::CreateClass { nonce, name, edit } =>
+                self.create_class(nonce, &name, &edit).await.map(one_class),
+            R::SetClass { name, nonce, revision, edit } =>
+                self.set_class(&name, (nonce, revision), &edit).await.map(one_class),
+            R::DeleteClass { name, nonce } => self.delete_class(&name, nonce).await.map(done),
+        })
     }
 
     /// `None` if the root's leader is of a build from before feature level 4.

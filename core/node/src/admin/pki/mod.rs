@@ -45,7 +45,10 @@ impl AdminService {
                 PkiRequest::ShowAuthority
                 | PkiRequest::RevokeJoinToken { .. }
                 | PkiRequest::RevokeCredential { .. } => Err(not_found),
-                _ => Err(AdminError::invalid(NO_AUTHORITY)),
+                PkiRequest::CreateJoinToken { .. }
+                | PkiRequest::Join { .. }
+                | PkiRequest::Renew(_)
+                | PkiRequest::CreateCredential { .. } => Err(AdminError::invalid(NO_AUTHORITY)),
             };
         };
         if !request.is_read_only() && principal.name == Principal::anonymous(String::new()).name {

@@ -18,7 +18,6 @@ mod usage;
 
 use std::sync::Arc;
 
-use futures_util::FutureExt as _;
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
     DiskEntry, Extensions, LEVEL_SNAPSHOTS, ReadSource, RefusalKind, RootAnswer, RootCommand,
@@ -30,6 +29,7 @@ pub(super) use self::holders::Holder;
 pub(super) use self::transfer::WriteHolders;
 pub(super) use self::usage::{Measuring, RecentUsage};
 use super::disks::no_such_disk;
+use super::dispatch::match_boxed;
 use super::scope::owns;
 use super::{AdminError, AdminService, GROUP_TIMEOUT, unexpected, unexpected_answer};
 
@@ -83,56 +83,17 @@ impl AdminService {
     ) -> Result<SnapshotReply, AdminError> {
         use SnapshotRequest as R;
         self.check_level(LEVEL_SNAPSHOTS).await?;
-        match request {
-            R::List {
-                disk,
-                after,
-                limit,
-                with_space,
-            } => (self.list_snapshots(owner, &disk, (after, limit), with_space)).await,
+        let handler = match_boxed!(request {
+            R::List { disk, after, limit, with_space } =>
+                self.list_snapshots(owner, &disk, (after, limit), with_space).await,
             R::Show { disk, name } => self.show_snapshot(owner, &disk, &name).await,
             R::Space { disk } => self.report_space(owner, &disk).await,
             R::Family { disk } => self.report_family(owner, &disk).await,
-            R::Diff {
-                snapshot,
-                base,
-                offset,
-                limit,
-            } => {
-                (self.diff(
-                    owner,
-                    (&snapshot, base.as_ref()),
-                    (offset, limit),
-                    Reading::Image,
-                ))
-                .await
-            }
-            R::Read {
-                snapshot,
-                offset,
-                length,
-            } => {
-                self.read_snapshot(owner, &snapshot, (offset, length), Reading::Image)
-                    .await
-            }
-            change => self.change_snapshots(owner, change).boxed().await,
-        }
-    }
-
-    async fn change_snapshots(
-        self: &Arc<Self>,
-        owner: Option<TenantId>,
-        request: SnapshotRequest,
-    ) -> Result<SnapshotReply, AdminError> {
-        use SnapshotRequest as R;
-        match request {
-            R::Create {
-                nonce,
-                disks,
-                name,
-                description,
-                keep_ms,
-            } => {
+            R::Diff { snapshot, base, offset, limit } =>
+                self.diff(owner, (&snapshot, base.as_ref()), (offset, limit), Reading::Image).await,
+            R::Read { snapshot, offset, length } =>
+                self.read_snapshot(owner, &snapshot, (offset, length), Reading::Image).await,
+            R::Create { nonce, disks, name, description, keep_ms } => {
                 let wanted = create::Wanted {
                     nonce,
                     disks: disks.into_iter().map(|name| (name, None)).collect(),
@@ -143,37 +104,23 @@ impl AdminService {
                     description,
                 };
                 Ok(SnapshotReply::Snapshots(self.take_snapshots(wanted).await?))
-            }
+            },
             R::Delete { snapshot, force } => {
                 self.delete_snapshot(owner, snapshot.id, force).await?;
                 Ok(SnapshotReply::Done)
-            }
-            R::Hold {
-                snapshot,
-                hold,
-                is_held,
-            } => self.hold_snapshot(owner, &snapshot, hold, is_held).await,
-            R::Revert {
-                nonce,
-                snapshot,
-                generation,
-            } => self.revert(owner, nonce, &snapshot, generation).await,
+            },
+            R::Hold { snapshot, hold, is_held } =>
+                self.hold_snapshot(owner, &snapshot, hold, is_held).await,
+            R::Revert { nonce, snapshot, generation } =>
+                self.revert(owner, nonce, &snapshot, generation).await,
             R::Clone(new) => self.clone_disk(owner, &new).await,
             R::Flatten { name, disk } => self.begin_flatten(owner, (&name, disk)).await,
-            R::SetSchedule {
-                name,
-                disk,
-                revision,
-                schedule,
-            } => (self.set_schedule(owner, (&name, disk), revision, schedule)).await,
-            R::Write {
-                name,
-                disk,
-                offset,
-                data,
-            } => self.write_disk(owner, (&name, disk), offset, data).await,
-            _ => unreachable!("reads were answered before"),
-        }
+            R::SetSchedule { name, disk, revision, schedule } =>
+                self.set_schedule(owner, (&name, disk), revision, schedule).await,
+            R::Write { name, disk, offset, data } =>
+                self.write_disk(owner, (&name, disk), offset, data).await,
+        });
+        handler.await
     }
 
     pub(super) async fn ask_snapshots(

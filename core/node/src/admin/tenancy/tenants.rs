@@ -35,6 +35,31 @@ fn check(record: &TenantRecord) -> Result<(), AdminError> {
 }
 
 impl AdminService {
+    /// The tenants that a caller that is confined to `owner` may see.
+    pub(super) async fn tenants_for(
+        &self,
+        owner: Option<TenantId>,
+    ) -> Result<Vec<TenantReport>, AdminError> {
+        match owner {
+            Some(tenant) => Ok(self.tenant_by_id(tenant).await?.into_iter().collect()),
+            None => self.tenants().await,
+        }
+    }
+
+    /// The tenant of this name, if a caller that is confined to `owner` may see it.
+    pub(super) async fn tenant_for(
+        &self,
+        owner: Option<TenantId>,
+        name: &str,
+    ) -> Result<TenantReport, AdminError> {
+        let Some(tenant) = owner else {
+            return self.tenant_named(name).await;
+        };
+        let own = self.tenant_by_id(tenant).await?;
+        own.filter(|own| own.record.name == name)
+            .ok_or_else(|| no_such_tenant(name))
+    }
+
     /// Every tenant, by name.
     pub(crate) async fn tenants(&self) -> Result<Vec<TenantReport>, AdminError> {
         Ok(self.ask_tenants(TenancyQuery::Tenants).await?.0)
