@@ -1,4 +1,7 @@
 //! [`Node`]: one node from its start to its stop.
+//!
+//! Each public `async fn` only awaits a boxed future from a function that is never inlined. Otherwise
+//! rustc would compile its body and drop glue again in every crate that awaits it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -9,7 +12,9 @@ use hedgerow_disk::Recovery;
 use hedgerow_disk::journal::CLOSED;
 use hedgerow_disk::superblock::SuperblockError;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ClusterId, Env, HaltReason, NodeId, Phase, StoreId, VirtualDiskId, event};
+use hedgerow_env::{
+    BoxFuture, ClusterId, Env, HaltReason, NodeId, Phase, StoreId, VirtualDiskId, event,
+};
 use hedgerow_net::{Directory, GroupClient, Identity, RoleSet, Rpc, ServiceId};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, NodeRecord, NodeState, SERVICE_ADMIN, SERVICE_NODE, SecurityReport,
@@ -82,12 +87,19 @@ impl Node {
     /// # Errors
     /// [`NodeError`].
     pub async fn identify(env: Env, config: &NodeConfig) -> Result<NodeId, NodeError> {
-        config.check()?;
-        let (stores, _) = Stores::open(&env, config).await?;
-        for store in stores.all.iter().rev() {
-            store.close().await;
-        }
-        Ok(stores.node)
+        Self::identify_boxed(env, config).await
+    }
+
+    #[inline(never)]
+    fn identify_boxed(env: Env, config: &NodeConfig) -> BoxFuture<'_, Result<NodeId, NodeError>> {
+        Box::pin(async move {
+            config.check()?;
+            let (stores, _) = Stores::open(&env, config).await?;
+            for store in stores.all.iter().rev() {
+                store.close().await;
+            }
+            Ok(stores.node)
+        })
     }
 
     /// As [`Node::start`], for a process whose certificate names the node `certified`.
@@ -115,6 +127,19 @@ impl Node {
         config: NodeConfig,
         options: NodeOptions,
     ) -> Result<Self, NodeError> {
+        Self::start_boxed(env, config, options).await
+    }
+
+    #[inline(never)]
+    fn start_boxed(
+        env: Env,
+        config: NodeConfig,
+        options: NodeOptions,
+    ) -> BoxFuture<'static, Result<Self, NodeError>> {
+        Box::pin(Self::open(env, config, options))
+    }
+
+    async fn open(env: Env, config: NodeConfig, options: NodeOptions) -> Result<Self, NodeError> {
         config.check()?;
         options.nfs.iter().try_for_each(|nfs| nfs.check(&config))?;
         options.pair.iter().try_for_each(|it| it.check(&config))?;
@@ -511,20 +536,36 @@ impl Node {
 
     /// Passes the root's revocation list to the signer. Does nothing while the root does not answer.
     pub async fn load_revocations(&self) {
-        if let Some((admin, signer)) = self.0.admin_state.with_signer()
-            && let Ok(revoked) = admin.revocations().await
-        {
-            signer.refuse(&revoked);
-        }
+        self.load_revocations_boxed().await
+    }
+
+    #[inline(never)]
+    fn load_revocations_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some((admin, signer)) = self.0.admin_state.with_signer()
+                && let Ok(revoked) = admin.revocations().await
+            {
+                signer.refuse(&revoked);
+            }
+        })
     }
 
     /// Stores the authority's key in the root, if the signer has it and every node requires TLS.
     /// Returns whether the root is known to hold it.
     pub async fn replicate_authority(&self) -> bool {
-        match self.0.admin_state.with_signer() {
-            Some((admin, signer)) => matches!(admin.replicate_authority(signer).await, Ok(true)),
-            None => false,
-        }
+        self.replicate_authority_boxed().await
+    }
+
+    #[inline(never)]
+    fn replicate_authority_boxed(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            match self.0.admin_state.with_signer() {
+                Some((admin, signer)) => {
+                    matches!(admin.replicate_authority(signer).await, Ok(true))
+                }
+                None => false,
+            }
+        })
     }
 
     /// Changes what it reports of its TLS and its certificates. Until the first call it reports
@@ -573,9 +614,16 @@ impl Node {
     /// Hands its clients over to the other node of its pair, for good. Call it before stopping a
     /// gateway, whose clients would otherwise find a closed port.
     pub async fn leave_pair(&self) {
-        if let Some(pair) = self.0.running.pair() {
-            Box::pin(pair.leave()).await;
-        }
+        self.leave_pair_boxed().await
+    }
+
+    #[inline(never)]
+    fn leave_pair_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(pair) = self.0.running.pair() {
+                pair.leave().await;
+            }
+        })
     }
 
     /// The shares that it offers, for gateways; once its proxy runs.
@@ -587,10 +635,17 @@ impl Node {
     /// Releases a share now, even if clients are using it; their next request attaches it again.
     /// Returns whether it is no longer held here.
     pub async fn release_share(&self, disk: VirtualDiskId) -> bool {
-        match self.0.running.shares() {
-            Some(shares) => shares.release(disk).await,
-            None => true,
-        }
+        self.release_share_boxed(disk).await
+    }
+
+    #[inline(never)]
+    fn release_share_boxed(&self, disk: VirtualDiskId) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            match self.0.running.shares() {
+                Some(shares) => shares.release(disk).await,
+                None => true,
+            }
+        })
     }
 
     #[cfg(test)]
@@ -618,23 +673,30 @@ impl Node {
 
     /// Its metrics and the cluster's, in Prometheus's text format. Takes two seconds at most.
     pub async fn metrics_text(&self) -> String {
-        let inner = &self.0;
-        let security = inner
-            .security
-            .lock()
-            .expect("no panic under this lock")
-            .clone();
-        let sources = metrics::Sources {
-            env: &inner.env,
-            own: &inner.own,
-            pools: &inner.config.pools,
-            stores: &inner.stores,
-            running: &inner.running,
-            control: inner.admin_state.control(),
-            status: &inner.scraped_status,
-            security,
-        };
-        metrics::text(sources).await
+        self.metrics_text_boxed().await
+    }
+
+    #[inline(never)]
+    fn metrics_text_boxed(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let inner = &self.0;
+            let security = inner
+                .security
+                .lock()
+                .expect("no panic under this lock")
+                .clone();
+            let sources = metrics::Sources {
+                env: &inner.env,
+                own: &inner.own,
+                pools: &inner.config.pools,
+                stores: &inner.stores,
+                running: &inner.running,
+                control: inner.admin_state.control(),
+                status: &inner.scraped_status,
+                security,
+            };
+            metrics::text(sources).await
+        })
     }
 
     /// Turns the metrics of single disks on, which is the default, or off.
@@ -659,14 +721,21 @@ impl Node {
 
     /// Stops in order: clients first, then the data service, then the groups, then the stores.
     pub async fn shutdown(&self) {
-        self.leave_pair().await;
-        self.0.objects.shutdown().await;
-        self.0.running.shutdown().await;
-        self.0.rpc.shutdown().await;
-        self.0.stores.close_read_caches().await;
-        for store in self.0.stores.all.iter().rev() {
-            store.close().await;
-        }
+        self.shutdown_boxed().await
+    }
+
+    #[inline(never)]
+    fn shutdown_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.leave_pair().await;
+            self.0.objects.shutdown().await;
+            self.0.running.shutdown().await;
+            self.0.rpc.shutdown().await;
+            self.0.stores.close_read_caches().await;
+            for store in self.0.stores.all.iter().rev() {
+                store.close().await;
+            }
+        })
     }
 }
 

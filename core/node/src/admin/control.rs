@@ -26,11 +26,11 @@ impl ControlPlane for AdminService {
     }
 
     fn command(&self, command: RootCommand) -> Pending<'_, RootOutcome> {
-        Box::pin(Self::command(self, command))
+        Self::command(self, command)
     }
 
     fn check_level(&self, needed: u16) -> Pending<'_, ()> {
-        Box::pin(Self::check_level(self, needed))
+        Self::check_level(self, needed)
     }
 
     fn access_key<'a>(&'a self, id: &'a str) -> Pending<'a, Option<AccessKeyRecord>> {
@@ -65,7 +65,7 @@ impl ControlPlane for AdminService {
     }
 
     fn health(&self) -> Pending<'_, HealthReport> {
-        Box::pin(Self::health(self))
+        Self::health(self)
     }
 
     fn savings(self: Arc<Self>) -> BoxFuture<'static, SavingsReport> {

@@ -19,6 +19,7 @@ use hedgerow_protocol::{
 use crate::admin::{
     AdminError, AdminService, GROUP_TIMEOUT, HEALTH_TIMEOUT, unexpected, unexpected_answer, view,
 };
+use crate::control::Pending;
 
 /// Largest size of a disk: container indices have 32 bits; 1 EiB leaves room.
 const DISK_BYTES_MAX: u64 = 1 << 60;
@@ -138,28 +139,31 @@ fn create_command(new: NewDisk) -> RootCommand {
 impl AdminService {
     /// `tenancy` comes with a request of protocol version 6 or of a tenant. Any but the default one
     /// needs feature level 4.
-    pub(super) async fn create_with(
+    #[inline(never)]
+    pub(super) fn create_with(
         &self,
         new: NewDisk,
         tenancy: Option<DiskTenancy>,
-    ) -> Result<DiskRecord, AdminError> {
-        let too_few_nodes = match tenancy {
-            Some(_) => AdminError::invalid,
-            // Released clients expect this answer, and wait for nodes to join.
-            None => AdminError::TryAgain,
-        };
-        self.check_new_disk(&new, too_few_nodes).await?;
-        Box::pin(self.check_key_service(&new.policy)).await?;
-        let command = match tenancy.filter(|tenancy| *tenancy != DiskTenancy::default()) {
-            Some(tenancy) => RootCommand::Tenancy(TenancyCommand::CreateDisk {
-                disk: Box::new(new),
-                tenancy: Box::new(tenancy),
-            }),
-            None => create_command(new),
-        };
-        let record = self.disk_command(command).await?;
-        Box::pin(self.prepare_keys(&record)).await;
-        Ok(record)
+    ) -> Pending<'_, DiskRecord> {
+        Box::pin(async move {
+            let too_few_nodes = match tenancy {
+                Some(_) => AdminError::invalid,
+                // Released clients expect this answer, and wait for nodes to join.
+                None => AdminError::TryAgain,
+            };
+            self.check_new_disk(&new, too_few_nodes).await?;
+            Box::pin(self.check_key_service(&new.policy)).await?;
+            let command = match tenancy.filter(|tenancy| *tenancy != DiskTenancy::default()) {
+                Some(tenancy) => RootCommand::Tenancy(TenancyCommand::CreateDisk {
+                    disk: Box::new(new),
+                    tenancy: Box::new(tenancy),
+                }),
+                None => create_command(new),
+            };
+            let record = self.disk_command(command).await?;
+            Box::pin(self.prepare_keys(&record)).await;
+            Ok(record)
+        })
     }
 
     pub(super) async fn check_new_disk(

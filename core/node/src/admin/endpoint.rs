@@ -101,15 +101,22 @@ impl AdminState {
     }
 
     /// Answers a request, or says why not yet.
-    pub(crate) async fn reply(&self, principal: &Principal, request: AdminRequest) -> AdminReply {
-        let admin = self.state().admin.clone();
-        match admin {
-            Some(admin) => AdminService::reply(&admin, principal, request).await,
-            None => {
-                let reason = self.waits_for().unwrap_or_else(|| "starting".into());
-                AdminReply::TryAgain(format!("node {} does not serve yet: {reason}", self.name))
+    #[inline(never)]
+    pub(crate) fn reply<'a>(
+        &'a self,
+        principal: &'a Principal,
+        request: AdminRequest,
+    ) -> BoxFuture<'a, AdminReply> {
+        Box::pin(async move {
+            let admin = self.state().admin.clone();
+            match admin {
+                Some(admin) => AdminService::reply(&admin, principal, request).await,
+                None => {
+                    let reason = self.waits_for().unwrap_or_else(|| "starting".into());
+                    AdminReply::TryAgain(format!("node {} does not serve yet: {reason}", self.name))
+                }
             }
-        }
+        })
     }
 }
 

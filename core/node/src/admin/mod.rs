@@ -43,7 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_env::Env;
+use hedgerow_env::{BoxFuture, Env};
 use hedgerow_net::{GroupClient, GroupError, Peer, Rpc};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskRecord, DiskView, Export, Extensions, NodeRecord, NodeReply,
@@ -53,7 +53,7 @@ use hedgerow_protocol::{
 use hedgerow_proxy::{Proxy, Volumes};
 
 use crate::admin::resize::Clearing;
-use crate::control::AdminError;
+use crate::control::{AdminError, Pending};
 
 /// One request to a group on behalf of an operator.
 pub(crate) const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -134,49 +134,58 @@ impl AdminService {
     }
 
     /// Answers `request`, if `principal` may make it.
-    pub(crate) async fn reply(
-        self: &Arc<Self>,
-        principal: &Principal,
+    #[inline(never)]
+    pub(crate) fn reply<'a>(
+        self: &'a Arc<Self>,
+        principal: &'a Principal,
         request: AdminRequest,
-    ) -> AdminReply {
-        let (request, with_codes) = match request {
-            AdminRequest::WithErrorCodes { request } => {
-                (decode(&request).map_err(AdminError::invalid), true)
-            }
-            request => (Ok(request), false),
-        };
-        match async { self.answer_authorized(principal, request?).await }.await {
-            Ok(reply) => reply,
-            Err(AdminError::Refused(kind, text)) if with_codes => {
-                let message = shortened(text);
-                AdminReply::RefusedWithCode { kind, message }
-            }
-            Err(AdminError::Refused(_, text)) => AdminReply::Refused(shortened(text)),
-            Err(AdminError::TryAgain(text)) => AdminReply::TryAgain(shortened(text)),
-            Err(AdminError::Unknown(text)) => AdminReply::Unknown(shortened(text)),
-        }
-    }
-
-    /// Proposes `command` to the root. Unlike that of a query, its outcome may be unknown.
-    pub(crate) async fn command(&self, command: RootCommand) -> Result<RootOutcome, AdminError> {
-        let outcome = self.groups.root_command(command, GROUP_TIMEOUT).await;
-        outcome.map_err(|error| match error {
-            GroupError::Unavailable { .. } => error.into(),
-            GroupError::Unknown { .. } | GroupError::Unexpected { .. } => {
-                AdminError::Unknown(error.to_string())
+    ) -> BoxFuture<'a, AdminReply> {
+        Box::pin(async move {
+            let (request, with_codes) = match request {
+                AdminRequest::WithErrorCodes { request } => {
+                    (decode(&request).map_err(AdminError::invalid), true)
+                }
+                request => (Ok(request), false),
+            };
+            match async { self.answer_authorized(principal, request?).await }.await {
+                Ok(reply) => reply,
+                Err(AdminError::Refused(kind, text)) if with_codes => {
+                    let message = shortened(text);
+                    AdminReply::RefusedWithCode { kind, message }
+                }
+                Err(AdminError::Refused(_, text)) => AdminReply::Refused(shortened(text)),
+                Err(AdminError::TryAgain(text)) => AdminReply::TryAgain(shortened(text)),
+                Err(AdminError::Unknown(text)) => AdminReply::Unknown(shortened(text)),
             }
         })
     }
 
+    /// Proposes `command` to the root. Unlike that of a query, its outcome may be unknown.
+    #[inline(never)]
+    pub(crate) fn command(&self, command: RootCommand) -> Pending<'_, RootOutcome> {
+        Box::pin(async move {
+            let outcome = self.groups.root_command(command, GROUP_TIMEOUT).await;
+            outcome.map_err(|error| match error {
+                GroupError::Unavailable { .. } => error.into(),
+                GroupError::Unknown { .. } | GroupError::Unexpected { .. } => {
+                    AdminError::Unknown(error.to_string())
+                }
+            })
+        })
+    }
+
     /// A level is never lowered, so only a cached one that is too low needs the root.
-    pub(crate) async fn check_level(&self, needed: u16) -> Result<(), AdminError> {
-        if self.groups.directory().view().state.feature_level >= needed {
-            return Ok(());
-        }
-        match self.groups.feature_level(GROUP_TIMEOUT).await? {
-            committed if committed >= needed => Ok(()),
-            committed => Err(RootRefusal::FeatureLevel { needed, committed }.into()),
-        }
+    #[inline(never)]
+    pub(crate) fn check_level(&self, needed: u16) -> Pending<'_, ()> {
+        Box::pin(async move {
+            if self.groups.directory().view().state.feature_level >= needed {
+                return Ok(());
+            }
+            match self.groups.feature_level(GROUP_TIMEOUT).await? {
+                committed if committed >= needed => Ok(()),
+                committed => Err(RootRefusal::FeatureLevel { needed, committed }.into()),
+            }
+        })
     }
 
     /// The nodes, as the root lists them now.

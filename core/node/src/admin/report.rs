@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, join5};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use hedgerow_env::{NodeId, TenantId, VirtualDiskId};
+use hedgerow_env::{BoxFuture, NodeId, TenantId, VirtualDiskId};
 use hedgerow_net::GroupError;
 use hedgerow_protocol::{
     AdminReply, DISK_PAGE_MAX, DiskEntries, DiskEntry, DiskRecord, DiskReport, DiskUsage,
@@ -84,36 +84,39 @@ impl AdminService {
     }
 
     /// As [`AdminService::report_of_changed`], with more or less time for the mapped bytes.
-    pub(super) async fn report_measuring(
+    #[inline(never)]
+    pub(super) fn report_measuring(
         &self,
         record: DiskRecord,
         protected: bool,
         measuring: Measuring,
-    ) -> DiskReport {
-        let listed = self.groups.disk_entries(Some(&record.name), GROUP_TIMEOUT);
-        let mut listed = listed.await.unwrap_or(DiskEntries {
-            feature_level: FEATURE_LEVEL,
-            entries: Vec::new(),
-            extensions: Extensions::default(),
-        });
-        // A disk that has changed hands since is no longer the requester's to see.
-        let key = |record: &DiskRecord| (record.disk, record.tenant);
-        listed
-            .entries
-            .retain(|one| key(&one.record) == key(&record));
-        let mut warnings = Vec::new();
-        if listed.entries.is_empty() {
-            warnings.push(UNREAD_WARNING.to_owned());
-            let mut entry = DiskEntry::from(record);
-            entry.options.protected = protected;
-            listed.entries.push(entry);
-        }
-        if listed.feature_level < LEVEL_DISK_OPTIONS {
-            warnings.push(LEVEL_1_WARNING.to_owned());
-        }
-        let mut report = self.reports_measuring(listed, measuring).await.remove(0);
-        report.warnings.extend(warnings);
-        report
+    ) -> BoxFuture<'_, DiskReport> {
+        Box::pin(async move {
+            let listed = self.groups.disk_entries(Some(&record.name), GROUP_TIMEOUT);
+            let mut listed = listed.await.unwrap_or(DiskEntries {
+                feature_level: FEATURE_LEVEL,
+                entries: Vec::new(),
+                extensions: Extensions::default(),
+            });
+            // A disk that has changed hands since is no longer the requester's to see.
+            let key = |record: &DiskRecord| (record.disk, record.tenant);
+            listed
+                .entries
+                .retain(|one| key(&one.record) == key(&record));
+            let mut warnings = Vec::new();
+            if listed.entries.is_empty() {
+                warnings.push(UNREAD_WARNING.to_owned());
+                let mut entry = DiskEntry::from(record);
+                entry.options.protected = protected;
+                listed.entries.push(entry);
+            }
+            if listed.feature_level < LEVEL_DISK_OPTIONS {
+                warnings.push(LEVEL_1_WARNING.to_owned());
+            }
+            let mut report = self.reports_measuring(listed, measuring).await.remove(0);
+            report.warnings.extend(warnings);
+            report
+        })
     }
 
     /// The names of the clients that have a session on `disk`, at the nodes that answer.

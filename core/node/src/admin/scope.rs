@@ -19,6 +19,7 @@ use hedgerow_protocol::{
 use super::disks::no_such_disk;
 use super::tenancy::changed_meanwhile;
 use super::{AdminError, AdminService};
+use crate::control::Pending;
 
 /// Whether a caller that is confined to `owner` may reach the disk.
 pub(super) fn owns(owner: Option<TenantId>, record: &DiskRecord) -> bool {
@@ -82,19 +83,22 @@ fn check_tenancy_scope(request: &TenancyRequest) -> Result<(), AdminError> {
 
 impl AdminService {
     /// Answers `request`; that of a tenant only as far as it concerns the tenant's own.
-    pub(super) async fn answer_confined(
-        self: &Arc<Self>,
-        principal: &Principal,
+    #[inline(never)]
+    pub(super) fn answer_confined<'a>(
+        self: &'a Arc<Self>,
+        principal: &'a Principal,
         request: AdminRequest,
-    ) -> Result<AdminReply, AdminError> {
-        let is_read_only = request.is_read_only();
-        let mut reply = self.answer_within_scope(principal, request).await?;
-        match self.show_share_sizes(&mut reply).boxed().await {
-            Ok(()) => Ok(reply),
-            Err(error) if is_read_only => Err(error),
-            // The change is committed, so this must not pass for a refusal.
-            Err(error) => Err(AdminError::Unknown(error.text().into())),
-        }
+    ) -> Pending<'a, AdminReply> {
+        Box::pin(async move {
+            let is_read_only = request.is_read_only();
+            let mut reply = self.answer_within_scope(principal, request).await?;
+            match self.show_share_sizes(&mut reply).boxed().await {
+                Ok(()) => Ok(reply),
+                Err(error) if is_read_only => Err(error),
+                // The change is committed, so this must not pass for a refusal.
+                Err(error) => Err(AdminError::Unknown(error.text().into())),
+            }
+        })
     }
 
     async fn answer_within_scope(

@@ -14,6 +14,7 @@ use hedgerow_protocol::{
 
 use crate::admin::copies::Copies;
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected_answer};
+use crate::control::Pending;
 
 /// The state of the cluster, and what it was summed from.
 pub(super) struct Survey {
@@ -24,96 +25,102 @@ pub(super) struct Survey {
 }
 
 impl AdminService {
-    pub(super) async fn status(&self) -> Result<Survey, AdminError> {
-        let cluster = match self
-            .groups
-            .root_query(RootQuery::Cluster, GROUP_TIMEOUT)
-            .await
-        {
-            Ok(RootAnswer::Cluster(cluster)) => cluster,
-            Ok(_) => return Err(unexpected_answer()),
-            Err(error) => {
-                let who = self.who_answers().await;
-                return Err(AdminError::TryAgain(format!("{error}; {who}")));
-            }
-        };
-        let known = self.groups.cluster_view(GROUP_TIMEOUT).await?;
-        let disks = self.disks().await?;
-        let mut view = StatusView {
-            cluster: cluster
-                .map(|cluster| cluster.to_string())
-                .unwrap_or_default(),
-            nodes: known.topology.nodes.clone(),
-            disks: u64::try_from(disks.len()).expect("usize fits 64 bits"),
-            under_replicated_bytes: 0,
-            damaged: 0,
-            silent_groups: Vec::new(),
-        };
-        let (shards, copies) = join(self.shards(&mut view), self.copies(&known)).await;
-        let lacking = copies.sum.disks.iter();
-        let lacking = lacking.map(|disk| disk.under_replicated_bytes).sum();
-        // The shards' own counters know nothing of dead holders, and count copies that only move.
-        view.under_replicated_bytes = match copies.unreported.is_empty() {
-            true => lacking,
-            false => view.under_replicated_bytes.max(lacking),
-        };
-        let replies = self
-            .ask_unless_down(&view.nodes, &NodeRequest::Health)
-            .await;
-        // A node that was replaced is not waited for, and shares its name with one that answers.
-        let replies = view.nodes.iter().zip(&replies).filter(|(node, reply)| {
-            let status = known.state.node(node.node);
-            reply.is_some() || status.is_none_or(|status| status.replaced_by.is_none())
-        });
-        let silent_nodes;
-        (view.damaged, silent_nodes) = damage(replies);
-        let status = FullStatus {
-            view,
-            silent_nodes,
-            shards,
-        };
-        Ok(Survey {
-            status,
-            disks,
-            cluster: known,
-            copies,
+    #[inline(never)]
+    pub(super) fn status(&self) -> Pending<'_, Survey> {
+        Box::pin(async move {
+            let cluster = match self
+                .groups
+                .root_query(RootQuery::Cluster, GROUP_TIMEOUT)
+                .await
+            {
+                Ok(RootAnswer::Cluster(cluster)) => cluster,
+                Ok(_) => return Err(unexpected_answer()),
+                Err(error) => {
+                    let who = self.who_answers().await;
+                    return Err(AdminError::TryAgain(format!("{error}; {who}")));
+                }
+            };
+            let known = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+            let disks = self.disks().await?;
+            let mut view = StatusView {
+                cluster: cluster
+                    .map(|cluster| cluster.to_string())
+                    .unwrap_or_default(),
+                nodes: known.topology.nodes.clone(),
+                disks: u64::try_from(disks.len()).expect("usize fits 64 bits"),
+                under_replicated_bytes: 0,
+                damaged: 0,
+                silent_groups: Vec::new(),
+            };
+            let (shards, copies) = join(self.shards(&mut view), self.copies(&known)).await;
+            let lacking = copies.sum.disks.iter();
+            let lacking = lacking.map(|disk| disk.under_replicated_bytes).sum();
+            // The shards' own counters know nothing of dead holders, and count copies that only move.
+            view.under_replicated_bytes = match copies.unreported.is_empty() {
+                true => lacking,
+                false => view.under_replicated_bytes.max(lacking),
+            };
+            let replies = self
+                .ask_unless_down(&view.nodes, &NodeRequest::Health)
+                .await;
+            // A node that was replaced is not waited for, and shares its name with one that answers.
+            let replies = view.nodes.iter().zip(&replies).filter(|(node, reply)| {
+                let status = known.state.node(node.node);
+                reply.is_some() || status.is_none_or(|status| status.replaced_by.is_none())
+            });
+            let silent_nodes;
+            (view.damaged, silent_nodes) = damage(replies);
+            let status = FullStatus {
+                view,
+                silent_nodes,
+                shards,
+            };
+            Ok(Survey {
+                status,
+                disks,
+                cluster: known,
+                copies,
+            })
         })
     }
 
-    pub(crate) async fn health(&self) -> Result<HealthReport, AdminError> {
-        let Survey {
-            status,
-            mut disks,
-            cluster,
-            copies,
-        } = self.status().await?;
-        self.add_retained(&cluster, &mut disks).await?;
-        let nodes = &status.view.nodes;
-        let replies = self.ask_unless_down(nodes, &NodeRequest::Pools).await;
-        let pools = nodes
-            .iter()
-            .zip(replies)
-            .filter_map(|(node, reply)| match reply {
-                Some(NodeReply::Pools(pools)) => Some((node.node, pools)),
-                _ => None,
-            });
-        let factors = disks.iter().map(|disk| disk.policy.replication_factor);
-        let report = ClusterReport {
-            pools: pools.collect(),
-            replication_factors: factors.collect::<BTreeSet<_>>().into_iter().collect(),
-            feature_level: self.groups.feature_level(GROUP_TIMEOUT).await?,
-            status,
-            extensions: Extensions::default(),
-        };
-        let root = self.groups.directory().table().root.members;
-        Ok(HealthReport {
-            cluster: report,
-            state: (*cluster.state).clone(),
-            root_members: root.iter().map(|member| member.node).collect(),
-            disks: labels(&disks, &copies.sum),
-            replication: copies.sum,
-            unreported: copies.unreported,
-            extensions: Extensions::default(),
+    #[inline(never)]
+    pub(crate) fn health(&self) -> Pending<'_, HealthReport> {
+        Box::pin(async move {
+            let Survey {
+                status,
+                mut disks,
+                cluster,
+                copies,
+            } = self.status().await?;
+            self.add_retained(&cluster, &mut disks).await?;
+            let nodes = &status.view.nodes;
+            let replies = self.ask_unless_down(nodes, &NodeRequest::Pools).await;
+            let pools = nodes
+                .iter()
+                .zip(replies)
+                .filter_map(|(node, reply)| match reply {
+                    Some(NodeReply::Pools(pools)) => Some((node.node, pools)),
+                    _ => None,
+                });
+            let factors = disks.iter().map(|disk| disk.policy.replication_factor);
+            let report = ClusterReport {
+                pools: pools.collect(),
+                replication_factors: factors.collect::<BTreeSet<_>>().into_iter().collect(),
+                feature_level: self.groups.feature_level(GROUP_TIMEOUT).await?,
+                status,
+                extensions: Extensions::default(),
+            };
+            let root = self.groups.directory().table().root.members;
+            Ok(HealthReport {
+                cluster: report,
+                state: (*cluster.state).clone(),
+                root_members: root.iter().map(|member| member.node).collect(),
+                disks: labels(&disks, &copies.sum),
+                replication: copies.sum,
+                unreported: copies.unreported,
+                extensions: Extensions::default(),
+            })
         })
     }
 

@@ -15,6 +15,7 @@ use hedgerow_protocol::{
 use super::disk_of;
 use super::progress::{self, Observed};
 use crate::admin::{AdminError, AdminService, naming};
+use crate::control::Pending;
 
 /// Bookkeeping before and after a request takes this long at most, so that the client gets its
 /// reply in time.
@@ -140,23 +141,26 @@ fn layout(disk: &DiskEntry) -> (u8, PlacementRule, Residence, Vec<String>) {
 impl AdminService {
     /// Answers an authorized request, and records the long work that it begins. `disk` is its
     /// target as it was before.
-    pub(in crate::admin) async fn answer_tracked(
-        self: &Arc<Self>,
-        principal: &Principal,
+    #[inline(never)]
+    pub(in crate::admin) fn answer_tracked<'a>(
+        self: &'a Arc<Self>,
+        principal: &'a Principal,
         request: AdminRequest,
         disk: Option<DiskEntry>,
-    ) -> Result<AdminReply, AdminError> {
-        let effect = Effect::of(&request, disk);
-        if let Some(effect) = effect.as_ref().filter(|effect| effect.may_supersede()) {
-            self.best_effort(self.settle(|work| effect.supersedes(work)))
-                .await;
-        }
-        let reply = self.answer_confined(principal, request).await?;
-        if let Some(effect) = effect {
-            self.best_effort(self.track(principal, effect, &reply))
-                .await;
-        }
-        Ok(reply)
+    ) -> Pending<'a, AdminReply> {
+        Box::pin(async move {
+            let effect = Effect::of(&request, disk);
+            if let Some(effect) = effect.as_ref().filter(|effect| effect.may_supersede()) {
+                self.best_effort(self.settle(|work| effect.supersedes(work)))
+                    .await;
+            }
+            let reply = self.answer_confined(principal, request).await?;
+            if let Some(effect) = effect {
+                self.best_effort(self.track(principal, effect, &reply))
+                    .await;
+            }
+            Ok(reply)
+        })
     }
 
     /// Ends the task of a shrink, whether or not its client still waits.
