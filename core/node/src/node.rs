@@ -1,7 +1,7 @@
 //! [`Node`]: one node from its start to its stop.
 //!
-//! Each public `async fn` only awaits a boxed future from a function that is never inlined. Otherwise
-//! rustc would compile its body and drop glue again in every crate that awaits it.
+//! Each public `async fn` only awaits a boxed future from a function that is never inlined.
+//! Otherwise rustc would compile its body and drop glue again in every crate that awaits it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

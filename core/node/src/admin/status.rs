@@ -55,7 +55,8 @@ impl AdminService {
             let (shards, copies) = join(self.shards(&mut view), self.copies(&known)).await;
             let lacking = copies.sum.disks.iter();
             let lacking = lacking.map(|disk| disk.under_replicated_bytes).sum();
-            // The shards' own counters know nothing of dead holders, and count copies that only move.
+            // The shards' own counters know nothing of dead holders, and count copies that only
+            // move.
             view.under_replicated_bytes = match copies.unreported.is_empty() {
                 true => lacking,
                 false => view.under_replicated_bytes.max(lacking),
@@ -63,7 +64,8 @@ impl AdminService {
             let replies = self
                 .ask_unless_down(&view.nodes, &NodeRequest::Health)
                 .await;
-            // A node that was replaced is not waited for, and shares its name with one that answers.
+            // A node that was replaced is not waited for, and shares its name with one that
+            // answers.
             let replies = view.nodes.iter().zip(&replies).filter(|(node, reply)| {
                 let status = known.state.node(node.node);
                 reply.is_some() || status.is_none_or(|status| status.replaced_by.is_none())

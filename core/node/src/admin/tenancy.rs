@@ -2,7 +2,7 @@
 //!
 //! Invariant: below feature level 4 there are no tenants and only the built-in classes, and a change
 //! is refused with the advice to upgrade.
-//! Does not: confine a tenant to its own disks (`scope` does), or check a quota (the root does).
+//! Does not: decide what a tenant may request (`scope` does), or check a quota (the root does).
 
 mod classes;
 mod clones;
@@ -19,7 +19,7 @@ use hedgerow_protocol::{
     RootAnswer, RootQuery, TenancyAnswer, TenancyQuery, TenancyReply, TenancyRequest,
 };
 
-pub(super) use self::tenants::no_such_tenant;
+use self::tenants::no_such_tenant;
 use super::dispatch::match_boxed;
 use super::{AdminError, AdminService, GROUP_TIMEOUT};
 use crate::control::Pending;

@@ -11,8 +11,8 @@ use hedgerow_env::{Generation, TenantId, VirtualDiskId};
 use hedgerow_net::VersionRange;
 use hedgerow_ports::{BlockCatalog as _, OperationTag};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEdit, Extensions, Policy, PolicyChange, Principal, RefusalKind,
-    Role, SetPolicy, TenancyRequest,
+    AdminReply, AdminRequest, DiskEdit, Extensions, PlacementRule, Policy, PolicyChange, Principal,
+    RefusalKind, Role, SetPolicy, TenancyRequest,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value, json};
@@ -328,4 +328,59 @@ async fn below_level_4_only_what_is_new_is_refused() {
     ];
     assert_eq!(refused, [ErrorCode::NeedsUpgrade; 4]);
     admin.delete_unattached_disk(&disk.disk).await.unwrap();
+}
+
+/// The requests from before protocol version 6 that create a disk, oldest first.
+fn older_creations(nonce: u64, data_centre: &str) -> [AdminRequest; 3] {
+    [
+        AdminRequest::CreateDisk {
+            nonce,
+            name: format!("plain{nonce}"),
+            size_bytes: MIB,
+            policy: Policy::default(),
+            description: String::new(),
+        },
+        AdminRequest::CreateDiskWithOptions {
+            nonce: nonce + 1,
+            name: format!("options{nonce}"),
+            size_bytes: MIB,
+            policy: Policy::default(),
+            description: String::new(),
+            protected: true,
+            extensions: Extensions::default(),
+        },
+        AdminRequest::CreateDiskInDataCentres {
+            nonce: nonce + 2,
+            name: format!("placed{nonce}"),
+            size_bytes: MIB,
+            policy: Policy {
+                placement: PlacementRule::RackAware,
+                ..Policy::default()
+            },
+            description: String::new(),
+            protected: true,
+            data_centres: vec![data_centre.into()],
+        },
+    ]
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_older_creation_keeps_its_reply_and_options_for_operators_and_tenants() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let acme = tenant(&n1, "acme", None).await;
+    let topology = n1.node.groups().directory().topology();
+    let site = topology.nodes[0].location.data_centre.as_str();
+    for (nonce, caller) in [(10, Principal::local()), (20, acme)] {
+        for (index, request) in older_creations(nonce, site).into_iter().enumerate() {
+            let disk = match (index, n1.node.admin_as(&caller, request).await) {
+                (0, AdminReply::Disk(view)) => view.record.disk,
+                (1 | 2, AdminReply::DiskReport(report)) => report.view.record.disk,
+                other => panic!("{other:?}"),
+            };
+            let entry = n1.service().entry(disk).await.unwrap();
+            assert_eq!(entry.record.tenant, caller.tenant().unwrap_or(TenantId(0)));
+            assert_eq!(entry.options.protected, index > 0);
+            assert_eq!(entry.options.data_centres() == [site], index == 2);
+        }
+    }
 }
