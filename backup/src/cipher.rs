@@ -94,7 +94,7 @@ impl Cipher {
         let mac = hmac::sign(&self.manifests, &authenticated(manifest));
         Protection {
             master_key: self.wrapped.master.clone(),
-            wrapped_key: object::hex(&self.wrapped.wrapped),
+            wrapped_key: hex::encode(&self.wrapped.wrapped),
             mac: Hash(mac.as_ref().try_into().expect("SHA-256 has 32 bytes")),
         }
     }

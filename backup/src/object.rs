@@ -45,20 +45,14 @@ pub(crate) fn is_hex(text: &str) -> bool {
     (text.bytes()).all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    let digit = |value: u8| char::from(b"0123456789abcdef"[usize::from(value)]);
-    digits.map(digit).collect()
-}
-
+/// Refuses upper case, so that an object has only one name.
 pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
-    let byte = |index| u8::from_str_radix(text.get(index..index + 2)?, 16).ok();
-    is_hex(text).then(|| (0..text.len()).step_by(2).map(byte).collect())?
+    hex::decode(text).ok().filter(|_| is_hex(text))
 }
 
 impl fmt::Display for Hash {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&hex(&self.0))
+        formatter.write_str(&hex::encode(self.0))
     }
 }
 

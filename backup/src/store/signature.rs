@@ -3,7 +3,7 @@
 use hedgerow_protocol::S3Access;
 use ring::hmac;
 
-use crate::object::{Hash, hex};
+use crate::object::Hash;
 
 /// What a signature covers.
 pub(super) struct Signed<'a> {
@@ -61,7 +61,7 @@ impl Signed<'_> {
         let authorization = format!(
             "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={names}, Signature={}",
             access.access_key_id,
-            hex(&mac(&key, &text))
+            hex::encode(mac(&key, &text))
         );
         headers.push(("authorization", authorization));
         headers

@@ -488,7 +488,7 @@ impl AdminClient {
                 replicated,
             } => Ok(CertificateAuthority {
                 certificate,
-                fingerprint: fingerprint.map(|byte| format!("{byte:02x}")).concat(),
+                fingerprint: hex::encode(fingerprint),
                 expires: expires.to_string(),
                 replicated,
             }),

@@ -53,10 +53,7 @@ pub(crate) struct InitiatorPort {
 
 impl fmt::Display for InitiatorPort {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{},i,0x", self.name)?;
-        self.isid
-            .iter()
-            .try_for_each(|byte| write!(formatter, "{byte:02x}"))
+        write!(formatter, "{},i,0x{}", self.name, hex::encode(self.isid))
     }
 }
 

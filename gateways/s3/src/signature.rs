@@ -20,7 +20,6 @@ use subtle::ConstantTimeEq as _;
 
 use crate::error::{Error, Result};
 use crate::request::Request;
-use crate::text::hex;
 
 pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// The longest life of a presigned URL: a week, as in S3.
@@ -234,7 +233,7 @@ impl SigningKey {
     }
 
     pub(crate) fn sign(&self, text: &str) -> String {
-        hex(&self.mac(text))
+        hex::encode(self.mac(text))
     }
 
     pub(crate) fn verify(&self, text: &str, signature: &str, of: &str) -> Result {

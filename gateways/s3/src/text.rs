@@ -39,13 +39,6 @@ pub(crate) fn query_pairs(query: &str) -> Result<Vec<(String, String)>> {
         .collect()
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
-        .collect()
-}
-
 pub(crate) fn http_date(time: WallTime) -> String {
     let milliseconds = i64::try_from(time.0).ok();
     let time = milliseconds.and_then(DateTime::from_timestamp_millis);

@@ -86,7 +86,7 @@ impl Gateway {
             names: Names::new(store.clone(), aliases.unwrap_or_default()),
             keystone: keystone.transpose()?,
             public_url: (config.public_url).map(|url| url.trim_end_matches('/').to_owned()),
-            id_prefix: text::hex(&store.env().secret(10)),
+            id_prefix: hex::encode(store.env().secret(10)),
             requests: AtomicU64::new(0),
             store,
         })

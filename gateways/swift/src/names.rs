@@ -201,7 +201,7 @@ fn container_name(entry: &BucketEntry) -> &str {
 fn derived_name(tenant: TenantId, container: &str) -> String {
     let digest = Sha256::new().chain_update(tenant.0.to_be_bytes());
     let digest = digest.chain_update(container).finalize();
-    let digits = text::hex(&digest[..DERIVED_DIGITS / 2]);
+    let digits = hex::encode(&digest[..DERIVED_DIGITS / 2]);
     format!("{DERIVED_PREFIX}{digits}")
 }
 

@@ -27,36 +27,21 @@ impl MasterKey {
         let mut hash = Context::new(&SHA256);
         hash.update(b"hedgerow master key name\n");
         hash.update(&self.bytes[..]);
-        let digits = hex(&hash.finish().as_ref()[..FINGERPRINT_BYTES]);
+        let digits = hex::encode(&hash.finish().as_ref()[..FINGERPRINT_BYTES]);
         format!("v{}-{digits}", self.version)
     }
 
     pub(super) fn line(&self) -> Zeroizing<String> {
-        let digits = Zeroizing::new(hex(&self.bytes[..]));
-        Zeroizing::new([&self.name(), " ", &digits, "\n"].concat())
+        let mut digits = Zeroizing::new([0; 2 * KEY_BYTES]);
+        hex::encode_to_slice(&self.bytes[..], &mut digits[..]).expect("two digits for each byte");
+        let digits = str::from_utf8(&digits[..]).expect("digits are ASCII");
+        Zeroizing::new([&self.name(), " ", digits, "\n"].concat())
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let digit = |value: u8| char::from(b"0123456789abcdef"[usize::from(value)]);
-    let mut text = String::with_capacity(2 * bytes.len());
-    text.extend(
-        bytes
-            .iter()
-            .flat_map(|byte| [byte >> 4, byte & 15])
-            .map(digit),
-    );
-    text
 }
 
 fn key_of(digits: &str) -> Option<Zeroizing<[u8; KEY_BYTES]>> {
-    if digits.len() != 2 * KEY_BYTES || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
     let mut key = Zeroizing::new([0; KEY_BYTES]);
-    for (index, byte) in key.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&digits[2 * index..][..2], 16).ok()?;
-    }
+    hex::decode_to_slice(digits, &mut key[..]).ok()?;
     Some(key)
 }
 

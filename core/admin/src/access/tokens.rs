@@ -199,9 +199,7 @@ impl From<TokenView> for Identity {
 /// A new secret: `hrt_` and 64 hexadecimal digits.
 #[must_use]
 pub fn new_token_secret(env: &Env) -> String {
-    let bytes = env.secret(SECRET_BYTES);
-    let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{SECRET_PREFIX}{}", digits.concat())
+    format!("{SECRET_PREFIX}{}", hex::encode(env.secret(SECRET_BYTES)))
 }
 
 /// The hash of a well-formed secret; otherwise an error with `code`.

@@ -112,31 +112,13 @@ pub fn binary_value(value: &str) -> Option<Vec<u8>> {
 /// The hexadecimal form of a binary value.
 #[must_use]
 pub fn hexadecimal_value(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(2 + bytes.len() * 2);
-    text.push_str("0x");
-    for byte in bytes {
-        text.push_str(&format!("{byte:02x}"));
-    }
-    text
+    format!("0x{}", hex::encode(bytes))
 }
 
 fn hexadecimal(digits: &str) -> Option<Vec<u8>> {
-    let nibbles: Vec<u8> = digits
-        .chars()
-        .map(|digit| {
-            digit
-                .to_digit(16)
-                .and_then(|nibble| u8::try_from(nibble).ok())
-        })
-        .collect::<Option<_>>()?;
-    if nibbles.is_empty() {
-        return None;
-    }
     // An odd number of digits leaves out the first zero.
-    let (first, rest) = nibbles.split_at(nibbles.len() % 2);
-    let mut bytes = first.to_vec();
-    bytes.extend(rest.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]));
-    Some(bytes)
+    let bytes = hex::decode("0".repeat(digits.len() % 2) + digits).ok()?;
+    (!bytes.is_empty()).then_some(bytes)
 }
 
 fn base64(digits: &str) -> Option<Vec<u8>> {

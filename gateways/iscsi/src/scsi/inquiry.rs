@@ -93,7 +93,7 @@ pub(crate) fn page(
     };
     let body = match code {
         0x00 => PAGES.to_vec(),
-        0x80 => hexadecimal(&unit.identity).into_bytes(),
+        0x80 => hex::encode(unit.identity).into_bytes(),
         0x83 => identification(unit, target_name),
         0xb0 => block_limits(geometry, unit.device.compare_and_write_blocks_max()),
         0xb1 => characteristics(),
@@ -105,10 +105,6 @@ pub(crate) fn page(
     let mut data = vec![0, code, high, low];
     data.extend_from_slice(&body);
     Ok(data)
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Device identification (SPC-4 7.8.6): the unit as NAA 3, EUI-64 based and T10 vendor designator;
@@ -124,7 +120,7 @@ fn identification(unit: &LogicalUnit, target_name: &str) -> Vec<u8> {
     designator(0x01, EUI_64, &unit.identity);
 
     let mut vendor = VENDOR.to_vec();
-    vendor.extend_from_slice(hexadecimal(&unit.identity).as_bytes());
+    vendor.extend_from_slice(hex::encode(unit.identity).as_bytes());
     vendor.push(b' ');
     vendor.extend(
         unit.name

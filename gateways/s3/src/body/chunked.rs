@@ -8,7 +8,6 @@ use sha2::{Digest as _, Sha256};
 
 use crate::error::{Error, Result};
 use crate::signature::{ALGORITHM, Signed, SigningKey};
-use crate::text::hex;
 
 /// Longest chunk header or trailer; real ones have about 100 bytes.
 const LINE_BYTES_MAX: usize = 1024;
@@ -38,7 +37,7 @@ impl Chain {
     }
 
     fn end_chunk(&mut self) -> Result {
-        let hash = hex(&std::mem::take(&mut self.chunk).finalize());
+        let hash = hex::encode(std::mem::take(&mut self.chunk).finalize());
         let (context, previous) = (&self.date_and_scope, &self.previous);
         let text = format!("{ALGORITHM}-PAYLOAD\n{context}\n{previous}\n{EMPTY_SHA256}\n{hash}");
         self.key.verify(&text, &self.claimed, "a chunk")?;
@@ -47,7 +46,7 @@ impl Chain {
     }
 
     fn verify_trailer(&self, (name, value): &(String, String), signature: &str) -> Result {
-        let hash = hex(&Sha256::digest(format!("{name}:{value}\n")));
+        let hash = hex::encode(Sha256::digest(format!("{name}:{value}\n")));
         let (context, previous) = (&self.date_and_scope, &self.previous);
         let text = format!("{ALGORITHM}-TRAILER\n{context}\n{previous}\n{hash}");
         self.key.verify(&text, signature, "the trailer")

@@ -23,7 +23,6 @@ use self::chunked::{Chain, Decoder};
 use crate::error::{Error, Result};
 use crate::gateway::Call;
 use crate::request::Request;
-use crate::text::hex;
 
 /// Most bytes of a bucket's setting, an ACL or a set of tags.
 pub(crate) const SETTING_BYTES_MAX: usize = 64 << 10;
@@ -225,7 +224,7 @@ impl Payload {
             );
         }
         if let Some((hasher, claimed)) = self.sha256
-            && hex(&hasher.finalize()) != claimed
+            && hex::encode(hasher.finalize()) != claimed
         {
             return Err(Error::custom(
                 StatusCode::BAD_REQUEST,

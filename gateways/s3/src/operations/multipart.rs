@@ -237,7 +237,7 @@ fn etag_of(listed: &[Listed]) -> String {
                 .to_be_bytes(),
         );
     }
-    format!("{}-{}", text::hex(&hasher.finalize()), listed.len())
+    format!("{}-{}", hex::encode(hasher.finalize()), listed.len())
 }
 
 pub(super) async fn complete(access: &Access<'_>, body: Payload) -> Result<Response> {

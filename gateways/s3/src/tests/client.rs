@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::store::Store;
 use crate::signature::{ALGORITHM, SigningKey};
-use crate::text::{self, hex};
+use crate::text;
 use crate::{S3Config, response};
 
 pub(super) struct Fixture {
@@ -112,7 +112,7 @@ impl Draft<'_> {
 
     pub(super) fn body(self, body: &str) -> Self {
         self.header("content-length", &body.len().to_string())
-            .header("x-amz-content-sha256", &hex(&Sha256::digest(body)))
+            .header("x-amz-content-sha256", &hex::encode(Sha256::digest(body)))
             .pieces(in_pieces(body.as_bytes(), 7))
     }
 
@@ -137,7 +137,7 @@ impl Draft<'_> {
             .map(|(name, value)| format!("{name}:{value}\n"))
             .collect();
         let (method, names) = (&self.method, self.names());
-        let hash = hex(&Sha256::digest(format!(
+        let hash = hex::encode(Sha256::digest(format!(
             "{method}\n{path}\n{query}\n{headers}\n{names}\n{payload}"
         )));
         SigningKey::new(&self.key.to_lowercase(), scope)

@@ -131,7 +131,7 @@ impl Claim {
         let mut keys = TEMP_URL_KEYS.iter().filter_map(|name| metadata.get(*name));
         keys.any(|key| {
             self.messages.iter().any(|message| {
-                let expected = text::hex(&sign(key, message));
+                let expected = hex::encode(sign(key, message));
                 expected.as_bytes().ct_eq(self.signature.as_bytes()).into()
             })
         })
@@ -146,7 +146,7 @@ fn signature_in_hex(signature: &str) -> Option<String> {
     // A plus that was not percent-encoded arrives as a space.
     let encoded = encoded.replace(['-', ' '], "+").replace('_', "/");
     let bytes = STANDARD_NO_PAD.decode(encoded.trim_end_matches('=')).ok()?;
-    DIGESTS.contains(&digest).then(|| text::hex(&bytes))
+    DIGESTS.contains(&digest).then(|| hex::encode(bytes))
 }
 
 /// Hides private metadata from the URL's holder, and names the download.

@@ -85,7 +85,7 @@ pub(super) async fn user(gateway: &Gateway, token: &str) -> Result<Option<User>>
 pub(crate) fn sign(key: &AccessKeyRecord, expires: u64) -> String {
     let claim = format!("{PREFIX}{}_{expires}", key.view.id);
     let signature = hmac::<Hmac<Sha256>>(&key.secret, &claim);
-    format!("{claim}_{}", text::hex(&signature))
+    format!("{claim}_{}", hex::encode(signature))
 }
 
 async fn find_key(gateway: &Gateway, id: &str) -> Result<Option<Arc<AccessKeyRecord>>> {

@@ -70,7 +70,7 @@ async fn content(session: &Session, place: Place<'_>, source: &mut Source) -> Re
                 (vec![source.piece(range.clone())], range.end - range.start)
             }
             several => {
-                let boundary = text::hex(&session.env().secret(16));
+                let boundary = hex::encode(session.env().secret(16));
                 let media_type = format!("multipart/byteranges;boundary={boundary}");
                 response.set("content-type", media_type);
                 multipart(source, several, &boundary)

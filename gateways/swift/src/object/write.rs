@@ -167,7 +167,7 @@ fn check_content_md5(request: &Request, actual: &str) -> Result<()> {
         .map(|md5| STANDARD.decode(md5))
     {
         None => Ok(()),
-        Some(Ok(given)) if text::hex(&given) == actual => Ok(()),
+        Some(Ok(given)) if hex::encode(&given) == actual => Ok(()),
         Some(_) => Err(mismatch("Content-MD5")),
     }
 }

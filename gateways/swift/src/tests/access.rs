@@ -148,7 +148,7 @@ fn set_document(site: &Site, name: &str, document: &str) {
 fn signature(key: &str, message: &str) -> String {
     let mut mac = Hmac::<sha2::Sha256>::new_from_slice(key.as_bytes()).unwrap();
     mac.update(message.as_bytes());
-    let digits = text::hex(&mac.finalize().into_bytes());
+    let digits = hex::encode(mac.finalize().into_bytes());
     format!("temp_url_expires=9&temp_url_sig={digits}")
 }
 
