@@ -1,4 +1,5 @@
 //! The HTTP server of the object gateways: connections, TLS, limits on size and time, and metrics.
+//! Also the HTTP [`client`] of the webhook, backups and Keystone.
 //!
 //! Invariants: a body that is cut short ends in an error; only time spent waiting for the client
 //! counts against it. The limits are in `limits`.
@@ -6,6 +7,7 @@
 
 pub mod accept;
 mod budget;
+pub mod client;
 mod connection;
 mod exchange;
 mod limits;

@@ -69,7 +69,12 @@ const EDGES: &[(&str, &[&str])] = &[
     ("hedgerow-kms", &["hedgerow-env", "hedgerow-pki"]),
     (
         "hedgerow-backup",
-        &["hedgerow-env", "hedgerow-protocol", "hedgerow-admin"],
+        &[
+            "hedgerow-env",
+            "hedgerow-protocol",
+            "hedgerow-admin",
+            "hedgerow-http",
+        ],
     ),
     (
         "hedgerow-api",

@@ -3,21 +3,15 @@
 //! Invariant: an error never quotes a token or the password.
 //! Does not: time out, follow redirects, or use a proxy.
 
-use std::pin::pin;
-use std::sync::Arc;
-
 use bytes::Bytes;
-use futures_util::future::{Either, select};
-use hedgerow_env::{Env, StreamKind};
-use http_body_util::{BodyExt as _, Full, Limited};
+use hedgerow_env::Env;
+use hedgerow_http::client::{HttpClient, Transport, server_name, system_roots};
+use http_body_util::Full;
 use hyper::http::request::Builder;
 use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsConnector;
 
 use crate::KeystoneConfig;
 use crate::gateway::parse_url;
@@ -32,11 +26,9 @@ pub(super) struct Answer {
 }
 
 pub(super) struct KeystoneClient {
-    env: Env,
-    address: String,
+    http: HttpClient,
     host: String,
     path: String,
-    tls: Option<(TlsConnector, ServerName<'static>)>,
 }
 
 impl KeystoneClient {
@@ -45,24 +37,18 @@ impl KeystoneClient {
         let uri = parse_url(&config.url).ok_or_else(wrong_url)?;
         let (authority, base) = (uri.authority(), uri.path().trim_end_matches('/'));
         let authority = (authority.filter(|_| base.ends_with("/v3"))).ok_or_else(wrong_url)?;
-        let tls = if uri.scheme_str() == Some("https") {
-            let host = authority.host().trim_matches(['[', ']']).to_owned();
-            let name = ServerName::try_from(host).map_err(|_| wrong_url())?;
-            Some((connector(config.ca_pem.as_deref())?, name))
+        let transport = if uri.scheme_str() == Some("https") {
+            server_name(authority.host()).map_err(|_| wrong_url())?;
+            Transport::TlsWithRoots(roots(config.ca_pem.as_deref())?)
         } else if config.ca_pem.is_some() {
             return Err("a certificate authority needs an https URL".into());
         } else {
-            None
+            Transport::Plain
         };
-        let port = uri
-            .port_u16()
-            .unwrap_or(if tls.is_some() { 443 } else { 80 });
         Ok(Self {
-            env: env.clone(),
-            address: format!("{}:{port}", authority.host()),
+            http: HttpClient::new(env.clone(), authority.host(), uri.port_u16(), transport),
             host: authority.to_string(),
             path: format!("{base}/auth/tokens?nocatalog"),
-            tls,
         })
     }
 
@@ -82,59 +68,44 @@ impl KeystoneClient {
             .header("accept", "application/json")
             .body(Full::new(body))
             .map_err(|error| error.to_string())?;
-        let connecting = self
-            .env
-            .network()
-            .connect(&self.address, StreamKind::Client);
-        let io = (connecting.await.map_err(|error| error.to_string())?).into_io();
-        let Some((connector, name)) = &self.tls else {
-            return exchange(io, request).await;
+        let exchange = async {
+            self.http
+                .connect()
+                .await?
+                .send(request, ANSWER_BYTES_MAX)
+                .await
         };
-        let io = connector.connect(name.clone(), io).await;
-        exchange(io.map_err(|error| format!("TLS: {error}"))?, request).await
-    }
-}
-
-fn connector(ca_pem: Option<&str>) -> Result<TlsConnector, String> {
-    let certificates = match ca_pem {
-        Some(pem) => CertificateDer::pem_slice_iter(pem.as_bytes())
-            .collect::<Result<_, _>>()
-            .map_err(|error| format!("the certificate authority is not PEM: {error}"))?,
-        None => rustls_native_certs::load_native_certs().certs,
-    };
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates);
-    if roots.is_empty() {
-        return Err("no certificate authority was found for the https URL".into());
-    }
-    #[expect(deprecated, reason = "ring is the provider of all TLS here")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
-    Ok(Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into())
-}
-
-async fn exchange(
-    io: impl AsyncRead + AsyncWrite + Unpin,
-    request: Request<Full<Bytes>>,
-) -> Result<Answer, String> {
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(io)).await;
-    let (mut sender, connection) = handshake.map_err(|error| error.to_string())?;
-    let answer = async move {
-        let response = sender.send_request(request).await;
-        let (head, body) = response.map_err(|error| error.to_string())?.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        let (head, body) = exchange
+            .await
+            .map_err(|error| error.to_string())?
+            .into_parts();
+        if body.len() > ANSWER_BYTES_MAX {
+            return Err("length limit exceeded".into());
+        }
         let token = head.headers.get("x-subject-token");
         Ok(Answer {
             status: head.status,
             subject_token: token.and_then(|token| token.to_str().ok().map(str::to_owned)),
-            body: body.map_err(|error| error.to_string())?.to_bytes(),
+            body,
         })
-    };
-    // Boxed, so that a connection that has ended is dropped, which ends the answer too.
-    match select(pin!(answer), Box::pin(connection)).await {
-        Either::Left((answer, _)) => answer,
-        Either::Right((_ended, answer)) => answer.await,
     }
+}
+
+/// The authorities in `ca_pem`, or else the system's.
+fn roots(ca_pem: Option<&str>) -> Result<RootCertStore, String> {
+    let roots = match ca_pem {
+        Some(pem) => {
+            let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
+                .collect::<Result<_, _>>()
+                .map_err(|error| format!("the certificate authority is not PEM: {error}"))?;
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(certificates);
+            roots
+        }
+        None => system_roots(),
+    };
+    if roots.is_empty() {
+        return Err("no certificate authority was found for the https URL".into());
+    }
+    Ok(roots)
 }
