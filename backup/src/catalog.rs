@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry::Vacant;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hedgerow_env::WallTime;
+use hedgerow_env::{BoxFuture, WallTime};
 use hedgerow_protocol::Policy;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -147,13 +147,21 @@ impl Repository {
     /// # Errors
     /// The store fails, or there is no repository.
     pub async fn list(&self, disk: Option<&str>) -> Result<Vec<Backup>> {
-        self.require().await?;
-        let mut items = self.catalog(disk).await?;
-        self.apply_marks(&mut items, &self.marks().await?).await?;
-        let finished = items.iter().filter(|item| item.is_finished);
-        let finished: BTreeSet<&String> = finished.map(|item| &item.id).collect();
-        let shown = (items.iter()).filter(|item| item.is_finished || !finished.contains(&item.id));
-        Ok(shown.map(Item::report).collect())
+        self.list_boxed(disk).await
+    }
+
+    #[inline(never)]
+    fn list_boxed<'a>(&'a self, disk: Option<&'a str>) -> BoxFuture<'a, Result<Vec<Backup>>> {
+        Box::pin(async move {
+            self.require().await?;
+            let mut items = self.catalog(disk).await?;
+            self.apply_marks(&mut items, &self.marks().await?).await?;
+            let finished = items.iter().filter(|item| item.is_finished);
+            let finished: BTreeSet<&String> = finished.map(|item| &item.id).collect();
+            let shown =
+                (items.iter()).filter(|item| item.is_finished || !finished.contains(&item.id));
+            Ok(shown.map(Item::report).collect())
+        })
     }
 
     /// Manifests and checkpoints, in the order of [`Repository::list`].

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode, NewSnapshot, Snapshot};
-use hedgerow_env::ByteCount;
+use hedgerow_env::{BoxFuture, ByteCount};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -99,54 +99,66 @@ impl Repository {
         new: &NewBackup,
         progress: &Progress,
     ) -> Result<CreatedBackup> {
-        progress.doing("preparing the backup");
-        client.check_snapshot_level().await?;
-        let disk = client.find_disk(&new.disk).await?;
-        let bucket = (client.shape_for_backup(&disk).await?).map(|shape| SourceBucket {
-            partitions: shape.partitions,
-            stamp_base: shape.stamp_base(),
-        });
-        if let Some(name) = &new.snapshot {
-            client.find_snapshot(&disk.name, name).await?;
-        }
-        let disk = SourceDisk {
-            cluster: client.cluster_id().await?,
-            id: disk.id,
-            name: disk.name,
-            description: disk.description,
-            policy: disk.policy,
-        };
-        let hold = format!("backup-{}", self.id_or_new(progress).await?);
-        let (mode, work) = (
-            Mode::Backup(disk.identity()),
-            format!("a backup of {}", disk.name),
-        );
-        let lock = &self.lock(mode, &work, progress).await?;
-        let work = async move {
-            let marks = self.marks().await?;
-            let mut items = self.catalog(Some(&disk.name)).await?;
-            let is_ours = |known: &Manifest| known.disk.identity() == disk.identity();
-            items.retain(|item| item.manifest.as_ref().is_some_and(is_ours));
-            self.apply_marks(&mut items, &marks).await?;
-            let cipher = keys::for_backup(client, &disk, &mut items, new.full).await?;
-            let list = || client.list_snapshots(&disk.name, false);
-            let snapshots = client.with_retries(list).await?;
-            let job = Job {
-                repository: self,
-                client,
-                lock,
-                progress,
-                disk,
-                bucket,
-                cipher,
-                hold,
-                marks,
-                items,
-                snapshots,
+        self.create_boxed(client, new, progress).await
+    }
+
+    #[inline(never)]
+    fn create_boxed<'a>(
+        &'a self,
+        client: &'a AdminClient,
+        new: &'a NewBackup,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<CreatedBackup>> {
+        Box::pin(async move {
+            progress.doing("preparing the backup");
+            client.check_snapshot_level().await?;
+            let disk = client.find_disk(&new.disk).await?;
+            let bucket = (client.shape_for_backup(&disk).await?).map(|shape| SourceBucket {
+                partitions: shape.partitions,
+                stamp_base: shape.stamp_base(),
+            });
+            if let Some(name) = &new.snapshot {
+                client.find_snapshot(&disk.name, name).await?;
+            }
+            let disk = SourceDisk {
+                cluster: client.cluster_id().await?,
+                id: disk.id,
+                name: disk.name,
+                description: disk.description,
+                policy: disk.policy,
             };
-            job.run(new).await
-        };
-        lock.during(Box::pin(work)).await
+            let hold = format!("backup-{}", self.id_or_new(progress).await?);
+            let (mode, work) = (
+                Mode::Backup(disk.identity()),
+                format!("a backup of {}", disk.name),
+            );
+            let lock = &self.lock(mode, &work, progress).await?;
+            let work = async move {
+                let marks = self.marks().await?;
+                let mut items = self.catalog(Some(&disk.name)).await?;
+                let is_ours = |known: &Manifest| known.disk.identity() == disk.identity();
+                items.retain(|item| item.manifest.as_ref().is_some_and(is_ours));
+                self.apply_marks(&mut items, &marks).await?;
+                let cipher = keys::for_backup(client, &disk, &mut items, new.full).await?;
+                let list = || client.list_snapshots(&disk.name, false);
+                let snapshots = client.with_retries(list).await?;
+                let job = Job {
+                    repository: self,
+                    client,
+                    lock,
+                    progress,
+                    disk,
+                    bucket,
+                    cipher,
+                    hold,
+                    marks,
+                    items,
+                    snapshots,
+                };
+                job.run(new).await
+            };
+            lock.during(Box::pin(work)).await
+        })
     }
 
     async fn id_or_new(&self, progress: &Progress) -> Result<String> {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use hedgerow_env::ByteCount;
+use hedgerow_env::{BoxFuture, ByteCount};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -111,24 +111,35 @@ impl Repository {
     /// # Errors
     /// There is no such backup, another job uses the repository, or the store fails.
     pub async fn delete(&self, id: &str, progress: &Progress) -> Result<Removal> {
-        self.require().await?;
-        let disk = id_parts(id).ok_or_else(|| self.no_such_backup(id))?.0;
-        let lock = &self.lock(Mode::Exclusive, "a deletion", progress).await?;
-        let work = async {
-            if !(self.catalog(Some(disk)).await?.iter()).any(|item| item.id == id) {
-                return Err(self.no_such_backup(id));
-            }
-            self.remove(id, lock).await?;
-            let mut removal = Removal::default();
-            removal.deleted.push(id.to_owned());
-            // Otherwise two damaged backups would each keep the other from being deleted.
-            match self.collect(lock, progress).await {
-                Err(BackupError::Damaged(problem)) => removal.warnings.push(problem),
-                freed => removal.freed_bytes = freed?,
-            }
-            Ok(removal)
-        };
-        lock.during(Box::pin(work)).await
+        self.delete_boxed(id, progress).await
+    }
+
+    #[inline(never)]
+    fn delete_boxed<'a>(
+        &'a self,
+        id: &'a str,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Removal>> {
+        Box::pin(async move {
+            self.require().await?;
+            let disk = id_parts(id).ok_or_else(|| self.no_such_backup(id))?.0;
+            let lock = &self.lock(Mode::Exclusive, "a deletion", progress).await?;
+            let work = async {
+                if !(self.catalog(Some(disk)).await?.iter()).any(|item| item.id == id) {
+                    return Err(self.no_such_backup(id));
+                }
+                self.remove(id, lock).await?;
+                let mut removal = Removal::default();
+                removal.deleted.push(id.to_owned());
+                // Otherwise two damaged backups would each keep the other from being deleted.
+                match self.collect(lock, progress).await {
+                    Err(BackupError::Damaged(problem)) => removal.warnings.push(problem),
+                    freed => removal.freed_bytes = freed?,
+                }
+                Ok(removal)
+            };
+            lock.during(Box::pin(work)).await
+        })
     }
 
     /// Deletes the backups that `rule` does not keep, and the chunks that no backup needs.
@@ -136,38 +147,49 @@ impl Repository {
     /// # Errors
     /// A manifest or a page is unreadable, another job uses the repository, or the store fails.
     pub async fn expire(&self, rule: &ExpiryRule, progress: &Progress) -> Result<Removal> {
-        rule.check()?;
-        self.require().await?;
-        let lock = &self.lock(Mode::Exclusive, "an expiry", progress).await?;
-        let work = async {
-            let mut items = self.catalog(None).await?;
-            check_readable(&items)?;
-            let is_wanted = |item: &Item| rule.disk.iter().all(|name| name == item.disk_name());
-            items.retain(|item| item.is_finished && is_wanted(item));
-            let mut checker = Checker::new(self, progress).await?;
-            self.apply_marks(&mut items, &checker.marks).await?;
-            let mut disks = BTreeMap::<_, Vec<Item>>::new();
-            for item in items {
-                let identity = item.manifest.as_ref().map(|known| known.disk.identity());
-                disks.entry(identity).or_default().push(item);
-            }
-            let mut removal = Removal {
-                dry_run: rule.dry_run,
-                ..Removal::default()
-            };
-            progress.doing("checking the backups that are kept");
-            for items in disks.into_values() {
-                self.plan(items, rule, &mut checker, &mut removal).await?;
-            }
-            if !rule.dry_run {
-                for id in &removal.deleted {
-                    self.remove(id, lock).await?;
+        self.expire_boxed(rule, progress).await
+    }
+
+    #[inline(never)]
+    fn expire_boxed<'a>(
+        &'a self,
+        rule: &'a ExpiryRule,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Removal>> {
+        Box::pin(async move {
+            rule.check()?;
+            self.require().await?;
+            let lock = &self.lock(Mode::Exclusive, "an expiry", progress).await?;
+            let work = async {
+                let mut items = self.catalog(None).await?;
+                check_readable(&items)?;
+                let is_wanted = |item: &Item| rule.disk.iter().all(|name| name == item.disk_name());
+                items.retain(|item| item.is_finished && is_wanted(item));
+                let mut checker = Checker::new(self, progress).await?;
+                self.apply_marks(&mut items, &checker.marks).await?;
+                let mut disks = BTreeMap::<_, Vec<Item>>::new();
+                for item in items {
+                    let identity = item.manifest.as_ref().map(|known| known.disk.identity());
+                    disks.entry(identity).or_default().push(item);
                 }
-                removal.freed_bytes = self.collect(lock, progress).await?;
-            }
-            Ok(removal)
-        };
-        lock.during(Box::pin(work)).await
+                let mut removal = Removal {
+                    dry_run: rule.dry_run,
+                    ..Removal::default()
+                };
+                progress.doing("checking the backups that are kept");
+                for items in disks.into_values() {
+                    self.plan(items, rule, &mut checker, &mut removal).await?;
+                }
+                if !rule.dry_run {
+                    for id in &removal.deleted {
+                        self.remove(id, lock).await?;
+                    }
+                    removal.freed_bytes = self.collect(lock, progress).await?;
+                }
+                Ok(removal)
+            };
+            lock.during(Box::pin(work)).await
+        })
     }
 
     /// Adds those of one disk's backups that are to go to `removal`.

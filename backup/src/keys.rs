@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
+use hedgerow_env::BoxFuture;
 use hedgerow_protocol::Encryption;
 
 use crate::catalog::Item;
@@ -86,16 +87,28 @@ impl Repository {
         id: Option<&str>,
         progress: &Progress,
     ) -> Result<()> {
-        self.require().await?;
-        let items = match id {
-            Some(id) => vec![self.finished(id).await?],
-            None => self.catalog(None).await?,
-        };
-        for manifest in items.iter().filter_map(Item::good) {
-            progress.doing(format!("checking the key of {}", manifest.id));
-            progress.check()?;
-            of_backup(client, manifest).await?;
-        }
-        Ok(())
+        self.verify_keys_boxed(client, id, progress).await
+    }
+
+    #[inline(never)]
+    fn verify_keys_boxed<'a>(
+        &'a self,
+        client: &'a AdminClient,
+        id: Option<&'a str>,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.require().await?;
+            let items = match id {
+                Some(id) => vec![self.finished(id).await?],
+                None => self.catalog(None).await?,
+            };
+            for manifest in items.iter().filter_map(Item::good) {
+                progress.doing(format!("checking the key of {}", manifest.id));
+                progress.check()?;
+                of_backup(client, manifest).await?;
+            }
+            Ok(())
+        })
     }
 }

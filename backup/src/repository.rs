@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hedgerow_env::Env;
+use hedgerow_env::{BoxFuture, Env};
 use serde::{Deserialize, Serialize};
 
 use crate::cipher::plain_length;
@@ -89,7 +89,12 @@ impl Repository {
     /// # Errors
     /// The store fails, or the repository's marker is damaged or of a later version.
     pub async fn exists(&self) -> Result<bool> {
-        Ok(self.id().await?.is_some())
+        self.exists_boxed().await
+    }
+
+    #[inline(never)]
+    fn exists_boxed(&self) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async move { Ok(self.id().await?.is_some()) })
     }
 
     pub(crate) async fn require(&self) -> Result<()> {

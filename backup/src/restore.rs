@@ -11,6 +11,7 @@ use futures_util::{StreamExt as _, stream};
 use hedgerow_admin::{
     AdminClient, AdminError, Disk, DiskDetails, DiskSpec, Extent, IncompleteDisk,
 };
+use hedgerow_env::BoxFuture;
 use serde::Serialize;
 
 use crate::catalog::Item;
@@ -130,51 +131,64 @@ impl Repository {
         spec: DiskSpec,
         progress: &Progress,
     ) -> Result<RestoredBackup> {
-        progress.doing("preparing the restore");
-        // Outside `work`, which is dropped if the lock is lost.
-        let created = OnceLock::new();
-        let work = async {
-            let item = self.choose(which).await?;
-            let problem = item.problem.as_deref().unwrap_or_default();
-            let manifest = item.good().ok_or_else(|| not_restored(&item.id, problem))?;
-            let reader = Reader {
-                repository: self,
-                manifest,
-                cipher: keys::of_backup(client, manifest).await?,
-                progress,
+        self.restore_boxed(client, which, spec, progress).await
+    }
+
+    #[inline(never)]
+    fn restore_boxed<'a>(
+        &'a self,
+        client: &'a AdminClient,
+        which: &'a str,
+        spec: DiskSpec,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<RestoredBackup>> {
+        Box::pin(async move {
+            progress.doing("preparing the restore");
+            // Outside `work`, which is dropped if the lock is lost.
+            let created = OnceLock::new();
+            let work = async {
+                let item = self.choose(which).await?;
+                let problem = item.problem.as_deref().unwrap_or_default();
+                let manifest = item.good().ok_or_else(|| not_restored(&item.id, problem))?;
+                let reader = Reader {
+                    repository: self,
+                    manifest,
+                    cipher: keys::of_backup(client, manifest).await?,
+                    progress,
+                };
+                let new = create(client, completed(spec, manifest), manifest).await?;
+                let disk = &created.get_or_init(|| new).disk;
+                progress.doing(format!("restoring {}", item.id));
+                progress.begin(total_bytes(&manifest.pages));
+                let filled = match manifest.has_inventory() {
+                    true => Box::pin(bucket::fill(&reader, client, disk)).await,
+                    false => self.fill(&reader, client, disk).await,
+                };
+                match filled {
+                    Err(BackupError::Damaged(problem)) => Err(not_restored(&item.id, &problem)),
+                    result => result.map(|()| item.report()),
+                }
             };
-            let new = create(client, completed(spec, manifest), manifest).await?;
-            let disk = &created.get_or_init(|| new).disk;
-            progress.doing(format!("restoring {}", item.id));
-            progress.begin(total_bytes(&manifest.pages));
-            let filled = match manifest.has_inventory() {
-                true => Box::pin(bucket::fill(&reader, client, disk)).await,
-                false => self.fill(&reader, client, disk).await,
-            };
-            match filled {
-                Err(BackupError::Damaged(problem)) => Err(not_restored(&item.id, &problem)),
-                result => result.map(|()| item.report()),
+            let result = self.reading("a restore", progress, Box::pin(work)).await;
+            match (result, created.get()) {
+                (Ok(backup), created) => {
+                    let disk = (client.complete_disk(created.expect("it was filled"))).await?;
+                    Ok(RestoredBackup { backup, disk })
+                }
+                (Err(error), Some(new)) if client.abandon_disk(new).await.is_err() => {
+                    let name = &new.disk.name;
+                    let text = format!("; the incomplete disk {name} is left: delete it");
+                    Err(match error {
+                        BackupError::Request(AdminError { code, message }) => {
+                            AdminError::new(code, message + &text).into()
+                        }
+                        BackupError::Damaged(message) => BackupError::Damaged(message + &text),
+                        other => BackupError::Store(format!("{other}{text}")),
+                    })
+                }
+                (Err(error), _) => Err(error),
             }
-        };
-        let result = self.reading("a restore", progress, Box::pin(work)).await;
-        match (result, created.get()) {
-            (Ok(backup), created) => {
-                let disk = (client.complete_disk(created.expect("it was filled"))).await?;
-                Ok(RestoredBackup { backup, disk })
-            }
-            (Err(error), Some(new)) if client.abandon_disk(new).await.is_err() => {
-                let name = &new.disk.name;
-                let text = format!("; the incomplete disk {name} is left: delete it");
-                Err(match error {
-                    BackupError::Request(AdminError { code, message }) => {
-                        AdminError::new(code, message + &text).into()
-                    }
-                    BackupError::Damaged(message) => BackupError::Damaged(message + &text),
-                    other => BackupError::Store(format!("{other}{text}")),
-                })
-            }
-            (Err(error), _) => Err(error),
-        }
+        })
     }
 
     async fn choose(&self, which: &str) -> Result<Item> {

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt as _, stream};
-use hedgerow_env::ByteCount;
+use hedgerow_env::{BoxFuture, ByteCount};
 use serde::Serialize;
 
 use crate::catalog::Item;
@@ -77,32 +77,43 @@ impl Repository {
     /// # Errors
     /// The store fails, or there is no such backup. Damage is in the result.
     pub async fn verify(&self, id: Option<&str>, progress: &Progress) -> Result<Verification> {
-        let work = async {
-            let mut items = match id {
-                Some(id) => vec![self.finished(id).await?],
-                None => self.catalog(None).await?,
-            };
-            items.retain(|item| item.is_finished);
-            let manifests = items.iter().flat_map(|item| &item.manifest);
-            let sizes = manifests.map(|manifest| total_bytes(&manifest.pages));
-            progress.begin(sizes.fold(0, u64::saturating_add));
-            let mut checker = Checker::new(self, progress).await?;
-            let (mut backups, mut last_good) = (Vec::new(), None);
-            for item in &items {
-                progress.doing(format!("verifying {}", item.id));
-                let verdict = checker.check(item, last_good).await?;
-                if verdict.damaged_files == 0 {
-                    last_good = item.manifest.as_ref();
+        self.verify_boxed(id, progress).await
+    }
+
+    #[inline(never)]
+    fn verify_boxed<'a>(
+        &'a self,
+        id: Option<&'a str>,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Verification>> {
+        Box::pin(async move {
+            let work = async {
+                let mut items = match id {
+                    Some(id) => vec![self.finished(id).await?],
+                    None => self.catalog(None).await?,
+                };
+                items.retain(|item| item.is_finished);
+                let manifests = items.iter().flat_map(|item| &item.manifest);
+                let sizes = manifests.map(|manifest| total_bytes(&manifest.pages));
+                progress.begin(sizes.fold(0, u64::saturating_add));
+                let mut checker = Checker::new(self, progress).await?;
+                let (mut backups, mut last_good) = (Vec::new(), None);
+                for item in &items {
+                    progress.doing(format!("verifying {}", item.id));
+                    let verdict = checker.check(item, last_good).await?;
+                    if verdict.damaged_files == 0 {
+                        last_good = item.manifest.as_ref();
+                    }
+                    backups.push(verdict);
                 }
-                backups.push(verdict);
-            }
-            Ok(Verification {
-                backups,
-                read_bytes: checker.read_bytes,
-                warnings: checker.warning.into_iter().collect(),
-            })
-        };
-        self.reading("a check", progress, Box::pin(work)).await
+                Ok(Verification {
+                    backups,
+                    read_bytes: checker.read_bytes,
+                    warnings: checker.warning.into_iter().collect(),
+                })
+            };
+            self.reading("a check", progress, Box::pin(work)).await
+        })
     }
 
     /// The finished backup `id`, whatever its state.

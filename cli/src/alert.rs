@@ -1,6 +1,7 @@
 //! The commands `hedgerow alert ...`.
 
 use clap::Subcommand;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{Alert, Webhook};
 use serde_json::json;
 
@@ -22,41 +23,47 @@ pub(crate) enum AlertCommand {
     },
 }
 
-pub(crate) async fn run(session: &Session, command: AlertCommand) -> anyhow::Result<()> {
-    let (client, in_json) = (&session.client, session.options.json);
-    match command {
-        AlertCommand::List => {
-            let alerts = session.wait("reading the alerts", client.alerts()).await?;
-            match in_json {
-                true => say!("{}", render::json(&json!({ "alerts": alerts }))),
-                false if alerts.is_empty() => say!("no alerts"),
-                false => say!("{}", table(&alerts)),
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: AlertCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let (client, in_json) = (&session.client, session.options.json);
+        match command {
+            AlertCommand::List => {
+                let alerts = session.wait("reading the alerts", client.alerts()).await?;
+                match in_json {
+                    true => say!("{}", render::json(&json!({ "alerts": alerts }))),
+                    false if alerts.is_empty() => say!("no alerts"),
+                    false => say!("{}", table(&alerts)),
+                }
+            }
+            AlertCommand::Webhook { url, remove } => {
+                let webhook = match remove || url.is_some() {
+                    true => {
+                        session
+                            .wait("setting the webhook", client.set_webhook(url))
+                            .await?
+                    }
+                    false => {
+                        session
+                            .wait("reading the webhook", client.webhook())
+                            .await?
+                    }
+                };
+                say!(
+                    "{}",
+                    if in_json {
+                        render::json(&webhook)
+                    } else {
+                        text(webhook)
+                    }
+                );
             }
         }
-        AlertCommand::Webhook { url, remove } => {
-            let webhook = match remove || url.is_some() {
-                true => {
-                    session
-                        .wait("setting the webhook", client.set_webhook(url))
-                        .await?
-                }
-                false => {
-                    session
-                        .wait("reading the webhook", client.webhook())
-                        .await?
-                }
-            };
-            say!(
-                "{}",
-                if in_json {
-                    render::json(&webhook)
-                } else {
-                    text(webhook)
-                }
-            );
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 pub(crate) fn table(alerts: &[Alert]) -> String {

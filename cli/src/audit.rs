@@ -1,6 +1,7 @@
 //! The command `hedgerow audit`.
 
 use clap::Args;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AuditEntry, AuditFilter};
 
 use crate::client::Session;
@@ -27,38 +28,44 @@ pub(crate) struct AuditOptions {
 }
 
 /// Prints a page of the audit log.
-pub(crate) async fn run(session: &Session, options: AuditOptions) -> anyhow::Result<()> {
-    let filter = AuditFilter {
-        before: options.before,
-        limit: Some(options.limit),
-        actor: options.actor,
-        target: options.target,
-    };
-    let reading = session.client.audit(&filter);
-    let page = session.wait("reading the audit log", reading).await?;
-    if session.options.json {
-        say!("{}", render::json(&page));
-        return Ok(());
-    }
-    if page.entries.is_empty() {
-        say!("no audit entries; changes are recorded from feature level 4 on");
-        return Ok(());
-    }
-    let columns = [
-        Right("ID", 4),
-        Left("TIME", 24),
-        Left("ACTOR", 10),
-        Left("FROM", 10),
-        Left("ACTION", 12),
-        Left("TARGET", 8),
-        Left("OUTCOME", 9),
-        Left("DETAILS", 7),
-    ];
-    say!("{}", render::table(columns, page.entries.iter().map(row)));
-    if let Some(before) = page.next_before {
-        say!("for older entries, add `--before {before}`");
-    }
-    Ok(())
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    options: AuditOptions,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let filter = AuditFilter {
+            before: options.before,
+            limit: Some(options.limit),
+            actor: options.actor,
+            target: options.target,
+        };
+        let reading = session.client.audit(&filter);
+        let page = session.wait("reading the audit log", reading).await?;
+        if session.options.json {
+            say!("{}", render::json(&page));
+            return Ok(());
+        }
+        if page.entries.is_empty() {
+            say!("no audit entries; changes are recorded from feature level 4 on");
+            return Ok(());
+        }
+        let columns = [
+            Right("ID", 4),
+            Left("TIME", 24),
+            Left("ACTOR", 10),
+            Left("FROM", 10),
+            Left("ACTION", 12),
+            Left("TARGET", 8),
+            Left("OUTCOME", 9),
+            Left("DETAILS", 7),
+        ];
+        say!("{}", render::table(columns, page.entries.iter().map(row)));
+        if let Some(before) = page.next_before {
+            say!("for older entries, add `--before {before}`");
+        }
+        Ok(())
+    })
 }
 
 fn row(entry: &AuditEntry) -> [String; 8] {

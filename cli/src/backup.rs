@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::AdminClient;
 use hedgerow_backup::{BackupError, ExpiryRule, NewBackup, Progress, Removal, Repository};
 use hedgerow_env::Env;
@@ -122,40 +123,43 @@ struct Runner {
 }
 
 /// Runs a backup command.
-pub(crate) async fn run(
+#[inline(never)]
+pub(crate) fn run(
     env: Env,
     options: ClientOptions,
     command: BackupCommand,
-) -> anyhow::Result<()> {
-    let runner = Runner {
-        env,
-        options,
-        progress: Progress::default(),
-    };
-    match command {
-        BackupCommand::Create {
-            source: Source { disk, snapshot },
-            location,
-            full,
-        } => {
-            let new = NewBackup {
-                disk,
-                snapshot,
+) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let runner = Runner {
+            env,
+            options,
+            progress: Progress::default(),
+        };
+        match command {
+            BackupCommand::Create {
+                source: Source { disk, snapshot },
+                location,
                 full,
-            };
-            runner.create(&location, &new).await
+            } => {
+                let new = NewBackup {
+                    disk,
+                    snapshot,
+                    full,
+                };
+                runner.create(&location, &new).await
+            }
+            BackupCommand::List { location, disk } => runner.list(&location, disk.as_deref()).await,
+            BackupCommand::Verify { location, id, keys } => {
+                runner.verify(&location, id.as_deref(), keys).await
+            }
+            BackupCommand::Restore(restore) => runner.restore(*restore).await,
+            BackupCommand::Delete { location, id, yes } => runner.delete(&location, &id, yes).await,
+            BackupCommand::Expire(expire) => runner.expire(expire).await,
+            BackupCommand::Target { command } => {
+                targets::run(&Session::open(runner.env, runner.options)?, command).await
+            }
         }
-        BackupCommand::List { location, disk } => runner.list(&location, disk.as_deref()).await,
-        BackupCommand::Verify { location, id, keys } => {
-            runner.verify(&location, id.as_deref(), keys).await
-        }
-        BackupCommand::Restore(restore) => runner.restore(*restore).await,
-        BackupCommand::Delete { location, id, yes } => runner.delete(&location, &id, yes).await,
-        BackupCommand::Expire(expire) => runner.expire(expire).await,
-        BackupCommand::Target { command } => {
-            targets::run(&Session::open(runner.env, runner.options)?, command).await
-        }
-    }
+    })
 }
 
 /// Keeps the code of a request's error, which decides the exit code.

@@ -6,6 +6,7 @@ mod text;
 
 use anyhow::Context as _;
 use clap::{ArgGroup, Args, Subcommand};
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{
     AdminError, Bucket, BucketChange, BucketDetails, BucketSpec, DiskChange, ErrorCode,
 };
@@ -127,26 +128,34 @@ impl QuotaFlags {
 }
 
 /// Runs a bucket command.
-pub(crate) async fn run(session: &Session, command: BucketCommand) -> anyhow::Result<()> {
-    match command {
-        BucketCommand::Create(options) => create(session, options).await?,
-        BucketCommand::List { tenant } => {
-            let listing = session.client.list_buckets(tenant);
-            let buckets = session.wait("listing buckets", listing).await?;
-            if session.options.json {
-                say!("{}", render::json(&json!({ "buckets": buckets })));
-            } else if buckets.is_empty() {
-                let create = session.options.command_line("bucket create NAME");
-                say!("there are no buckets; to create one, run `{create}`");
-            } else {
-                say!("{}", text::table(&buckets));
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: BucketCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        match command {
+            BucketCommand::Create(options) => create(session, options).await?,
+            BucketCommand::List { tenant } => {
+                let listing = session.client.list_buckets(tenant);
+                let buckets = session.wait("listing buckets", listing).await?;
+                if session.options.json {
+                    say!("{}", render::json(&json!({ "buckets": buckets })));
+                } else if buckets.is_empty() {
+                    let create = session.options.command_line("bucket create NAME");
+                    say!("there are no buckets; to create one, run `{create}`");
+                } else {
+                    say!("{}", text::table(&buckets));
+                }
+            }
+            BucketCommand::Show { name } => print_details(session, &show(session, &name).await?),
+            BucketCommand::Set(options) => set(session, options).await?,
+            BucketCommand::Delete { name, force, yes } => {
+                delete(session, &name, force, yes).await?
             }
         }
-        BucketCommand::Show { name } => print_details(session, &show(session, &name).await?),
-        BucketCommand::Set(options) => set(session, options).await?,
-        BucketCommand::Delete { name, force, yes } => delete(session, &name, force, yes).await?,
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 async fn create(session: &Session, options: CreateBucket) -> anyhow::Result<()> {

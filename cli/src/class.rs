@@ -1,6 +1,7 @@
 //! The commands `hedgerow class ...`.
 
 use clap::{ArgGroup, Args, Subcommand};
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AdminError, Class, ClassChange, NewClass};
 use serde_json::json;
 
@@ -124,43 +125,53 @@ impl ClassFlags {
 }
 
 /// Runs a class command.
-pub(crate) async fn run(session: &Session, command: ClassCommand) -> anyhow::Result<()> {
-    let client = &session.client;
-    match command {
-        ClassCommand::Create { name, flags } => {
-            let creating = client.create_class(flags.into_class(name)?, None);
-            let created = session.wait("creating the class", creating).await?;
-            print(session, &created);
-        }
-        ClassCommand::List => {
-            let classes = (session.wait("listing classes", client.list_classes())).await?;
-            match session.options.json {
-                true => say!("{}", render::json(&json!({ "classes": classes }))),
-                false => say!("{}", table(&classes)),
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: ClassCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let client = &session.client;
+        match command {
+            ClassCommand::Create { name, flags } => {
+                let creating = client.create_class(flags.into_class(name)?, None);
+                let created = session.wait("creating the class", creating).await?;
+                print(session, &created);
+            }
+            ClassCommand::List => {
+                let classes = (session.wait("listing classes", client.list_classes())).await?;
+                match session.options.json {
+                    true => say!("{}", render::json(&json!({ "classes": classes }))),
+                    false => say!("{}", table(&classes)),
+                }
+            }
+            ClassCommand::Show { name } => print(session, &show(session, &name).await?),
+            ClassCommand::Set { name, flags } => {
+                let seen = show(session, &name).await?;
+                let changing = client.change_class(&seen, flags.into_change()?);
+                let changed = session.wait("changing the class", changing).await?;
+                print(session, &changed);
+                if !session.options.json
+                    && (&changed.policy, changed.qos) != (&seen.policy, seen.qos)
+                {
+                    let apply =
+                        (session.options).command_line(&format!("disk set DISK --class {name}"));
+                    eprintln!(
+                        "Existing disks keep their settings; `{apply}` applies the new ones."
+                    );
+                }
+            }
+            ClassCommand::Delete { name } => {
+                let seen = show(session, &name).await?;
+                (session.wait("deleting the class", client.delete_class(&seen))).await?;
+                match session.options.json {
+                    true => say!("{}", render::json(&json!({ "class": seen }))),
+                    false => say!("deleted class {}", seen.name),
+                }
             }
         }
-        ClassCommand::Show { name } => print(session, &show(session, &name).await?),
-        ClassCommand::Set { name, flags } => {
-            let seen = show(session, &name).await?;
-            let changing = client.change_class(&seen, flags.into_change()?);
-            let changed = session.wait("changing the class", changing).await?;
-            print(session, &changed);
-            if !session.options.json && (&changed.policy, changed.qos) != (&seen.policy, seen.qos) {
-                let apply =
-                    (session.options).command_line(&format!("disk set DISK --class {name}"));
-                eprintln!("Existing disks keep their settings; `{apply}` applies the new ones.");
-            }
-        }
-        ClassCommand::Delete { name } => {
-            let seen = show(session, &name).await?;
-            (session.wait("deleting the class", client.delete_class(&seen))).await?;
-            match session.options.json {
-                true => say!("{}", render::json(&json!({ "class": seen }))),
-                false => say!("deleted class {}", seen.name),
-            }
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 /// The class of this name.

@@ -1,6 +1,7 @@
 //! The commands `hedgerow cluster ...`.
 
 use clap::Subcommand;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{FeatureLevels, NodeLevel};
 
 use crate::client::{ClientOptions, Session};
@@ -82,17 +83,20 @@ pub(crate) enum Operation {
 }
 
 /// Runs a cluster command.
-pub(crate) async fn run(
+#[inline(never)]
+pub(crate) fn run(
     command: ClusterCommand,
     options: ClientOptions,
     logging: Logging,
-) -> anyhow::Result<()> {
-    let open = |options| Session::open(client_env(logging), options);
-    match command {
-        ClusterCommand::Setup(command) => pki::set_up(command, &options, logging).await,
-        ClusterCommand::Authority(command) => pki::run(&open(options)?, command).await,
-        ClusterCommand::Operation(command) => operate(&open(options)?, command).await,
-    }
+) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let open = |options| Session::open(client_env(logging), options);
+        match command {
+            ClusterCommand::Setup(command) => pki::set_up(command, &options, logging).await,
+            ClusterCommand::Authority(command) => pki::run(&open(options)?, command).await,
+            ClusterCommand::Operation(command) => operate(&open(options)?, command).await,
+        }
+    })
 }
 
 async fn operate(session: &Session, command: Operation) -> anyhow::Result<()> {

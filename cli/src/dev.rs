@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_env::{DiskError, Env, parse_disk_size};
 use hedgerow_kms::{KeyFile, Provider};
 use hedgerow_net::VersionRange;
@@ -390,62 +391,68 @@ fn node_config(file: &DevFile, number: usize) -> NodeConfig {
 }
 
 /// Runs `hedgerow dev` until Ctrl-C or SIGTERM.
-pub(crate) async fn run(options: DevOptions, logging: Logging) -> anyhow::Result<()> {
-    let size = parse_disk_size(&options.disk_size, BLOCK_SIZE)
-        .map_err(|error| anyhow::anyhow!("--disk-size: {error}"))?;
-    if size.0 == 0 || !size.0.is_multiple_of(u64::from(BLOCK_SIZE)) {
-        bail!("--disk-size: more than 0, and a multiple of {BLOCK_SIZE} bytes");
-    }
-    let performance = performance_within(&options.memory)
-        .map_err(|problem| anyhow::anyhow!("--memory: {problem}"))?;
-    let directory = match &options.dir {
-        Some(directory) => std::path::absolute(directory)?,
-        None => default_directory()?,
-    };
-    let asked = options.asked_addresses()?;
-    let portmapper = files::portmapper(options.portmapper.clone())?;
-    options.check_http_addresses()?;
-    let Prepared { file, moved } = prepare(&directory, options.iscsi.as_deref())?;
-    let [nbd, nfs] = choose_addresses(&directory, asked, &file.iscsi)?;
-    let servers = (&*nbd.listen, &files::config(&nfs.listen, portmapper));
-    let nodes = tokio::select! {
-        biased;
-        nodes = start_nodes(&directory, &file, servers, (performance, &options.cache), logging) => nodes?,
-        () = stop_signal() => return Ok(()),
-    };
-    let first = &nodes[0];
-    let mut gateways = Vec::new();
-    let serving = async {
-        let (_api, endpoints, credentials) =
-            serve(&nodes, &options, size.0, &directory, &mut gateways).await?;
-        if moved {
-            keep(&directory, &file)?;
+#[inline(never)]
+pub(crate) fn run(
+    options: DevOptions,
+    logging: Logging,
+) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let size = parse_disk_size(&options.disk_size, BLOCK_SIZE)
+            .map_err(|error| anyhow::anyhow!("--disk-size: {error}"))?;
+        if size.0 == 0 || !size.0.is_multiple_of(u64::from(BLOCK_SIZE)) {
+            bail!("--disk-size: more than 0, and a multiple of {BLOCK_SIZE} bytes");
         }
-        nbd.save(&directory, &first.endpoints()["nbd"])?;
-        nfs.save(&directory, &endpoints["nfs"])?;
-        out::offer(&announcement(
-            &endpoints,
-            &credentials,
-            &directory,
-            options.json,
-        ));
-        if options.bench_proxy {
-            return crate::bench_proxy::serve(first, DISK).await;
+        let performance = performance_within(&options.memory)
+            .map_err(|problem| anyhow::anyhow!("--memory: {problem}"))?;
+        let directory = match &options.dir {
+            Some(directory) => std::path::absolute(directory)?,
+            None => default_directory()?,
+        };
+        let asked = options.asked_addresses()?;
+        let portmapper = files::portmapper(options.portmapper.clone())?;
+        options.check_http_addresses()?;
+        let Prepared { file, moved } = prepare(&directory, options.iscsi.as_deref())?;
+        let [nbd, nfs] = choose_addresses(&directory, asked, &file.iscsi)?;
+        let servers = (&*nbd.listen, &files::config(&nfs.listen, portmapper));
+        let nodes = tokio::select! {
+            biased;
+            nodes = start_nodes(&directory, &file, servers, (performance, &options.cache), logging) => nodes?,
+            () = stop_signal() => return Ok(()),
+        };
+        let first = &nodes[0];
+        let mut gateways = Vec::new();
+        let serving = async {
+            let (_api, endpoints, credentials) =
+                serve(&nodes, &options, size.0, &directory, &mut gateways).await?;
+            if moved {
+                keep(&directory, &file)?;
+            }
+            nbd.save(&directory, &first.endpoints()["nbd"])?;
+            nfs.save(&directory, &endpoints["nfs"])?;
+            out::offer(&announcement(
+                &endpoints,
+                &credentials,
+                &directory,
+                options.json,
+            ));
+            if options.bench_proxy {
+                return crate::bench_proxy::serve(first, DISK).await;
+            }
+            follow_upgrades(first, &endpoints, &credentials, &directory, options.json).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            served = serving => served?,
+            () = stop_signal() => {}
         }
-        follow_upgrades(first, &endpoints, &credentials, &directory, options.json).await;
-        std::future::pending().await
-    };
-    tokio::select! {
-        biased;
-        served = serving => served?,
-        () = stop_signal() => {}
-    }
-    note("stopping");
-    gateway::stop(gateways).await;
-    for node in &nodes {
-        node.shutdown().await;
-    }
-    Ok(())
+        note("stopping");
+        gateway::stop(gateways).await;
+        for node in &nodes {
+            node.shutdown().await;
+        }
+        Ok(())
+    })
 }
 
 /// Where NBD and NFS are to listen. Says so if that is not where they did the last time.

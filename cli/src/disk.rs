@@ -20,6 +20,7 @@ mod tree;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use futures_util::future::LocalBoxFuture;
 use futures_util::future::join3;
 use hedgerow_admin::{
     AdminError, Disk, DiskDetails, DiskSpace, DiskSpec, DiskType, ErrorCode, Savings,
@@ -320,31 +321,37 @@ fn size_bytes(text: &str, block_size: u32) -> Result<u64, AdminError> {
 }
 
 /// Runs a disk command.
-pub(crate) async fn run(session: &Session, command: DiskCommand) -> anyhow::Result<()> {
-    let client = &session.client;
-    match command {
-        DiskCommand::Create(options) => create(session, options).await?,
-        DiskCommand::Clone(options) => clone::run(session, options).await?,
-        DiskCommand::Flatten { name, wait } => clone::flatten(session, &name, wait).await?,
-        DiskCommand::Tree { name } => tree::run(session, &name).await?,
-        DiskCommand::Import(options) => import::run(session, options).await?,
-        DiskCommand::Export(options) => export::run(session, options).await?,
-        DiskCommand::List(options) => list::run(session, options).await?,
-        DiskCommand::Show { name } => show_with_copies(session, &name).await?,
-        DiskCommand::Paths { name } => paths::show_paths(session, &name).await?,
-        DiskCommand::Reservations { name, clear, yes } => {
-            paths::reservations(session, &name, clear, yes).await?;
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: DiskCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let client = &session.client;
+        match command {
+            DiskCommand::Create(options) => create(session, options).await?,
+            DiskCommand::Clone(options) => clone::run(session, options).await?,
+            DiskCommand::Flatten { name, wait } => clone::flatten(session, &name, wait).await?,
+            DiskCommand::Tree { name } => tree::run(session, &name).await?,
+            DiskCommand::Import(options) => import::run(session, options).await?,
+            DiskCommand::Export(options) => export::run(session, options).await?,
+            DiskCommand::List(options) => list::run(session, options).await?,
+            DiskCommand::Show { name } => show_with_copies(session, &name).await?,
+            DiskCommand::Paths { name } => paths::show_paths(session, &name).await?,
+            DiskCommand::Reservations { name, clear, yes } => {
+                paths::reservations(session, &name, clear, yes).await?;
+            }
+            DiskCommand::Resize { name, size, yes } => resize(session, &name, &size, yes).await?,
+            DiskCommand::Delete { name, yes } => delete(session, &name, yes).await?,
+            DiskCommand::Set(options) => set::run(session, options).await?,
+            DiskCommand::Admit { name, clients, all } => {
+                let disk = find(session, &name).await?;
+                let admitting = client.admit_clients(&disk, (!all).then_some(clients));
+                print_details(session, &session.wait("admitting", admitting).await?);
+            }
         }
-        DiskCommand::Resize { name, size, yes } => resize(session, &name, &size, yes).await?,
-        DiskCommand::Delete { name, yes } => delete(session, &name, yes).await?,
-        DiskCommand::Set(options) => set::run(session, options).await?,
-        DiskCommand::Admit { name, clients, all } => {
-            let disk = find(session, &name).await?;
-            let admitting = client.admit_clients(&disk, (!all).then_some(clients));
-            print_details(session, &session.wait("admitting", admitting).await?);
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 async fn create(session: &Session, options: CreateDisk) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@
 //! that a script can evaluate them.
 
 use clap::Subcommand;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AccessKey, AdminError, ErrorCode, NewAccessKey};
 use serde_json::json;
 
@@ -47,53 +48,59 @@ pub(crate) enum KeyCommand {
 }
 
 /// Runs a key command.
-pub(crate) async fn run(session: &Session, command: KeyCommand) -> anyhow::Result<()> {
-    let (client, in_json) = (&session.client, session.options.json);
-    match command {
-        KeyCommand::Create {
-            name,
-            tenant,
-            class,
-            read_only,
-        } => {
-            let new = NewAccessKey {
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: KeyCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let (client, in_json) = (&session.client, session.options.json);
+        match command {
+            KeyCommand::Create {
                 name,
-                tenant: tenant.and_then(unless_none),
-                class: class.and_then(unless_none),
+                tenant,
+                class,
                 read_only,
-            };
-            let creating = client.create_access_key(&new);
-            let created = session.wait("creating the key", creating).await?;
-            if in_json {
-                say!("{}", render::json(&created));
-            } else {
-                eprintln!("{}", printable(&announcement(&created.key)));
-                say!("export AWS_ACCESS_KEY_ID={}", created.key.id);
-                let secret = created.secret.unwrap_or_default();
-                say!("export AWS_SECRET_ACCESS_KEY={secret}");
+            } => {
+                let new = NewAccessKey {
+                    name,
+                    tenant: tenant.and_then(unless_none),
+                    class: class.and_then(unless_none),
+                    read_only,
+                };
+                let creating = client.create_access_key(&new);
+                let created = session.wait("creating the key", creating).await?;
+                if in_json {
+                    say!("{}", render::json(&created));
+                } else {
+                    eprintln!("{}", printable(&announcement(&created.key)));
+                    say!("export AWS_ACCESS_KEY_ID={}", created.key.id);
+                    let secret = created.secret.unwrap_or_default();
+                    say!("export AWS_SECRET_ACCESS_KEY={secret}");
+                }
+            }
+            KeyCommand::List { tenant } => {
+                let keys = list(session, tenant).await?;
+                if in_json {
+                    say!("{}", render::json(&json!({ "keys": keys })));
+                } else if keys.is_empty() {
+                    let create = session.options.command_line("key create NAME");
+                    say!("there are no access keys; to create one, run `{create}`");
+                } else {
+                    say!("{}", table(&keys));
+                }
+            }
+            KeyCommand::Delete { key, tenant } => {
+                let key = choose(list(session, tenant).await?, &key)?;
+                (session.wait("deleting the key", client.delete_access_key(&key))).await?;
+                match in_json {
+                    true => say!("{}", render::json(&key)),
+                    false => say!("deleted the access key {} ({})", key.name, key.id),
+                }
             }
         }
-        KeyCommand::List { tenant } => {
-            let keys = list(session, tenant).await?;
-            if in_json {
-                say!("{}", render::json(&json!({ "keys": keys })));
-            } else if keys.is_empty() {
-                let create = session.options.command_line("key create NAME");
-                say!("there are no access keys; to create one, run `{create}`");
-            } else {
-                say!("{}", table(&keys));
-            }
-        }
-        KeyCommand::Delete { key, tenant } => {
-            let key = choose(list(session, tenant).await?, &key)?;
-            (session.wait("deleting the key", client.delete_access_key(&key))).await?;
-            match in_json {
-                true => say!("{}", render::json(&key)),
-                false => say!("deleted the access key {} ({})", key.name, key.id),
-            }
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 async fn list(session: &Session, tenant: Option<String>) -> Result<Vec<AccessKey>, AdminError> {

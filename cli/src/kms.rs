@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use clap::Subcommand;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{KeyRotation, KmsNode, KmsNodeState, KmsStatus, RotationSpec};
 use hedgerow_env::{Env, KeyError, event};
 use hedgerow_kms::{KeyFile, Provider};
@@ -45,27 +46,30 @@ pub(crate) enum KmsCommand {
 }
 
 /// Runs a KMS command.
-pub(crate) async fn run(
+#[inline(never)]
+pub(crate) fn run(
     env: Env,
     options: ClientOptions,
     command: KmsCommand,
-) -> anyhow::Result<()> {
-    match command {
-        KmsCommand::Keygen { file } => keygen(&env, &file, options.json),
-        KmsCommand::Keys { file } => {
-            let names = KeyFile::new(file).names().map_err(file_failure)?;
-            match options.json {
-                true => say!("{}", render::json(&json!({ "keys": names }))),
-                false => say!("{}", names.join("\n")),
+) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        match command {
+            KmsCommand::Keygen { file } => keygen(&env, &file, options.json),
+            KmsCommand::Keys { file } => {
+                let names = KeyFile::new(file).names().map_err(file_failure)?;
+                match options.json {
+                    true => say!("{}", render::json(&json!({ "keys": names }))),
+                    false => say!("{}", names.join("\n")),
+                }
+                Ok(())
             }
-            Ok(())
+            KmsCommand::Status => status(&Session::open(env, options)?).await,
+            KmsCommand::Rotate { key, ignore_down } => {
+                let spec = RotationSpec { key, ignore_down };
+                rotate(&Session::open(env, options)?, spec).await
+            }
         }
-        KmsCommand::Status => status(&Session::open(env, options)?).await,
-        KmsCommand::Rotate { key, ignore_down } => {
-            let spec = RotationSpec { key, ignore_down };
-            rotate(&Session::open(env, options)?, spec).await
-        }
-    }
+    })
 }
 
 /// `env` with the key service of `provider`. A node starts without its keys too: it has other work.

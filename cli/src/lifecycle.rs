@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AdminError, ErrorCode, NodeLifecycle};
 use hedgerow_protocol::NodeState;
 use serde_json::json;
@@ -25,41 +26,54 @@ fn print(session: &Session, node: &NodeLifecycle, text: &str) {
 }
 
 /// Runs `hedgerow drain`.
-pub(crate) async fn drain(session: &Session, node: &str, draining: bool) -> anyhow::Result<()> {
-    let request = session.client.set_draining(node, draining);
-    session.wait("changing the node's state", request).await?;
-    if session.options.json {
-        say!("{}", render::json(&json!({})));
-    } else if draining {
-        say!("draining; `hedgerow status` tells what is left");
-    } else {
-        say!("done");
-    }
-    Ok(())
+#[inline(never)]
+pub(crate) fn drain<'a>(
+    session: &'a Session,
+    node: &'a str,
+    draining: bool,
+) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        let request = session.client.set_draining(node, draining);
+        session.wait("changing the node's state", request).await?;
+        if session.options.json {
+            say!("{}", render::json(&json!({})));
+        } else if draining {
+            say!("draining; `hedgerow status` tells what is left");
+        } else {
+            say!("done");
+        }
+        Ok(())
+    })
 }
 
 /// Runs `hedgerow drain --wait`.
-pub(crate) async fn drain_and_wait(session: &Session, node: &str) -> anyhow::Result<()> {
-    let client = &session.client;
-    let node = session.wait("finding the node", client.node(node)).await?;
-    if node.state != Some(NodeState::Draining) {
-        let request = client.set_draining(&node.id, true);
-        session.wait("changing the node's state", request).await?;
-    }
-    let on_progress = |reason: &str| {
-        if !session.options.json {
-            say!(
-                "{}",
-                printable(&format!("draining {}: {reason}", node.name))
-            );
+#[inline(never)]
+pub(crate) fn drain_and_wait<'a>(
+    session: &'a Session,
+    node: &'a str,
+) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        let client = &session.client;
+        let node = session.wait("finding the node", client.node(node)).await?;
+        if node.state != Some(NodeState::Draining) {
+            let request = client.set_draining(&node.id, true);
+            session.wait("changing the node's state", request).await?;
         }
-    };
-    let drained = client.wait_until_drained(&node.id, on_progress).await?;
-    let arguments = format!("cluster remove {}", node.id);
-    let remove = session.options.command_line(&arguments);
-    let text = format!("{} is drained; to remove it, run `{remove}`", node.name);
-    print(session, &drained, &text);
-    Ok(())
+        let on_progress = |reason: &str| {
+            if !session.options.json {
+                say!(
+                    "{}",
+                    printable(&format!("draining {}: {reason}", node.name))
+                );
+            }
+        };
+        let drained = client.wait_until_drained(&node.id, on_progress).await?;
+        let arguments = format!("cluster remove {}", node.id);
+        let remove = session.options.command_line(&arguments);
+        let text = format!("{} is drained; to remove it, run `{remove}`", node.name);
+        print(session, &drained, &text);
+        Ok(())
+    })
 }
 
 /// Runs `hedgerow cluster maintenance`, without `--off`.

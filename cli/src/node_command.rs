@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use hedgerow_env::{Env, event};
 use hedgerow_node::Node;
 
@@ -35,73 +36,76 @@ fn node_env(file: &config_file::NodeFile, logging: Logging) -> anyhow::Result<En
     }
 }
 
-pub(crate) async fn run(
+#[inline(never)]
+pub(crate) fn run(
     path: &std::path::Path,
     in_json: bool,
     logging: Logging,
-) -> anyhow::Result<()> {
-    let file = config_file::read(path)?;
-    crate::allocator::fit_into(file.performance.tuning.memory_bytes);
-    let site = pki::Site::of(path, &file);
-    pki::check_mode(&site)?;
-    let name = file.node.name.clone();
-    let env = node_env(&file, logging)?;
-    warn_of_secrets(&env, path, &file);
-    let env = crate::kms::with_key_service(env, file.kms);
-    let tls = (file.tls.map(|config| NodeTls::load(&env, config))).transpose()?;
-    let env = tls.as_ref().map_or(env, NodeTls::env);
-    let mut options = file.options;
-    options.certified = tls.as_ref().map(NodeTls::node);
-    let node = tokio::select! {
-        biased;
-        // Opening a large pool takes minutes. It can be abandoned at any point, as by a crash.
-        () = stop_signal() => return Ok(()),
-        started = Node::start_with(env.clone(), file.node, options) => {
-            // An error's text holds its causes already; printed as a chain it would say them twice.
-            started.map_err(|error| anyhow::Error::msg(error.to_string()))?
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let file = config_file::read(path)?;
+        crate::allocator::fit_into(file.performance.tuning.memory_bytes);
+        let site = pki::Site::of(path, &file);
+        pki::check_mode(&site)?;
+        let name = file.node.name.clone();
+        let env = node_env(&file, logging)?;
+        warn_of_secrets(&env, path, &file);
+        let env = crate::kms::with_key_service(env, file.kms);
+        let tls = (file.tls.map(|config| NodeTls::load(&env, config))).transpose()?;
+        let env = tls.as_ref().map_or(env, NodeTls::env);
+        let mut options = file.options;
+        options.certified = tls.as_ref().map(NodeTls::node);
+        let node = tokio::select! {
+            biased;
+            // Opening a large pool takes minutes. It can be abandoned at any point, as by a crash.
+            () = stop_signal() => return Ok(()),
+            started = Node::start_with(env.clone(), file.node, options) => {
+                // An error's text holds its causes already; printed as a chain it would say them twice.
+                started.map_err(|error| anyhow::Error::msg(error.to_string()))?
+            }
+        };
+        tls::report(&node, tls.as_ref());
+        node.set_disk_metrics(file.disk_metrics);
+        if let Some(tls) = &tls {
+            pki::start(&node, site, tls)?;
         }
-    };
-    tls::report(&node, tls.as_ref());
-    node.set_disk_metrics(file.disk_metrics);
-    if let Some(tls) = &tls {
-        pki::start(&node, site, tls)?;
-    }
-    api::start_notifier(&node, &name);
-    let credential = tls.as_ref().map(|tls| tls.path());
-    let server = match file.api {
-        Some(options) => Some(api::serve(&node, options, credential).await?),
-        None => None,
-    };
-    let mut gateways = Vec::new();
-    for options in file.gateways {
-        gateways.push(gateway::serve(&node, options, credential).await?);
-    }
-    let portal = node.portal_address();
-    out::offer(&ready(
-        &name,
-        &node.rpc_address(),
-        portal.as_deref(),
-        in_json,
-    ));
-    tokio::select! {
-        biased;
-        () = stop_signal() => {}
-        () = async {
-            until_serving(&node).await;
-            let mut endpoints = node.endpoints();
-            endpoints.extend(server.as_ref().map(|server| ("api", server.url())));
-            endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
-            out::offer(&serving(&name, &endpoints, in_json));
-            gateway::check_level(&node, &gateways).await;
-            std::future::pending().await
-        } => {}
-    }
-    event!(env, Info, "node", "stopping");
-    node.leave_pair().await;
-    drop(server);
-    gateway::stop(gateways).await;
-    node.shutdown().await;
-    Ok(())
+        api::start_notifier(&node, &name);
+        let credential = tls.as_ref().map(|tls| tls.path());
+        let server = match file.api {
+            Some(options) => Some(api::serve(&node, options, credential).await?),
+            None => None,
+        };
+        let mut gateways = Vec::new();
+        for options in file.gateways {
+            gateways.push(gateway::serve(&node, options, credential).await?);
+        }
+        let portal = node.portal_address();
+        out::offer(&ready(
+            &name,
+            &node.rpc_address(),
+            portal.as_deref(),
+            in_json,
+        ));
+        tokio::select! {
+            biased;
+            () = stop_signal() => {}
+            () = async {
+                until_serving(&node).await;
+                let mut endpoints = node.endpoints();
+                endpoints.extend(server.as_ref().map(|server| ("api", server.url())));
+                endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
+                out::offer(&serving(&name, &endpoints, in_json));
+                gateway::check_level(&node, &gateways).await;
+                std::future::pending().await
+            } => {}
+        }
+        event!(env, Info, "node", "stopping");
+        node.leave_pair().await;
+        drop(server);
+        gateway::stop(gateways).await;
+        node.shutdown().await;
+        Ok(())
+    })
 }
 
 /// Warns of each file with a password that other users can read. `file` was read from `path`.

@@ -1,6 +1,7 @@
 //! The commands `hedgerow proxy ...`.
 
 use clap::Subcommand;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{Node, Pair, PairRole, find_pair};
 use serde_json::json;
 
@@ -34,32 +35,38 @@ pub(crate) async fn nodes_and_pairs(session: &Session) -> anyhow::Result<(Vec<No
 }
 
 /// Runs a proxy command.
-pub(crate) async fn run(session: &Session, command: ProxyCommand) -> anyhow::Result<()> {
-    let (mut nodes, pairs) = nodes_and_pairs(session).await?;
-    nodes.retain(|node| node.roles.contains(&"proxy") && node.replaced_by.is_none());
-    nodes.sort_by(|one, other| one.name.cmp(&other.name));
-    let (text, json) = match command {
-        ProxyCommand::List => (
-            table(&nodes, &pairs),
-            json!({ "proxies": nodes, "pairs": pairs }),
-        ),
-        ProxyCommand::Failover { name } => {
-            let moving = session.client.fail_over(find_pair(&pairs, &name)?, &nodes);
-            let pair = session.wait("failing over", moving).await?;
-            (printable(&whereabouts(&pair)), json!({ "pair": pair }))
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: ProxyCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let (mut nodes, pairs) = nodes_and_pairs(session).await?;
+        nodes.retain(|node| node.roles.contains(&"proxy") && node.replaced_by.is_none());
+        nodes.sort_by(|one, other| one.name.cmp(&other.name));
+        let (text, json) = match command {
+            ProxyCommand::List => (
+                table(&nodes, &pairs),
+                json!({ "proxies": nodes, "pairs": pairs }),
+            ),
+            ProxyCommand::Failover { name } => {
+                let moving = session.client.fail_over(find_pair(&pairs, &name)?, &nodes);
+                let pair = session.wait("failing over", moving).await?;
+                (printable(&whereabouts(&pair)), json!({ "pair": pair }))
+            }
+            ProxyCommand::Remove { name } => {
+                let name = &find_pair(&pairs, &name)?.name;
+                let removing = session.client.remove_pair(name);
+                session.wait("removing", removing).await?;
+                (printable(&format!("removed pair {name}")), json!({}))
+            }
+        };
+        match session.options.json {
+            true => say!("{}", render::json(&json)),
+            false => say!("{text}"),
         }
-        ProxyCommand::Remove { name } => {
-            let name = &find_pair(&pairs, &name)?.name;
-            let removing = session.client.remove_pair(name);
-            session.wait("removing", removing).await?;
-            (printable(&format!("removed pair {name}")), json!({}))
-        }
-    };
-    match session.options.json {
-        true => say!("{}", render::json(&json)),
-        false => say!("{text}"),
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Which proxy has the address of `pair`.

@@ -6,6 +6,7 @@ use std::cell::RefCell;
 
 use anyhow::bail;
 use clap::Args;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{Scrub, ScrubCounts, ScrubState, ScrubbedPool};
 use hedgerow_env::ByteCount;
 
@@ -29,46 +30,52 @@ pub(crate) struct ScrubOptions {
 }
 
 /// Starts or shows a scrub. Fails if damage remains or a pool was not checked.
-pub(crate) async fn run(session: &Session, options: ScrubOptions) -> anyhow::Result<()> {
-    let (client, node) = (&session.client, options.node.as_deref());
-    let scrub = if options.status {
-        let reading = client.scrub_status(node);
-        session.wait("reading the scrub", reading).await?
-    } else {
-        let starting = client.start_scrub(node);
-        let started = session.wait("starting the scrub", starting).await?;
-        if options.no_wait {
-            started.report()
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    options: ScrubOptions,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let (client, node) = (&session.client, options.node.as_deref());
+        let scrub = if options.status {
+            let reading = client.scrub_status(node);
+            session.wait("reading the scrub", reading).await?
         } else {
-            let line = RefCell::new(String::new());
-            let observe = |scrub: &Scrub| drop(line.replace(progress(&scrub.counts)));
-            let waiting = client.wait_for_scrub(started, observe);
-            session.show(|| line.borrow().clone(), waiting).await?
+            let starting = client.start_scrub(node);
+            let started = session.wait("starting the scrub", starting).await?;
+            if options.no_wait {
+                started.report()
+            } else {
+                let line = RefCell::new(String::new());
+                let observe = |scrub: &Scrub| drop(line.replace(progress(&scrub.counts)));
+                let waiting = client.wait_for_scrub(started, observe);
+                session.show(|| line.borrow().clone(), waiting).await?
+            }
+        };
+        if session.options.json {
+            say!("{}", render::json(&scrub));
+        } else {
+            say!("{}", text(&scrub));
+            if scrub.running && !options.status {
+                say!(
+                    "follow it: {}",
+                    session.options.command_line("scrub --status")
+                );
+            }
         }
-    };
-    if session.options.json {
-        say!("{}", render::json(&scrub));
-    } else {
-        say!("{}", text(&scrub));
-        if scrub.running && !options.status {
-            say!(
-                "follow it: {}",
-                session.options.command_line("scrub --status")
-            );
+        // Before the first scrub there is no result to judge.
+        if options.status && !has_begun(&scrub) {
+            return Ok(());
         }
-    }
-    // Before the first scrub there is no result to judge.
-    if options.status && !has_begun(&scrub) {
-        return Ok(());
-    }
-    match (scrub.counts.unrepaired, scrub.not_checked) {
-        (0, 0) => Ok(()),
-        (0, _) => bail!("the scrub is incomplete: {}", not_checked(&scrub)),
-        (unrepaired, _) => bail!(
-            "damaged copies that could not be repaired: {unrepaired}. No sound copy could be \
-             fetched or stored; the repair is retried in the background"
-        ),
-    }
+        match (scrub.counts.unrepaired, scrub.not_checked) {
+            (0, 0) => Ok(()),
+            (0, _) => bail!("the scrub is incomplete: {}", not_checked(&scrub)),
+            (unrepaired, _) => bail!(
+                "damaged copies that could not be repaired: {unrepaired}. No sound copy could be \
+                 fetched or stored; the repair is retried in the background"
+            ),
+        }
+    })
 }
 
 fn has_begun(scrub: &Scrub) -> bool {

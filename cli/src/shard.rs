@@ -1,6 +1,7 @@
 //! The commands `hedgerow shard ...`.
 
 use clap::Subcommand;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{Shard, Shards, Split, SplitStage};
 use serde_json::json;
 
@@ -21,20 +22,26 @@ pub(crate) enum ShardCommand {
 }
 
 /// Runs a shard command.
-pub(crate) async fn run(session: &Session, command: ShardCommand) -> anyhow::Result<()> {
-    match command {
-        ShardCommand::List => {
-            let list = session.client.list_shards();
-            let list = session.wait("listing shards", list).await?;
-            if session.options.json {
-                say!("{}", render::json(&list));
-            } else {
-                say!("{}", list_text(&list));
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: ShardCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        match command {
+            ShardCommand::List => {
+                let list = session.client.list_shards();
+                let list = session.wait("listing shards", list).await?;
+                if session.options.json {
+                    say!("{}", render::json(&list));
+                } else {
+                    say!("{}", list_text(&list));
+                }
+                Ok(())
             }
-            Ok(())
+            ShardCommand::Split { shard } => split(session, shard).await,
         }
-        ShardCommand::Split { shard } => split(session, shard).await,
-    }
+    })
 }
 
 async fn split(session: &Session, shard: u32) -> anyhow::Result<()> {

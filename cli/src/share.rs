@@ -1,6 +1,7 @@
 //! The commands `hedgerow share ...`. The commands on disks create, change and delete shares.
 
 use clap::Subcommand;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AdminError, DiskDetails, DiskFilter, Export};
 use serde_json::json;
 
@@ -47,27 +48,33 @@ pub(crate) enum ShareCommand {
 }
 
 /// Runs a share command.
-pub(crate) async fn run(session: &Session, command: ShareCommand) -> anyhow::Result<()> {
-    const CHANGING: &str = "changing the exports";
-    let client = &session.client;
-    let details = match command {
-        ShareCommand::List { tenant } => return list(session, tenant).await,
-        ShareCommand::Exports { name } => show(session, &name).await?,
-        ShareCommand::Export { name, exports } => {
-            let seen = show(session, &name).await?;
-            (session.wait(CHANGING, client.add_exports(&seen, exports))).await?
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: ShareCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        const CHANGING: &str = "changing the exports";
+        let client = &session.client;
+        let details = match command {
+            ShareCommand::List { tenant } => return list(session, tenant).await,
+            ShareCommand::Exports { name } => show(session, &name).await?,
+            ShareCommand::Export { name, exports } => {
+                let seen = show(session, &name).await?;
+                (session.wait(CHANGING, client.add_exports(&seen, exports))).await?
+            }
+            ShareCommand::Unexport { name, ranges } => {
+                let seen = show(session, &name).await?;
+                (session.wait(CHANGING, client.remove_exports(&seen, &ranges))).await?
+            }
+        };
+        let exports = &details.access.exports;
+        match session.options.json {
+            true => say!("{}", render::json(&json!({ "exports": exports }))),
+            false => say!("{}", exports_table(&details)),
         }
-        ShareCommand::Unexport { name, ranges } => {
-            let seen = show(session, &name).await?;
-            (session.wait(CHANGING, client.remove_exports(&seen, &ranges))).await?
-        }
-    };
-    let exports = &details.access.exports;
-    match session.options.json {
-        true => say!("{}", render::json(&json!({ "exports": exports }))),
-        false => say!("{}", exports_table(&details)),
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 async fn show(session: &Session, name: &str) -> Result<DiskDetails, AdminError> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AdminError, ErrorCode, NewSnapshot, Snapshot, TaskKind};
 use serde_json::json;
 
@@ -100,48 +101,55 @@ pub(crate) struct Hold {
 }
 
 /// Runs a snapshot command.
-pub(crate) async fn run(session: &Session, command: SnapshotCommand) -> anyhow::Result<()> {
-    let client = &session.client;
-    match command {
-        SnapshotCommand::Create(options) => create(session, options).await?,
-        SnapshotCommand::List { disk, no_space } => {
-            let listing = client.list_snapshots(&disk, !no_space);
-            let snapshots = session.wait("listing snapshots", listing).await?;
-            match session.options.json {
-                true => say!("{}", render::json(&json!({ "snapshots": snapshots }))),
-                false => {
-                    let size_bytes = snapshots.first().map_or(0, |first| first.size_bytes);
-                    let is_bucket = crate::disk::is_bucket(session, &disk, size_bytes).await;
-                    say!("{}", text::table(&snapshots, is_bucket));
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: SnapshotCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let client = &session.client;
+        match command {
+            SnapshotCommand::Create(options) => create(session, options).await?,
+            SnapshotCommand::List { disk, no_space } => {
+                let listing = client.list_snapshots(&disk, !no_space);
+                let snapshots = session.wait("listing snapshots", listing).await?;
+                match session.options.json {
+                    true => say!("{}", render::json(&json!({ "snapshots": snapshots }))),
+                    false => {
+                        let size_bytes = snapshots.first().map_or(0, |first| first.size_bytes);
+                        let is_bucket = crate::disk::is_bucket(session, &disk, size_bytes).await;
+                        say!("{}", text::table(&snapshots, is_bucket));
+                    }
                 }
             }
+            SnapshotCommand::Show(snapshot) => {
+                let (disk, name) = snapshot.split()?;
+                let showing = client.show_snapshot(disk, name);
+                let snapshot = session.wait("measuring the snapshot", showing).await?;
+                let is_bucket =
+                    crate::disk::is_bucket(session, &snapshot.disk, snapshot.size_bytes);
+                print(
+                    session,
+                    &snapshot,
+                    &text::details(&snapshot, is_bucket.await),
+                );
+            }
+            SnapshotCommand::Delete {
+                snapshot,
+                force,
+                yes,
+            } => delete(session, &snapshot, force, yes).await?,
+            SnapshotCommand::Revert { snapshot, yes } => revert(session, &snapshot, yes).await?,
+            SnapshotCommand::Diff(options) => diff::run(session, &options).await?,
+            SnapshotCommand::Hold(hold) => set_hold(session, &hold, true).await?,
+            SnapshotCommand::Release(hold) => set_hold(session, &hold, false).await?,
+            SnapshotCommand::Export { snapshot, export } => {
+                let (disk, name) = snapshot.split()?;
+                disk::export_snapshot(session, disk, name, export).await?;
+            }
         }
-        SnapshotCommand::Show(snapshot) => {
-            let (disk, name) = snapshot.split()?;
-            let showing = client.show_snapshot(disk, name);
-            let snapshot = session.wait("measuring the snapshot", showing).await?;
-            let is_bucket = crate::disk::is_bucket(session, &snapshot.disk, snapshot.size_bytes);
-            print(
-                session,
-                &snapshot,
-                &text::details(&snapshot, is_bucket.await),
-            );
-        }
-        SnapshotCommand::Delete {
-            snapshot,
-            force,
-            yes,
-        } => delete(session, &snapshot, force, yes).await?,
-        SnapshotCommand::Revert { snapshot, yes } => revert(session, &snapshot, yes).await?,
-        SnapshotCommand::Diff(options) => diff::run(session, &options).await?,
-        SnapshotCommand::Hold(hold) => set_hold(session, &hold, true).await?,
-        SnapshotCommand::Release(hold) => set_hold(session, &hold, false).await?,
-        SnapshotCommand::Export { snapshot, export } => {
-            let (disk, name) = snapshot.split()?;
-            disk::export_snapshot(session, disk, name, export).await?;
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 async fn create(session: &Session, options: CreateSnapshot) -> anyhow::Result<()> {

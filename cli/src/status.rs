@@ -2,6 +2,7 @@
 //!
 //! Invariant: a total that lacks some node or shard names it.
 
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{ClusterStatus, Health, NamedDiskHealth, Node, Pool, PoolState, Progress};
 use hedgerow_env::ByteCount;
 
@@ -13,15 +14,18 @@ use crate::render::{self, printable, size, word};
 use crate::shard::split_text;
 
 /// Runs `hedgerow status`.
-pub(crate) async fn run(session: &Session) -> anyhow::Result<()> {
-    let status = session.client.status_with_savings();
-    let status = session.wait("reading the status", status).await?;
-    if session.options.json {
-        say!("{}", render::json(&status));
-    } else {
-        say!("{}", text(&status));
-    }
-    Ok(())
+#[inline(never)]
+pub(crate) fn run(session: &Session) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let status = session.client.status_with_savings();
+        let status = session.wait("reading the status", status).await?;
+        if session.options.json {
+            say!("{}", render::json(&status));
+        } else {
+            say!("{}", text(&status));
+        }
+        Ok(())
+    })
 }
 
 /// Most disks in the table of those that need attention.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use futures_util::future::LocalBoxFuture;
 use hedgerow_disk::{BLOBS_PAGE_MAX, Store, StoreConfig, StoreError};
 use hedgerow_env::{
     BlobName, ByteCount, ContainerIndex, Env, MemoryShare, NodeId, Sequence, WriterId, event,
@@ -81,38 +82,44 @@ struct Load {
     index_bytes_max: u64,
 }
 
-pub(crate) async fn run(options: StoreLoadOptions, logging: Logging) -> anyhow::Result<()> {
-    let mut performance = Performance::default();
-    performance.tuning.memory_bytes = options.memory.0;
-    let env = production_env("store-load", &options.directory, logging, performance)?;
-    let config = StoreConfig {
-        node: Some(NODE),
-        ..StoreConfig::default()
-    };
-    let began = env.now();
-    let (store, _) = Store::open(&env, "pool", config).await?;
-    let opened = env.now();
-    let mut load = Load {
-        env: env.clone(),
-        store,
-        index_bytes_max: 0,
-    };
-    match options.step {
-        Step::Fill => load.fill(options.blobs).await?,
-        Step::Use => load.read_and_delete(options.blobs).await?,
-        Step::Check => load.check(options.blobs).await?,
-    }
-    load.store.flush().await?;
-    load.store.close().await;
-    let report = serde_json::json!({
-        "open_seconds": opened.since(began).as_secs_f64(),
-        "step_seconds": env.now().since(opened).as_secs_f64(),
-        "index_bytes_max": load.index_bytes_max,
-        "index_share_bytes": env.tuning().share(MemoryShare::Index),
-        "resident_bytes_max": resident_bytes_max()?,
-    });
-    say!("{report}");
-    Ok(())
+#[inline(never)]
+pub(crate) fn run(
+    options: StoreLoadOptions,
+    logging: Logging,
+) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let mut performance = Performance::default();
+        performance.tuning.memory_bytes = options.memory.0;
+        let env = production_env("store-load", &options.directory, logging, performance)?;
+        let config = StoreConfig {
+            node: Some(NODE),
+            ..StoreConfig::default()
+        };
+        let began = env.now();
+        let (store, _) = Store::open(&env, "pool", config).await?;
+        let opened = env.now();
+        let mut load = Load {
+            env: env.clone(),
+            store,
+            index_bytes_max: 0,
+        };
+        match options.step {
+            Step::Fill => load.fill(options.blobs).await?,
+            Step::Use => load.read_and_delete(options.blobs).await?,
+            Step::Check => load.check(options.blobs).await?,
+        }
+        load.store.flush().await?;
+        load.store.close().await;
+        let report = serde_json::json!({
+            "open_seconds": opened.since(began).as_secs_f64(),
+            "step_seconds": env.now().since(opened).as_secs_f64(),
+            "index_bytes_max": load.index_bytes_max,
+            "index_share_bytes": env.tuning().share(MemoryShare::Index),
+            "resident_bytes_max": resident_bytes_max()?,
+        });
+        say!("{report}");
+        Ok(())
+    })
 }
 
 fn resident_bytes_max() -> anyhow::Result<u64> {

@@ -6,6 +6,7 @@ use std::cell::RefCell;
 
 use anyhow::bail;
 use clap::Subcommand;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AdminError, Task, TaskKind, TaskProgress, TaskState};
 use hedgerow_env::ByteCount;
 use serde_json::json;
@@ -37,37 +38,43 @@ pub(crate) enum TaskCommand {
 }
 
 /// Runs `hedgerow task`.
-pub(crate) async fn run(session: &Session, command: TaskCommand) -> anyhow::Result<()> {
-    let client = &session.client;
-    match command {
-        TaskCommand::List { running } => {
-            let mut tasks = session.wait("listing tasks", client.tasks()).await?;
-            tasks.retain(|task| !running || task.state == TaskState::Running);
-            if session.options.json {
-                say!("{}", render::json(&json!({ "tasks": tasks })));
-            } else if tasks.is_empty() {
-                say!("no tasks");
-            } else {
-                say!("{}", table(&tasks));
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: TaskCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let client = &session.client;
+        match command {
+            TaskCommand::List { running } => {
+                let mut tasks = session.wait("listing tasks", client.tasks()).await?;
+                tasks.retain(|task| !running || task.state == TaskState::Running);
+                if session.options.json {
+                    say!("{}", render::json(&json!({ "tasks": tasks })));
+                } else if tasks.is_empty() {
+                    say!("no tasks");
+                } else {
+                    say!("{}", table(&tasks));
+                }
+            }
+            TaskCommand::Show { id } => {
+                let task = session.wait("reading the task", client.task(&id)).await?;
+                print(session, &task);
+            }
+            TaskCommand::Wait { id } => {
+                let task = follow(session, &id).await?;
+                print(session, &task);
+                if task.state != TaskState::Succeeded {
+                    bail!(
+                        "the task ended as {}: {}",
+                        task.state,
+                        task.progress.message
+                    );
+                }
             }
         }
-        TaskCommand::Show { id } => {
-            let task = session.wait("reading the task", client.task(&id)).await?;
-            print(session, &task);
-        }
-        TaskCommand::Wait { id } => {
-            let task = follow(session, &id).await?;
-            print(session, &task);
-            if task.state != TaskState::Succeeded {
-                bail!(
-                    "the task ended as {}: {}",
-                    task.state,
-                    task.progress.message
-                );
-            }
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Waits until a task has ended. A terminal shows its progress.

@@ -3,6 +3,7 @@
 //! Invariant: a tenant is looked up by name once, and the change names that tenant by its id.
 
 use clap::{ArgGroup, Args, Subcommand};
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AdminError, NewTenant, Tenant, TenantChange};
 use hedgerow_env::ByteCount;
 use serde_json::json;
@@ -77,51 +78,57 @@ impl TenantFlags {
 }
 
 /// Runs a tenant command.
-pub(crate) async fn run(session: &Session, command: TenantCommand) -> anyhow::Result<()> {
-    let client = &session.client;
-    match command {
-        TenantCommand::Create { name, flags } => {
-            let change = flags.into_change();
-            let tenant = NewTenant {
-                name,
-                description: change.description.unwrap_or_default(),
-                quota_bytes: change.quota_bytes.flatten(),
-                proxies: change.proxies.unwrap_or_default(),
-            };
-            let creating = client.create_tenant(tenant, None);
-            let created = session.wait("creating the tenant", creating).await?;
-            print(session, &created);
-        }
-        TenantCommand::List => {
-            let tenants = (session.wait("listing tenants", client.list_tenants())).await?;
-            match session.options.json {
-                true => say!("{}", render::json(&json!({ "tenants": tenants }))),
-                false => say!("{}", table(&tenants)),
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: TenantCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let client = &session.client;
+        match command {
+            TenantCommand::Create { name, flags } => {
+                let change = flags.into_change();
+                let tenant = NewTenant {
+                    name,
+                    description: change.description.unwrap_or_default(),
+                    quota_bytes: change.quota_bytes.flatten(),
+                    proxies: change.proxies.unwrap_or_default(),
+                };
+                let creating = client.create_tenant(tenant, None);
+                let created = session.wait("creating the tenant", creating).await?;
+                print(session, &created);
+            }
+            TenantCommand::List => {
+                let tenants = (session.wait("listing tenants", client.list_tenants())).await?;
+                match session.options.json {
+                    true => say!("{}", render::json(&json!({ "tenants": tenants }))),
+                    false => say!("{}", table(&tenants)),
+                }
+            }
+            TenantCommand::Show { name } => print(session, &show(session, &name).await?),
+            TenantCommand::Set { name, flags } => {
+                let seen = show(session, &name).await?;
+                let changing = client.change_tenant(&seen, flags.into_change());
+                let changed = session.wait("changing the tenant", changing).await?;
+                print(session, &changed);
+            }
+            TenantCommand::Delete { name, yes } => {
+                let seen = show(session, &name).await?;
+                // One that owns disks is refused, so there is nothing to confirm.
+                if !yes && seen.disks == 0 && confirm::is_interactive() {
+                    let consequence =
+                        format!("The tokens and access keys of {name} stop working for ever.");
+                    confirm::ask(&consequence, &format!("Delete {name}?"))?;
+                }
+                (session.wait("deleting the tenant", client.delete_tenant(&seen))).await?;
+                match session.options.json {
+                    true => say!("{}", render::json(&json!({ "tenant": seen }))),
+                    false => say!("deleted tenant {}", seen.name),
+                }
             }
         }
-        TenantCommand::Show { name } => print(session, &show(session, &name).await?),
-        TenantCommand::Set { name, flags } => {
-            let seen = show(session, &name).await?;
-            let changing = client.change_tenant(&seen, flags.into_change());
-            let changed = session.wait("changing the tenant", changing).await?;
-            print(session, &changed);
-        }
-        TenantCommand::Delete { name, yes } => {
-            let seen = show(session, &name).await?;
-            // One that owns disks is refused, so there is nothing to confirm.
-            if !yes && seen.disks == 0 && confirm::is_interactive() {
-                let consequence =
-                    format!("The tokens and access keys of {name} stop working for ever.");
-                confirm::ask(&consequence, &format!("Delete {name}?"))?;
-            }
-            (session.wait("deleting the tenant", client.delete_tenant(&seen))).await?;
-            match session.options.json {
-                true => say!("{}", render::json(&json!({ "tenant": seen }))),
-                false => say!("deleted tenant {}", seen.name),
-            }
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 async fn show(session: &Session, name: &str) -> Result<Tenant, AdminError> {

@@ -4,6 +4,7 @@
 //! script can capture it.
 
 use clap::{Subcommand, ValueEnum};
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{NewToken, RoleName, Token};
 use serde_json::json;
 
@@ -65,58 +66,64 @@ fn lifetime(text: &str) -> Result<Lifetime, String> {
 }
 
 /// Runs `hedgerow token`.
-pub(crate) async fn run(session: &Session, command: TokenCommand) -> anyhow::Result<()> {
-    let (client, in_json) = (&session.client, session.options.json);
-    match command {
-        TokenCommand::Create {
-            name,
-            role,
-            tenant,
-            expires,
-        } => {
-            let role = match role {
-                Some(Role::Admin) => RoleName::Admin,
-                Some(Role::Operator) => RoleName::Operator,
-                Some(Role::Viewer) => RoleName::Viewer,
-                Some(Role::Tenant) | None => RoleName::Tenant,
-            };
-            let new = NewToken {
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: TokenCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let (client, in_json) = (&session.client, session.options.json);
+        match command {
+            TokenCommand::Create {
                 name,
                 role,
                 tenant,
-                expires_in_seconds: expires.0,
-            };
-            let creating = client.create_token(&new);
-            let created = session.wait("creating the token", creating).await?;
-            if in_json {
-                say!("{}", render::json(&created));
-            } else {
-                eprintln!("{}", printable(&announcement(&created.token)));
-                say!("{}", created.secret.unwrap_or_default());
+                expires,
+            } => {
+                let role = match role {
+                    Some(Role::Admin) => RoleName::Admin,
+                    Some(Role::Operator) => RoleName::Operator,
+                    Some(Role::Viewer) => RoleName::Viewer,
+                    Some(Role::Tenant) | None => RoleName::Tenant,
+                };
+                let new = NewToken {
+                    name,
+                    role,
+                    tenant,
+                    expires_in_seconds: expires.0,
+                };
+                let creating = client.create_token(&new);
+                let created = session.wait("creating the token", creating).await?;
+                if in_json {
+                    say!("{}", render::json(&created));
+                } else {
+                    eprintln!("{}", printable(&announcement(&created.token)));
+                    say!("{}", created.secret.unwrap_or_default());
+                }
+            }
+            TokenCommand::List => {
+                let tokens = session.wait("listing tokens", client.tokens()).await?;
+                if in_json {
+                    say!("{}", render::json(&json!({ "tokens": tokens })));
+                } else if tokens.is_empty() {
+                    let create = (session.options).command_line("token create NAME --role viewer");
+                    say!("there are no tokens; to create one, run `{create}`");
+                } else {
+                    say!("{}", table(&tokens));
+                }
+            }
+            TokenCommand::Revoke { name } => {
+                let revoking = client.revoke_token(&name);
+                let token = session.wait("revoking the token", revoking).await?;
+                if in_json {
+                    say!("{}", render::json(&token));
+                } else {
+                    say!("revoked the token {}", printable(&token.name));
+                }
             }
         }
-        TokenCommand::List => {
-            let tokens = session.wait("listing tokens", client.tokens()).await?;
-            if in_json {
-                say!("{}", render::json(&json!({ "tokens": tokens })));
-            } else if tokens.is_empty() {
-                let create = (session.options).command_line("token create NAME --role viewer");
-                say!("there are no tokens; to create one, run `{create}`");
-            } else {
-                say!("{}", table(&tokens));
-            }
-        }
-        TokenCommand::Revoke { name } => {
-            let revoking = client.revoke_token(&name);
-            let token = session.wait("revoking the token", revoking).await?;
-            if in_json {
-                say!("{}", render::json(&token));
-            } else {
-                say!("revoked the token {}", printable(&token.name));
-            }
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 fn announcement(token: &Token) -> String {

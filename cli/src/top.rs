@@ -9,6 +9,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AdminError, ErrorCode, Rates, RatesQuery};
 use hedgerow_protocol::{RATE_DISKS_MAX, RATE_WINDOW_SECONDS_MAX};
 
@@ -54,37 +55,43 @@ fn interval(text: &str) -> Result<Duration, String> {
     }
 }
 
-pub(crate) async fn run(session: &Session, options: TopOptions) -> anyhow::Result<()> {
-    let is_live = !options.once && !session.options.json && has_screen();
-    let interval = options.interval.unwrap_or(INTERVAL_MIN);
-    let seconds = u16::try_from(interval.as_secs()).unwrap_or(u16::MAX);
-    let query = RatesQuery {
-        disk: options.disk,
-        window_seconds: Some(seconds.clamp(WINDOW_SECONDS_MIN, RATE_WINDOW_SECONDS_MAX)),
-        history_seconds: is_live.then_some(CHART_SECONDS),
-        limit: Some(options.limit),
-    };
-    let asking = session.client.rates(&query);
-    let first = session.wait("asking the proxies", asking).await?;
-    if is_live {
-        let screen = Screen::enter();
-        return tokio::select! {
-            biased;
-            () = stop_signal() => Ok(()),
-            () = screen.quit_key(&session.env) => Ok(()),
-            ended = show(session, &query, interval, &screen, first) => ended,
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    options: TopOptions,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let is_live = !options.once && !session.options.json && has_screen();
+        let interval = options.interval.unwrap_or(INTERVAL_MIN);
+        let seconds = u16::try_from(interval.as_secs()).unwrap_or(u16::MAX);
+        let query = RatesQuery {
+            disk: options.disk,
+            window_seconds: Some(seconds.clamp(WINDOW_SECONDS_MIN, RATE_WINDOW_SECONDS_MAX)),
+            history_seconds: is_live.then_some(CHART_SECONDS),
+            limit: Some(options.limit),
         };
-    }
-    print(session, &first);
-    while options.interval.is_some() {
-        session.env.sleep(interval).await;
-        let rates = session.client.rates(&query).await?;
-        if !session.options.json {
-            say!();
+        let asking = session.client.rates(&query);
+        let first = session.wait("asking the proxies", asking).await?;
+        if is_live {
+            let screen = Screen::enter();
+            return tokio::select! {
+                biased;
+                () = stop_signal() => Ok(()),
+                () = screen.quit_key(&session.env) => Ok(()),
+                ended = show(session, &query, interval, &screen, first) => ended,
+            };
         }
-        print(session, &rates);
-    }
-    Ok(())
+        print(session, &first);
+        while options.interval.is_some() {
+            session.env.sleep(interval).await;
+            let rates = session.client.rates(&query).await?;
+            if !session.options.json {
+                say!();
+            }
+            print(session, &rates);
+        }
+        Ok(())
+    })
 }
 
 fn has_screen() -> bool {

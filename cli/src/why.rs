@@ -1,5 +1,6 @@
 //! The command `hedgerow why`. Its last line is the verdict.
 
+use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{Diagnosis, SlowDiskRequest, StageShare};
 use hedgerow_env::ByteCount;
 
@@ -8,14 +9,20 @@ use crate::out::say;
 use crate::render::Column::{Left, Right};
 use crate::render::{self, latency, printable};
 
-pub(crate) async fn run(session: &Session, disk: &str) -> anyhow::Result<()> {
-    let asking = session.client.why(disk);
-    let diagnosis = session.wait("asking the proxies", asking).await?;
-    match session.options.json {
-        true => say!("{}", render::json(&diagnosis)),
-        false => say!("{}", text(&diagnosis)),
-    }
-    Ok(())
+#[inline(never)]
+pub(crate) fn run<'a>(
+    session: &'a Session,
+    disk: &'a str,
+) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        let asking = session.client.why(disk);
+        let diagnosis = session.wait("asking the proxies", asking).await?;
+        match session.options.json {
+            true => say!("{}", render::json(&diagnosis)),
+            false => say!("{}", text(&diagnosis)),
+        }
+        Ok(())
+    })
 }
 
 fn text(diagnosis: &Diagnosis) -> String {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_admin::{AdminClient, AdminError, Alert, AlertKind, Severity};
-use hedgerow_env::{Env, Instant, event};
+use hedgerow_env::{BoxFuture, Env, Instant, event};
 use hedgerow_protocol::{Principal, WebhookDelivery, WebhookRecord, WebhookUrl};
 
 use self::message::{Message, bounded, has_changed, keys};
@@ -25,23 +25,30 @@ const QUORUM_PATIENCE: Duration = Duration::from_secs(20);
 
 /// Runs for ever in the process of the node called `name`.
 pub async fn notify(env: Env, name: String, host: Arc<dyn Host>) {
-    let mut notifier = Notifier {
-        client: AdminClient::local(env.clone(), host.clone(), Principal::local()),
-        answered_at: env.now(),
-        env,
-        name,
-        url: None,
-        cluster: String::new(),
-        previous: Vec::new(),
-        outage: None,
-    };
-    loop {
-        notifier.env.sleep(LOOK_PERIOD).await;
-        match host.root_role() {
-            RootRole::None => notifier.url = None,
-            role => notifier.look(role).await,
+    notify_boxed(env, name, host).await
+}
+
+#[inline(never)]
+fn notify_boxed(env: Env, name: String, host: Arc<dyn Host>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut notifier = Notifier {
+            client: AdminClient::local(env.clone(), host.clone(), Principal::local()),
+            answered_at: env.now(),
+            env,
+            name,
+            url: None,
+            cluster: String::new(),
+            previous: Vec::new(),
+            outage: None,
+        };
+        loop {
+            notifier.env.sleep(LOOK_PERIOD).await;
+            match host.root_role() {
+                RootRole::None => notifier.url = None,
+                role => notifier.look(role).await,
+            }
         }
-    }
+    })
 }
 
 struct Notifier {

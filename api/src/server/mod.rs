@@ -24,7 +24,9 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures_util::future::select;
-use hedgerow_env::{AbortOnDrop, Account, Env, Listener, NetworkError, Stream, StreamKind};
+use hedgerow_env::{
+    AbortOnDrop, Account, BoxFuture, Env, Listener, NetworkError, Stream, StreamKind,
+};
 use hedgerow_http::accept::{self, Admission, Connections, Io, Source, Transport};
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
@@ -99,22 +101,33 @@ impl Server {
         config: ServerConfig,
         host: Arc<dyn Host>,
     ) -> Result<Self, NetworkError> {
-        let listener = env
-            .network()
-            .listen(&config.listen, StreamKind::Client)
-            .await?;
-        let (address, is_https) = (listener.local_address(), config.tls.is_some());
-        let acceptor = Arc::new(Acceptor {
-            env: env.clone(),
-            tls: config.tls.map(TlsAcceptor::from),
-            router: routes::router(&env, host, config.theme),
-        });
-        Ok(Self {
-            address,
-            is_https,
-            _accepting: env
-                .spawn("api-accept", acceptor.run(listener))
-                .abort_on_drop(),
+        Self::start_boxed(env, config, host).await
+    }
+
+    #[inline(never)]
+    fn start_boxed(
+        env: Env,
+        config: ServerConfig,
+        host: Arc<dyn Host>,
+    ) -> BoxFuture<'static, Result<Self, NetworkError>> {
+        Box::pin(async move {
+            let listener = env
+                .network()
+                .listen(&config.listen, StreamKind::Client)
+                .await?;
+            let (address, is_https) = (listener.local_address(), config.tls.is_some());
+            let acceptor = Arc::new(Acceptor {
+                env: env.clone(),
+                tls: config.tls.map(TlsAcceptor::from),
+                router: routes::router(&env, host, config.theme),
+            });
+            Ok(Self {
+                address,
+                is_https,
+                _accepting: env
+                    .spawn("api-accept", acceptor.run(listener))
+                    .abort_on_drop(),
+            })
         })
     }
 

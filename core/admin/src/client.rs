@@ -81,22 +81,34 @@ impl AdminClient {
         request: AdminRequest,
         fallbacks: impl IntoIterator<Item = AdminRequest>,
     ) -> Result<AdminReply, AdminError> {
-        let mut failover = Failover::new(&request);
-        let fallbacks: Vec<AdminRequest> = fallbacks.into_iter().collect();
-        let first = self.current.load(Ordering::Relaxed);
-        for index in (first..self.addresses.len()).chain(0..first) {
-            self.current.store(index, Ordering::Relaxed);
-            let address = &self.addresses[index];
-            loop {
-                let response = self.ask(address, &request, &fallbacks).await;
-                match failover.step(response) {
-                    Step::Again => {}
-                    Step::Next => break,
-                    Step::End(result) => return *result,
+        self.call_boxed(request, fallbacks.into_iter().collect())
+            .await
+    }
+
+    /// Boxed and not generic, so that the crates that await a call do not compile it again.
+    #[inline(never)]
+    fn call_boxed(
+        &self,
+        request: AdminRequest,
+        fallbacks: Vec<AdminRequest>,
+    ) -> BoxFuture<'_, Result<AdminReply, AdminError>> {
+        Box::pin(async move {
+            let mut failover = Failover::new(&request);
+            let first = self.current.load(Ordering::Relaxed);
+            for index in (first..self.addresses.len()).chain(0..first) {
+                self.current.store(index, Ordering::Relaxed);
+                let address = &self.addresses[index];
+                loop {
+                    let response = self.ask(address, &request, &fallbacks).await;
+                    match failover.step(response) {
+                        Step::Again => {}
+                        Step::Next => break,
+                        Step::End(result) => return *result,
+                    }
                 }
             }
-        }
-        Err(failover.into_error())
+            Err(failover.into_error())
+        })
     }
 
     async fn ask(

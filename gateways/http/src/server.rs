@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::future::select;
-use hedgerow_env::{AbortOnDrop, Env, Listener, NetworkError, StreamKind, event};
+use hedgerow_env::{AbortOnDrop, BoxFuture, Env, Listener, NetworkError, StreamKind, event};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 
@@ -52,28 +52,39 @@ impl Server {
         config: ServerConfig,
         handler: Arc<dyn Handler>,
     ) -> Result<Self, NetworkError> {
-        let listening = env.network().listen(&config.listen, StreamKind::Client);
-        let listener = listening.await?;
-        let shared = Arc::new(Shared {
-            env: env.clone(),
-            protocol: config.protocol,
-            tls: config.tls.map(TlsAcceptor::from),
-            handler,
-            budget: Budget::new(env.client_memory()),
-            metrics: Metrics::new(env.clone(), config.protocol),
-            stopping: Flag::new(),
-            dropped: Flag::new(),
-        });
-        let (address, (held, serving)) = (listener.local_address(), mpsc::channel(1));
-        let accepting = env.spawn(
-            "http-accept",
-            accept_all(Arc::clone(&shared), listener, held),
-        );
-        Ok(Self {
-            shared,
-            address,
-            serving,
-            accepting: Some(accepting.abort_on_drop()),
+        Self::start_boxed(env, config, handler).await
+    }
+
+    #[inline(never)]
+    fn start_boxed(
+        env: Env,
+        config: ServerConfig,
+        handler: Arc<dyn Handler>,
+    ) -> BoxFuture<'static, Result<Self, NetworkError>> {
+        Box::pin(async move {
+            let listening = env.network().listen(&config.listen, StreamKind::Client);
+            let listener = listening.await?;
+            let shared = Arc::new(Shared {
+                env: env.clone(),
+                protocol: config.protocol,
+                tls: config.tls.map(TlsAcceptor::from),
+                handler,
+                budget: Budget::new(env.client_memory()),
+                metrics: Metrics::new(env.clone(), config.protocol),
+                stopping: Flag::new(),
+                dropped: Flag::new(),
+            });
+            let (address, (held, serving)) = (listener.local_address(), mpsc::channel(1));
+            let accepting = env.spawn(
+                "http-accept",
+                accept_all(Arc::clone(&shared), listener, held),
+            );
+            Ok(Self {
+                shared,
+                address,
+                serving,
+                accepting: Some(accepting.abort_on_drop()),
+            })
         })
     }
 

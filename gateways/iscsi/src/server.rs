@@ -91,26 +91,37 @@ impl IscsiServer {
         address: &str,
         catalog: Arc<dyn TargetCatalog>,
     ) -> Result<Self, ServerError> {
-        let listener = env.network().listen(address, StreamKind::Client).await?;
-        let address = listener.local_address();
-        let targets = Arc::new(Targets::new(catalog));
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        event!(env, Info, "iscsi", "portal at {address}");
-        let accept = env.spawn(
-            "iscsi-accept",
-            accept(
-                env.clone(),
-                listener,
-                Arc::clone(&targets),
-                Arc::clone(&places),
-            ),
-        );
-        Ok(Self {
-            env: env.clone(),
-            targets,
-            address,
-            places,
-            accept,
+        Self::start_boxed(env, address, catalog).await
+    }
+
+    #[inline(never)]
+    fn start_boxed<'a>(
+        env: &'a Env,
+        address: &'a str,
+        catalog: Arc<dyn TargetCatalog>,
+    ) -> BoxFuture<'a, Result<Self, ServerError>> {
+        Box::pin(async move {
+            let listener = env.network().listen(address, StreamKind::Client).await?;
+            let address = listener.local_address();
+            let targets = Arc::new(Targets::new(catalog));
+            let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+            event!(env, Info, "iscsi", "portal at {address}");
+            let accept = env.spawn(
+                "iscsi-accept",
+                accept(
+                    env.clone(),
+                    listener,
+                    Arc::clone(&targets),
+                    Arc::clone(&places),
+                ),
+            );
+            Ok(Self {
+                env: env.clone(),
+                targets,
+                address,
+                places,
+                accept,
+            })
         })
     }
 

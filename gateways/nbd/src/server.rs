@@ -79,21 +79,32 @@ impl NbdServer {
         address: &str,
         catalog: Arc<dyn BlockCatalog>,
     ) -> Result<Self, ServerError> {
-        let listener = env.network().listen(address, StreamKind::Client).await?;
-        let address = listener.local_address();
-        event!(env, Info, "nbd", "listening at {address}");
-        let service = Arc::new(Service {
-            env: env.clone(),
-            catalog,
-            places: Arc::new(Semaphore::new(wire::index(CONNECTIONS_MAX))),
-            orders: Mutex::default(),
-            stopping: Latch::new(),
-        });
-        let accept = env.spawn("nbd-accept", Arc::clone(&service).accept(listener));
-        Ok(Self {
-            service,
-            address,
-            accept,
+        Self::start_boxed(env, address, catalog).await
+    }
+
+    #[inline(never)]
+    fn start_boxed<'a>(
+        env: &'a Env,
+        address: &'a str,
+        catalog: Arc<dyn BlockCatalog>,
+    ) -> BoxFuture<'a, Result<Self, ServerError>> {
+        Box::pin(async move {
+            let listener = env.network().listen(address, StreamKind::Client).await?;
+            let address = listener.local_address();
+            event!(env, Info, "nbd", "listening at {address}");
+            let service = Arc::new(Service {
+                env: env.clone(),
+                catalog,
+                places: Arc::new(Semaphore::new(wire::index(CONNECTIONS_MAX))),
+                orders: Mutex::default(),
+                stopping: Latch::new(),
+            });
+            let accept = env.spawn("nbd-accept", Arc::clone(&service).accept(listener));
+            Ok(Self {
+                service,
+                address,
+                accept,
+            })
         })
     }
 

@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hedgerow_env::{
-    Env, Instant, Listener, NetworkError, Stream, StreamKind, TaskHandle, VirtualDiskId, event,
+    BoxFuture, Env, Instant, Listener, NetworkError, Stream, StreamKind, TaskHandle, VirtualDiskId,
+    event,
 };
 use hedgerow_namespace::files::ShareService;
 use tokio::sync::Semaphore;
@@ -102,40 +103,51 @@ impl NfsServer {
         config: &NfsConfig,
         shares: Arc<dyn ShareService>,
     ) -> Result<Self, ServerError> {
-        let listen = |address: &str| env.network().listen(address, StreamKind::Client);
-        let listener = listen(&config.listen).await.map_err(ServerError::Listen)?;
-        let second = match &config.portmapper {
-            Portmapper::Listen(at) => Some(listen(at).await.map_err(ServerError::Portmapper)?),
-            Portmapper::Off | Portmapper::Register(_) => None,
-        };
-        let address = listener.local_address();
-        let portmapper_address = second.as_ref().map(|second| second.local_address());
-        event!(env, Info, "nfs", "listening at {address}");
-        let port = port_of(&address);
-        let portmapper_port = portmapper_address.as_deref().map_or(port, port_of);
-        let service = Arc::new(Service {
-            env: env.clone(),
-            dispatcher: Arc::new(Dispatcher::new(env, shares, port, portmapper_port)),
-            places: Arc::new(Semaphore::new(CONNECTIONS_MAX as usize)),
-            next_connection: AtomicU64::new(1),
-            quiet_until: Mutex::new(env.now()),
-            stopping: Semaphore::new(0),
-        });
-        let accept = |listener| env.spawn("nfs-accept", Arc::clone(&service).accept(listener));
-        let mut tasks: Vec<_> = [listener].into_iter().chain(second).map(accept).collect();
-        let registration = match &config.portmapper {
-            Portmapper::Register(rpcbind) => Some(Registration::new(env, rpcbind, &address)),
-            Portmapper::Off | Portmapper::Listen(_) => None,
-        };
-        if let Some(registration) = registration.clone() {
-            tasks.push(env.spawn("nfs-register", registration.maintain()));
-        }
-        Ok(Self {
-            service,
-            address,
-            portmapper_address,
-            registration,
-            tasks,
+        Self::start_boxed(env, config, shares).await
+    }
+
+    #[inline(never)]
+    fn start_boxed<'a>(
+        env: &'a Env,
+        config: &'a NfsConfig,
+        shares: Arc<dyn ShareService>,
+    ) -> BoxFuture<'a, Result<Self, ServerError>> {
+        Box::pin(async move {
+            let listen = |address: &str| env.network().listen(address, StreamKind::Client);
+            let listener = listen(&config.listen).await.map_err(ServerError::Listen)?;
+            let second = match &config.portmapper {
+                Portmapper::Listen(at) => Some(listen(at).await.map_err(ServerError::Portmapper)?),
+                Portmapper::Off | Portmapper::Register(_) => None,
+            };
+            let address = listener.local_address();
+            let portmapper_address = second.as_ref().map(|second| second.local_address());
+            event!(env, Info, "nfs", "listening at {address}");
+            let port = port_of(&address);
+            let portmapper_port = portmapper_address.as_deref().map_or(port, port_of);
+            let service = Arc::new(Service {
+                env: env.clone(),
+                dispatcher: Arc::new(Dispatcher::new(env, shares, port, portmapper_port)),
+                places: Arc::new(Semaphore::new(CONNECTIONS_MAX as usize)),
+                next_connection: AtomicU64::new(1),
+                quiet_until: Mutex::new(env.now()),
+                stopping: Semaphore::new(0),
+            });
+            let accept = |listener| env.spawn("nfs-accept", Arc::clone(&service).accept(listener));
+            let mut tasks: Vec<_> = [listener].into_iter().chain(second).map(accept).collect();
+            let registration = match &config.portmapper {
+                Portmapper::Register(rpcbind) => Some(Registration::new(env, rpcbind, &address)),
+                Portmapper::Off | Portmapper::Listen(_) => None,
+            };
+            if let Some(registration) = registration.clone() {
+                tasks.push(env.spawn("nfs-register", registration.maintain()));
+            }
+            Ok(Self {
+                service,
+                address,
+                portmapper_address,
+                registration,
+                tasks,
+            })
         })
     }
 
