@@ -109,22 +109,29 @@ impl Server {
     }
 
     /// Stops listening, closes idle connections, and gives requests in progress a few seconds.
-    pub async fn stop(mut self) {
-        self.accepting = None;
-        self.shared.stopping.raise();
-        let (env, protocol) = (&self.shared.env, self.shared.protocol);
-        if env
-            .timeout(STOP_TIMEOUT, self.serving.recv())
-            .await
-            .is_err()
-        {
-            event!(
-                env,
-                Info,
-                protocol,
-                "cutting off the requests still in progress"
-            );
-        }
+    pub async fn stop(self) {
+        self.stop_boxed().await
+    }
+
+    #[inline(never)]
+    fn stop_boxed(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.accepting = None;
+            self.shared.stopping.raise();
+            let (env, protocol) = (&self.shared.env, self.shared.protocol);
+            if env
+                .timeout(STOP_TIMEOUT, self.serving.recv())
+                .await
+                .is_err()
+            {
+                event!(
+                    env,
+                    Info,
+                    protocol,
+                    "cutting off the requests still in progress"
+                );
+            }
+        })
     }
 }
 

@@ -145,16 +145,23 @@ impl IscsiServer {
 
     /// Stops accepting and ends all sessions; returns when they have ended or after a while.
     pub async fn stop(&self) {
-        self.accept.abort();
-        self.targets.close_all();
-        let all = u32::try_from(CONNECTIONS_MAX).expect("a small number");
-        let ended = self
-            .env
-            .timeout(STOP_TIMEOUT, self.places.acquire_many(all))
-            .await;
-        if ended.is_err() {
-            event!(self.env, Warn, "iscsi", "some sessions did not end in time");
-        }
+        self.stop_boxed().await
+    }
+
+    #[inline(never)]
+    fn stop_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.accept.abort();
+            self.targets.close_all();
+            let all = u32::try_from(CONNECTIONS_MAX).expect("a small number");
+            let ended = self
+                .env
+                .timeout(STOP_TIMEOUT, self.places.acquire_many(all))
+                .await;
+            if ended.is_err() {
+                event!(self.env, Warn, "iscsi", "some sessions did not end in time");
+            }
+        })
     }
 }
 

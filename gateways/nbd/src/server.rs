@@ -116,18 +116,25 @@ impl NbdServer {
 
     /// Stops accepting and ends all connections; returns when they have ended, or after a second.
     pub async fn stop(&self) {
-        let Service {
-            env,
-            places,
-            stopping,
-            ..
-        } = &*self.service;
-        self.accept.abort();
-        stopping.set(());
-        let ended = env.timeout(STOP_TIMEOUT, places.acquire_many(CONNECTIONS_MAX));
-        if ended.await.is_err() {
-            event!(env, Warn, "nbd", "some connections did not end in time");
-        }
+        self.stop_boxed().await
+    }
+
+    #[inline(never)]
+    fn stop_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Service {
+                env,
+                places,
+                stopping,
+                ..
+            } = &*self.service;
+            self.accept.abort();
+            stopping.set(());
+            let ended = env.timeout(STOP_TIMEOUT, places.acquire_many(CONNECTIONS_MAX));
+            if ended.await.is_err() {
+                event!(env, Warn, "nbd", "some connections did not end in time");
+            }
+        })
     }
 }
 

@@ -176,16 +176,23 @@ impl NfsServer {
     /// Stops accepting and closes all connections; returns when their calls have ended, or after a
     /// second.
     pub async fn stop(&self) {
-        let Service { env, places, .. } = &*self.service;
-        self.tasks.iter().for_each(TaskHandle::abort);
-        self.service.stopping.close();
-        if let Some(registration) = &self.registration {
-            registration.withdraw().await;
-        }
-        let ended = env.timeout(STOP_TIMEOUT, places.acquire_many(CONNECTIONS_MAX));
-        if ended.await.is_err() {
-            event!(env, Warn, "nfs", "some calls did not end in time");
-        }
+        self.stop_boxed().await
+    }
+
+    #[inline(never)]
+    fn stop_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Service { env, places, .. } = &*self.service;
+            self.tasks.iter().for_each(TaskHandle::abort);
+            self.service.stopping.close();
+            if let Some(registration) = &self.registration {
+                registration.withdraw().await;
+            }
+            let ended = env.timeout(STOP_TIMEOUT, places.acquire_many(CONNECTIONS_MAX));
+            if ended.await.is_err() {
+                event!(env, Warn, "nfs", "some calls did not end in time");
+            }
+        })
     }
 }
 

@@ -27,8 +27,8 @@ async fn connect(
             io.write_all(response.as_bytes()).await.unwrap();
             io.flush().await.unwrap();
         }
-    })
-    .detach();
+    });
+
     HttpClient::new(env, "server", None, transport)
         .connect()
         .await
