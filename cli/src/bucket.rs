@@ -9,12 +9,13 @@ use clap::{ArgGroup, Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{
     AdminError, Bucket, BucketChange, BucketDetails, BucketSpec, DiskChange, ErrorCode,
+    HasPolicy as _,
 };
 use serde_json::json;
 
 use crate::client::Session;
 use crate::disk::services::{FixedFlags, RefusedFlags};
-use crate::disk::{PolicyFlags, trimmed, unless_none};
+use crate::disk::{CommonFlags, PolicyFlags, trimmed, unless_none};
 use crate::limit::{Limit, QosFlags};
 use crate::out::say;
 use crate::{confirm, render};
@@ -56,7 +57,7 @@ pub(crate) struct CreateBucket {
     /// The bucket's name: 3 to 63 lower-case letters, digits, hyphens and dots
     name: String,
     #[command(flatten)]
-    policy: PolicyFlags,
+    common: CommonFlags,
     #[command(flatten)]
     fixed: FixedFlags,
     /// Block size in bytes: 512, 4096 or 65536. An object takes whole blocks [default: 4096]
@@ -78,11 +79,31 @@ pub(crate) struct CreateBucket {
     qos: QosFlags,
 }
 
+impl CreateBucket {
+    pub(crate) fn spec(&self) -> Result<BucketSpec, AdminError> {
+        let policy = self
+            .common
+            .policy
+            .fields_with(&self.fixed, self.block_size)?;
+        Ok(BucketSpec {
+            name: self.name.clone(),
+            description: self.description.clone(),
+            tenant: self.common.tenant.clone().and_then(unless_none),
+            class: self.common.class.clone().and_then(unless_none),
+            data_centres: trimmed(&self.common.data_centres),
+            protected: self.protect,
+            partitions: self.partitions,
+            qos: self.qos.change(),
+            ..BucketSpec::from_policy(policy)
+        })
+    }
+}
+
 /// `hedgerow bucket set`
 #[derive(Args, Debug)]
 #[command(group(
     ArgGroup::new("setting").required(true).multiple(true).args(QuotaFlags::IDS)
-        .args(PolicyFlags::IDS).args(QosFlags::IDS)
+        .args(CommonFlags::IDS).args(PolicyFlags::IDS).args(QosFlags::IDS)
 ))]
 #[command(override_usage = "hedgerow bucket set <NAME> <OPTION>...")]
 pub(crate) struct SetBucket {
@@ -91,7 +112,7 @@ pub(crate) struct SetBucket {
     #[command(flatten)]
     quotas: QuotaFlags,
     #[command(flatten)]
-    policy: PolicyFlags,
+    common: CommonFlags,
     #[command(flatten)]
     _fixed: RefusedFlags,
     /// Free text that `bucket show` prints
@@ -102,6 +123,22 @@ pub(crate) struct SetBucket {
     protect: Option<bool>,
     #[command(flatten)]
     qos: QosFlags,
+}
+
+impl SetBucket {
+    pub(crate) fn disk_change(&self) -> DiskChange {
+        let policy = self.common.policy.fields();
+        DiskChange {
+            tenant: self.common.tenant.clone().map(unless_none),
+            class: self.common.class.clone().map(unless_none),
+            description: self.description.clone(),
+            data_centres: Some(trimmed(&self.common.data_centres))
+                .filter(|names| !names.is_empty()),
+            protected: self.protect,
+            qos: self.qos.change(),
+            ..DiskChange::from_policy(policy)
+        }
+    }
 }
 
 #[derive(Args, Debug)]
@@ -159,25 +196,8 @@ pub(crate) fn run(
 }
 
 async fn create(session: &Session, options: CreateBucket) -> anyhow::Result<()> {
-    let (client, policy) = (&session.client, options.policy);
-    let spec = BucketSpec {
-        name: options.name,
-        description: options.description,
-        tenant: policy.tenant.and_then(unless_none),
-        class: policy.class.and_then(unless_none),
-        replication_factor: policy.replication_factor,
-        placement: policy.placement.map(Into::into),
-        residence: policy.residence.map(Into::into),
-        compression: policy.compression,
-        deduplication: options.fixed.deduplication,
-        encryption: options.fixed.encryption()?,
-        client_cache: policy.client_cache,
-        block_size: options.block_size,
-        data_centres: trimmed(&policy.data_centres),
-        protected: options.protect,
-        partitions: options.partitions,
-        qos: options.qos.change(),
-    };
+    let client = &session.client;
+    let spec = options.spec()?;
     let creating = client.create_bucket(spec, None);
     let bucket = session.wait("creating the bucket", creating).await?;
     if let Some(change) = options.quotas.change() {
@@ -201,22 +221,9 @@ async fn create(session: &Session, options: CreateBucket) -> anyhow::Result<()> 
 }
 
 async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
-    let (client, policy) = (&session.client, options.policy);
+    let client = &session.client;
     let bucket = find(session, &options.name).await?;
-    let change = DiskChange {
-        tenant: policy.tenant.map(unless_none),
-        class: policy.class.map(unless_none),
-        replication_factor: policy.replication_factor,
-        placement: policy.placement.map(Into::into),
-        residence: policy.residence.map(Into::into),
-        compression: policy.compression,
-        client_cache: policy.client_cache,
-        description: options.description,
-        data_centres: Some(trimmed(&policy.data_centres)).filter(|names| !names.is_empty()),
-        protected: options.protect,
-        qos: options.qos.change(),
-        ..DiskChange::default()
-    };
+    let change = options.disk_change();
     let changes_disk = change != DiskChange::default();
     if changes_disk {
         let disk = (session.wait("looking up the bucket", client.show_disk(&bucket.name))).await?;

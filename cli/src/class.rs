@@ -2,12 +2,12 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{AdminError, Class, ClassChange, NewClass};
+use hedgerow_admin::{AdminError, Class, ClassChange, HasPolicy as _, NewClass};
 use serde_json::json;
 
 use crate::client::Session;
+use crate::disk::PolicyFlags;
 use crate::disk::services::{self, FixedFlags};
-use crate::disk::{Placement, ResidenceName};
 use crate::limit::{QosFlags, qos_text};
 use crate::out::say;
 use crate::render::Column::{Left, Right};
@@ -32,8 +32,8 @@ pub(crate) enum ClassCommand {
     },
     /// Change a class. Existing disks keep their settings until `disk set NAME --class CLASS`
     #[command(group(
-        ArgGroup::new("setting").required(true).multiple(true).args(ClassFlags::IDS).args(QosFlags::IDS)
-            .args(FixedFlags::IDS)
+        ArgGroup::new("setting").required(true).multiple(true).args(PolicyFlags::IDS)
+            .args(ClassFlags::IDS).args(QosFlags::IDS).args(FixedFlags::IDS)
     ))]
     Set {
         /// The class's name
@@ -50,26 +50,12 @@ pub(crate) enum ClassCommand {
 
 /// The settings of a class.
 #[derive(Args, Debug)]
+#[command(mut_args(PolicyFlags::for_class))]
 pub(crate) struct ClassFlags {
-    /// Number of copies of the data, 1 to 6
-    #[arg(long)]
-    replication_factor: Option<u8>,
-    /// Spread the copies over nodes, racks or data centres
-    #[arg(long, value_enum)]
-    placement: Option<Placement>,
-    /// The kind of device that stores the data; `auto` moves it by use
-    #[arg(long, value_enum)]
-    residence: Option<ResidenceName>,
-    /// Whether data is compressed inline (Snappy)
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
-    #[arg(value_parser = clap::builder::BoolishValueParser::new())]
-    compression: Option<bool>,
+    #[command(flatten)]
+    policy: PolicyFlags,
     #[command(flatten)]
     fixed: FixedFlags,
-    /// Whether proxies cache blocks on their local flash (`[cache]`)
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
-    #[arg(value_parser = clap::builder::BoolishValueParser::new())]
-    client_cache: Option<bool>,
     /// Block size in bytes: 512, 4096 or 65536
     #[arg(long)]
     block_size: Option<u32>,
@@ -81,45 +67,25 @@ pub(crate) struct ClassFlags {
 }
 
 impl ClassFlags {
-    const IDS: [&str; 7] = [
-        "replication_factor",
-        "placement",
-        "residence",
-        "compression",
-        "client_cache",
-        "block_size",
-        "description",
-    ];
+    const IDS: [&str; 2] = ["block_size", "description"];
 
-    fn into_change(self) -> Result<ClassChange, AdminError> {
+    pub(crate) fn into_change(self) -> Result<ClassChange, AdminError> {
+        let policy = self.policy.fields_with(&self.fixed, self.block_size)?;
         Ok(ClassChange {
             description: self.description,
-            replication_factor: self.replication_factor,
-            placement: self.placement.map(Into::into),
-            residence: self.residence.map(Into::into),
-            compression: self.compression,
-            deduplication: self.fixed.deduplication,
-            encryption: self.fixed.encryption()?,
-            client_cache: self.client_cache,
-            block_size: self.block_size,
             qos: self.qos.change(),
+            ..ClassChange::from_policy(policy)
         })
     }
 
-    fn into_class(self, name: String) -> Result<NewClass, AdminError> {
+    pub(crate) fn into_class(self, name: String) -> Result<NewClass, AdminError> {
         let change = self.into_change()?;
+        let policy = change.policy();
         Ok(NewClass {
             name,
             description: change.description.unwrap_or_default(),
-            replication_factor: change.replication_factor,
-            placement: change.placement,
-            residence: change.residence,
-            compression: change.compression,
-            deduplication: change.deduplication,
-            encryption: change.encryption,
-            client_cache: change.client_cache,
-            block_size: change.block_size,
             qos: change.qos,
+            ..NewClass::from_policy(policy)
         })
     }
 }

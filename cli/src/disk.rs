@@ -11,6 +11,7 @@ mod image_target;
 mod import;
 mod list;
 mod paths;
+mod policy;
 mod schedule;
 pub(crate) mod services;
 mod set;
@@ -23,14 +24,16 @@ use clap::{Args, Subcommand, ValueEnum};
 use futures_util::future::LocalBoxFuture;
 use futures_util::future::join3;
 use hedgerow_admin::{
-    AdminError, Disk, DiskDetails, DiskSpace, DiskSpec, DiskType, ErrorCode, Savings,
+    AdminError, Disk, DiskDetails, DiskSpace, DiskSpec, DiskType, ErrorCode, HasPolicy as _,
+    Savings,
 };
 use hedgerow_env::parse_disk_size;
-use hedgerow_protocol::{BUCKET_ADDRESS_BYTES, PlacementRule, Policy, Residence, RootRefusal};
+use hedgerow_protocol::{BUCKET_ADDRESS_BYTES, Policy, RootRefusal};
 use serde_json::json;
 
 pub(crate) use self::clone::{ExportFlags, export_snapshot};
 pub(crate) use self::list::all_pages;
+pub(crate) use self::policy::PolicyFlags;
 use crate::client::Session;
 use crate::limit::QosFlags;
 use crate::out::say;
@@ -153,7 +156,8 @@ pub(crate) struct CreateDisk {
 
 /// The owner and the policy of a disk or a bucket.
 #[derive(Args, Debug)]
-pub(crate) struct PolicyFlags {
+#[command(mut_args(PolicyFlags::for_create))]
+pub(crate) struct CommonFlags {
     /// Take the policy and the limits from this class of service, such as gold, silver or bronze.
     /// Other flags override it
     #[arg(long)]
@@ -161,48 +165,24 @@ pub(crate) struct PolicyFlags {
     /// The tenant that owns it
     #[arg(long)]
     pub(crate) tenant: Option<String>,
-    /// Number of copies of the data, 1 to 6 [default: 3]
-    #[arg(long)]
-    pub(crate) replication_factor: Option<u8>,
-    /// Spread the copies over nodes, racks or data centres [default: agnostic]
-    #[arg(long, value_enum)]
-    pub(crate) placement: Option<Placement>,
+    #[command(flatten)]
+    pub(crate) policy: PolicyFlags,
     /// Keep the copies within these data centres, separated by commas. A rack-aware disk takes
     /// one, and by default the cluster chooses it
     #[arg(long, value_name = "NAMES", value_delimiter = ',', aliases = DATA_CENTRES_ALIASES)]
     pub(crate) data_centres: Vec<String>,
-    /// The kind of device that stores the data; `auto` moves it by use [default: hdd]
-    #[arg(long, value_enum)]
-    pub(crate) residence: Option<ResidenceName>,
-    /// Compress data inline (Snappy); `--compression=false` overrides a class
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new())]
-    pub(crate) compression: Option<bool>,
-    /// Cache blocks on the proxies' local flash (`[cache]`); `--client-cache=false` turns it off
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new())]
-    pub(crate) client_cache: Option<bool>,
 }
 
-impl PolicyFlags {
-    /// The ids of the flags, for a group of a command.
-    pub(crate) const IDS: [&str; 8] = [
-        "class",
-        "tenant",
-        "replication_factor",
-        "placement",
-        "data_centres",
-        "residence",
-        "compression",
-        "client_cache",
-    ];
+impl CommonFlags {
+    /// The ids of its own flags, for a group of a command.
+    pub(crate) const IDS: [&str; 3] = ["class", "tenant", "data_centres"];
 }
 
 /// The settings of a new disk.
 #[derive(Args, Debug)]
 pub(crate) struct DiskFlags {
     #[command(flatten)]
-    policy: PolicyFlags,
+    common: CommonFlags,
     #[command(flatten)]
     fixed: services::FixedFlags,
     /// Block size in bytes: 512, 4096 or 65536. Every initiator supports 512; with larger blocks,
@@ -229,41 +209,6 @@ enum TypeName {
     Nfs,
 }
 
-#[derive(ValueEnum, Debug, Clone, Copy)]
-pub(crate) enum Placement {
-    Agnostic,
-    RackAware,
-    #[value(alias = "data-center-aware")]
-    DataCentreAware,
-}
-
-impl From<Placement> for PlacementRule {
-    fn from(placement: Placement) -> Self {
-        match placement {
-            Placement::Agnostic => Self::Agnostic,
-            Placement::RackAware => Self::RackAware,
-            Placement::DataCentreAware => Self::DataCentreAware,
-        }
-    }
-}
-
-#[derive(ValueEnum, Debug, Clone, Copy)]
-pub(crate) enum ResidenceName {
-    Hdd,
-    Flash,
-    Auto,
-}
-
-impl From<ResidenceName> for Residence {
-    fn from(residence: ResidenceName) -> Self {
-        match residence {
-            ResidenceName::Hdd => Self::Hdd,
-            ResidenceName::Flash => Self::Flash,
-            ResidenceName::Auto => Self::Auto,
-        }
-    }
-}
-
 /// People put a space after a comma.
 pub(crate) fn trimmed(names: &[String]) -> Vec<String> {
     names.iter().map(|name| name.trim().to_owned()).collect()
@@ -272,7 +217,7 @@ pub(crate) fn trimmed(names: &[String]) -> Vec<String> {
 impl DiskFlags {
     /// The block size that the disk will have.
     pub(crate) async fn block_size(&self, session: &Session) -> anyhow::Result<u32> {
-        Ok(match (self.block_size, self.policy.class.as_deref()) {
+        Ok(match (self.block_size, self.common.class.as_deref()) {
             (Some(given), _) => given,
             (None, None | Some("none")) => Policy::of_new_disk().block_size,
             (None, Some(class)) => crate::class::show(session, class).await?.policy.block_size,
@@ -281,22 +226,18 @@ impl DiskFlags {
 
     /// Reads the CHAP secrets.
     pub(crate) fn into_spec(self, name: String, size_bytes: u64) -> anyhow::Result<DiskSpec> {
+        let policy = self
+            .common
+            .policy
+            .fields_with(&self.fixed, self.block_size)?;
         Ok(DiskSpec {
             name,
             disk_type: DiskType::Block,
             size_bytes,
             description: self.description,
-            tenant: self.policy.tenant.and_then(unless_none),
-            class: self.policy.class.and_then(unless_none),
-            replication_factor: self.policy.replication_factor,
-            placement: self.policy.placement.map(Into::into),
-            residence: self.policy.residence.map(Into::into),
-            compression: self.policy.compression,
-            deduplication: self.fixed.deduplication,
-            encryption: self.fixed.encryption()?,
-            client_cache: self.policy.client_cache,
-            block_size: self.block_size,
-            data_centres: trimmed(&self.policy.data_centres),
+            tenant: self.common.tenant.and_then(unless_none),
+            class: self.common.class.and_then(unless_none),
+            data_centres: trimmed(&self.common.data_centres),
             protected: self.protect,
             clustered: self.sharing.clustered,
             csv: self.sharing.csv,
@@ -304,6 +245,7 @@ impl DiskFlags {
             space_threshold_percent: self.sharing.space_threshold.and_then(|given| given.0),
             access: self.access.into_change()?,
             qos: self.qos.change(),
+            ..DiskSpec::from_policy(policy)
         })
     }
 }

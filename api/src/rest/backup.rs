@@ -7,9 +7,11 @@ use std::sync::Arc;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
-use hedgerow_admin::{BackupTarget, DiskAccessChange, DiskSpec, QosChange, Task};
+use hedgerow_admin::{
+    BackupTarget, DiskAccessChange, DiskSpec, HasPolicy as _, QosChange, Task, with_policy_fields,
+};
 use hedgerow_backup::{Backup, ExpiryRule, NewBackup, S3_REGION_DEFAULT, Target};
-use hedgerow_protocol::{PlacementRule, Residence, S3Access, S3Secret};
+use hedgerow_protocol::{S3Access, S3Secret};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -252,73 +254,52 @@ async fn delete_backup(
     Ok(Located::accepted(&task.await?))
 }
 
-/// The disk that a backup is restored into. It has the backup's size, and the backup's policy
-/// where neither a setting nor a class is given.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct RestoreSpec {
-    /// Its name, unique in the cluster.
-    #[schema(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1-restored")]
-    name: String,
-    /// Free text for people; by default that of the disk that was backed up.
-    #[serde(default)]
-    #[schema(max_length = 1024)]
-    description: String,
-    /// Its owner.
-    tenant: Option<String>,
-    /// The class of service to take its policy (but not the block size) and QoS limits from.
-    class: Option<String>,
-    /// The number of copies.
-    #[schema(minimum = 1, maximum = 6)]
-    replication_factor: Option<u8>,
-    /// How the copies are spread.
-    #[schema(value_type = Option<hedgerow_admin::schema::PlacementRule>)]
-    placement: Option<PlacementRule>,
-    /// The kind of pool.
-    #[schema(value_type = Option<hedgerow_admin::schema::Residence>)]
-    residence: Option<Residence>,
-    /// Whether writes are compressed.
-    compression: Option<bool>,
-    /// Whether equal blocks are stored once. This cannot be changed later.
-    deduplication: Option<bool>,
-    /// The cipher. This cannot be changed later.
-    #[schema(value_type = Option<hedgerow_admin::schema::Encryption>)]
-    encryption: Option<hedgerow_protocol::Encryption>,
-    /// Whether proxies cache its blocks on their local flash.
-    client_cache: Option<bool>,
-    /// The data centres that its copies stay within; empty for any.
-    #[serde(default)]
-    data_centres: Vec<String>,
-    /// Whether it refuses deletion and shrinking.
-    #[serde(default)]
-    protected: bool,
-    /// Who may use it; everybody by default.
-    #[serde(default)]
-    access: DiskAccessChange,
-    /// Its limits.
-    #[serde(default)]
-    qos: QosChange,
+with_policy_fields! {
+    restorable,
+    /// The disk that a backup is restored into. It has the backup's size, and the backup's policy
+    /// where neither a setting nor a class is given.
+    #[derive(Default, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    struct RestoreSpec {
+        /// Its name, unique in the cluster.
+        #[schema(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1-restored")]
+        name: String,
+        /// Free text for people; by default that of the disk that was backed up.
+        #[serde(default)]
+        #[schema(max_length = 1024)]
+        description: String,
+        /// Its owner.
+        tenant: Option<String>,
+        /// The class of service to take its policy (but not the block size) and QoS limits from.
+        class: Option<String>,
+        /// The data centres that its copies stay within; empty for any.
+        #[serde(default)]
+        data_centres: Vec<String>,
+        /// Whether it refuses deletion and shrinking.
+        #[serde(default)]
+        protected: bool,
+        /// Who may use it; everybody by default.
+        #[serde(default)]
+        access: DiskAccessChange,
+        /// Its limits.
+        #[serde(default)]
+        qos: QosChange,
+    }
 }
 
 impl From<RestoreSpec> for DiskSpec {
     fn from(spec: RestoreSpec) -> Self {
+        let policy = spec.policy();
         Self {
             name: spec.name,
             description: spec.description,
             tenant: spec.tenant,
             class: spec.class,
-            replication_factor: spec.replication_factor,
-            placement: spec.placement,
-            residence: spec.residence,
-            compression: spec.compression,
-            deduplication: spec.deduplication,
-            encryption: spec.encryption,
-            client_cache: spec.client_cache,
             data_centres: spec.data_centres,
             protected: spec.protected,
             access: spec.access,
             qos: spec.qos,
-            ..Self::default()
+            ..Self::from_policy(policy)
         }
     }
 }

@@ -2,14 +2,14 @@
 
 use anyhow::bail;
 use clap::Args;
-use hedgerow_admin::{CloneSpec, DiskDetails, FlatteningState, TaskKind};
+use hedgerow_admin::{CloneSpec, DiskDetails, FlatteningState, HasPolicy as _, TaskKind};
 use hedgerow_protocol::DISK_NAME_BYTES_MAX;
 
 use super::access::AccessFlags;
 use super::schedule::{self, ScheduleFlags};
 use super::{
-    DATA_CENTRES_ALIASES, Placement, ResidenceName, find, print_created, print_details,
-    print_notices, size_bytes, trimmed, unless_none,
+    DATA_CENTRES_ALIASES, PolicyFlags, find, print_created, print_details, print_notices,
+    size_bytes, trimmed, unless_none,
 };
 use crate::client::Session;
 use crate::limit::QosFlags;
@@ -20,6 +20,7 @@ use crate::task;
 
 /// `hedgerow disk clone`
 #[derive(Args, Debug)]
+#[command(mut_args(PolicyFlags::for_clone))]
 pub(crate) struct CloneDisk {
     /// The disk as it is now, or one of its snapshots
     #[arg(value_name = "DISK[@SNAPSHOT]")]
@@ -39,26 +40,11 @@ pub(crate) struct CloneDisk {
     /// The tenant that owns the clone, or `none`
     #[arg(long)]
     tenant: Option<String>,
-    /// Number of copies of what is written to the clone, 1 to 6
-    #[arg(long)]
-    replication_factor: Option<u8>,
-    /// Spread the copies over nodes, racks or data centres
-    #[arg(long, value_enum)]
-    placement: Option<Placement>,
+    #[command(flatten)]
+    policy: PolicyFlags,
     /// Keep the copies within these data centres, separated by commas. A rack-aware disk takes one
     #[arg(long, value_name = "NAMES", value_delimiter = ',', aliases = DATA_CENTRES_ALIASES)]
     data_centres: Option<Vec<String>>,
-    /// The kind of device that stores the data; `auto` moves it by use
-    #[arg(long, value_enum)]
-    residence: Option<ResidenceName>,
-    /// Compress data inline (Snappy); `--compression=false` turns it off
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new())]
-    compression: Option<bool>,
-    /// Cache blocks on the proxies' local flash (`[cache]`); `--client-cache=false` turns it off
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new())]
-    client_cache: Option<bool>,
     #[command(flatten)]
     _fixed: super::services::RefusedFlags,
     /// Free text that `disk show` prints
@@ -75,31 +61,34 @@ pub(crate) struct CloneDisk {
     schedule: ScheduleFlags,
 }
 
+impl CloneDisk {
+    /// Reads the CHAP secrets.
+    pub(super) fn into_spec(self, size_bytes: Option<u64>) -> anyhow::Result<CloneSpec> {
+        Ok(CloneSpec {
+            name: self.name,
+            snapshot: self.source.snapshot,
+            size_bytes,
+            read_only: self.read_only,
+            description: self.description,
+            tenant: self.tenant.map(unless_none),
+            class: self.class.map(unless_none),
+            data_centres: self.data_centres.as_deref().map(trimmed),
+            protected: self.protect,
+            access: self.access.into_change()?,
+            qos: self.qos.change(),
+            ..CloneSpec::from_policy(self.policy.fields())
+        })
+    }
+}
+
 pub(super) async fn run(session: &Session, options: CloneDisk) -> anyhow::Result<()> {
-    let Source { disk, snapshot } = options.source;
+    let (disk, schedule) = (options.source.disk.clone(), options.schedule);
     let size_bytes = match &options.size {
         Some(size) => Some(size_bytes(size, find(session, &disk).await?.block_size)?),
         None => None,
     };
-    let spec = CloneSpec {
-        name: options.name,
-        snapshot,
-        size_bytes,
-        read_only: options.read_only,
-        description: options.description,
-        tenant: options.tenant.map(unless_none),
-        class: options.class.map(unless_none),
-        replication_factor: options.replication_factor,
-        placement: options.placement.map(Into::into),
-        residence: options.residence.map(Into::into),
-        compression: options.compression,
-        client_cache: options.client_cache,
-        data_centres: options.data_centres.as_deref().map(trimmed),
-        protected: options.protect,
-        access: options.access.into_change()?,
-        qos: options.qos.change(),
-    };
-    let schedule = options.schedule.checked(session, None).await?;
+    let spec = options.into_spec(size_bytes)?;
+    let schedule = schedule.checked(session, None).await?;
     let cloning = session.client.clone_disk(&disk, spec, None);
     let clone = session.wait("cloning the disk", cloning).await?;
     let clone = schedule::set(session, clone, schedule, Some("created")).await?;

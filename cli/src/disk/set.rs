@@ -1,14 +1,12 @@
 //! `hedgerow disk set`: changes the policy, options, owner and rules of a disk.
 
 use clap::{ArgAction, ArgGroup, Args};
-use hedgerow_admin::{DiskChange, DiskDetails};
+use hedgerow_admin::{DiskChange, DiskDetails, HasPolicy as _};
 use hedgerow_protocol::Policy;
 
 use super::access::AccessFlags;
 use super::schedule::{self, ScheduleFlags};
-use super::{
-    DATA_CENTRES_ALIASES, Placement, ResidenceName, print_details, show, trimmed, unless_none,
-};
+use super::{DATA_CENTRES_ALIASES, PolicyFlags, print_details, show, trimmed, unless_none};
 use crate::client::Session;
 use crate::limit::QosFlags;
 
@@ -16,9 +14,10 @@ use crate::limit::QosFlags;
 #[derive(Args, Debug)]
 #[command(group(
     ArgGroup::new("setting").required(true).multiple(true).args(AccessFlags::IDS).args(QosFlags::IDS)
-        .args(ScheduleFlags::IDS)
+        .args(ScheduleFlags::IDS).args(PolicyFlags::IDS)
 ))]
 #[command(override_usage = "hedgerow disk set <NAME> <OPTION>...")]
+#[command(mut_args(PolicyFlags::for_set))]
 pub(crate) struct SetDisk {
     /// The disk's name
     name: String,
@@ -29,13 +28,8 @@ pub(crate) struct SetDisk {
     /// The tenant that owns the disk, or `none`
     #[arg(long, group = "setting")]
     tenant: Option<String>,
-    /// Number of copies of the data, 1 to 6
-    #[arg(long, group = "setting")]
-    replication_factor: Option<u8>,
-    /// Spread the copies over nodes, racks or data centres. Another rule discards the disk's list
-    /// of data centres
-    #[arg(long, group = "setting", value_enum)]
-    placement: Option<Placement>,
+    #[command(flatten)]
+    policy: PolicyFlags,
     /// Keep the copies within these data centres, separated by commas. A rack-aware disk takes one
     #[arg(long, group = "setting", value_name = "NAMES", value_delimiter = ',')]
     #[arg(aliases = DATA_CENTRES_ALIASES)]
@@ -44,19 +38,6 @@ pub(crate) struct SetDisk {
     #[arg(long, group = "setting", alias = "any-data-center")]
     #[arg(conflicts_with = "data_centres")]
     any_data_centre: bool,
-    /// The kind of device that stores the data; `auto` moves it by use
-    #[arg(long, group = "setting", value_enum)]
-    residence: Option<ResidenceName>,
-    /// Whether new writes are compressed (Snappy). Existing data stays as it is
-    #[arg(long, group = "setting", value_name = "BOOL")]
-    #[arg(num_args = 0..=1, default_missing_value = "true")]
-    #[arg(value_parser = clap::builder::BoolishValueParser::new())]
-    compression: Option<bool>,
-    /// Whether proxies cache blocks on their local flash (`[cache]`)
-    #[arg(long, group = "setting", value_name = "BOOL")]
-    #[arg(num_args = 0..=1, default_missing_value = "true")]
-    #[arg(value_parser = clap::builder::BoolishValueParser::new())]
-    client_cache: Option<bool>,
     #[command(flatten)]
     _fixed: super::services::RefusedFlags,
     /// Free text that `disk show` prints
@@ -95,7 +76,7 @@ fn refuse_block_size(_: &str) -> Result<String, &'static str> {
 }
 
 impl SetDisk {
-    fn into_change(self) -> anyhow::Result<DiskChange> {
+    pub(super) fn into_change(self) -> anyhow::Result<DiskChange> {
         let named = self.data_centres.as_deref().map(trimmed);
         let mut access = self.access.into_change()?;
         access.chap = access.chap.or(self.no_chap.then_some(None));
@@ -103,11 +84,6 @@ impl SetDisk {
         Ok(DiskChange {
             tenant: self.tenant.map(unless_none),
             class: self.class.map(unless_none),
-            replication_factor: self.replication_factor,
-            placement: self.placement.map(Into::into),
-            residence: self.residence.map(Into::into),
-            compression: self.compression,
-            client_cache: self.client_cache,
             description: self.description,
             data_centres: named.or(self.any_data_centre.then(Vec::new)),
             protected: self.protect,
@@ -115,6 +91,7 @@ impl SetDisk {
             space_threshold_percent: self.space_threshold.map(|given| given.0),
             access,
             qos: self.qos.change(),
+            ..DiskChange::from_policy(self.policy.fields())
         })
     }
 }

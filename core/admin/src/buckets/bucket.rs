@@ -3,14 +3,16 @@
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
     BucketEntry, BucketRef, BucketReply, BucketRequest, BucketStatus, BucketUsage, DiskEdit,
-    Encryption, NewBucket, PlacementRule, Policy, PolicyEdit, Residence, ServicesEdit, Versioning,
+    NewBucket, Policy, Versioning,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::unexpected;
 use crate::tenancy::nullable;
-use crate::{AdminClient, AdminError, Disk, ErrorCode, Qos, QosChange};
+use crate::{
+    AdminClient, AdminError, Disk, ErrorCode, HasPolicy as _, Qos, QosChange, with_policy_fields,
+};
 
 /// The buckets of a page, unless the caller asks for another number.
 const PAGE_BUCKETS_DEFAULT: u32 = 50;
@@ -50,57 +52,39 @@ impl From<BucketUsage> for BucketTotals {
     }
 }
 
-/// A bucket to be created. Settings that are given override those of its class.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct BucketSpec {
-    /// Its name, unique among the cluster's buckets and disks.
-    #[schema(pattern = "^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$", example = "photos")]
-    pub name: String,
-    /// Free text for people, at most 1,024 bytes.
-    #[serde(default)]
-    #[schema(max_length = 1024)]
-    pub description: String,
-    /// Its owner. A tenant's buckets are always its own.
-    #[schema(max_length = 63)]
-    pub tenant: Option<String>,
-    /// The class of service to take its policy and QoS limits from.
-    #[schema(max_length = 63)]
-    pub class: Option<String>,
-    /// The number of copies.
-    #[schema(minimum = 1, maximum = 6)]
-    pub replication_factor: Option<u8>,
-    /// How the copies are spread.
-    #[schema(value_type = Option<crate::schema::PlacementRule>)]
-    pub placement: Option<PlacementRule>,
-    /// The kind of pool.
-    #[schema(value_type = Option<crate::schema::Residence>)]
-    pub residence: Option<Residence>,
-    /// Whether writes are compressed.
-    pub compression: Option<bool>,
-    /// Whether equal blocks are stored once. This cannot be changed later.
-    pub deduplication: Option<bool>,
-    /// The cipher. This cannot be changed later.
-    #[schema(value_type = Option<crate::schema::Encryption>)]
-    pub encryption: Option<Encryption>,
-    /// Whether proxies cache its blocks on their local flash.
-    pub client_cache: Option<bool>,
-    /// The block size in bytes: 512, 4096 (the default) or 65536. An object takes whole blocks.
-    #[schema(schema_with = crate::schema::block_size)]
-    pub block_size: Option<u32>,
-    /// The data centres that its copies stay within; empty for any.
-    #[serde(default)]
-    #[schema(max_items = 12)]
-    pub data_centres: Vec<String>,
-    /// Whether it refuses deletion.
-    #[serde(default)]
-    pub protected: bool,
-    /// The partitions that its keys are spread over; 16 by default.
-    #[schema(minimum = 1, maximum = 1024)]
-    pub partitions: Option<u16>,
-    /// Its limits.
-    #[serde(default)]
-    pub qos: QosChange,
+with_policy_fields! {
+    all,
+    /// A bucket to be created. Settings that are given override those of its class.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct BucketSpec {
+        /// Its name, unique among the cluster's buckets and disks.
+        #[schema(pattern = "^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$", example = "photos")]
+        pub name: String,
+        /// Free text for people, at most 1,024 bytes.
+        #[serde(default)]
+        #[schema(max_length = 1024)]
+        pub description: String,
+        /// Its owner. A tenant's buckets are always its own.
+        #[schema(max_length = 63)]
+        pub tenant: Option<String>,
+        /// The class of service to take its policy and QoS limits from.
+        #[schema(max_length = 63)]
+        pub class: Option<String>,
+        /// The data centres that its copies stay within; empty for any.
+        #[serde(default)]
+        #[schema(max_items = 12)]
+        pub data_centres: Vec<String>,
+        /// Whether it refuses deletion.
+        #[serde(default)]
+        pub protected: bool,
+        /// The partitions that its keys are spread over; 16 by default.
+        #[schema(minimum = 1, maximum = 1024)]
+        pub partitions: Option<u16>,
+        /// Its limits.
+        #[serde(default)]
+        pub qos: QosChange,
+    }
 }
 
 /// The quotas of a bucket that are to change; `null` removes one. Its other settings are those of
@@ -284,27 +268,18 @@ impl AdminClient {
     }
 
     pub(super) fn new_bucket(&self, spec: BucketSpec, nonce: Option<u64>) -> NewBucket {
+        let (policy, services) = spec.policy().edits();
         let mut settings = DiskEdit {
             tenant: spec.tenant.map(Some).into(),
             class: spec.class.map(Some).into(),
-            policy: PolicyEdit {
-                replication_factor: spec.replication_factor,
-                placement: spec.placement,
-                residence: spec.residence,
-                compression: spec.compression,
-                block_size: spec.block_size,
-            },
+            policy,
             description: Some(spec.description).filter(|text| !text.is_empty()),
             data_centres: Some(spec.data_centres).filter(|names| !names.is_empty()),
             protected: spec.protected.then_some(true),
             qos: spec.qos.into(),
             ..DiskEdit::default()
         };
-        settings.set_services(&ServicesEdit {
-            deduplication: spec.deduplication,
-            encryption: spec.encryption,
-            client_cache: spec.client_cache,
-        });
+        settings.set_services(&services);
         NewBucket {
             nonce: self.nonce_or_drawn(nonce),
             name: spec.name,

@@ -11,7 +11,7 @@ use hedgerow_protocol::{
 use super::unexpected;
 use crate::{
     AdminClient, AdminError, BucketSpec, ChangePage, Disk, DiskAccessChange, DiskSpec, ErrorCode,
-    Snapshot,
+    HasPolicy as _, Snapshot,
 };
 
 fn reference(bucket: &Disk) -> BucketRef {
@@ -27,23 +27,17 @@ fn bucket_spec(spec: DiskSpec, partitions: u16) -> Result<BucketSpec, AdminError
         let text = "a bucket cannot have initiators, IP ranges, CHAP or exports";
         return Err(AdminError::new(ErrorCode::Invalid, text));
     }
+    let policy = spec.policy();
     Ok(BucketSpec {
         name: spec.name,
         description: spec.description,
         tenant: spec.tenant,
         class: spec.class,
-        replication_factor: spec.replication_factor,
-        placement: spec.placement,
-        residence: spec.residence,
-        compression: spec.compression,
-        deduplication: spec.deduplication,
-        encryption: spec.encryption,
-        client_cache: spec.client_cache,
-        block_size: spec.block_size,
         data_centres: spec.data_centres,
         protected: spec.protected,
         partitions: Some(partitions),
         qos: spec.qos,
+        ..BucketSpec::from_policy(policy)
     })
 }
 

@@ -2,69 +2,63 @@
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
-    DiskEdit, Extensions, FamilyMember, Flattening, NewClone, ParentLink, PlacementRule,
-    PolicyEdit, Residence, ServicesEdit, SnapshotReply, SnapshotRequest,
+    DiskEdit, Extensions, FamilyMember, Flattening, NewClone, ParentLink, SnapshotReply,
+    SnapshotRequest,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{one_disk, unexpected};
 use crate::tenancy::nullable;
-use crate::{AdminClient, AdminError, Disk, DiskAccessChange, DiskDetails, QosChange};
+use crate::{
+    AdminClient, AdminError, Disk, DiskAccessChange, DiskDetails, HasPolicy as _, QosChange,
+    with_policy_fields,
+};
 
-/// A clone to be created. It takes from its parent the policy, owner, class, access rules and
-/// limits that are not given, and always the block size, the deduplication and the cipher.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CloneSpec {
-    /// Its name, unique in the cluster.
-    #[schema(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1-test")]
-    pub name: String,
-    /// The snapshot to clone; by default the disk as it is now.
-    #[schema(pattern = "^[A-Za-z0-9][A-Za-z0-9_.:-]{0,127}$")]
-    pub snapshot: Option<String>,
-    /// Its size, if it is to be larger than the snapshot: a multiple of the block size.
-    #[schema(minimum = 512, maximum = 1152921504606846976_u64, multiple_of = 512)]
-    pub size_bytes: Option<u64>,
-    /// Whether it refuses writes. This cannot be changed later.
-    #[serde(default)]
-    pub read_only: bool,
-    /// Free text for people, at most 1,024 bytes.
-    #[schema(max_length = 1024)]
-    pub description: Option<String>,
-    /// Its owner; `null` for none. A tenant's disks are always its own.
-    #[serde(default, deserialize_with = "nullable")]
-    #[schema(value_type = Option<String>, max_length = 63)]
-    pub tenant: Option<Option<String>>,
-    /// The class to take its policy and QoS limits from; `null` for none.
-    #[serde(default, deserialize_with = "nullable")]
-    #[schema(value_type = Option<String>, max_length = 63)]
-    pub class: Option<Option<String>>,
-    /// The number of copies of what is written to it.
-    #[schema(minimum = 1, maximum = 6)]
-    pub replication_factor: Option<u8>,
-    /// How the copies are spread.
-    #[schema(value_type = Option<crate::schema::PlacementRule>)]
-    pub placement: Option<PlacementRule>,
-    /// The kind of pool.
-    #[schema(value_type = Option<crate::schema::Residence>)]
-    pub residence: Option<Residence>,
-    /// Whether writes are compressed.
-    pub compression: Option<bool>,
-    /// Whether proxies cache its blocks on their local flash.
-    pub client_cache: Option<bool>,
-    /// The data centres that its copies stay within; empty for any.
-    #[schema(max_items = 12)]
-    pub data_centres: Option<Vec<String>>,
-    /// Whether it refuses deletion and shrinking.
-    #[serde(default)]
-    pub protected: bool,
-    /// Who may use it.
-    #[serde(default)]
-    pub access: DiskAccessChange,
-    /// Its limits.
-    #[serde(default)]
-    pub qos: QosChange,
+with_policy_fields! {
+    changeable,
+    /// A clone to be created. It takes from its parent the policy, owner, class, access rules and
+    /// limits that are not given, and always the block size, the deduplication and the cipher.
+    /// Its number of copies applies to what is written to it.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct CloneSpec {
+        /// Its name, unique in the cluster.
+        #[schema(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1-test")]
+        pub name: String,
+        /// The snapshot to clone; by default the disk as it is now.
+        #[schema(pattern = "^[A-Za-z0-9][A-Za-z0-9_.:-]{0,127}$")]
+        pub snapshot: Option<String>,
+        /// Its size, if it is to be larger than the snapshot: a multiple of the block size.
+        #[schema(minimum = 512, maximum = 1152921504606846976_u64, multiple_of = 512)]
+        pub size_bytes: Option<u64>,
+        /// Whether it refuses writes. This cannot be changed later.
+        #[serde(default)]
+        pub read_only: bool,
+        /// Free text for people, at most 1,024 bytes.
+        #[schema(max_length = 1024)]
+        pub description: Option<String>,
+        /// Its owner; `null` for none. A tenant's disks are always its own.
+        #[serde(default, deserialize_with = "nullable")]
+        #[schema(value_type = Option<String>, max_length = 63)]
+        pub tenant: Option<Option<String>>,
+        /// The class to take its policy and QoS limits from; `null` for none.
+        #[serde(default, deserialize_with = "nullable")]
+        #[schema(value_type = Option<String>, max_length = 63)]
+        pub class: Option<Option<String>>,
+        /// The data centres that its copies stay within; empty for any.
+        #[schema(max_items = 12)]
+        pub data_centres: Option<Vec<String>>,
+        /// Whether it refuses deletion and shrinking.
+        #[serde(default)]
+        pub protected: bool,
+        /// Who may use it.
+        #[serde(default)]
+        pub access: DiskAccessChange,
+        /// Its limits.
+        #[serde(default)]
+        pub qos: QosChange,
+    }
 }
 
 /// The snapshot that a disk was cloned from. Either may have been deleted since.
@@ -178,26 +172,18 @@ impl AdminClient {
         spec: CloneSpec,
         nonce: Option<u64>,
     ) -> Result<DiskDetails, AdminError> {
+        let (policy, services) = spec.policy().edits();
         let mut edit = DiskEdit {
             tenant: spec.tenant.into(),
             class: spec.class.into(),
-            policy: PolicyEdit {
-                replication_factor: spec.replication_factor,
-                placement: spec.placement,
-                residence: spec.residence,
-                compression: spec.compression,
-                block_size: None,
-            },
+            policy,
             description: spec.description,
             data_centres: spec.data_centres,
             protected: spec.protected.then_some(true),
             qos: spec.qos.into(),
             ..spec.access.into_edit()?
         };
-        edit.set_services(&ServicesEdit {
-            client_cache: spec.client_cache,
-            ..ServicesEdit::default()
-        });
+        edit.set_services(&services);
         let request = SnapshotRequest::Clone(Box::new(NewClone {
             nonce: self.nonce_or_drawn(nonce),
             disk: disk.to_owned(),

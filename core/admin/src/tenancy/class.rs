@@ -1,14 +1,11 @@
 //! Classes of service: their JSON forms, and the requests that create, show and change them.
 
-use hedgerow_protocol::{
-    ClassEdit, ClassRecord, Encryption, Extensions, PlacementRule, Policy, PolicyEdit, Residence,
-    ServicesEdit, TenancyReply, TenancyRequest,
-};
+use hedgerow_protocol::{ClassEdit, ClassRecord, Extensions, Policy, TenancyReply, TenancyRequest};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Qos, QosChange, unexpected};
-use crate::{AdminClient, AdminError, ErrorCode};
+use crate::{AdminClient, AdminError, ErrorCode, HasPolicy as _, with_policy_fields};
 
 /// A named set of disk settings. A disk copies them, so a change leaves existing disks as they are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
@@ -45,95 +42,50 @@ impl From<ClassRecord> for Class {
     }
 }
 
-/// A class to be created. What is not given is as for a disk without a class.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewClass {
-    /// Its name.
-    #[schema(pattern = "^[a-z0-9][a-z0-9.-]{0,62}$", example = "database")]
-    pub name: String,
-    /// Free text for people, at most 1,024 bytes.
-    #[serde(default)]
-    #[schema(max_length = 1024)]
-    pub description: String,
-    /// The number of copies.
-    #[schema(minimum = 1, maximum = 6)]
-    pub replication_factor: Option<u8>,
-    /// How the copies are spread.
-    #[schema(value_type = Option<crate::schema::PlacementRule>)]
-    pub placement: Option<PlacementRule>,
-    /// The kind of pool.
-    #[schema(value_type = Option<crate::schema::Residence>)]
-    pub residence: Option<Residence>,
-    /// Whether writes are compressed.
-    pub compression: Option<bool>,
-    /// Whether equal blocks are stored once.
-    pub deduplication: Option<bool>,
-    /// The cipher.
-    #[schema(value_type = Option<crate::schema::Encryption>)]
-    pub encryption: Option<Encryption>,
-    /// Whether proxies cache the blocks on their local flash.
-    pub client_cache: Option<bool>,
-    /// The logical block size in bytes: 512 (the default), 4096 or 65536.
-    #[schema(schema_with = crate::schema::block_size)]
-    pub block_size: Option<u32>,
-    /// The limits of each of its disks.
-    #[serde(default)]
-    pub qos: QosChange,
+with_policy_fields! {
+    all,
+    /// A class to be created. What is not given is as for a disk without a class.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct NewClass {
+        /// Its name.
+        #[schema(pattern = "^[a-z0-9][a-z0-9.-]{0,62}$", example = "database")]
+        pub name: String,
+        /// Free text for people, at most 1,024 bytes.
+        #[serde(default)]
+        #[schema(max_length = 1024)]
+        pub description: String,
+        /// The limits of each of its disks.
+        #[serde(default)]
+        pub qos: QosChange,
+    }
 }
 
-/// The settings of a class that are to change.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ClassChange {
-    /// Free text for people, at most 1,024 bytes.
-    #[schema(max_length = 1024)]
-    pub description: Option<String>,
-    /// The number of copies.
-    #[schema(minimum = 1, maximum = 6)]
-    pub replication_factor: Option<u8>,
-    /// How the copies are spread.
-    #[schema(value_type = Option<crate::schema::PlacementRule>)]
-    pub placement: Option<PlacementRule>,
-    /// The kind of pool.
-    #[schema(value_type = Option<crate::schema::Residence>)]
-    pub residence: Option<Residence>,
-    /// Whether writes are compressed.
-    pub compression: Option<bool>,
-    /// Whether equal blocks are stored once.
-    pub deduplication: Option<bool>,
-    /// The cipher.
-    #[schema(value_type = Option<crate::schema::Encryption>)]
-    pub encryption: Option<Encryption>,
-    /// Whether proxies cache the blocks on their local flash.
-    pub client_cache: Option<bool>,
-    /// The logical block size in bytes: 512 (the default), 4096 or 65536.
-    #[schema(schema_with = crate::schema::block_size)]
-    pub block_size: Option<u32>,
-    /// The limits of each of its disks.
-    #[serde(default)]
-    pub qos: QosChange,
+with_policy_fields! {
+    all,
+    /// The settings of a class that are to change.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct ClassChange {
+        /// Free text for people, at most 1,024 bytes.
+        #[schema(max_length = 1024)]
+        pub description: Option<String>,
+        /// The limits of each of its disks.
+        #[serde(default)]
+        pub qos: QosChange,
+    }
 }
 
 impl From<ClassChange> for ClassEdit {
     fn from(change: ClassChange) -> Self {
+        let (policy, services) = change.policy().edits();
         let mut edit = Self {
             description: change.description,
-            policy: PolicyEdit {
-                replication_factor: change.replication_factor,
-                placement: change.placement,
-                residence: change.residence,
-                compression: change.compression,
-                block_size: change.block_size,
-            },
+            policy,
             qos: change.qos.into(),
             extensions: Extensions::default(),
         };
-        edit.set_services(&ServicesEdit {
-            deduplication: change.deduplication,
-            encryption: change.encryption,
-            client_cache: change.client_cache,
-        });
+        edit.set_services(&services);
         edit
     }
 }
@@ -148,17 +100,11 @@ impl AdminClient {
         class: NewClass,
         nonce: Option<u64>,
     ) -> Result<Class, AdminError> {
+        let policy = class.policy();
         let edit = ClassEdit::from(ClassChange {
             description: Some(class.description),
-            replication_factor: class.replication_factor,
-            placement: class.placement,
-            residence: class.residence,
-            compression: class.compression,
-            deduplication: class.deduplication,
-            encryption: class.encryption,
-            client_cache: class.client_cache,
-            block_size: class.block_size,
             qos: class.qos,
+            ..ClassChange::from_policy(policy)
         });
         let (nonce, name) = (self.nonce_or_drawn(nonce), class.name);
         let request = TenancyRequest::CreateClass { nonce, name, edit };

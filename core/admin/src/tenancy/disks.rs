@@ -5,137 +5,111 @@
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
-    DiskEdit, DiskRange, Edit, Encryption, Extensions, NodeHolding, NodeState, PlacementRule,
-    Policy, PolicyChange, PolicyEdit, Residence, ScsiEdit, ServicesEdit, TenancyReply,
-    TenancyRequest,
+    DiskEdit, DiskRange, Edit, Extensions, NodeHolding, NodeState, Policy, PolicyChange, ScsiEdit,
+    ServicesEdit, TenancyReply, TenancyRequest,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{DiskAccessChange, QosChange, nullable, unexpected};
-use crate::{AdminClient, AdminError, Disk, DiskDetails, DiskType, NewDisk, node_id};
+use crate::{
+    AdminClient, AdminError, Disk, DiskDetails, DiskType, HasPolicy as _, NewDisk, node_id,
+    with_policy_fields,
+};
 
 /// The disks of a page, unless the caller asks for another number.
 const PAGE_DISKS_DEFAULT: u32 = 50;
 
-/// A disk to be created. Settings that are given override those of its class.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct DiskSpec {
-    /// Its name, unique in the cluster.
-    #[schema(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1")]
-    pub name: String,
-    /// `block` (the default), or `nfs` for a file share.
-    #[serde(default, rename = "type")]
-    pub disk_type: DiskType,
-    /// Its size: a multiple of the block size, at most 1 EiB. A share has 1 MiB to 16 PiB.
-    #[schema(minimum = 512, maximum = 1152921504606846976_u64)]
-    #[schema(multiple_of = 512, example = 1073741824)]
-    pub size_bytes: u64,
-    /// Free text for people, at most 1,024 bytes.
-    #[serde(default)]
-    #[schema(max_length = 1024)]
-    pub description: String,
-    /// Its owner. A tenant's disks are always its own.
-    #[schema(max_length = 63)]
-    pub tenant: Option<String>,
-    /// The class of service to take its policy and QoS limits from.
-    #[schema(max_length = 63)]
-    pub class: Option<String>,
-    /// The number of copies.
-    #[schema(minimum = 1, maximum = 6)]
-    pub replication_factor: Option<u8>,
-    /// How the copies are spread.
-    #[schema(value_type = Option<crate::schema::PlacementRule>)]
-    pub placement: Option<PlacementRule>,
-    /// The kind of pool.
-    #[schema(value_type = Option<crate::schema::Residence>)]
-    pub residence: Option<Residence>,
-    /// Whether writes are compressed.
-    pub compression: Option<bool>,
-    /// Whether equal blocks are stored once. This cannot be changed later.
-    pub deduplication: Option<bool>,
-    /// The cipher. This cannot be changed later.
-    #[schema(value_type = Option<crate::schema::Encryption>)]
-    pub encryption: Option<Encryption>,
-    /// Whether proxies cache its blocks on their local flash.
-    pub client_cache: Option<bool>,
-    /// The logical block size in bytes: 512 (the default), 4096 or 65536.
-    #[schema(schema_with = crate::schema::block_size)]
-    pub block_size: Option<u32>,
-    /// The data centres that its copies stay within; empty for any.
-    #[serde(default)]
-    #[schema(max_items = 12)]
-    pub data_centres: Vec<String>,
-    /// Whether it refuses deletion and shrinking.
-    #[serde(default)]
-    pub protected: bool,
-    /// Whether several proxies may read and write it at once. This cannot be changed later.
-    #[serde(default)]
-    pub clustered: bool,
-    /// Whether it is a Cluster Shared Volume of a Windows failover cluster. Implies `clustered`.
-    #[serde(default)]
-    pub csv: bool,
-    /// Whether it is for raw device mapping: it needs `access.initiators`, and is never shrunk.
-    #[serde(default)]
-    pub rdm: bool,
-    /// iSCSI hosts are warned when this share of its size is mapped.
-    #[schema(minimum = 1, maximum = 100)]
-    pub space_threshold_percent: Option<u8>,
-    /// Who may use it; everybody by default.
-    #[serde(default)]
-    pub access: DiskAccessChange,
-    /// Its limits.
-    #[serde(default)]
-    pub qos: QosChange,
+with_policy_fields! {
+    all,
+    /// A disk to be created. Settings that are given override those of its class.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct DiskSpec {
+        /// Its name, unique in the cluster.
+        #[schema(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1")]
+        pub name: String,
+        /// `block` (the default), or `nfs` for a file share.
+        #[serde(default, rename = "type")]
+        pub disk_type: DiskType,
+        /// Its size: a multiple of the block size, at most 1 EiB. A share has 1 MiB to 16 PiB.
+        #[schema(minimum = 512, maximum = 1152921504606846976_u64)]
+        #[schema(multiple_of = 512, example = 1073741824)]
+        pub size_bytes: u64,
+        /// Free text for people, at most 1,024 bytes.
+        #[serde(default)]
+        #[schema(max_length = 1024)]
+        pub description: String,
+        /// Its owner. A tenant's disks are always its own.
+        #[schema(max_length = 63)]
+        pub tenant: Option<String>,
+        /// The class of service to take its policy and QoS limits from.
+        #[schema(max_length = 63)]
+        pub class: Option<String>,
+        /// The data centres that its copies stay within; empty for any.
+        #[serde(default)]
+        #[schema(max_items = 12)]
+        pub data_centres: Vec<String>,
+        /// Whether it refuses deletion and shrinking.
+        #[serde(default)]
+        pub protected: bool,
+        /// Whether several proxies may read and write it at once. This cannot be changed later.
+        #[serde(default)]
+        pub clustered: bool,
+        /// Whether it is a Cluster Shared Volume of a Windows failover cluster. Implies `clustered`.
+        #[serde(default)]
+        pub csv: bool,
+        /// Whether it is for raw device mapping: it needs `access.initiators`, and is never shrunk.
+        #[serde(default)]
+        pub rdm: bool,
+        /// iSCSI hosts are warned when this share of its size is mapped.
+        #[schema(minimum = 1, maximum = 100)]
+        pub space_threshold_percent: Option<u8>,
+        /// Who may use it; everybody by default.
+        #[serde(default)]
+        pub access: DiskAccessChange,
+        /// Its limits.
+        #[serde(default)]
+        pub qos: QosChange,
+    }
 }
 
-/// The settings of a disk that are to change, all at once or not at all.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct DiskChange {
-    /// Free text for people, at most 1,024 bytes.
-    #[schema(max_length = 1024)]
-    pub description: Option<String>,
-    /// Its owner; `null` for none.
-    #[serde(default, deserialize_with = "nullable")]
-    #[schema(value_type = Option<String>, max_length = 63)]
-    pub tenant: Option<Option<String>>,
-    /// The class to take its policy (but not the block size, deduplication or cipher) and QoS
-    /// limits from. `null` removes only the name.
-    #[serde(default, deserialize_with = "nullable")]
-    #[schema(value_type = Option<String>, max_length = 63)]
-    pub class: Option<Option<String>>,
-    /// The number of copies.
-    #[schema(minimum = 1, maximum = 6)]
-    pub replication_factor: Option<u8>,
-    /// How the copies are spread.
-    #[schema(value_type = Option<crate::schema::PlacementRule>)]
-    pub placement: Option<PlacementRule>,
-    /// The kind of pool.
-    #[schema(value_type = Option<crate::schema::Residence>)]
-    pub residence: Option<Residence>,
-    /// Whether writes are compressed.
-    pub compression: Option<bool>,
-    /// Whether proxies cache its blocks on their local flash.
-    pub client_cache: Option<bool>,
-    /// The data centres that its copies stay within; empty for any.
-    #[schema(max_items = 12)]
-    pub data_centres: Option<Vec<String>>,
-    /// Whether it refuses deletion and shrinking.
-    pub protected: Option<bool>,
-    /// Whether it is for raw device mapping: it needs `access.initiators`, and is never shrunk.
-    pub rdm: Option<bool>,
-    /// iSCSI hosts are warned when this share of its size is mapped; `null` for never.
-    #[serde(default, deserialize_with = "nullable")]
-    #[schema(value_type = Option<u8>, minimum = 1, maximum = 100)]
-    pub space_threshold_percent: Option<Option<u8>>,
-    /// Who may use it.
-    #[serde(default)]
-    pub access: DiskAccessChange,
-    /// Its limits.
-    #[serde(default)]
-    pub qos: QosChange,
+with_policy_fields! {
+    changeable,
+    /// The settings of a disk that are to change, all at once or not at all.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct DiskChange {
+        /// Free text for people, at most 1,024 bytes.
+        #[schema(max_length = 1024)]
+        pub description: Option<String>,
+        /// Its owner; `null` for none.
+        #[serde(default, deserialize_with = "nullable")]
+        #[schema(value_type = Option<String>, max_length = 63)]
+        pub tenant: Option<Option<String>>,
+        /// The class to take its policy (but not the block size, deduplication or cipher) and QoS
+        /// limits from. `null` removes only the name.
+        #[serde(default, deserialize_with = "nullable")]
+        #[schema(value_type = Option<String>, max_length = 63)]
+        pub class: Option<Option<String>>,
+        /// The data centres that its copies stay within; empty for any.
+        #[schema(max_items = 12)]
+        pub data_centres: Option<Vec<String>>,
+        /// Whether it refuses deletion and shrinking.
+        pub protected: Option<bool>,
+        /// Whether it is for raw device mapping: it needs `access.initiators`, and is never shrunk.
+        pub rdm: Option<bool>,
+        /// iSCSI hosts are warned when this share of its size is mapped; `null` for never.
+        #[serde(default, deserialize_with = "nullable")]
+        #[schema(value_type = Option<u8>, minimum = 1, maximum = 100)]
+        pub space_threshold_percent: Option<Option<u8>>,
+        /// Who may use it.
+        #[serde(default)]
+        pub access: DiskAccessChange,
+        /// Its limits.
+        #[serde(default)]
+        pub qos: QosChange,
+    }
 }
 
 /// Which disks a page shows.
@@ -230,27 +204,18 @@ impl AdminClient {
         nonce: Option<u64>,
         awaits_restore: bool,
     ) -> Result<DiskDetails, AdminError> {
+        let (policy, services) = spec.policy().edits();
         let mut edit = DiskEdit {
             tenant: spec.tenant.map(Some).into(),
             class: spec.class.map(Some).into(),
-            policy: PolicyEdit {
-                replication_factor: spec.replication_factor,
-                placement: spec.placement,
-                residence: spec.residence,
-                compression: spec.compression,
-                block_size: spec.block_size,
-            },
+            policy,
             description: Some(spec.description).filter(|text| !text.is_empty()),
             data_centres: Some(spec.data_centres).filter(|names| !names.is_empty()),
             protected: spec.protected.then_some(true),
             qos: spec.qos.into(),
             ..spec.access.into_edit()?
         };
-        edit.set_services(&ServicesEdit {
-            deduplication: spec.deduplication,
-            encryption: spec.encryption,
-            client_cache: spec.client_cache,
-        });
+        edit.set_services(&services);
         edit.set_scsi(&ScsiEdit {
             clustered: spec.clustered,
             csv: spec.csv,
@@ -295,26 +260,18 @@ impl AdminClient {
         seen: &DiskDetails,
         change: DiskChange,
     ) -> Result<DiskDetails, AdminError> {
+        let (policy, services) = change.policy().edits();
         let mut edit = DiskEdit {
             tenant: change.tenant.into(),
             class: change.class.into(),
-            policy: PolicyEdit {
-                replication_factor: change.replication_factor,
-                placement: change.placement,
-                residence: change.residence,
-                compression: change.compression,
-                block_size: None,
-            },
+            policy,
             description: change.description,
             data_centres: change.data_centres,
             protected: change.protected,
             qos: change.qos.into(),
             ..change.access.into_edit()?
         };
-        edit.set_services(&ServicesEdit {
-            client_cache: change.client_cache,
-            ..ServicesEdit::default()
-        });
+        edit.set_services(&services);
         edit.set_scsi(&ScsiEdit {
             rdm: change.rdm,
             space_threshold_percent: change.space_threshold_percent.into(),

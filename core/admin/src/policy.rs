@@ -1,0 +1,127 @@
+//! The policy fields of JSON requests, declared once, and their conversion to wire structs.
+//!
+//! A macro adds the fields to each request, because `serde(flatten)` does not work with
+//! `deny_unknown_fields`, and callers name the fields directly.
+//! Does not: validate values (the cluster does).
+
+use hedgerow_protocol::{PolicyEdit, ServicesEdit};
+use utoipa::ToSchema;
+
+/// A request that has some or all of the [`PolicyFields`].
+pub trait HasPolicy {
+    /// Its policy fields. Those that it lacks are `None`.
+    fn policy(&self) -> PolicyFields;
+
+    /// The default request, with those fields of `policy` that it has.
+    fn from_policy(policy: PolicyFields) -> Self;
+}
+
+/// Appends policy fields to a struct that derives `Default` and `ToSchema`, and implements
+/// [`HasPolicy`]. The first argument selects the fields:
+///
+/// - `changeable`: those that can change on an existing disk;
+/// - `restorable`: also deduplication and encryption, which a restore may choose;
+/// - `all`: also the block size.
+#[macro_export]
+macro_rules! with_policy_fields {
+    (all, $($input:tt)*) => {
+        $crate::with_policy_fields! {
+            restorable, $($input)*
+            /// The logical block size in bytes: 512, 4096 or 65536. The default is 512 for a block
+            /// disk or a class, and 4096 for a share or a bucket.
+            #[schema(schema_with = $crate::schema::block_size)]
+            block_size: u32,
+        }
+    };
+    (restorable, $($input:tt)*) => {
+        $crate::with_policy_fields! {
+            changeable, $($input)*
+            /// Whether equal blocks are stored once. Fixed when a disk or bucket is created.
+            deduplication: bool,
+            /// The cipher. Fixed when a disk or bucket is created.
+            #[schema(value_type = Option<$crate::schema::Encryption>)]
+            encryption: hedgerow_protocol::Encryption,
+        }
+    };
+    (changeable, $($input:tt)*) => {
+        $crate::with_policy_fields! {
+            @emit $($input)*
+            /// The number of copies.
+            #[schema(minimum = 1, maximum = 6)]
+            replication_factor: u8,
+            /// How the copies are spread.
+            #[schema(value_type = Option<$crate::schema::PlacementRule>)]
+            placement: hedgerow_protocol::PlacementRule,
+            /// The kind of pool.
+            #[schema(value_type = Option<$crate::schema::Residence>)]
+            residence: hedgerow_protocol::Residence,
+            /// Whether writes are compressed.
+            compression: bool,
+            /// Whether proxies cache its blocks on their local flash.
+            client_cache: bool,
+        }
+    };
+    (
+        @emit $(#[$($attribute:tt)*])* $visibility:vis struct $name:ident { $($own:tt)* }
+        $($(#[$($field_attribute:tt)*])* $field:ident: $($type:ident)::+,)*
+    ) => {
+        $(#[$($attribute)*])*
+        $visibility struct $name {
+            $($own)*
+            $($(#[$($field_attribute)*])* $visibility $field: Option<$($type)::+>,)*
+        }
+
+        impl $crate::HasPolicy for $name {
+            fn policy(&self) -> $crate::PolicyFields {
+                let mut policy = $crate::PolicyFields::default();
+                $(policy.$field = self.$field;)*
+                policy
+            }
+
+            fn from_policy(policy: $crate::PolicyFields) -> Self {
+                let mut request = Self::default();
+                $(request.$field = policy.$field;)*
+                request
+            }
+        }
+    };
+}
+
+with_policy_fields! {
+    all,
+    /// The policy that a request asks for. `None` means that a field is not given.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ToSchema)]
+    #[non_exhaustive]
+    pub struct PolicyFields {}
+}
+
+impl PolicyFields {
+    /// The two wire structs that carry the fields.
+    #[must_use]
+    pub fn edits(self) -> (PolicyEdit, ServicesEdit) {
+        // Exhaustive, so that a new field does not compile until it is sent.
+        let Self {
+            replication_factor,
+            placement,
+            residence,
+            compression,
+            block_size,
+            deduplication,
+            encryption,
+            client_cache,
+        } = self;
+        let policy = PolicyEdit {
+            replication_factor,
+            placement,
+            residence,
+            compression,
+            block_size,
+        };
+        let services = ServicesEdit {
+            deduplication,
+            encryption,
+            client_cache,
+        };
+        (policy, services)
+    }
+}
