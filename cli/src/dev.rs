@@ -416,7 +416,9 @@ pub(crate) fn run(
         let servers = (&*nbd.listen, &files::config(&nfs.listen, portmapper));
         let nodes = tokio::select! {
             biased;
-            nodes = start_nodes(&directory, &file, servers, (performance, &options.cache), logging) => nodes?,
+            nodes = start_nodes(
+                &directory, &file, servers, (performance, &options.cache), logging
+            ) => nodes?,
             () = stop_signal() => return Ok(()),
         };
         let first = &nodes[0];

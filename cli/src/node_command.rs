@@ -60,7 +60,8 @@ pub(crate) fn run(
             // Opening a large pool takes minutes. It can be abandoned at any point, as by a crash.
             () = stop_signal() => return Ok(()),
             started = Node::start_with(env.clone(), file.node, options) => {
-                // An error's text holds its causes already; printed as a chain it would say them twice.
+                // An error's text holds its causes already; printed as a chain
+                // it would say them twice.
                 started.map_err(|error| anyhow::Error::msg(error.to_string()))?
             }
         };

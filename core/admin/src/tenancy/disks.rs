@@ -56,7 +56,8 @@ with_policy_fields! {
         /// Whether several proxies may read and write it at once. This cannot be changed later.
         #[serde(default)]
         pub clustered: bool,
-        /// Whether it is a Cluster Shared Volume of a Windows failover cluster. Implies `clustered`.
+        /// Whether it is a Cluster Shared Volume of a Windows failover cluster.
+        /// Implies `clustered`.
         #[serde(default)]
         pub csv: bool,
         /// Whether it is for raw device mapping: it needs `access.initiators`, and is never shrunk.
