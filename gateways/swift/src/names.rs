@@ -18,7 +18,6 @@ use sha2::{Digest as _, Sha256};
 
 use crate::cache::Cache;
 use crate::error::{Error, Result};
-use crate::text;
 
 /// What the name of every account begins with.
 pub(crate) const ACCOUNT_PREFIX: &str = "AUTH_";

@@ -10,7 +10,6 @@ use super::{Place, attributes, conditions, ranges};
 use crate::error::{Error, Result};
 use crate::response::{self, Headers as _, Response};
 use crate::session::Session;
-use crate::text;
 
 pub(super) async fn get(session: &Session, place: Place<'_>) -> Result<Response> {
     let request = &session.request;

@@ -7,7 +7,7 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 
 use super::{SECRET, Site};
 use crate::auth::token;
-use crate::{KeystoneConfig, SwiftConfig, text};
+use crate::{KeystoneConfig, SwiftConfig};
 
 #[tokio::test]
 async fn a_token_works_until_it_expires_or_its_key_is_deleted() {
