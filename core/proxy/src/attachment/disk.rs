@@ -353,7 +353,7 @@ impl VirtualDisk {
     ) -> BoxFuture<'_, Result<(), IoError>> {
         Box::pin(async move {
             self.check_alignment(range.start | range.end)?;
-            // Every container that existed is known from then on, and an older one cannot be filled.
+            // Every container that existed is known from then on; an older one cannot be filled.
             self.settled().await?;
             let container_bytes = self.0.record.container_bytes;
             let mut existing = self.0.inherited_indices().clone();

@@ -4,10 +4,10 @@
 //! An attachment is *settled* once every container that existed at the attach is fenced. It can be
 //! *lost* before or after that.
 //!
-//! Invariants: settled, lost, owned and written never revert; exactly one caller ends an attachment,
-//! and whoever sees it lost also sees when; a waiter registers before it checks its condition, so no
-//! wake-up from another thread is missed. Only the term is behind a lock, since every request reads
-//! the flags.
+//! Invariants: settled, lost, owned and written never revert; exactly one caller ends an
+//! attachment, and whoever sees it lost also sees when; a waiter registers before it checks its
+//! condition, so no wake-up from another thread is missed. Only the term is behind a lock, since
+//! every request reads the flags.
 //! Does not: do I/O, read the clock or log.
 
 use std::pin::pin;
@@ -218,7 +218,7 @@ impl AttachmentState {
         self.is_read_only.get().copied()
     }
 
-    /// False if `job` is running already. Otherwise the caller runs it, then calls [`Self::finish`].
+    /// False if `job` is running already. Otherwise run it, then call [`Self::finish`].
     #[must_use]
     pub(crate) fn try_start(&self, job: Job) -> bool {
         !self.running(job).swap(true, SeqCst)

@@ -2,8 +2,11 @@
 //!
 //! XChaCha20-Poly1305 is that of draft-irtf-cfrg-xchacha-03. For AES-256-GCM, HKDF-Expand with
 //! SHA-256 (RFC 5869) derives the subkey, so that random nonces do not wear a data key out.
-//! Does not: draw nonces, or know what a unit is.
+//! Rows take XChaCha20-Poly1305 from the crate `chacha20poly1305`. Units get the same bytes from
+//! HChaCha20 and ring, which is twice as fast (docs/format/sealed-units.md).
+//! Does not: draw nonces, or lay out a seal.
 
+use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
 use hedgerow_protocol::Encryption;
 use ring::aead::{AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, Tag, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Prk};
@@ -35,6 +38,75 @@ impl Cipher {
     }
 }
 
+/// What is sealed. It selects the implementation, and has no effect on the bytes.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Payload {
+    Unit,
+    Row,
+}
+
+/// A keyed cipher, for one nonce and those that differ from it only in their last 8 bytes.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost an allocation for each unit"
+)]
+pub(super) enum Aead {
+    Ring(Subkey),
+    RustCrypto(XChaCha20Poly1305),
+}
+
+impl Aead {
+    pub(super) fn new(
+        cipher: Cipher,
+        payload: Payload,
+        key: &[u8; KEY_BYTES],
+        nonce: &Nonce,
+    ) -> Self {
+        match (cipher, payload) {
+            (Cipher::XChaCha20Poly1305, Payload::Row) => {
+                Self::RustCrypto(XChaCha20Poly1305::new(key.into()))
+            }
+            _ => Self::Ring(Subkey::derive(cipher, key, nonce)),
+        }
+    }
+
+    /// Encrypts `bytes` in place, and returns the tag.
+    pub(super) fn seal(
+        &self,
+        nonce: &Nonce,
+        associated: &[u8],
+        bytes: &mut [u8],
+    ) -> [u8; TAG_BYTES] {
+        match self {
+            Self::Ring(subkey) => {
+                let tag = subkey.seal(nonce, associated, bytes);
+                tag.as_ref().try_into().expect("a tag has 16 bytes")
+            }
+            Self::RustCrypto(cipher) => {
+                let tag = cipher.encrypt_inout_detached(nonce.into(), associated, bytes.into());
+                tag.expect("a row is far below the cipher's limit").into()
+            }
+        }
+    }
+
+    /// Decrypts `bytes` in place. False if they are not authentic; they must not be used then.
+    #[must_use]
+    pub(super) fn open(
+        &self,
+        nonce: &Nonce,
+        associated: &[u8],
+        bytes: &mut [u8],
+        tag: [u8; TAG_BYTES],
+    ) -> bool {
+        match self {
+            Self::Ring(subkey) => subkey.open(nonce, associated, bytes, tag),
+            Self::RustCrypto(cipher) => cipher
+                .decrypt_inout_detached(nonce.into(), associated, bytes.into(), &tag.into())
+                .is_ok(),
+        }
+    }
+}
+
 /// The key for all nonces that differ only in their last 8 bytes.
 pub(super) struct Subkey {
     cipher: Cipher,
@@ -42,7 +114,7 @@ pub(super) struct Subkey {
 }
 
 impl Subkey {
-    pub(super) fn derive(cipher: Cipher, key: &[u8; KEY_BYTES], nonce: &Nonce) -> Self {
+    fn derive(cipher: Cipher, key: &[u8; KEY_BYTES], nonce: &Nonce) -> Self {
         let key = match cipher {
             Cipher::XChaCha20Poly1305 => {
                 let input: &[u8; 16] = nonce.first_chunk().expect("16 of 24 bytes");
@@ -65,7 +137,7 @@ impl Subkey {
     }
 
     /// Encrypts `bytes` in place.
-    pub(super) fn seal(&self, nonce: &Nonce, associated: &[u8], bytes: &mut [u8]) -> Tag {
+    fn seal(&self, nonce: &Nonce, associated: &[u8], bytes: &mut [u8]) -> Tag {
         let (nonce, associated) = (self.short_nonce(nonce), Aad::from(associated));
         let tag = (self.key).seal_in_place_separate_tag(nonce, associated, bytes);
         tag.expect("a unit is far below the cipher's limit")
@@ -73,7 +145,7 @@ impl Subkey {
 
     /// Decrypts `bytes` in place. False if they are not authentic; they must not be used then.
     #[must_use]
-    pub(super) fn open(
+    fn open(
         &self,
         nonce: &Nonce,
         associated: &[u8],
@@ -133,6 +205,29 @@ pub(super) mod tests {
             "c0875924c1c7987947deafd8780acf49",
         ];
         assert_eq!(sunscreen(Cipher::XChaCha20Poly1305), published);
+    }
+
+    #[test]
+    fn each_xchacha20_poly1305_opens_what_the_other_seals() {
+        let (key, mut nonce) = (counting(0x80), counting(0x40));
+        let [unit, row] = [Payload::Unit, Payload::Row]
+            .map(|payload| Aead::new(Cipher::XChaCha20Poly1305, payload, &key, &nonce));
+        assert!(matches!(
+            (&unit, &row),
+            (Aead::Ring(_), Aead::RustCrypto(_))
+        ));
+        for length in [0, 1, 15, 16, 17, 63, 64, 65, 255, 257, 4096, 65_536] {
+            let plain: Vec<u8> = (0..251).cycle().take(length).collect();
+            let associated = &plain[..length.min(44)];
+            nonce[NONCE_BYTES - 2] += 1;
+            for (sealer, opener) in [(&unit, &row), (&row, &unit)] {
+                let mut bytes = plain.clone();
+                let tag = sealer.seal(&nonce, associated, &mut bytes);
+                assert!(!opener.open(&nonce, b"other", &mut bytes.clone(), tag));
+                assert!(opener.open(&nonce, associated, &mut bytes, tag));
+                assert_eq!(bytes, plain);
+            }
+        }
     }
 
     fn aes_tag(key: UnboundKey) -> String {

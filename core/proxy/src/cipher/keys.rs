@@ -9,7 +9,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, Env, Secret};
 use hedgerow_protocol::{Digest, Encryption, Policy, SEAL_BYTES, UnitEncoding, UnitRecord, digest};
 
-use super::aead::{Cipher, KEY_BYTES, NONCE_BYTES, Nonce, Subkey, TAG_BYTES};
+use super::aead::{Aead, Cipher, KEY_BYTES, NONCE_BYTES, Nonce, Payload, TAG_BYTES};
 use crate::unit::{UnitError, check_digest, compress_units, decompress, encode_units};
 use crate::write::write_piece::Encoded;
 
@@ -84,7 +84,7 @@ impl Keys {
     }
 
     fn seal_with(&self, first: Nonce, name: BlobName, (mut records, payload): Encoded) -> Encoded {
-        let sealer = self.sealer(&first);
+        let sealer = self.sealer(Payload::Unit, &first);
         let mut stored = Vec::with_capacity(payload.len() + records.len() * SEAL);
         let mut rest = &payload[..];
         for (unit, record) in (0_u16..).zip(&mut records) {
@@ -115,7 +115,7 @@ impl Keys {
         let encoded = match self.cipher {
             None => stored,
             Some(_) => {
-                let opened = self.unseal(&associated(name, unit, record), &stored);
+                let opened = self.unseal(Payload::Unit, &associated(name, unit, record), &stored);
                 opened.ok_or(UnitError::Seal)?
             }
         };
@@ -132,30 +132,35 @@ impl Keys {
         let hash = hasher.update(associated).update(plain).finalize();
         let nonce = hash.as_bytes().first_chunk().expect("24 of 32 bytes");
         let mut stored = Vec::with_capacity(plain.len() + SEAL);
-        (self.sealer(nonce)).append(&mut stored, nonce, associated, plain);
+        (self.sealer(Payload::Row, nonce)).append(&mut stored, nonce, associated, plain);
         stored.into()
     }
 
-    fn sealer(&self, nonce: &Nonce) -> Sealer {
+    fn sealer(&self, payload: Payload, nonce: &Nonce) -> Sealer {
         let (cipher, key_id) = (self.cipher.expect("an encrypted disk"), self.key_id());
         assert!(key_id > 0, "nothing is written without the disk's keys");
         Sealer {
             cipher,
             key_id,
-            subkey: Subkey::derive(cipher, &self.all()[key_id as usize], nonce),
+            aead: Aead::new(cipher, payload, &self.all()[key_id as usize], nonce),
         }
     }
 
-    pub(super) fn unseal(&self, associated: &[u8], sealed: &[u8]) -> Option<Bytes> {
+    pub(super) fn unseal(
+        &self,
+        payload: Payload,
+        associated: &[u8],
+        sealed: &[u8],
+    ) -> Option<Bytes> {
         let (number, rest) = sealed.split_first()?;
         let (key_id, rest) = rest.split_first_chunk()?;
         let (nonce, rest) = rest.split_first_chunk()?;
         let (ciphertext, tag) = rest.split_last_chunk()?;
         let cipher = self.cipher.filter(|cipher| *cipher as u8 == *number)?;
         let key_id = Some(u32::from_le_bytes(*key_id) as usize).filter(|id| *id > 0)?;
-        let subkey = Subkey::derive(cipher, self.all().get(key_id)?, nonce);
+        let aead = Aead::new(cipher, payload, self.all().get(key_id)?, nonce);
         let mut plain = ciphertext.to_vec();
-        let is_authentic = subkey.open(nonce, associated, &mut plain, *tag);
+        let is_authentic = aead.open(nonce, associated, &mut plain, *tag);
         is_authentic.then(|| plain.into())
     }
 }
@@ -163,7 +168,7 @@ impl Keys {
 struct Sealer {
     cipher: Cipher,
     key_id: u32,
-    subkey: Subkey,
+    aead: Aead,
 }
 
 impl Sealer {
@@ -173,8 +178,8 @@ impl Sealer {
         stored.extend_from_slice(nonce);
         let start = stored.len();
         stored.extend_from_slice(plain);
-        let tag = self.subkey.seal(nonce, associated, &mut stored[start..]);
-        stored.extend_from_slice(tag.as_ref());
+        let tag = self.aead.seal(nonce, associated, &mut stored[start..]);
+        stored.extend_from_slice(&tag);
     }
 }
 

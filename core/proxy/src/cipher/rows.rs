@@ -11,6 +11,7 @@ use hedgerow_env::{BoxFuture, FamilyId};
 use hedgerow_protocol::DiskRecord;
 
 use super::Keys;
+use super::aead::Payload;
 use crate::{AttachError, IoError, Proxy, VirtualDisk};
 
 /// Seals and opens rows' values. Those of an unencrypted disk pass unchanged.
@@ -43,7 +44,9 @@ impl RowCipher {
         if !self.is_sealing() {
             return Ok(stored);
         }
-        let opened = self.keys.unseal(&self.associated(key), &stored);
+        let opened = self
+            .keys
+            .unseal(Payload::Row, &self.associated(key), &stored);
         opened.ok_or_else(|| IoError::Damaged("a row, whose seal is not authentic".into()))
     }
 
@@ -87,7 +90,34 @@ mod tests {
     use hedgerow_env::Secret;
     use hedgerow_protocol::Encryption;
 
+    use super::super::aead::tests::hex;
     use super::*;
+
+    /// The vectors were computed with ring.
+    #[test]
+    fn a_stored_row_has_its_golden_bytes_and_opens() {
+        let nonce = "9672143a46af117641be0fd5be8afb50bf48e534bab997d0";
+        let golden = [
+            (
+                Encryption::XChaCha20Poly1305,
+                "01",
+                "0743c02fb31b35d33673d111e84e8836095379ed8931a71520298d76",
+            ),
+            (
+                Encryption::Aes256Gcm,
+                "02",
+                "e3d3272d32ee768361743c638804f6d34853e46532cf0802d2ba1017",
+            ),
+        ];
+        for (encryption, number, sealed) in golden {
+            let keys = Arc::new(Keys::new(encryption, Secret::new(vec![7; 64])));
+            let (family, value) = (FamilyId(1), Bytes::from("colour=green"));
+            let cipher = RowCipher { keys, family };
+            let stored = cipher.seal(b"row", value.clone());
+            assert_eq!(hex(&stored), format!("{number}01000000{nonce}{sealed}"));
+            assert_eq!(cipher.open(b"row", stored), Ok(value));
+        }
+    }
 
     #[test]
     fn a_value_is_sealed_alike_each_time_and_opens_only_in_its_row() {
