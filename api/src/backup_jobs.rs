@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use futures_util::future::{Either, select};
 use hedgerow_admin::{AdminClient, Task, TaskState};
 use hedgerow_backup::{Backup, BackupError, ExpiryRule, NewBackup, Progress, Repository, Target};
-use hedgerow_env::{Env, event};
+use hedgerow_env::{Backoff, Env, event};
 use hedgerow_protocol::{BACKUP_REPORT_INTERVAL_MS, BackupAction, TaskPhase};
 use tokio::sync::Semaphore;
 
@@ -197,10 +197,12 @@ impl BackupJobs {
 
     /// Never returns.
     async fn keep_reporting<T>(&self, task: &Task, progress: &Progress) -> T {
-        let mut pause = Duration::from_secs(1);
+        let mut backoff = Backoff::new(
+            Duration::from_secs(1),
+            Duration::from_millis(BACKUP_REPORT_INTERVAL_MS),
+        );
         loop {
-            self.env.sleep(pause).await;
-            pause = Duration::from_millis(BACKUP_REPORT_INTERVAL_MS).min(pause * 2);
+            self.env.sleep(backoff.next_pause()).await;
             let view = progress.view();
             let (phase, amount) = (TaskPhase::Running, (view.done_bytes, view.total_bytes));
             let report = (self.own).report_backup_task(task, phase, amount, view.activity);

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, Env};
+use hedgerow_env::{Backoff, BoxFuture, Env};
 use http_body_util::Full;
 use hyper::{Method, Request, StatusCode};
 
@@ -23,8 +23,8 @@ use crate::target::Bucket;
 use crate::{BackupError, Result};
 
 /// The first pause before a retry. It doubles, and a random part of up to as much is added.
-const BACKOFF_FIRST: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_FIRST: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// Retries outlast a restart of the service.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(150);
 /// Until the service has answered once, the likely cause is a wrong endpoint.
@@ -164,7 +164,7 @@ impl S3 {
 
     /// The body of the answer; `None` if there is no such key. Every call is idempotent.
     async fn send(&self, call: &Call) -> Result<Option<Bytes>> {
-        let (began, mut backoff) = (self.env.now(), BACKOFF_FIRST);
+        let (began, mut backoff) = (self.env.now(), Backoff::new(BACKOFF_FIRST, BACKOFF_MAX));
         loop {
             let request = self.request(call)?;
             let cause = match self.client.send(request, call.answer_bytes_max).await {
@@ -192,9 +192,8 @@ impl S3 {
             if self.env.now().since(began) >= limit {
                 return Err(self.failure(call, &cause));
             }
-            let share = self.env.random("s3-backoff").below(100) as f64 / 100.0;
-            self.env.sleep(backoff.mul_f64(1.0 + share)).await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
+            let random = self.env.random("s3-backoff").bits();
+            self.env.sleep(backoff.next_jittered(random)).await;
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use hedgerow_admin::AdminClient;
-use hedgerow_env::{WallTime, event};
+use hedgerow_env::{Backoff, WallTime, event};
 use hedgerow_node::Node;
 use hedgerow_pki::{Certificate, MODE_PUBLIC, MODE_SECRET, PrivateKey, replace_file};
 use hedgerow_protocol::TlsMode;
@@ -128,7 +128,7 @@ impl Renewer {
         let (env, site) = (self.node.env(), &self.site);
         // Also after a success, so that clocks which disagree cause no flood of renewals.
         let pause = (site.lifetime / 30).min(PAUSE_MAX);
-        let mut retry = Duration::from_secs(1);
+        let mut backoff = Backoff::new(Duration::from_secs(1), pause);
         loop {
             let own = site
                 .certificates()
@@ -149,7 +149,7 @@ impl Renewer {
                         "pki",
                         "renewed the certificate; it expires at {expires}"
                     );
-                    retry = Duration::from_secs(1);
+                    backoff.reset();
                     env.sleep(pause).await;
                 }
                 Err(error) => {
@@ -160,8 +160,7 @@ impl Renewer {
                         "pki",
                         "cannot renew the certificate, which expires at {expires}: {error:#}"
                     );
-                    env.sleep(retry).await;
-                    retry = (retry * 2).min(pause);
+                    env.sleep(backoff.next_pause()).await;
                 }
             }
         }

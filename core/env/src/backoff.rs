@@ -27,7 +27,13 @@ impl Backoff {
     /// The pause that [`Backoff::next_pause`] will return.
     #[must_use]
     pub fn peek(&self) -> Duration {
-        let factor = 2_u32.saturating_pow(self.failures);
+        self.pause_after(self.failures)
+    }
+
+    /// The pause that follows so many earlier ones, for a caller that keeps its own count.
+    #[must_use]
+    pub fn pause_after(&self, pauses: u32) -> Duration {
+        let factor = 2_u32.saturating_pow(pauses);
         self.first.saturating_mul(factor).min(self.limit)
     }
 

@@ -16,7 +16,7 @@ use hedgerow_protocol::{
 };
 
 use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, BACKOFF_FIRST, READ_TIMEOUT};
+use crate::attachment::disk::{Attachment, BACKOFF, READ_TIMEOUT};
 use crate::attachment::inflight::Operation;
 use crate::metrics::Trace;
 use crate::read::{Holes, LOOK_UP_TIMEOUT};
@@ -182,13 +182,13 @@ impl Attachment {
     ) -> Result<Transacted, IoError> {
         self.ensure_fenced(container).await?;
         let sequence = self.take_sequence(container, operation).await?;
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         while !self.is_lost() {
             if let Some(ended) = self.propose(container, sequence, &transaction).await? {
                 container.with(|state| state.sequences.settle(sequence));
                 return Ok(ended);
             }
-            self.pause(&mut pause, None).await;
+            self.pause(&mut backoff, None).await;
         }
         Err(IoError::Fenced)
     }
@@ -267,7 +267,7 @@ impl Attachment {
             let fence = self.env.deadline(give_up, self.ensure_readable(container));
             fence.await.map_err(|_| unavailable())??;
         }
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         while !self.is_lost() {
             let generation = self.generation();
             if let Some(answer) = self.ask_rows(container, &read).await? {
@@ -277,7 +277,7 @@ impl Attachment {
                 return Err(unavailable());
             }
             if self.generation() == generation {
-                self.pause(&mut pause, None).await;
+                self.pause(&mut backoff, None).await;
             }
         }
         Err(IoError::Fenced)

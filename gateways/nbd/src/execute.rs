@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BoxFuture, Env, Instant};
+use hedgerow_env::{Backoff, BoxFuture, Env, Instant};
 use hedgerow_ports::{BlockDevice, BlockError, OperationTag};
 
 use crate::ending::Ending;
@@ -53,7 +53,7 @@ impl Executor {
         let mut output = Output::default();
         let mut first_failure = None;
         for step in steps {
-            let mut backoff = BACKOFF_FIRST;
+            let mut backoff = Backoff::new(BACKOFF_FIRST, BACKOFF_MAX);
             while let Err(error) = self.attempt(step, &mut output).await {
                 let is_transient = matches!(error, BlockError::Busy | BlockError::Unavailable);
                 // Time spent queueing behind the disk's QoS limit must not use up the retries.
@@ -64,8 +64,8 @@ impl Executor {
                 if !is_transient || self.env.now().since(since) >= RETRY_TIMEOUT {
                     return Err(error);
                 }
-                self.while_open(self.env.sleep(backoff)).await?;
-                backoff = (backoff * 2).min(BACKOFF_MAX);
+                self.while_open(self.env.sleep(backoff.next_pause()))
+                    .await?;
             }
         }
         Ok(output)

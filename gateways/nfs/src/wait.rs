@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use hedgerow_env::{Env, Instant};
+use hedgerow_env::{Backoff, Env, Instant};
 use hedgerow_namespace::files::FileError;
 
 /// Outlasts an election, and the lease of a holder that has died.
@@ -22,7 +22,7 @@ pub(crate) fn is_transient(error: &FileError) -> bool {
 pub(crate) struct Wait<'a> {
     env: &'a Env,
     deadline: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl<'a> Wait<'a> {
@@ -30,7 +30,7 @@ impl<'a> Wait<'a> {
         Self {
             env,
             deadline: env.now() + WAIT_TIMEOUT,
-            pause: PAUSE_MIN,
+            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
         }
     }
 
@@ -39,8 +39,7 @@ impl<'a> Wait<'a> {
         if !is_transient(error) || self.env.now() >= self.deadline {
             return false;
         }
-        self.env.sleep(self.pause).await;
-        self.pause = PAUSE_MAX.min(self.pause * 2);
+        self.env.sleep(self.backoff.next_pause()).await;
         true
     }
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hedgerow_env::{ContainerId, Instant, VirtualDiskId};
+use hedgerow_env::{Backoff, ContainerId, Instant, VirtualDiskId};
 use hedgerow_pages::shard::garbage::Candidate;
 
 /// Pause after the first failure of a container; an election is over by then.
@@ -23,7 +23,7 @@ struct Waiting {
     has_compactor: bool,
     is_staged: bool,
     not_before: Instant,
-    pause: Duration,
+    failures: u32,
 }
 
 /// What is left to do in one shard.
@@ -86,7 +86,7 @@ impl Backlog {
         self.waiting.retain(|container, waiting| {
             let is_attached = attached.get(&container.disk);
             match is_attached {
-                Some(true) => waiting.pause = Duration::ZERO,
+                Some(true) => waiting.failures = 0,
                 Some(false) if waiting.not_before <= now => due.push(Candidate {
                     container: *container,
                     has_compactor: waiting.has_compactor || waiting.is_staged,
@@ -110,8 +110,9 @@ impl Backlog {
         } else {
             RETRY_MAX
         };
-        waiting.pause = (waiting.pause * 2).clamp(RETRY_FIRST, longest);
-        waiting.not_before = now + waiting.pause;
+        let pause = Backoff::new(RETRY_FIRST, longest).pause_after(waiting.failures);
+        waiting.failures = waiting.failures.saturating_add(1);
+        waiting.not_before = now + pause;
     }
 }
 

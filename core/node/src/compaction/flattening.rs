@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hedgerow_env::{Env, Instant, VirtualDiskId, event};
+use hedgerow_env::{Backoff, Env, Instant, VirtualDiskId, event};
 use hedgerow_pages::{GroupReplica, root};
 use hedgerow_protocol::{PendingFlatten, RootAnswer, RootQuery, SnapshotAnswer, SnapshotQuery};
 use hedgerow_proxy::{Compactor, FlattenProgress, Flattened};
@@ -80,7 +80,7 @@ async fn asked_for(replica: &dyn GroupReplica) -> Option<Vec<PendingFlatten>> {
 struct Job {
     progress: FlattenProgress,
     not_before: Instant,
-    pause: Duration,
+    failures: u32,
 }
 
 /// Works until nothing is left, or the replica leads no more.
@@ -110,7 +110,7 @@ async fn take_turn(env: &Env, compactor: &Compactor, clone: &PendingFlatten, job
     let turn = compactor.flatten(clone, &mut job.progress, env.now() + TURN);
     let ended = turn.await;
     if job.progress.steps() > steps {
-        job.pause = Duration::ZERO;
+        job.failures = 0;
     }
     match ended {
         Ok(Flattened::NotYet) => return,
@@ -124,6 +124,7 @@ async fn take_turn(env: &Env, compactor: &Compactor, clone: &PendingFlatten, job
             event!(env, Info, "compactor", "{text}");
         }
     }
-    job.pause = (job.pause * 2).clamp(PAUSE, RETRY_MAX);
-    job.not_before = env.now() + job.pause;
+    let pause = Backoff::new(PAUSE, RETRY_MAX).pause_after(job.failures);
+    job.failures = job.failures.saturating_add(1);
+    job.not_before = env.now() + pause;
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::metrics::Counter;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, NodeId, VirtualDiskId};
+use hedgerow_env::{Backoff, Env, NodeId, VirtualDiskId};
 use hedgerow_net::Directory;
 use hedgerow_protocol::{
     BucketEntry, LEVEL_CLUSTERED, ObjectAction, ObjectError, ObjectReply, QosLimits, TransferId,
@@ -151,7 +151,7 @@ impl Router {
         data: Bytes,
     ) -> Served {
         let give_up = self.env.now() + RETRY_TIMEOUT;
-        let (mut pause, mut redirects) = (PAUSE_FIRST, 0);
+        let (mut backoff, mut redirects) = (Backoff::new(PAUSE_FIRST, PAUSE_MAX), 0);
         loop {
             let (asked, data) = (action.clone(), data.clone());
             let outcome = if node == self.own {
@@ -179,11 +179,10 @@ impl Router {
             };
             // This node asks the root who holds it now.
             (node, redirects) = (self.point(target.disk, self.own), 0);
-            if self.env.now() + pause >= give_up {
+            if self.env.now() + backoff.peek() >= give_up {
                 return Err(ObjectError::Unavailable(reason));
             }
-            self.env.sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            self.env.sleep(backoff.next_pause()).await;
         }
     }
 }

@@ -19,7 +19,7 @@ use hedgerow_protocol::{
 };
 use tokio::sync::Notify;
 
-use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError, VirtualDisk};
+use crate::attachment::disk::{Attachment, BACKOFF, IoError, VirtualDisk};
 use crate::attachment::fence::FENCE_TIMEOUT;
 use crate::attachment::term::{Standing, Term};
 
@@ -81,11 +81,11 @@ impl Attachment {
         let following = pin!(async {
             loop {
                 clustered.seen_signal.notified().await;
-                let mut pause = BACKOFF_FIRST;
+                let mut backoff = BACKOFF;
                 while is_behind() {
                     self.read_holders(clustered).await;
                     if is_behind() {
-                        self.pause(&mut pause, None).await;
+                        self.pause(&mut backoff, None).await;
                     }
                     if self.is_lost() {
                         return;
@@ -119,12 +119,12 @@ impl Attachment {
 
     /// Gives every shard the floor of the present generation.
     async fn floor_shards(&self, clustered: &Clustered) -> Result<(), IoError> {
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         while !self.read_holders(clustered).await {
             if self.is_lost() {
                 return Err(IoError::Fenced);
             }
-            self.pause(&mut pause, None).await;
+            self.pause(&mut backoff, None).await;
         }
         let term = self.term();
         let mut done = BTreeSet::new();
@@ -141,7 +141,7 @@ impl Attachment {
     }
 
     async fn floor(&self, group: GroupId, term: &Term) -> Result<(), IoError> {
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         while !self.is_lost() {
             let command = ShardCommand::Floor {
                 disk: self.record.disk,
@@ -159,7 +159,7 @@ impl Attachment {
                 Ok(ShardOutcome::Refused(refusal)) => self.refused(&refusal)?,
                 Ok(_) | Err(_) => {}
             }
-            self.pause(&mut pause, None).await;
+            self.pause(&mut backoff, None).await;
         }
         Err(IoError::Fenced)
     }

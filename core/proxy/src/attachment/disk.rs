@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_env::{
-    BoxFuture, ContainerId, ContainerIndex, Env, Generation, GroupId, LayerId, Sequence,
+    Backoff, BoxFuture, ContainerId, ContainerIndex, Env, Generation, GroupId, LayerId, Sequence,
     VirtualDiskId, WriterId, event,
 };
 use hedgerow_net::{GroupClient, Rpc};
@@ -47,6 +47,7 @@ use crate::write::range_locks::Sharing;
 pub(crate) const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 /// The pause doubles up to this.
 pub(crate) const BACKOFF_MAX: Duration = Duration::from_millis(640);
+pub(crate) const BACKOFF: Backoff = Backoff::new(BACKOFF_FIRST, BACKOFF_MAX);
 /// How long a read is tried before it is answered [`IoError::Unavailable`]; initiators time out
 /// after 30 s or more.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(25);
@@ -462,7 +463,7 @@ impl Attachment {
     /// Tells the shard of `container` a low-water mark; where the container moves, its new shard. Any
     /// other answer is left to a later round.
     async fn tell_mark(&self, container: &Container, writer: WriterId, low_water: Sequence) {
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         while let Some(group) = self.group_of(container) {
             let command = ShardCommand::Void {
                 container: container.id,
@@ -486,7 +487,7 @@ impl Attachment {
                     refusal @ (ShardRefusal::Moved { .. } | ShardRefusal::NotServing),
                 )) if !self.is_lost() => {
                     self.follow(&refusal).await;
-                    self.pause(&mut pause, None).await;
+                    self.pause(&mut backoff, None).await;
                 }
                 _ => return,
             }
@@ -618,9 +619,8 @@ impl Attachment {
     }
 
     /// Pauses, or returns early when the attachment is lost or the operation cancelled.
-    pub(crate) async fn pause(&self, pause: &mut Duration, operation: Option<&Operation>) {
-        let sleep = self.env.sleep(*pause);
-        *pause = (*pause * 2).min(BACKOFF_MAX);
+    pub(crate) async fn pause(&self, backoff: &mut Backoff, operation: Option<&Operation>) {
+        let sleep = self.env.sleep(backoff.next_pause());
         let lost = self.state.on_loss();
         match operation {
             Some(operation) if !operation.is_cancelled() => {

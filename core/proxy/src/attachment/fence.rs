@@ -16,7 +16,7 @@ use hedgerow_protocol::{
 };
 
 use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError};
+use crate::attachment::disk::{Attachment, BACKOFF, IoError};
 use crate::attachment::term::Term;
 
 /// How long a request of the background fencing is tried before it is made again.
@@ -53,14 +53,14 @@ impl Attachment {
         Box::pin(async move {
             let _phase = self.env.phase(Phase::Fence);
             let _one = container.fencing.lock().await;
-            let mut pause = BACKOFF_FIRST;
+            let mut backoff = BACKOFF;
             while !self.is_fenced(container) {
                 if self.is_lost() {
                     return Err(IoError::Fenced);
                 }
                 let Some(group) = self.group_of(container) else {
                     self.refresh_directory().await;
-                    self.pause(&mut pause, None).await;
+                    self.pause(&mut backoff, None).await;
                     continue;
                 };
                 let term = self.term();
@@ -88,7 +88,7 @@ impl Attachment {
                     }
                     Ok(_) | Err(_) => {}
                 }
-                self.pause(&mut pause, None).await;
+                self.pause(&mut backoff, None).await;
             }
             Ok(())
         })
@@ -121,10 +121,10 @@ impl Attachment {
             self.state.mark_settled();
             return;
         }
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         while self.groups.directory().shards().is_empty() && !self.is_lost() {
             self.refresh_directory().await;
-            self.pause(&mut pause, None).await;
+            self.pause(&mut backoff, None).await;
         }
         let mut walked = BTreeSet::new();
         let mut groups = self.groups.directory().shards();
@@ -155,7 +155,7 @@ impl Attachment {
     /// because it was moved and cleared is in a shard that the root has shown since before that.
     /// None: the attachment is lost.
     pub(crate) async fn present_shards(&self) -> Option<Vec<GroupId>> {
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         while !self.is_lost() {
             let asked = self
                 .groups
@@ -167,14 +167,14 @@ impl Attachment {
                 self.groups.directory().learn_table(table);
                 return Some(shards);
             }
-            self.pause(&mut pause, None).await;
+            self.pause(&mut backoff, None).await;
         }
         None
     }
 
     async fn fence_existing_in(&self, group: GroupId) -> Result<(), IoError> {
         self.list_inherited_in(group).await?;
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         let mut after = None;
         while !self.is_lost() {
             let request = ShardRequest::ContainersAfter {
@@ -185,7 +185,7 @@ impl Attachment {
             let Ok(ShardReply::ContainersAfter { found, more }) =
                 self.groups.shard(group, request, FENCE_TIMEOUT).await
             else {
-                self.pause(&mut pause, None).await;
+                self.pause(&mut backoff, None).await;
                 continue;
             };
             after = found.last().map(|(id, _)| id.index);
@@ -210,7 +210,7 @@ impl Attachment {
     async fn list_inherited_in(&self, group: GroupId) -> Result<(), IoError> {
         let chain = self.chain();
         let disks: Vec<_> = chain[1..].iter().map(|view| view.disk).collect();
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         let mut next_page = (!disks.is_empty()).then_some(ContainerIndex(0));
         while let Some(from) = next_page {
             if self.is_lost() {
@@ -226,7 +226,7 @@ impl Attachment {
                     self.inherited_indices().extend(found);
                     next_page = next;
                 }
-                Ok(_) | Err(_) => self.pause(&mut pause, None).await,
+                Ok(_) | Err(_) => self.pause(&mut backoff, None).await,
             }
         }
         Ok(())

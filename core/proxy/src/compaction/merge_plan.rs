@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hedgerow_env::{ContainerIndex, Instant};
+use hedgerow_env::{Backoff, ContainerIndex, Instant};
 use hedgerow_protocol::Version;
 
 /// Data that has not been overwritten for this long is worth merging.
@@ -36,7 +36,7 @@ struct Progress {
     /// The next step of that pass.
     step: Option<MergeStep>,
     not_before: Instant,
-    retry_pause: Duration,
+    failures: u32,
 }
 
 /// The passes of one attachment.
@@ -86,7 +86,7 @@ impl MergePlan {
     /// The step succeeded, and its pass goes on at `next`.
     pub(crate) fn advance(&mut self, index: ContainerIndex, next: Option<u32>) {
         let progress = self.containers.entry(index).or_default();
-        progress.retry_pause = Duration::ZERO;
+        progress.failures = 0;
         let go_on = |(step, first_block)| MergeStep {
             first_block,
             ..step
@@ -97,8 +97,9 @@ impl MergePlan {
     /// The step is to be taken again later.
     pub(crate) fn postpone(&mut self, index: ContainerIndex, now: Instant) {
         let progress = self.containers.entry(index).or_default();
-        progress.retry_pause = (progress.retry_pause * 2).clamp(GENTLE_PAUSE_MAX, RETRY_MAX);
-        progress.not_before = now + progress.retry_pause;
+        let pause = Backoff::new(GENTLE_PAUSE_MAX, RETRY_MAX).pause_after(progress.failures);
+        progress.failures = progress.failures.saturating_add(1);
+        progress.not_before = now + pause;
     }
 
     /// The pause after a step that `took` so long. Clients have begun so many `requests` in all, and

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hedgerow_env::{GroupId, Instant};
+use hedgerow_env::{Backoff, GroupId, Instant};
 
 /// Look-ups that may miss in a row. One chunk in 16 is a hook, so a copy in writes of 4 KiB nearly
 /// always has a hit within them.
@@ -42,9 +42,9 @@ impl Credit {
     }
 }
 
-/// The shards that did not answer: until when each is left alone, and for how long that was.
+/// The shards that did not answer: until when each is left alone, and its next rests.
 #[derive(Debug, Default)]
-pub(super) struct Rests(BTreeMap<GroupId, (Instant, Duration)>);
+pub(super) struct Rests(BTreeMap<GroupId, (Instant, Backoff)>);
 
 impl Rests {
     /// Whether `group` may be asked. After a rest one caller may, until it has its outcome.
@@ -54,8 +54,7 @@ impl Rests {
         };
         let is_over = now >= *until;
         if is_over {
-            *rest = (*rest * 2).min(REST_MAX);
-            *until = now + SHARD_TIMEOUT + *rest;
+            *until = now + SHARD_TIMEOUT + rest.next_pause();
         }
         is_over
     }
@@ -64,7 +63,8 @@ impl Rests {
         if has_answered {
             self.0.remove(&group);
         } else {
-            let first = (now + REST_FIRST, REST_FIRST);
+            let mut rest = Backoff::new(REST_FIRST, REST_MAX);
+            let first = (now + rest.next_pause(), rest);
             self.0.entry(group).or_insert(first);
         }
     }

@@ -22,7 +22,7 @@ use hedgerow_protocol::{
     RootQuery, RootRefusal,
 };
 
-use crate::attachment::disk::{BACKOFF_FIRST, VirtualDisk};
+use crate::attachment::disk::{BACKOFF, VirtualDisk};
 use crate::attachment::holder::Holds;
 use crate::attachment::inflight::InflightOperations;
 use crate::attachment::lease::Lease;
@@ -367,7 +367,7 @@ impl Proxy {
         disk: &VirtualDisk,
         session: ProxySession,
     ) -> Option<(Grant, Option<Lineage>)> {
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         let mut attach = self.attach_command(disk.id(), session);
         loop {
             let sent = self.0.env.now();
@@ -393,7 +393,7 @@ impl Proxy {
                 // The same nonce again raises the generation only once.
                 Err(_) => {}
             }
-            disk.0.pause(&mut pause, None).await;
+            disk.0.pause(&mut backoff, None).await;
         }
     }
 

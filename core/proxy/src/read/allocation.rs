@@ -12,7 +12,7 @@ use hedgerow_ports::AllocationExtent;
 use hedgerow_protocol::{IoStage, MapTarget};
 
 use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError, READ_TIMEOUT, VirtualDisk};
+use crate::attachment::disk::{Attachment, BACKOFF, IoError, READ_TIMEOUT, VirtualDisk};
 use crate::metacache::KnownExtent;
 use crate::metrics::Trace;
 use crate::pieces::pieces;
@@ -102,7 +102,7 @@ impl Attachment {
         range: Range<u32>,
     ) -> Result<Vec<KnownExtent>, IoError> {
         let give_up = self.env.now() + READ_TIMEOUT;
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         loop {
             if self.is_lost() {
                 return Err(IoError::Fenced);
@@ -119,7 +119,7 @@ impl Attachment {
                 let text = format!("{}: its shard does not answer", container.id);
                 return Err(IoError::Unavailable(text));
             }
-            self.pause(&mut pause, None).await;
+            self.pause(&mut backoff, None).await;
         }
     }
 }

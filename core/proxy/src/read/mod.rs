@@ -24,7 +24,7 @@ use hedgerow_protocol::{
 };
 
 use crate::attachment::container::{Container, known_extents};
-use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError, READ_TIMEOUT};
+use crate::attachment::disk::{Attachment, BACKOFF, IoError, READ_TIMEOUT};
 use crate::attachment::state::Job;
 use crate::dedup::Freshness;
 use crate::metacache::saved::{blocks_of, pages_of};
@@ -84,7 +84,7 @@ impl Attachment {
         let range = piece.first_block..piece.first_block + piece.blocks;
         let give_up = self.env.now() + READ_TIMEOUT;
         self.wait_for_commits(&container, &range, trace).await?;
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         let mut distrust_cache = false;
         let mut damaged = DamageWatch::default();
         loop {
@@ -145,7 +145,7 @@ impl Attachment {
                 )));
             }
             let _wait = trace.backoff();
-            self.pause(&mut pause, None).await;
+            self.pause(&mut backoff, None).await;
         }
     }
 

@@ -19,7 +19,7 @@ use hedgerow_protocol::{
 };
 
 use crate::attachment::container::{Container, known_extents};
-use crate::attachment::disk::{BACKOFF_FIRST, BACKOFF_MAX, READ_TIMEOUT};
+use crate::attachment::disk::{BACKOFF, READ_TIMEOUT};
 use crate::cipher::Keys;
 use crate::dedup::{Freshness, locate};
 use crate::metacache::KnownExtent;
@@ -250,7 +250,7 @@ impl SnapshotReader {
         });
         let range = piece.first_block..piece.first_block + piece.blocks;
         let give_up = env.now() + READ_TIMEOUT;
-        let (mut pause, mut damaged) = (BACKOFF_FIRST, DamageWatch::default());
+        let (mut backoff, mut damaged) = (BACKOFF, DamageWatch::default());
         loop {
             let error = match self.look_up(&container, &range).await {
                 Ok(extents) => {
@@ -277,8 +277,7 @@ impl SnapshotReader {
             if env.now() >= give_up {
                 return Err(error);
             }
-            env.sleep(pause).await;
-            pause = (pause * 2).min(BACKOFF_MAX);
+            env.sleep(backoff.next_pause()).await;
         }
     }
 

@@ -21,7 +21,7 @@ use hedgerow_protocol::{
 use super::audit::{self, StagingStep};
 use super::seals::{Copies, Seals};
 use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError};
+use crate::attachment::disk::{Attachment, BACKOFF, IoError};
 use crate::write::map_update::extents_of_header;
 
 /// One request to a member. Clients wait for a failover meanwhile.
@@ -224,7 +224,7 @@ impl Recovery<'_> {
     }
 
     async fn fetch(&self, header: &BlobHeader, holders: &[StoreId]) -> Result<Bytes, Unread> {
-        let (mut error, mut pause) = (Unread::NoIntactCopy, BACKOFF_FIRST);
+        let (mut error, mut backoff) = (Unread::NoIntactCopy, BACKOFF);
         for _ in 0..TRIES {
             for &store in holders {
                 let request = HBlockRequest::FetchMany {
@@ -240,7 +240,7 @@ impl Recovery<'_> {
                     _ => error = Unread::NoAnswer,
                 }
             }
-            self.attachment.pause(&mut pause, None).await;
+            self.attachment.pause(&mut backoff, None).await;
         }
         Err(error)
     }
@@ -270,12 +270,12 @@ impl Recovery<'_> {
         payload: &Bytes,
     ) -> Result<Option<bool>, Unfinished> {
         let (attachment, container) = (self.attachment, self.container);
-        let (number, mut pause) = (self.unrecovered.range.id.number, BACKOFF_FIRST);
+        let (number, mut backoff) = (self.unrecovered.range.id.number, BACKOFF);
         for _ in 0..TRIES {
             let placement = attachment.ensure_placed(container).await?;
             let placement = placement.ok_or_else(no_answer)?;
             let Some(acknowledged) = self.store(&placement, header, payload).await? else {
-                attachment.pause(&mut pause, None).await;
+                attachment.pause(&mut backoff, None).await;
                 continue;
             };
             (commit.epoch, commit.acknowledged) = (placement.epoch, Vec::from_iter(acknowledged));

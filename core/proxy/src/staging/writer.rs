@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use super::audit::{self, StagingStep};
 use super::ranges::{Cover, Next, Offer, Ranges, Stored};
 use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, BACKOFF_FIRST, BACKOFF_MAX};
+use crate::attachment::disk::{Attachment, BACKOFF, BACKOFF_MAX};
 use crate::read::fetch::REFRESH_TIMEOUT;
 use crate::write::commit::Committers;
 
@@ -286,13 +286,12 @@ impl Keeper {
     }
 
     async fn close(&self) {
-        let (container, id, mut pause) = (self.home, self.id, BACKOFF_FIRST);
+        let (container, id, mut backoff) = (self.home, self.id, BACKOFF);
         while !self.propose(StagingCommand::Close { container, id }).await {
             if self.container.strong_count() == 0 {
                 return;
             }
-            self.env.sleep(pause).await;
-            pause = (pause * 2).min(BACKOFF_MAX);
+            self.env.sleep(backoff.next_pause()).await;
         }
         self.staging.change(Ranges::closed);
     }

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use hedgerow_env::BoxFuture;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{Backoff, BoxFuture};
 use hedgerow_protocol::{BLOB_BYTES_MAX, IoKind, IoStage};
 
 use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError, VirtualDisk};
@@ -393,7 +393,7 @@ impl Proxy {
     /// more, provided that nobody else can have changed the disk in between.
     async fn successor(&self, mut lost: VirtualDisk) -> Result<VirtualDisk, ChangeError> {
         let give_up = self.env().now() + SUCCESSOR_TIMEOUT;
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = Backoff::new(BACKOFF_FIRST, SUCCESSOR_PAUSE);
         loop {
             let left = give_up.since(self.env().now());
             let attach = self.attach_exactly(&lost.record().name, lost.id(), Use::Borrowed);
@@ -413,8 +413,7 @@ impl Proxy {
                     return Err(ChangeError::OutcomeUnknown);
                 }
             }
-            self.env().sleep(pause).await;
-            pause = (pause * 2).min(SUCCESSOR_PAUSE);
+            self.env().sleep(backoff.next_pause()).await;
         }
     }
 }

@@ -29,7 +29,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Phase, PlacementEpoch, Sequence, StoreId, event};
+use hedgerow_env::{Backoff, Phase, PlacementEpoch, Sequence, StoreId, event};
 use hedgerow_net::{CallOptions, Message, Peer, ServiceId};
 use hedgerow_protocol::{
     AttemptEnd, BlobHeader, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, Placement,
@@ -38,7 +38,7 @@ use hedgerow_protocol::{
 };
 
 use crate::attachment::container::Container;
-use crate::attachment::disk::{Attachment, BACKOFF_FIRST, IoError};
+use crate::attachment::disk::{Attachment, BACKOFF, IoError};
 use crate::attachment::inflight::Operation;
 use crate::write::ack_tracker::{AckOutcome, AckTracker, Shortfall};
 use crate::write::map_update::MapUpdate;
@@ -102,7 +102,7 @@ enum Round {
 
 /// What an attempt keeps from one round to the next.
 pub(crate) struct Rounds {
-    pause: Duration,
+    backoff: Backoff,
     /// The newest epoch under which a member said that it holds the blob.
     held_under: Option<PlacementEpoch>,
     /// The result of a round that has not been acted on.
@@ -114,7 +114,7 @@ pub(crate) struct Rounds {
 impl Default for Rounds {
     fn default() -> Self {
         Self {
-            pause: BACKOFF_FIRST,
+            backoff: BACKOFF,
             held_under: None,
             stored: None,
             commit_may_wait: false,
@@ -146,7 +146,7 @@ impl Attachment {
         container: &Container,
         operation: &Operation,
     ) -> Result<Sequence, IoError> {
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         loop {
             if self.is_lost() {
                 return Err(IoError::Fenced);
@@ -158,7 +158,7 @@ impl Attachment {
                 return Ok(sequence);
             }
             let _wait = operation.trace.wait(IoStage::Queue, || None);
-            self.pause(&mut pause, Some(operation)).await;
+            self.pause(&mut backoff, Some(operation)).await;
         }
     }
 
@@ -254,7 +254,8 @@ impl Attachment {
                         Shortfall::Room => trace.wait(IoStage::Space, || None),
                         Shortfall::Other => trace.backoff(),
                     };
-                    self.pause(&mut rounds.pause, Some(attempt.operation)).await;
+                    self.pause(&mut rounds.backoff, Some(attempt.operation))
+                        .await;
                     continue;
                 }
             };
@@ -281,7 +282,8 @@ impl Attachment {
                 None => former.extend(acknowledged),
             }
             let _wait = trace.backoff();
-            self.pause(&mut rounds.pause, Some(attempt.operation)).await;
+            self.pause(&mut rounds.backoff, Some(attempt.operation))
+                .await;
         }
     }
 
@@ -346,7 +348,9 @@ impl Attachment {
             ControlFlow::Break(Round::Again) => return Ok(NOT_YET),
             ControlFlow::Continue(()) => {}
         }
-        if self.env.now().since(began) >= SUBSTITUTE_AFTER || rounds.pause > SUBSTITUTE_AFTER {
+        if self.env.now().since(began) >= SUBSTITUTE_AFTER
+            || rounds.backoff.peek() > SUBSTITUTE_AFTER
+        {
             let _wait = trace.backoff();
             self.substitute(container, &placement, acknowledged).await;
         }
@@ -626,7 +630,7 @@ impl Attachment {
     pub(crate) async fn void(&self, attempt: &Attempt<'_>) -> Result<Ended, IoError> {
         let _phase = self.env.phase(Phase::Void);
         let _wait = attempt.operation.trace.wait(IoStage::Commit, || None);
-        let mut pause = BACKOFF_FIRST;
+        let mut backoff = BACKOFF;
         loop {
             if self.is_lost() {
                 return Err(IoError::Fenced);
@@ -651,7 +655,7 @@ impl Attachment {
                     Ok(_) | Err(_) => {}
                 }
             }
-            self.pause(&mut pause, None).await;
+            self.pause(&mut backoff, None).await;
         }
     }
 }

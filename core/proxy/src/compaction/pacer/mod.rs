@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hedgerow_env::{BlobName, ContainerIndex, Instant};
+use hedgerow_env::{Backoff, BlobName, ContainerIndex, Instant};
 use hedgerow_protocol::GarbageCount;
 
 use crate::compaction::crowding::Crowding;
@@ -112,7 +112,7 @@ struct Account {
     turn: u64,
     /// When it is counted again even if no client has changed it.
     recount_at: Option<Instant>,
-    recount_pause: Duration,
+    recounts: u32,
 }
 
 impl Account {
@@ -145,7 +145,7 @@ impl Account {
         }
         self.is_uncounted = false;
         if self.live_bytes != pass.counted.live_bytes {
-            self.recount_pause = Duration::ZERO;
+            self.recounts = 0;
         }
         self.live_bytes = pass.counted.live_bytes;
         pass.garbage_bytes = pass.counted.garbage_bytes;
@@ -171,8 +171,9 @@ impl Account {
 
     /// A container without data has nothing that a prune could free.
     fn plan_recount(&mut self, now: Instant) {
-        self.recount_pause = (self.recount_pause * 2).clamp(RECOUNT_FIRST, RECOUNT_MAX);
-        self.recount_at = (self.live_bytes > 0).then(|| now + self.recount_pause);
+        let pause = Backoff::new(RECOUNT_FIRST, RECOUNT_MAX).pause_after(self.recounts);
+        self.recounts = self.recounts.saturating_add(1);
+        self.recount_at = (self.live_bytes > 0).then(|| now + pause);
     }
 }
 

@@ -6,17 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hedgerow_env::{Instant, VirtualDiskId, WallTime};
+use hedgerow_env::{Backoff, Instant, VirtualDiskId, WallTime};
 use hedgerow_protocol::Schedule;
 
 /// Jobs at a time, and so each round: the root gets a few commands from each.
 const RUNNING_MAX: usize = 64;
 /// Of those, jobs that have failed before. Each may take a quarter of a minute to fail again.
 const RETRIES_MAX: usize = 16;
-/// The first backoff after a failure.
-const BACKOFF_FIRST: Duration = Duration::from_secs(2);
-/// It doubles this often, to about a minute.
-const DOUBLINGS_MAX: u32 = 5;
+/// After failures of a job: up to about a minute.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(64));
 
 /// What is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,7 +85,7 @@ impl JobQueue {
         assert!(self.running.remove(&job.key()), "only a running job ends");
         let failures = self.failed.remove(&job.key()).map_or(0, |(count, _)| count);
         if !is_done {
-            let retry_at = now + BACKOFF_FIRST * (1 << failures.min(DOUBLINGS_MAX));
+            let retry_at = now + BACKOFF.pause_after(failures);
             (self.failed).insert(job.key(), (failures.saturating_add(1), retry_at));
         }
     }
