@@ -301,7 +301,8 @@ impl GroupClient {
                         }
                     }
                 }
-                let pause = pauses.next_pause();
+                let may_have_moved = pauses.peek() >= REFRESH_FROM;
+                let pause = pauses.next_jittered(self.env.random("group-backoff").bits());
                 if self.env.now() + pause >= deadline {
                     return Err(if may_have_happened {
                         GroupError::Unknown { group, reason }
@@ -311,7 +312,7 @@ impl GroupClient {
                 }
                 let backoff = async {
                     self.env.sleep(pause).await;
-                    if pause >= REFRESH_FROM {
+                    if may_have_moved {
                         self.refresh(deadline).await;
                     }
                 };

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join, try_join_all};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Generation, TenantId, VirtualDiskId, WallTime};
+use hedgerow_env::{Backoff, Generation, TenantId, VirtualDiskId, WallTime};
 use hedgerow_pages::root::DESCRIPTION_BYTES_MAX;
 use hedgerow_protocol::{
     DiskRecord, GROUP_DISKS_MAX, HolderAction, HolderReply, LEASE_WAIT_MS, NewSnapshots,
@@ -31,9 +31,9 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A pause ends by itself after this long, so a later answer to it or to its resume is of no use.
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(PAUSE_MS_MAX);
 /// The first backoff: about as long as another coordinator's pause.
-const BACKOFF_FIRST_MS: u64 = 20;
+const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 /// The backoff doubles up to this.
-const BACKOFF_MS_MAX: u64 = 640;
+const BACKOFF_MAX: Duration = Duration::from_millis(640);
 
 /// Snapshots of some disks at one instant.
 #[derive(Debug, Clone)]
@@ -131,7 +131,7 @@ impl AdminService {
     ) -> Result<Vec<SnapshotReport>, AdminError> {
         wanted.check().map_err(AdminError::invalid)?;
         let give_up = self.env.now() + RETRY_WINDOW;
-        let (mut backoff_ms, mut unknown) = (BACKOFF_FIRST_MS, None);
+        let (mut backoff, mut unknown) = (Backoff::new(BACKOFF_FIRST, BACKOFF_MAX), None);
         let error = loop {
             let error = match self.attempt_snapshots(&mut wanted).await {
                 Ok(records) => return Ok(wanted.reports(&records)),
@@ -143,13 +143,12 @@ impl AdminService {
                 AdminError::TryAgain(_) => {}
             }
             // Groups that overlap each hold a pause that the other needs; the jitter parts them.
-            let wait_ms = 1 + self.env.random("snapshot-backoff").below(backoff_ms);
-            let retry_at = self.env.now() + Duration::from_millis(wait_ms);
+            let random = self.env.random("snapshot-backoff").bits();
+            let retry_at = self.env.now() + backoff.next_jittered(random);
             if retry_at >= give_up {
                 break error;
             }
             self.env.sleep_until(retry_at).await;
-            backoff_ms = (backoff_ms * 2).min(BACKOFF_MS_MAX);
         };
         Err(unknown.map_or(error, AdminError::Unknown))
     }
