@@ -125,44 +125,36 @@ impl Device {
     }
 
     /// A session, and the sizes of a logical block and of the device.
-    #[inline(never)]
-    fn connect(
-        &self,
-        at: usize,
-        process: u64,
-    ) -> BoxFuture<'_, Result<(Session, (u32, u64)), String>> {
-        Box::pin(async move {
-            let path = &self.access.paths[at];
-            let Some(unit) = path.unit else {
-                let client =
-                    nbd::Client::connect(&self.env, &path.address, &path.name, false).await;
-                let client = client.map_err(|error| error.to_string())?;
-                let sizes = (NBD_BLOCK_BYTES, client.size_bytes());
-                return Ok((Session::Nbd(Box::new(client)), sizes));
-            };
-            let name = match self.access.is_hedgerow {
-                true => format!("{INITIATOR_NAME}-{process}"),
-                false => INITIATOR_NAME.to_owned(),
-            };
-            let mut config = InitiatorConfig::new(&name, &path.name);
-            config.unit = unit;
-            config.isid[2..].copy_from_slice(&process.to_be_bytes()[4..]);
-            config.chap = self.access.chap.clone().map(|(user, secret)| {
-                let secret = secret.into_bytes();
-                ChapCredentials {
-                    initiator: ChapAccount { user, secret },
-                    target: None,
-                }
-            });
-            let session = InitiatorSession::connect(&self.env, &path.address, config).await;
-            let session = session.map_err(|error| explained(&error.to_string()))?;
-            let geometry = session.geometry().await;
-            let geometry =
-                geometry.map_err(|error| format!("LUN {unit} is no usable disk: {error}"))?;
-            let sector = geometry.block_size_bytes;
-            let sizes = (sector, geometry.block_count.saturating_mul(sector.into()));
-            Ok((Session::Iscsi(session), sizes))
-        })
+    async fn connect(&self, at: usize, process: u64) -> Result<(Session, (u32, u64)), String> {
+        let path = &self.access.paths[at];
+        let Some(unit) = path.unit else {
+            let client = nbd::Client::connect(&self.env, &path.address, &path.name, false).await;
+            let client = client.map_err(|error| error.to_string())?;
+            let sizes = (NBD_BLOCK_BYTES, client.size_bytes());
+            return Ok((Session::Nbd(Box::new(client)), sizes));
+        };
+        let name = match self.access.is_hedgerow {
+            true => format!("{INITIATOR_NAME}-{process}"),
+            false => INITIATOR_NAME.to_owned(),
+        };
+        let mut config = InitiatorConfig::new(&name, &path.name);
+        config.unit = unit;
+        config.isid[2..].copy_from_slice(&process.to_be_bytes()[4..]);
+        config.chap = self.access.chap.clone().map(|(user, secret)| {
+            let secret = secret.into_bytes();
+            ChapCredentials {
+                initiator: ChapAccount { user, secret },
+                target: None,
+            }
+        });
+        let session = InitiatorSession::connect(&self.env, &path.address, config).await;
+        let session = session.map_err(|error| explained(&error.to_string()))?;
+        let geometry = session.geometry().await;
+        let geometry =
+            geometry.map_err(|error| format!("LUN {unit} is no usable disk: {error}"))?;
+        let sector = geometry.block_size_bytes;
+        let sizes = (sector, geometry.block_count.saturating_mul(sector.into()));
+        Ok((Session::Iscsi(session), sizes))
     }
 
     /// Zeroes the blocks that `plan` uses, as the model expects them.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, event};
 use hedgerow_ports::{BlockCatalog, BlockDevice, BlockSession, DiskInfo, OpenError, Peer};
