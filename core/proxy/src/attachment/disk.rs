@@ -658,11 +658,9 @@ impl Attachment {
             return;
         };
         let is_known = self.groups.directory().epoch() >= *epoch;
-        if is_known || !self.state.try_start(Job::RefreshDirectory) {
-            return;
+        if !is_known && let Some(_running) = self.state.try_start(Job::RefreshDirectory) {
+            self.refresh_directory().await;
         }
-        self.refresh_directory().await;
-        self.state.finish(Job::RefreshDirectory);
     }
 
     pub(crate) async fn refresh_directory(&self) {

@@ -13,13 +13,13 @@
 use std::pin::pin;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use futures_util::future::select;
 use hedgerow_env::{Generation, Instant};
 use hedgerow_protocol::{DiskRecord, ProxySession};
-use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::disk::IoError;
 use super::term::{Standing, Term};
@@ -39,8 +39,8 @@ pub(crate) struct AttachmentState {
     is_owned: AtomicBool,
     is_written: AtomicBool,
     is_read_only: OnceLock<bool>,
-    is_refreshing_directory: AtomicBool,
-    is_rechecking_copies: AtomicBool,
+    directory_refresh: Arc<Semaphore>,
+    copies_recheck: Arc<Semaphore>,
 }
 
 /// Work of which an attachment runs at most one instance at a time.
@@ -78,8 +78,8 @@ impl AttachmentState {
             is_owned: AtomicBool::new(false),
             is_written: AtomicBool::new(false),
             is_read_only: OnceLock::new(),
-            is_refreshing_directory: AtomicBool::new(false),
-            is_rechecking_copies: AtomicBool::new(false),
+            directory_refresh: Arc::new(Semaphore::new(1)),
+            copies_recheck: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -218,21 +218,15 @@ impl AttachmentState {
         self.is_read_only.get().copied()
     }
 
-    /// False if `job` is running already. Otherwise run it, then call [`Self::finish`].
+    /// `None` if `job` is running already. It runs until the permit is dropped, so a cancelled
+    /// job does not block the next.
     #[must_use]
-    pub(crate) fn try_start(&self, job: Job) -> bool {
-        !self.running(job).swap(true, SeqCst)
-    }
-
-    pub(crate) fn finish(&self, job: Job) {
-        self.running(job).store(false, SeqCst);
-    }
-
-    fn running(&self, job: Job) -> &AtomicBool {
-        match job {
-            Job::RefreshDirectory => &self.is_refreshing_directory,
-            Job::RecheckCopies => &self.is_rechecking_copies,
-        }
+    pub(crate) fn try_start(&self, job: Job) -> Option<OwnedSemaphorePermit> {
+        let slot = match job {
+            Job::RefreshDirectory => &self.directory_refresh,
+            Job::RecheckCopies => &self.copies_recheck,
+        };
+        Arc::clone(slot).try_acquire_owned().ok()
     }
 }
 
@@ -352,9 +346,10 @@ mod tests {
     fn each_job_runs_once_at_a_time() {
         let state = attached();
         let start = || [Job::RefreshDirectory, Job::RecheckCopies].map(|job| state.try_start(job));
-        assert_eq!(start(), [true, true]);
-        assert_eq!(start(), [false, false]);
-        state.finish(Job::RecheckCopies);
-        assert_eq!(start(), [false, true]);
+        let can_start = || start().map(|permit| permit.is_some());
+        let [_refresh, recheck] = start().map(Option::unwrap);
+        assert_eq!(can_start(), [false, false]);
+        drop(recheck);
+        assert_eq!(can_start(), [false, true]);
     }
 }

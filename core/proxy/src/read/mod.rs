@@ -310,9 +310,9 @@ impl Attachment {
         range: &Range<u32>,
         lacking: Vec<Lacking>,
     ) {
-        if !self.state.try_start(Job::RecheckCopies) {
+        let Some(running) = self.state.try_start(Job::RecheckCopies) else {
             return;
-        }
+        };
         let (shared, container) = (Arc::clone(self), Arc::clone(container));
         let range = range.clone();
         self.env.spawn("proxy-look-again", async move {
@@ -321,7 +321,7 @@ impl Attachment {
             {
                 shared.fetcher.report_lacking(&container, &lacking, &fresh);
             }
-            shared.state.finish(Job::RecheckCopies);
+            drop(running);
         });
     }
 
