@@ -1,38 +1,56 @@
-//! A store that the last release wrote and was killed on, opened by this build.
+//! The stores that earlier releases wrote and were killed on, opened by this build.
 //!
-//! The store, and the script that it came from, are described in [`crate::upgrade::fixture`].
+//! They are described in [`crate::upgrade::fixture`] and [`crate::upgrade::script`].
 
 use std::path::Path;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 
 use super::cluster::program;
 use super::step;
-use crate::upgrade::fixture::Action::{self, Create, Discard, Resize, Write};
-use crate::upgrade::fixture::{self, COMPRESSIBLE, DevCluster, INCOMPRESSIBLE, Identities, Model};
+use crate::upgrade::dev_cluster::DevCluster;
+use crate::upgrade::fixture::{self, Identities};
 use crate::upgrade::identity;
-
-/// What this build does after finalising. The writes and the discard cut into the release's blobs.
-const AFTER_FINALISING: &[Action] = &[
-    Write("demo", 512 << 10, 96 << 10, INCOMPRESSIBLE),
-    Write("packed", (16 << 10) + 512, 8 << 10, COMPRESSIBLE),
-    Discard("packed", 1 << 20, 64 << 10),
-    Resize("resized", 32 << 20),
-    Create("fresh", 4 << 20, &[]),
-    Write("fresh", 0, 64 << 10, COMPRESSIBLE),
-];
+use crate::upgrade::model::Model;
+use crate::upgrade::release::{RELEASES, Release};
+use crate::upgrade::script::Action;
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
-    let (mut model, identities) = step("unpack the store", || fixture::unpack(folder))?;
-    let start = || DevCluster::start(&program(), folder);
+    let mut summaries = Vec::new();
+    for release in RELEASES {
+        let folder = folder.join(release.name());
+        std::fs::create_dir(&folder)?;
+        summaries.push(take_over(release, &folder).context(release.name())?);
+    }
+    Ok(summaries.join("; "))
+}
+
+fn take_over(release: &'static Release, folder: &Path) -> anyhow::Result<String> {
+    let name = release.name();
+    let (mut model, mut identities) = step(&format!("unpack the store of {name}"), || {
+        fixture::unpack(release, folder)
+    })?;
+    let start = || DevCluster::start(release, &program(), folder);
     let mut cluster = step("open it", start)?;
-    step("read every disk, check its SCSI identity", || {
+    step("read everything, check the SCSI identities", || {
         verify(&cluster, &model, &identities)
     })?;
-    let level = step("finalise", || cluster.cli().finalise())?;
-    step("overwrite, discard, resize, create", || {
-        let perform = |action: &Action| cluster.perform(*action, &mut model);
-        AFTER_FINALISING.iter().try_for_each(perform)
+    let levels = cluster.cli().levels()?;
+    ensure!(levels.cluster == release.level, "it opened at {levels:?}");
+    let level = if release.level == levels.newest {
+        release.level
+    } else {
+        step("finalise", || cluster.cli().finalise())?
+    };
+    step("continue its script", || {
+        for action in release.script.continued {
+            let performed = cluster.perform(*action, &mut model);
+            performed.with_context(|| format!("{action:?}"))?;
+            if let Action::Delete(disk) = action {
+                identities.remove(*disk);
+            }
+        }
+        Ok(())
     })?;
     step("kill -9, start", || {
         cluster.dev.process.kill()?;
@@ -49,8 +67,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     })?;
     step("Ctrl-C", || cluster.dev.interrupt())?;
     Ok(format!(
-        "{} old disks intact at feature level {level}",
-        identities.len()
+        "the store of {name} intact at feature level {level}"
     ))
 }
 

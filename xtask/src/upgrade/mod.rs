@@ -1,42 +1,63 @@
-//! `cargo xtask upgrade`: a rolling upgrade from the last release to this build, under load.
+//! `cargo xtask upgrade`: a rolling upgrade from each earlier release to this build, under load.
 //!
-//! Run it whenever a stored format or a message changes. It also writes the fixture of the
+//! Run it whenever a stored format or a message changes. It also writes the fixtures of the
 //! end-to-end test `old-store`, which is the part of this that CI runs.
 
 pub(crate) mod cli;
+mod clients;
+pub(crate) mod dev_cluster;
 pub(crate) mod fixture;
 pub(crate) mod identity;
-mod release;
+pub(crate) mod model;
+pub(crate) mod release;
 mod rolling;
+pub(crate) mod script;
 
 use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
+use clap::builder::PossibleValuesParser;
 
+use self::release::{RELEASES, Release};
 use crate::ci;
 use crate::e2e::empty_folder;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// A `hedgerow` of the last release [default: build it from git, once, into target/upgrade]
+    /// The release to start from [default: each in turn; with --write-fixture, the oldest]
+    #[arg(long, value_name = "COMMIT")]
+    #[arg(value_parser = PossibleValuesParser::new(RELEASES.iter().map(Release::name)))]
+    from: Option<String>,
+    /// A `hedgerow` of an earlier release [default: build it from git, once, into target/upgrade]
     #[arg(long, value_name = "BINARY")]
     old: Option<PathBuf>,
     /// Use this tree's `hedgerow` as it was last built
     #[arg(long)]
     no_build: bool,
-    /// Instead of upgrading, let the last release write the store in tests/fixtures again
+    /// Instead of upgrading, let the release write its store in tests/fixtures again
     #[arg(long)]
     write_fixture: bool,
 }
 
 pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
+    let is_chosen = |release: &&Release| options.from.as_deref() == Some(release.name());
+    match RELEASES.iter().find(is_chosen) {
+        Some(release) => run(options, release),
+        None if options.old.is_some() || options.write_fixture => run(options, &RELEASES[0]),
+        None => RELEASES
+            .iter()
+            .try_for_each(|release| run(options, release)),
+    }
+}
+
+fn run(options: &Options, release: &'static Release) -> anyhow::Result<()> {
     let old = match &options.old {
         Some(path) => {
             ensure!(path.is_file(), "--old {}: no such file", path.display());
             std::path::absolute(path)?
         }
-        None => release::program()?,
+        None => release::program(release)?,
     };
     if !options.no_build && !options.write_fixture {
         ci::build()?;
@@ -44,9 +65,11 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     let folder = empty_folder("upgrade/run")?;
     let began = Instant::now();
     let result = if options.write_fixture {
-        fixture::write(&old, &folder)
+        fixture::write(release, &old, &folder)
     } else {
-        rolling::run(&old, &folder)
+        // Without `--from`, `--old` may be a build of any commit.
+        let is_release = options.from.is_some() || options.old.is_none();
+        rolling::run(&old, is_release.then_some(release.level), &folder)
     };
     let summary = result.with_context(|| format!("upgrade (data kept in {})", folder.display()))?;
     std::fs::remove_dir_all(&folder)?;

@@ -1,35 +1,58 @@
-//! The last release's `hedgerow`, built from this repository's history and cached below `target/`.
+//! The releases that this build upgrades from. Their programs are built from this repository's
+//! history and cached below `target/`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail};
 
+use super::script::{self, Script};
 use crate::ci::PROFILE;
 use crate::e2e::empty_folder;
 use crate::repository;
 use crate::run::{collected, expected, shown};
 
-/// The commit of the last release.
-const COMMIT: &str = "20944dd77766e0dbaed70073b8dfebae4ef4631c";
+/// Oldest first.
+pub(crate) const RELEASES: &[Release] = &[
+    Release {
+        commit: "20944dd77766e0dbaed70073b8dfebae4ef4631c",
+        level: 1,
+        script: script::DISKS,
+    },
+    Release {
+        commit: "03770113a7f3142175cf6d519a00611046cd07df",
+        level: 10,
+        script: script::SERVICES,
+    },
+];
 
-/// The release's name in paths and messages.
-pub(super) fn name() -> &'static str {
-    &COMMIT[..7]
+pub(crate) struct Release {
+    commit: &'static str,
+    /// The feature level of a cluster that it forms.
+    pub(crate) level: u64,
+    /// Of its fixture.
+    pub(crate) script: Script,
+}
+
+impl Release {
+    /// Its name in paths and messages.
+    pub(crate) fn name(&self) -> &'static str {
+        &self.commit[..7]
+    }
 }
 
 /// The path of the program; the first call builds it.
-pub(super) fn program() -> anyhow::Result<PathBuf> {
-    let cache = format!("upgrade/{}", name());
+pub(super) fn program(release: &Release) -> anyhow::Result<PathBuf> {
+    let cache = format!("upgrade/{}", release.name());
     let program = repository::target().join(&cache).join("hedgerow");
     if program.is_file() {
         return Ok(program);
     }
     let source = empty_folder(&format!("{cache}/source"))?;
-    extract(&repository::root(), COMMIT, &source)?;
+    extract(&repository::root(), release.commit, &source)?;
     eprintln!(
         "-- building {}; later runs reuse {}",
-        name(),
+        release.name(),
         program.display()
     );
     // Beside the source, so that an interrupted build resumes.
@@ -89,7 +112,9 @@ mod tests {
     fn a_clone_without_the_release_is_told_what_to_do() {
         let folder = std::env::temp_dir().join(format!("hedgerow-shallow-{}", std::process::id()));
         expected(Command::new("git").arg("init").arg(&folder)).unwrap();
-        let text = extract(&folder, COMMIT, &folder).unwrap_err().to_string();
+        let text = extract(&folder, RELEASES[0].commit, &folder)
+            .unwrap_err()
+            .to_string();
         std::fs::remove_dir_all(&folder).unwrap();
         assert!(
             text.contains("git fetch --unshallow") && text.contains("--old"),

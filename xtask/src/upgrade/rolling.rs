@@ -1,4 +1,4 @@
-//! The rolling upgrade: three nodes of the last release become this build one at a time.
+//! The rolling upgrade: three nodes of an earlier release become this build one at a time.
 //!
 //! Each node's portal serves one disk under [`Load`], so every restart cuts a client's connection.
 //! Behind the load's region each disk holds data that only the release ever wrote.
@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::cli::Cli;
-use super::{identity, release};
+use super::identity;
 use crate::e2e::cluster::{self, Node, free_ports};
 use crate::e2e::image::noise;
 use crate::e2e::load::{Load, REGION_BYTES};
@@ -53,9 +53,10 @@ struct Cluster {
     nodes: Vec<Node>,
 }
 
-/// Runs the upgrade in the empty `folder`, and returns its figures.
-pub(super) fn run(old: &Path, folder: &Path) -> anyhow::Result<String> {
-    eprintln!("-- upgrading from {} under load", release::name());
+/// Runs the upgrade in the empty `folder`, and returns its figures. `old_level` is the feature
+/// level of `old`, if it is known.
+pub(super) fn run(old: &Path, old_level: Option<u64>, folder: &Path) -> anyhow::Result<String> {
+    eprintln!("-- upgrading from {} under load", old.display());
     let mut cluster = step("start three old nodes, write data, start the load", || {
         Cluster::start(old, folder)
     })?;
@@ -67,6 +68,32 @@ pub(super) fn run(old: &Path, folder: &Path) -> anyhow::Result<String> {
         cluster.administer(Build::New, 1)?;
         cluster.administer(Build::New, 2)
     })?;
+    let levels = cluster.cli(Build::New, 1).levels()?;
+    ensure!(
+        old_level.is_none_or(|level| level == levels.cluster),
+        "{levels:?}, but the old build has level {old_level:?}"
+    );
+    let level = if levels.cluster < levels.newest {
+        roll_and_finalise(&mut cluster)?
+    } else {
+        // Both builds have the same level, so there is nothing to finalise.
+        cluster.roll(2, Build::New)?;
+        cluster.roll(0, Build::Old)?;
+        cluster.roll(0, Build::New)?;
+        step("old CLI, new nodes", || cluster.administer(Build::Old, 2))?;
+        levels.cluster
+    };
+    let load = step("stop the load, read every disk back", || {
+        cluster.read_back()
+    })?;
+    step("stop the nodes", || {
+        cluster.nodes.iter_mut().try_for_each(Node::terminate)
+    })?;
+    Ok(format!("feature level {level}; {load}"))
+}
+
+/// Upgrades the last old node and raises the feature level, which it returns.
+fn roll_and_finalise(cluster: &mut Cluster) -> anyhow::Result<u64> {
     step("no finalising while an old node runs", || {
         cluster.must_not_finalise("needs_upgrade")
     })?;
@@ -95,13 +122,7 @@ pub(super) fn run(old: &Path, folder: &Path) -> anyhow::Result<String> {
             cluster.restart(2, Build::New)
         },
     )?;
-    let load = step("stop the load, read every disk back", || {
-        cluster.read_back()
-    })?;
-    step("stop the nodes", || {
-        cluster.nodes.iter_mut().try_for_each(Node::terminate)
-    })?;
-    Ok(format!("feature level {level}; {load}"))
+    Ok(level)
 }
 
 impl Cluster {

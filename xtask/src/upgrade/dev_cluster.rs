@@ -1,0 +1,245 @@
+//! [`DevCluster`]: runs a script's actions on `hedgerow dev`, and compares it with the [`Model`].
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+
+use super::cli::Cli;
+use super::clients::Clients;
+use super::model::{Contents, Model};
+use super::release::Release;
+use super::script::Action::{
+    self, AwaitFlush, Backup, CloneOf, Create, CreateBucket, CreateShare, Delete, DeleteObject,
+    Discard, Duplicate, PutFile, PutObject, Resize, Restart, Restore, Snapshot, SplitShard, Write,
+};
+use crate::e2e::cluster::{Dev, DevStart, free_ports, wait_until};
+use crate::e2e::qemu;
+use crate::run::{collected, expected, limited};
+
+/// From this feature level on, `dev` has both `--nfs` and `--s3`.
+const LEVEL_SHARES: u64 = 9;
+/// The release moves blobs from its journal to extent segments every 10 s.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
+/// A portal refreshes its list of disks every few seconds.
+const RESIZE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Three nodes replay their journals one after the other.
+const START_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// `hedgerow dev` of either build, on `data` below a folder.
+pub(crate) struct DevCluster {
+    pub(crate) dev: Dev,
+    program: PathBuf,
+    folder: PathBuf,
+    address: String,
+    portal: String,
+    clients: Clients,
+    /// Whose store it runs on.
+    release: &'static Release,
+}
+
+impl DevCluster {
+    /// Starts it on ports that are free now. Nodes that moved find each other through their seeds.
+    pub(crate) fn start(
+        release: &'static Release,
+        program: &Path,
+        folder: &Path,
+    ) -> anyhow::Result<Self> {
+        let (data, ports) = (folder.join("data"), free_ports(6)?);
+        let addresses: Vec<String> = ports
+            .iter()
+            .map(|port| format!("127.0.0.1:{port}"))
+            .collect();
+        let (portal, nodes) = (&addresses[0], &addresses[1..4]);
+        std::fs::create_dir_all(&data)?;
+        std::fs::write(
+            data.join("dev.toml"),
+            format!("rpc = {nodes:?}\niscsi = {portal:?}\n"),
+        )?;
+        let mut start = DevStart {
+            program: program.to_owned(),
+            limit: START_TIMEOUT,
+            ..DevStart::new(&data, ports[0])
+        };
+        if release.level >= LEVEL_SHARES {
+            let gateways = ["--nfs", &addresses[4], "--s3", &addresses[5]];
+            start.arguments = gateways.map(str::to_owned).into();
+        }
+        let cluster = Self {
+            dev: start.start()?,
+            program: program.to_owned(),
+            folder: folder.to_owned(),
+            address: nodes[0].clone(),
+            portal: portal.clone(),
+            clients: Clients {
+                folder: folder.to_owned(),
+                nfs_port: ports[4],
+                s3_port: ports[5],
+            },
+            release,
+        };
+        cluster.cli().wait_whole()?;
+        Ok(cluster)
+    }
+
+    pub(crate) fn cli(&self) -> Cli<'_> {
+        Cli {
+            program: &self.program,
+            address: &self.address,
+        }
+    }
+
+    pub(crate) fn url(&self, disk: &str) -> anyhow::Result<String> {
+        self.cli().url(disk, &self.portal)
+    }
+
+    /// Does `action` to the cluster and to the model.
+    pub(crate) fn perform(&mut self, action: Action, model: &mut Model) -> anyhow::Result<()> {
+        model.apply(action)?;
+        let ask = |words: &[&str]| self.cli().ask(words).map(drop);
+        let backups = self.dev.directory.join("backups").display().to_string();
+        match action {
+            Create(disk, size, options) => {
+                ask(&[&["disk", "create", disk, &size.to_string()], options].concat())
+            }
+            Write(disk, offset, length, period) => {
+                self.write(disk, offset, length, &model.pattern(period))
+            }
+            Duplicate(disk, offset, length, period) => {
+                self.write(disk, offset, length, &model.pattern(period))?;
+                let shown = self.cli().ask(&["disk", "show", disk])?;
+                let saved = shown["savings"]["deduplication_bytes"].as_u64();
+                ensure!(saved > Some(0), "nothing was deduplicated: {shown}");
+                Ok(())
+            }
+            Discard(disk, offset, length) => {
+                qemu::io(&self.url(disk)?, &[&format!("discard {offset} {length}")])
+            }
+            Resize(disk, size) => {
+                ask(&["disk", "resize", disk, &size.to_string()])?;
+                self.await_size(disk, size)
+            }
+            Delete(disk) => ask(&["disk", "delete", disk]),
+            CreateShare(name, options) => {
+                let share = ["--type=nfs", "--export=127.0.0.1,no-root-squash"];
+                ask(&[&["disk", "create", name, "1GiB"], &share[..], options].concat())
+            }
+            PutFile(share, name, length) => self.clients.put_file(share, name, &model.body(length)),
+            CreateBucket(name, options) => self.create_bucket(name, options),
+            PutObject(name, key, length) => self.clients.put_object(name, key, &model.body(length)),
+            DeleteObject(bucket, key) => self.clients.s3(&["delete", bucket, key]),
+            Snapshot(snapshot) => ask(&["snapshot", "create", snapshot]),
+            CloneOf(snapshot, new) => ask(&["disk", "clone", snapshot, new]),
+            Backup(name) => ask(&["backup", "create", name, &backups]),
+            Restore(name, new) => ask(&["backup", "restore", &backups, name, new]),
+            SplitShard => ask(&["shard", "split", "1"]),
+            Restart => {
+                self.dev.interrupt()?;
+                *self = Self::start(self.release, &self.program, &self.folder)?;
+                Ok(())
+            }
+            AwaitFlush => {
+                let end = Instant::now() + FLUSH_TIMEOUT;
+                while !self.all_hold("extents", &model.label())? {
+                    ensure!(Instant::now() < end, "the write is in no extent segment");
+                    std::thread::sleep(Duration::from_millis(200));
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn write(&self, disk: &str, offset: u64, length: u64, pattern: &[u8]) -> anyhow::Result<()> {
+        // qemu-io splits its commands at spaces, so the file's name must not have any.
+        std::fs::write(self.folder.join("pattern"), pattern)?;
+        let mut qemu = limited(qemu::COPY_TIMEOUT, "qemu-io");
+        qemu.args([
+            "-f",
+            "raw",
+            "-c",
+            &format!("write -s pattern {offset} {length}"),
+        ]);
+        let said = expected(qemu.arg(self.url(disk)?).current_dir(&self.folder))?;
+        ensure!(
+            said.contains(&format!("wrote {length}/{length} ")),
+            "qemu-io: {said}"
+        );
+        Ok(())
+    }
+
+    fn create_bucket(&self, name: &str, options: &[&str]) -> anyhow::Result<()> {
+        if !self.clients.access_key().exists() {
+            let key = self.cli().ask(&["key", "create", "fixture"])?;
+            std::fs::write(self.clients.access_key(), key.to_string())?;
+        }
+        let create = ["bucket", "create", name, "--partitions=2"];
+        self.cli().ask(&[&create, options].concat())?;
+        self.clients.s3(&["enable", name])
+    }
+
+    /// The portal may report the former size for a moment after `disk resize` has returned.
+    fn await_size(&self, disk: &str, size: u64) -> anyhow::Result<()> {
+        let mut qemu = limited(RESIZE_TIMEOUT, "qemu-img");
+        qemu.args(["info", "-f", "raw", "--output=json", &self.url(disk)?]);
+        let info = || Ok(serde_json::from_str(&expected(&mut qemu)?)?);
+        wait_until(RESIZE_TIMEOUT, info, |info| {
+            (info["virtual-size"] == size).then_some(())
+        })
+    }
+
+    /// Whether every node has `text` in a file of its pool's folder `kind`.
+    pub(super) fn all_hold(&self, kind: &str, text: &str) -> anyhow::Result<bool> {
+        for node in 1..=3 {
+            let files = self
+                .dev
+                .directory
+                .join(format!("node-{node}/pool-0/{kind}"));
+            let mut grep = Command::new("grep");
+            grep.env("LC_ALL", "C").args(["-rqF", text]).arg(files);
+            if !collected(&mut grep)?.status.success() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The cluster has exactly the model's disks, shares and buckets, and every byte of them.
+    pub(crate) fn compare(&self, model: &Model) -> anyhow::Result<()> {
+        let mut listed: BTreeMap<_, _> = self.cli().disks()?.into_iter().collect();
+        let mut buckets = BTreeMap::new();
+        if self.clients.access_key().exists() {
+            buckets = self.clients.buckets()?;
+        }
+        for (name, contents) in model.live() {
+            let listed_size = listed.remove(name);
+            match contents {
+                Contents::Disk(size) => {
+                    ensure!(
+                        listed_size == Some(*size),
+                        "{name} has {listed_size:?} bytes instead of {size}"
+                    );
+                    let mut qemu = limited(qemu::COPY_TIMEOUT, "qemu-img");
+                    qemu.args(["compare", "-f", "raw", "-F", "raw"]);
+                    expected(qemu.arg(model.image(name)).arg(self.url(name)?))?;
+                }
+                Contents::Share(files) => {
+                    let found = self.clients.files(name)?;
+                    ensure!(found == *files, "{name} differs; it has {:?}", found.keys());
+                }
+                Contents::Bucket(objects) => {
+                    let found = buckets.remove(name).with_context(|| format!("no {name}"))?;
+                    ensure!(
+                        found == *objects,
+                        "{name} differs; it has {:?}",
+                        found.keys()
+                    );
+                }
+            }
+        }
+        let surplus: Vec<_> = listed.keys().chain(buckets.keys()).collect();
+        ensure!(surplus.is_empty(), "{surplus:?} should not exist");
+        Ok(())
+    }
+}

@@ -1,0 +1,191 @@
+//! The scripts: what each release did to its fixture, and what this build then does to it.
+//!
+//! Invariants: whoever changes a script's `written` writes its fixture again, with
+//! `--write-fixture`; no script creates anything that expires.
+
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+/// The size of a container.
+const GIB: u64 = 1 << 30;
+/// Data repeats with one of these periods. Snappy shrinks the short one, but the long one exceeds
+/// its 64 KiB window; xz shrinks both, which keeps the fixture small. Both are odd, so that a
+/// misplaced block reads differently.
+pub(super) const COMPRESSIBLE: usize = 1021;
+const INCOMPRESSIBLE: usize = 66_001;
+
+/// One thing that is done to a cluster. Disks are named; offsets and sizes are in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Action {
+    /// Name, size, options of `disk create`.
+    Create(&'static str, u64, &'static [&'static str]),
+    /// Name, offset, length, period of the data.
+    Write(&'static str, u64, u64, usize),
+    /// As `Write`, with the data of the preceding write, which must be deduplicated.
+    Duplicate(&'static str, u64, u64, usize),
+    /// Name, offset, length.
+    Discard(&'static str, u64, u64),
+    Resize(&'static str, u64),
+    Delete(&'static str),
+    /// Name, options of `disk create`.
+    CreateShare(&'static str, &'static [&'static str]),
+    /// Share, name of a new file, length.
+    PutFile(&'static str, &'static str, usize),
+    /// Name, options of `bucket create`. Versioning is enabled.
+    CreateBucket(&'static str, &'static [&'static str]),
+    /// Bucket, key, length.
+    PutObject(&'static str, &'static str, usize),
+    /// Bucket, key. It adds a delete marker.
+    DeleteObject(&'static str, &'static str),
+    /// `NAME@SNAPSHOT`, of a disk, share or bucket.
+    Snapshot(&'static str),
+    /// `NAME@SNAPSHOT`, name of the clone.
+    CloneOf(&'static str, &'static str),
+    Backup(&'static str),
+    /// Name, new name. It restores the newest backup.
+    Restore(&'static str, &'static str),
+    SplitShard,
+    /// A clean stop and a start.
+    Restart,
+    /// Waits until the preceding write is in an extent segment of every node.
+    AwaitFlush,
+}
+
+use Action::{
+    AwaitFlush, Backup, CloneOf, Create, CreateBucket, CreateShare, Delete, DeleteObject, Discard,
+    Duplicate, PutFile, PutObject, Resize, Restart, Restore, Snapshot, SplitShard, Write,
+};
+
+pub(crate) struct Script {
+    /// What the release did before it was killed.
+    pub(crate) written: &'static [Action],
+    /// What this build does after finalising. Its writes and discards cut into the release's blobs.
+    pub(crate) continued: &'static [Action],
+}
+
+/// Plain and compressed disks.
+pub(super) const DISKS: Script = Script {
+    written: &[
+        // `dev` would create this one by itself, and far larger.
+        Create("demo", GIB + 4 * MIB, &[]),
+        Create("packed", 8 * MIB, &["--compression"]),
+        Create("resized", 8 * MIB, &["--replication-factor", "2"]),
+        Create("deleted", 8 * MIB, &[]),
+        Write("deleted", 0, 64 * KIB, COMPRESSIBLE),
+        Write("demo", 0, MIB, INCOMPRESSIBLE),
+        Write("demo", GIB - 32 * KIB, 96 * KIB, COMPRESSIBLE),
+        Write("packed", 0, 512 * KIB, COMPRESSIBLE),
+        Write("packed", MIB, 192 * KIB, INCOMPRESSIBLE),
+        Write("resized", 4 * MIB - 64 * KIB, 128 * KIB, COMPRESSIBLE),
+        SplitShard,
+        Restart,
+        Delete("deleted"),
+        // What the shrink cuts off must read as zeros after the growth.
+        Resize("resized", 4 * MIB),
+        Resize("resized", 16 * MIB),
+        Write("resized", 12 * MIB, 8 * KIB, COMPRESSIBLE),
+        Discard("demo", 256 * KIB, 128 * KIB),
+        Discard("packed", 64 * KIB, 64 * KIB),
+        Write("demo", 100 * KIB + 512, 20 * KIB, COMPRESSIBLE),
+        AwaitFlush,
+        // From here on, only the journal has it.
+        Write("packed", 200 * KIB + 1536, 70 * KIB, COMPRESSIBLE),
+        Discard("demo", GIB, 64 * KIB),
+        Write("demo", 300 * KIB, 512, COMPRESSIBLE),
+        Write("demo", 900 * KIB, 200 * KIB, INCOMPRESSIBLE),
+    ],
+    continued: &[
+        Write("demo", 512 << 10, 96 << 10, INCOMPRESSIBLE),
+        Write("packed", (16 << 10) + 512, 8 << 10, COMPRESSIBLE),
+        Discard("packed", 1 << 20, 64 << 10),
+        Resize("resized", 32 << 20),
+        Create("fresh", 4 << 20, &[]),
+        Write("fresh", 0, 64 << 10, COMPRESSIBLE),
+    ],
+};
+
+const XCHACHA: &str = "--cipher=xchacha20-poly1305";
+const AES: &str = "--cipher=aes-256-gcm";
+const COMPRESS: &str = "--compression";
+const DEDUPLICATE: &str = "--deduplication";
+
+/// Snapshots, clones, the data services, a share, buckets and backups. Encrypted writes are short,
+/// because xz cannot shrink them.
+pub(super) const SERVICES: Script = Script {
+    written: &[
+        Create("demo", 4 * MIB, &[]),
+        Write("demo", 0, 256 * KIB, COMPRESSIBLE),
+        Snapshot("demo@old"),
+        Backup("demo"),
+        CloneOf("demo@old", "clone"),
+        Write("clone", 8 * KIB + 512, 8 * KIB, COMPRESSIBLE),
+        Discard("demo", 64 * KIB, 64 * KIB),
+        Create("original", 4 * MIB, &[DEDUPLICATE, COMPRESS]),
+        Create("duplicate", 4 * MIB, &[DEDUPLICATE]),
+        Write("original", 0, 128 * KIB, COMPRESSIBLE),
+        Duplicate("duplicate", MIB, 128 * KIB, COMPRESSIBLE),
+        Create("xchacha", 4 * MIB, &[XCHACHA, DEDUPLICATE, COMPRESS]),
+        Write("xchacha", 0, 16 * KIB, COMPRESSIBLE),
+        Duplicate("xchacha", MIB, 16 * KIB, COMPRESSIBLE),
+        Snapshot("xchacha@old"),
+        Backup("xchacha"),
+        Create("aes", 4 * MIB, &[AES]),
+        Write("aes", 0, 8 * KIB, COMPRESSIBLE),
+        Snapshot("aes@old"),
+        CloneOf("aes@old", "aes-clone"),
+        CreateShare("files", &[]),
+        PutFile("files", "empty", 0),
+        PutFile("files", "large", 70_001),
+        Snapshot("files@old"),
+        PutFile("files", "small", 100),
+        Backup("files"),
+        CreateBucket("plain-bucket", &[]),
+        PutObject("plain-bucket", "a/key", 70_001),
+        PutObject("plain-bucket", "a/key", 100),
+        PutObject("plain-bucket", "deleted", 100),
+        DeleteObject("plain-bucket", "deleted"),
+        CreateBucket("xchacha-bucket", &[XCHACHA]),
+        PutObject("xchacha-bucket", "a/key", 5000),
+        Snapshot("xchacha-bucket@old"),
+        CreateBucket("aes-bucket", &[AES, COMPRESS]),
+        PutObject("aes-bucket", "a/key", 20_001),
+        PutObject("aes-bucket", "a/key", 100),
+        Backup("aes-bucket"),
+        SplitShard,
+        Restart,
+        PutObject("xchacha-bucket", "a/key", 100),
+        DeleteObject("aes-bucket", "a/key"),
+        PutFile("files", "late", 5000),
+        Write("demo", 2 * MIB, 128 * KIB, COMPRESSIBLE),
+        // This one is incremental.
+        Backup("demo"),
+        AwaitFlush,
+        // The kill follows at once, so this build has to replay the journal.
+        Write("xchacha", 4 * KIB + 512, KIB, COMPRESSIBLE),
+        Write("aes", 512, KIB, COMPRESSIBLE),
+        Write("demo", 4 * KIB, 4 * KIB, COMPRESSIBLE),
+    ],
+    continued: &[
+        Write("clone", 12 * KIB, 8 * KIB, COMPRESSIBLE),
+        Write("xchacha", 512, 4 * KIB, COMPRESSIBLE),
+        Write("aes-clone", KIB, 4 * KIB, COMPRESSIBLE),
+        // Its blobs must stay for the disk that refers to them.
+        Delete("original"),
+        Write("duplicate", MIB + 512, 8 * KIB, COMPRESSIBLE),
+        PutFile("files", "new", 9000),
+        PutObject("xchacha-bucket", "a/key", 9000),
+        PutObject("aes-bucket", "a/key", 9000),
+        // Clients read a snapshot through a clone.
+        CloneOf("demo@old", "demo-then"),
+        CloneOf("xchacha@old", "xchacha-then"),
+        CloneOf("aes@old", "aes-then"),
+        CloneOf("files@old", "files-then"),
+        CloneOf("xchacha-bucket@old", "bucket-then"),
+        Restore("demo", "demo-restored"),
+        Restore("xchacha", "xchacha-restored"),
+        Restore("files", "files-restored"),
+        Restore("aes-bucket", "bucket-restored"),
+        // An incremental backup on top of the release's.
+        Backup("xchacha"),
+        Restore("xchacha", "xchacha-latest"),
+    ],
+};
