@@ -36,6 +36,9 @@ pub(crate) struct DevCluster {
     address: String,
     portal: String,
     clients: Clients,
+    /// The backups made since its start, by disk. `backup restore` cannot find the newest by name
+    /// if this machine's clock is behind the one that wrote the fixture.
+    backup_ids: BTreeMap<&'static str, String>,
     /// Whose store it runs on.
     release: &'static Release,
 }
@@ -78,6 +81,7 @@ impl DevCluster {
                 nfs_port: ports[4],
                 s3_port: ports[5],
             },
+            backup_ids: BTreeMap::new(),
             release,
         };
         cluster.cli().wait_whole()?;
@@ -132,8 +136,16 @@ impl DevCluster {
             DeleteObject(bucket, key) => self.clients.s3(&["delete", bucket, key]),
             Snapshot(snapshot) => ask(&["snapshot", "create", snapshot]),
             CloneOf(snapshot, new) => ask(&["disk", "clone", snapshot, new]),
-            Backup(name) => ask(&["backup", "create", name, &backups]),
-            Restore(name, new) => ask(&["backup", "restore", &backups, name, new]),
+            Backup(name) => {
+                let created = self.cli().ask(&["backup", "create", name, &backups])?;
+                let id = created["backup"]["id"].as_str().context("no backup.id")?;
+                self.backup_ids.insert(name, id.into());
+                Ok(())
+            }
+            Restore(name, new) => {
+                let backup = self.backup_ids.get(name).map_or(name, String::as_str);
+                ask(&["backup", "restore", &backups, backup, new])
+            }
             SplitShard => ask(&["shard", "split", "1"]),
             Restart => {
                 self.dev.interrupt()?;
