@@ -169,7 +169,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "old-store",
-        claim: "a store that the last release wrote opens whole, and takes writes once finalised",
+        claim: "stores that the releases wrote open whole, and take writes once finalised",
         tell: old_store::tell,
     },
     Scenario {
