@@ -3,10 +3,12 @@
 use hedgerow_disk::journal::{Class, DamagedRange, HeaderCopy, Position, RecoveredRecord};
 use hedgerow_disk::testing::World;
 use hedgerow_disk::{Store, StoreConfig};
-use hedgerow_env::{GroupId, NodeId, ReplicaNumber, StoreId};
+use hedgerow_env::{GroupId, NodeId, OpenMode, ReplicaNumber, StoreId};
 use hedgerow_protocol::{GroupMember, MemberId};
 
+use super::super::host::state_name;
 use super::super::registry::{Key, Registry, ReplicaRecord};
+use super::world::{Cluster, GROUP};
 
 fn record(group: u32, replica: u32, retired: bool) -> ReplicaRecord {
     ReplicaRecord {
@@ -140,4 +142,21 @@ fn registrations_are_durable_when_they_return_and_survive_freed_segments() {
             "they moved"
         );
     });
+}
+
+/// Damage took a young replica's registration and its whole log, with its vote. If its number ran
+/// again, it could vote twice in one term.
+#[tokio::test(start_paused = true)]
+async fn a_state_file_alone_retires_its_number_when_registrations_are_in_doubt() {
+    let mut cluster = Cluster::blank(1, 3).await;
+    let node = &mut cluster.nodes[0];
+    let me = node.member(4).member;
+    let path = format!("pool/pages/{}", state_name(GROUP, me.replica));
+    let disk = node.env().disk();
+    drop(disk.open(&path, OpenMode::Create).await.unwrap());
+    disk.sync_directory("pool/pages").await.unwrap();
+    node.host().0.registry.doubt().await.unwrap();
+    node.stop().await;
+    node.start().await;
+    assert_eq!(node.host().retired(), [(GROUP, me)]);
 }
