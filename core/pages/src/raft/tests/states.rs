@@ -5,17 +5,21 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use hedgerow_disk::testing::World;
-use hedgerow_disk::{VerifiedConfig, VerifiedFile};
-use hedgerow_env::{Env, HaltReason, MemoryShare, Random, Tuning};
+use hedgerow_disk::{Store, StoreConfig, VerifiedConfig, VerifiedFile};
+use hedgerow_env::{Env, HaltReason, MemoryShare, Random, ReplicaNumber, Tuning};
 use openraft::EntryPayload;
+use openraft::storage::{IOFlushed, RaftLogStorage as _};
 use redb::StorageBackend as _;
 
 use super::super::backend::Backend;
+use super::super::log::{Log, LogHandle};
+use super::super::log_core::LogCore;
+use super::super::machine::StateHandle;
 use super::super::memory::Memory;
 use super::super::staging::{Staging, StagingError};
 use super::super::store::StateStore;
 use super::super::types::{Batch, Entry, LogId, SnapshotMeta};
-use super::world::{Cluster, Registers};
+use super::world::{Cluster, GROUP, Registers};
 use crate::state::{MemoryState, Pair};
 use crate::{Machine, StateError, Update, View};
 
@@ -519,4 +523,33 @@ async fn a_change_of_a_state_that_the_device_fails_halts_the_node() {
             "{grows}: {halted:?}"
         );
     }
+}
+
+/// openraft truncates a deposed leader's entries after the snapshot that replaces them has arrived.
+#[test]
+fn the_log_is_truncated_while_a_sealed_snapshot_waits() {
+    let world = World::new(1);
+    let env = world.env();
+    world.run(async move {
+        let (pool, _) = Store::open(&env, "pool", StoreConfig::small())
+            .await
+            .unwrap();
+        let store = open(&env).await.unwrap();
+        let state = StateHandle::new(env.clone(), GROUP, store, Arc::new(Registers));
+        let (store, staging) = (Arc::clone(&state.store), Arc::clone(&state.staging));
+        let (journal, core) = (pool.journal().clone(), LogCore::new(CACHE));
+        let log = Log::start(&env, journal, GROUP, ReplicaNumber(1), core, Some(state), 0);
+        let mut log = LogHandle(log);
+        log.append((0..6).map(entry), IOFlushed::noop())
+            .await
+            .unwrap();
+
+        let snapshot = LogId::new(2.into(), 3);
+        staging.begin(&store, snapshot).unwrap();
+        staging.add(&store, snapshot, None, &chunk(0..5)).unwrap();
+        let _sealed = staging.seal(&store, snapshot, 5).unwrap();
+        log.truncate_after(Some(log_id(1))).await.unwrap();
+        let left = log.get_log_state().await.unwrap();
+        assert_eq!(left.last_log_id, Some(log_id(1)));
+    });
 }
