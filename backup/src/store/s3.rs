@@ -22,7 +22,7 @@ use crate::object::Hash;
 use crate::target::Bucket;
 use crate::{BackupError, Result};
 
-/// The first pause before a retry. It doubles, and a random part of up to as much is added.
+/// The first pause before a retry. It doubles, and jitter takes away up to half.
 const BACKOFF_FIRST: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// Retries outlast a restart of the service.
