@@ -88,9 +88,7 @@ const STEPS: &[Step] = &[
     Step::always("clippy", clippy).on(Lane::Compile),
     Step::always("build", build_all).on(Lane::Compile),
     Step::always("tests", tests),
-    Step::new("mutants", mutants::kill_by_tests, None)
-        .or_long(mutants::kill_sample)
-        .on(Lane::Idle),
+    Step::new("mutants", mutants::kill_by_tests, None).or_long(mutants::kill_sample),
     Step::always("seeds", seeds::sweep)
         .or_long(seeds::sweep_long)
         .on(Lane::Idle),

@@ -75,7 +75,8 @@ pub(super) fn install() -> anyhow::Result<Tally> {
     grpcurl()?;
     object_clients()?;
     virtual_environment("cinder")?;
-    Ok(Tally::passed(PROGRAMS.len() + 5))
+    virtual_environment("kmip")?;
+    Ok(Tally::passed(PROGRAMS.len() + 6))
 }
 
 /// Runs an installation with access to the network, and never beside another. Not reentrant.

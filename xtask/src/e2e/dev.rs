@@ -10,10 +10,10 @@ use super::cluster::{Dev, DevStart, free_ports, url_of};
 use super::{image, qemu, step};
 use crate::usage::Usage;
 
-/// Spans a round of heartbeats, lease renewals and polls.
-const IDLE_WINDOW: Duration = Duration::from_secs(10);
+/// Spans several rounds of heartbeats, lease renewals and polls.
+const IDLE_WINDOW: Duration = Duration::from_secs(20);
 /// Elections and the first duties after a start are over before the last of so many windows.
-const IDLE_WINDOWS_MAX: usize = 4;
+const IDLE_WINDOWS_MAX: usize = 2;
 /// What idle may cost. A release build has to stay within 3 %, which `cargo xtask bench` measures; this
 /// one has assertions and little optimisation. Processor time hardly depends on what else runs.
 const IDLE_PERCENT: f64 = 6.0;

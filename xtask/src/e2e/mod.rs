@@ -68,6 +68,16 @@ struct Scenario {
 /// What every change has to pass. Long ones come first, so that the workers finish together.
 const SCENARIOS: &[Scenario] = &[
     Scenario {
+        name: "suites",
+        claim: "the suites of iscsi-test-cu pass",
+        tell: suites::tell,
+    },
+    Scenario {
+        name: "nodes",
+        claim: "a copy goes on while a node of three is killed, and the node catches up",
+        tell: nodes::tell,
+    },
+    Scenario {
         name: "lifecycle",
         claim: "every node is replaced, the cluster grows and shrinks, and no client sees an error",
         tell: lifecycle::tell,
@@ -143,11 +153,6 @@ const SCENARIOS: &[Scenario] = &[
         tell: api::tell,
     },
     Scenario {
-        name: "nodes",
-        claim: "a copy goes on while a node of three is killed, and the node catches up",
-        tell: nodes::tell,
-    },
-    Scenario {
         name: "snapshots",
         claim: "a snapshot of busy ext4 is sound and never changes; clones outlive their parents",
         tell: snapshots::tell,
@@ -193,38 +198,9 @@ const SCENARIOS: &[Scenario] = &[
         tell: paths::tell,
     },
     Scenario {
-        name: "suites",
-        claim: "the suites of iscsi-test-cu pass",
-        tell: suites::tell,
-    },
-];
-
-/// What `cargo xtask ci --long` adds.
-const LONG_SCENARIOS: &[Scenario] = &[
-    Scenario {
         name: "alerts",
         claim: "a dead node and an expiring certificate reach status, the API and a webhook",
         tell: alerts::tell,
-    },
-    Scenario {
-        name: "scrub",
-        claim: "a scrub finds and repairs a flipped byte, and names a node that it could not check",
-        tell: scrub::tell,
-    },
-    Scenario {
-        name: "metrics",
-        claim: "/metrics, top and why agree with a known load, and promtool accepts the page",
-        tell: metrics::tell,
-    },
-    Scenario {
-        name: "memory",
-        claim: "nodes with the least `memory` keep to it under fio, qemu and rclone at once",
-        tell: memory::tell,
-    },
-    Scenario {
-        name: "space",
-        claim: "mostly discarded data is freed while no client is connected",
-        tell: space::tell,
     },
     Scenario {
         name: "kms",
@@ -237,15 +213,39 @@ const LONG_SCENARIOS: &[Scenario] = &[
         tell: s3::failover::tell,
     },
     Scenario {
+        name: "scrub",
+        claim: "a scrub finds and repairs a flipped byte, and names a node that it could not check",
+        tell: scrub::tell,
+    },
+    Scenario {
+        name: "memory",
+        claim: "nodes with the least `memory` keep to it under fio, qemu and rclone at once",
+        tell: memory::tell,
+    },
+    Scenario {
+        name: "space",
+        claim: "mostly discarded data is freed while no client is connected",
+        tell: space::tell,
+    },
+    Scenario {
         name: "process",
         claim: "a node survives SIGHUP and a lack of descriptors, and refuses an empty pool",
         tell: process::tell,
+    },
+    Scenario {
+        name: "metrics",
+        claim: "/metrics, top and why agree with a known load, and promtool accepts the page",
+        tell: metrics::tell,
     },
     Scenario {
         name: "chap",
         claim: "an initiator gets in with the secret, and with nothing else",
         tell: chap::tell,
     },
+];
+
+/// What `cargo xtask ci --long` adds.
+const LONG_SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "pair-ipv6",
         claim: "a virtual IPv6 address moves under iSCSI, NBD and S3 clients",
@@ -312,7 +312,7 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
         (false, false) => ci::build_programs(&["hedgerow", "hedgerow-csi", "hedgerow-docker"])?,
     }
     let wanted = |one: &&Scenario| names.is_empty() || names.iter().any(|name| name == one.name);
-    let tally = runner::run(scenarios().filter(wanted).collect(), options.jobs)?;
+    let tally = runner::run(scenarios().filter(wanted).collect(), options.jobs);
     println!("{} passed, {} failed", tally.passed, tally.failed);
     if tally.failed > 0 {
         bail!("e2e: {} scenarios failed", tally.failed);
@@ -322,12 +322,12 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
 
 /// The scenarios that every change has to pass; the programs are built already.
 pub(crate) fn usual() -> anyhow::Result<Tally> {
-    runner::run(SCENARIOS.iter().collect(), runner::JOBS)
+    Ok(runner::run(SCENARIOS.iter().collect(), runner::JOBS))
 }
 
 /// Every scenario; the programs are built already.
 pub(crate) fn all() -> anyhow::Result<Tally> {
-    runner::run(scenarios().collect(), runner::JOBS)
+    Ok(runner::run(scenarios().collect(), runner::JOBS))
 }
 
 /// An empty folder below the target folder, which is on a real disk.

@@ -20,6 +20,8 @@ const DISK: &str = "shared";
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// NOT READY: LOGICAL UNIT NOT ACCESSIBLE, TARGET PORT IN STANDBY STATE.
 const STANDBY: &str = "status 2 sense 2/040b";
+/// BUSY, which an initiator retries.
+const BUSY: &str = "status 8 sense 0/0000";
 
 struct Lab {
     nodes: Vec<Node>,
@@ -166,9 +168,10 @@ impl Lab {
         // The disk follows the host that is left.
         self.check("a", 1, "leave", "good")?;
         self.await_states(["active", "active"])?;
-        // A former holder stays standby for a few seconds after a hand-over.
+        // A former holder does not take the disk back for a few seconds after a hand-over.
         let read = || Ok(Value::from(self.send("b", 0, "read")?));
-        let answer = wait_until(TIMEOUT, read, |it| (it != STANDBY).then(|| it.clone()))?;
+        let is_final = |it: &Value| (it != STANDBY && it != BUSY).then(|| it.clone());
+        let answer = wait_until(TIMEOUT, read, is_final)?;
         ensure!(answer == "4", "b read {answer}, not 4");
         self.check("b", 0, "write 6", "good")
     }

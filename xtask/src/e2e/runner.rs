@@ -1,7 +1,7 @@
 //! Runs scenarios side by side, since they mostly wait.
 //!
 //! Each has a network namespace of its own: a port that one has found free stays free. Without
-//! root there are no namespaces, and scenarios run one at a time.
+//! the right to create namespaces, scenarios run one at a time.
 
 use std::num::NonZeroUsize;
 use std::sync::Mutex;
@@ -12,14 +12,13 @@ use anyhow::{Context as _, anyhow};
 use super::{Scenario, empty_folder};
 use crate::ci::Tally;
 use crate::namespace;
-use crate::run::is_root;
 
 /// Scenarios at a time. More would starve each other's leases on two cores.
 pub(super) const JOBS: NonZeroUsize = NonZeroUsize::new(2).expect("2 is not zero");
 
 /// Runs all of `scenarios`, even after a failure.
-pub(super) fn run(scenarios: Vec<&Scenario>, jobs: NonZeroUsize) -> anyhow::Result<Tally> {
-    let isolate = is_root()?;
+pub(super) fn run(scenarios: Vec<&Scenario>, jobs: NonZeroUsize) -> Tally {
+    let isolate = namespace::isolated(|| Ok(())).is_ok();
     let total = scenarios.len();
     let (queue, failed) = (Mutex::new(scenarios.into_iter()), Mutex::new(Vec::new()));
     let next = || queue.lock().expect("no panic under this lock").next();
@@ -40,10 +39,10 @@ pub(super) fn run(scenarios: Vec<&Scenario>, jobs: NonZeroUsize) -> anyhow::Resu
     if !failed.is_empty() {
         eprintln!("-- to repeat: cargo xtask e2e {}", failed.join(" "));
     }
-    Ok(Tally {
+    Tally {
         passed: total - failed.len(),
         failed: failed.len(),
-    })
+    }
 }
 
 fn passes(scenario: &Scenario, isolate: bool) -> bool {
@@ -91,7 +90,7 @@ mod tests {
             scenario("runner-panic", |_| panic!("no")),
             scenario("runner-pass", |_| Ok(String::new())),
         ];
-        let tally = run(scenarios.iter().collect(), JOBS).unwrap();
+        let tally = run(scenarios.iter().collect(), JOBS);
         assert_eq!((tally.passed, tally.failed), (1, 2));
         let was_kept = |one: Scenario| {
             std::fs::remove_dir(crate::repository::target().join("e2e").join(one.name)).is_ok()

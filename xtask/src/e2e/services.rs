@@ -195,25 +195,35 @@ impl Cluster {
     }
 
     /// The nodes' files that have a line of the image's README, or a checksum of the `Cargo.lock`
-    /// that the image and the bucket both have. Compression leaves those checksums as they are.
+    /// that the image and the bucket both have. Compression leaves the middle of many checksums
+    /// as it is, but not the quotes around them.
     fn files_with_text(&self) -> anyhow::Result<String> {
         let read = |name| std::fs::read_to_string(repository::root().join(name));
         let (readme, lock) = (read("README.md")?, read("Cargo.lock")?);
         let sentences = readme.lines().filter(|line| line.len() > 80);
-        let checksums = lock.lines().filter_map(|l| l.strip_prefix("checksum = "));
+        let checksums = lock
+            .lines()
+            .filter_map(|l| l.strip_prefix("checksum = ")?.get(9..41));
         let needles: Vec<&str> = sentences.chain(checksums).collect();
         let list = self.folder.join("needles");
         std::fs::write(&list, needles.join("\n"))?;
         let mut grep = Command::new("grep");
         grep.env("LC_ALL", "C").current_dir(&self.folder);
         grep.args(["-rlsF", "-f"]).arg(&list);
-        let output = grep.args(["node-1", "node-2", "node-3"]).output()?;
-        // 2 says that some file could not be read, which may be a segment that was just freed.
-        let found = String::from_utf8_lossy(&output.stdout).into_owned();
-        match output.status.code() {
-            Some(0 | 1) => Ok(found),
-            _ => bail!("grep: {}, after it found {found:?}", output.status),
-        }
+        grep.args(["node-1", "node-2", "node-3"]);
+        let search = || {
+            let output = grep.output()?;
+            let found = String::from_utf8_lossy(&output.stdout).into_owned();
+            // 2 says that a file could not be read, which may be a segment that was just freed.
+            match output.status.code() {
+                Some(0 | 1) => Ok(Value::from(found)),
+                _ if !found.is_empty() => Ok(Value::from(found)),
+                _ => bail!("grep: {}", output.status),
+            }
+        };
+        wait_until(READY_TIMEOUT, search, |found| {
+            found.as_str().map(str::to_owned)
+        })
     }
 
     fn await_savings(&self, key: &str, most: u64) -> anyhow::Result<()> {
