@@ -20,6 +20,9 @@ use crate::world::{NodeIndex, World};
 const ORACLE: &str = "replicas";
 /// Members that lag behind have caught up within this time.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// A prime number of milliseconds. In step with the renewals of a pair's lease, every poll could
+/// find the leader one entry ahead of its followers.
+const POLL_INTERVAL: Duration = Duration::from_millis(487);
 /// Pairs read at once.
 const PAGE: usize = 512;
 
@@ -97,7 +100,7 @@ pub async fn check_groups(
         if open.is_empty() {
             return Ok(());
         }
-        world.sleep(TIMEOUT / 120).await;
+        world.sleep(POLL_INTERVAL).await;
     }
     let text = format!("{} groups after {TIMEOUT:?}; {last}", open.len());
     Err(Failure::liveness(ORACLE, text))
