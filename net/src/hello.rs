@@ -33,9 +33,10 @@ impl VersionRange {
     /// - 10: it knows feature level 8.
     /// - 11: it knows feature level 9.
     /// - 12: it knows feature level 10.
+    /// - 13: it knows feature level 11.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 12,
+        newest: 13,
     };
 }
 

@@ -33,6 +33,10 @@ pub const LEVEL_FILES: u16 = 9;
 /// The feature level that brought clustered disks, proxy pairs, paths and stored reservations.
 pub const LEVEL_CLUSTERED: u16 = 10;
 
+/// The feature level that brought guards which survive clones, reverts and restores, and wrapped
+/// secrets.
+pub const LEVEL_GUARDS: u16 = 11;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -51,7 +55,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         7 => 9,
         8 => 10,
         9 => 11,
-        10.. => 12,
+        10 => 12,
+        11.. => 13,
     }
 }
 
