@@ -88,7 +88,7 @@ impl Job {
             Self::Restore(id, spec) => {
                 let restored = repository.restore(client, &id, *spec, progress).await?;
                 let (id, name) = (restored.backup.id, restored.disk.disk.name);
-                (format!("restored {id} as {name}"), Vec::new())
+                (format!("restored {id} as {name}"), restored.disk.warnings)
             }
             Self::Delete(id) => {
                 let removal = repository.delete(&id, progress).await?;

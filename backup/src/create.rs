@@ -9,6 +9,7 @@ use hedgerow_env::{BoxFuture, ByteCount};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::access::SourceAccess;
 use crate::catalog::{BACKUPS, COMPLETED, Item, UNFINISHED};
 use crate::changes::Changes;
 use crate::copy::{Run, Transferred};
@@ -112,7 +113,8 @@ impl Repository {
         Box::pin(async move {
             progress.doing("preparing the backup");
             client.check_snapshot_level().await?;
-            let disk = client.find_disk(&new.disk).await?;
+            let details = client.show_disk(&new.disk).await?;
+            let (access, disk) = (Some(SourceAccess::of(&details)), details.disk);
             let bucket = (client.shape_for_backup(&disk).await?).map(|shape| SourceBucket {
                 partitions: shape.partitions,
                 stamp_base: shape.stamp_base(),
@@ -126,6 +128,7 @@ impl Repository {
                 name: disk.name,
                 description: disk.description,
                 policy: disk.policy,
+                access,
             };
             let hold = format!("backup-{}", self.id_or_new(progress).await?);
             let (mode, work) = (

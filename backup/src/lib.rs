@@ -8,6 +8,7 @@
 //! a backup of an encrypted disk is encrypted, under a key that it carries wrapped.
 //! Does not: print, or run in the simulator.
 
+mod access;
 mod bucket;
 mod catalog;
 mod changes;

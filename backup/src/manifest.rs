@@ -12,6 +12,7 @@ use hedgerow_protocol::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::access::SourceAccess;
 use crate::object::{CHUNK_BYTES, Hash, is_hex, unhex};
 
 /// The version of the repository's format, and of the manifest of an unencrypted block disk.
@@ -92,6 +93,9 @@ pub(crate) struct SourceDisk {
     pub(crate) name: String,
     pub(crate) description: String,
     pub(crate) policy: Policy,
+    /// Absent from the backups of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) access: Option<SourceAccess>,
 }
 
 impl SourceDisk {

@@ -18,7 +18,7 @@ use crate::catalog::Item;
 use crate::keys::{self, MaybeCipher};
 use crate::manifest::{Entry, INDEX_BYTES, LEAF_BYTES, Manifest, total_bytes};
 use crate::repository::damage;
-use crate::{Backup, BackupError, IN_FLIGHT, Progress, Repository, Result, bucket};
+use crate::{Backup, BackupError, IN_FLIGHT, Progress, Repository, Result, access, bucket};
 
 /// A backup, and the disk that now holds its data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -156,7 +156,9 @@ impl Repository {
                     cipher: keys::of_backup(client, manifest).await?,
                     progress,
                 };
-                let new = create(client, completed(spec, manifest), manifest).await?;
+                let mut spec = completed(spec, manifest);
+                let notes = access::inherit(&self.env, client, &manifest.disk, &mut spec).await?;
+                let new = create(client, spec, manifest).await?;
                 let disk = &created.get_or_init(|| new).disk;
                 progress.doing(format!("restoring {}", item.id));
                 progress.begin(total_bytes(&manifest.pages));
@@ -166,13 +168,14 @@ impl Repository {
                 };
                 match filled {
                     Err(BackupError::Damaged(problem)) => Err(not_restored(&item.id, &problem)),
-                    result => result.map(|()| item.report()),
+                    result => result.map(|()| (item.report(), notes)),
                 }
             };
             let result = self.reading("a restore", progress, Box::pin(work)).await;
             match (result, created.get()) {
-                (Ok(backup), created) => {
-                    let disk = (client.complete_disk(created.expect("it was filled"))).await?;
+                (Ok((backup, notes)), created) => {
+                    let mut disk = (client.complete_disk(created.expect("it was filled"))).await?;
+                    disk.warnings.extend(notes);
                     Ok(RestoredBackup { backup, disk })
                 }
                 (Err(error), Some(new)) if client.abandon_disk(new).await.is_err() => {

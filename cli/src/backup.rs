@@ -240,7 +240,11 @@ impl Runner {
         let spec = restore.flags.into_spec(restore.name, 0)?;
         let restoring = repository.restore(&client, &restore.backup, spec, &self.progress);
         let restored = self.wait(restoring).await?;
-        self.print(&restored, &text::restored(&restored), &[]);
+        self.print(
+            &restored,
+            &text::restored(&restored),
+            &restored.disk.warnings,
+        );
         Ok(())
     }
 

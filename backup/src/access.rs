@@ -1,0 +1,95 @@
+//! The access rules of a disk or share in its backups, and those that a restore gives the copy.
+//!
+//! Invariants: a restore that names no rule admits no host that the original refuses; a backup
+//! holds no CHAP secret.
+
+use hedgerow_admin::{
+    AdminClient, ChapLogin, DiskAccessChange, DiskDetails, DiskSpec, ErrorCode, Export,
+};
+use hedgerow_env::Env;
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+use crate::manifest::SourceDisk;
+
+/// Of the CHAP secret that nobody is told.
+const SECRET_BYTES: usize = 24;
+
+/// Who could use a disk, and who owned it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SourceAccess {
+    tenant: Option<String>,
+    initiators: Vec<String>,
+    ip_ranges: Vec<String>,
+    chap_user: Option<String>,
+    exports: Vec<Export>,
+}
+
+impl SourceAccess {
+    pub(crate) fn of(disk: &DiskDetails) -> Self {
+        let access = disk.access.clone();
+        Self {
+            tenant: disk.tenant.clone(),
+            initiators: access.initiators,
+            ip_ranges: access.ip_ranges,
+            chap_user: access.chap_user,
+            exports: access.exports,
+        }
+    }
+
+    /// Gives `spec` these rules unless it has one of its own. Returns the warnings.
+    fn apply(self, env: &Env, spec: &mut DiskSpec) -> Vec<String> {
+        fn given<T>(list: Vec<T>) -> Option<Vec<T>> {
+            Some(list).filter(|list| !list.is_empty())
+        }
+        let (name, mut warnings) = (&spec.name, Vec::new());
+        if let (Some(tenant), None) = (self.tenant, &spec.tenant) {
+            warnings.push(format!(
+                "the original belongs to the tenant {tenant}, and {name} to none; to change that, \
+                 run `hedgerow disk set {name} --tenant {tenant}`"
+            ));
+        }
+        if spec.access != DiskAccessChange::default() {
+            return warnings;
+        }
+        if let Some(user) = self.chap_user {
+            warnings.push(format!(
+                "the original demands CHAP as {user}, and a backup holds no secret, so no host can \
+                 log in until you run `hedgerow disk set {name} --chap-user USER \
+                 --chap-secret-file FILE`"
+            ));
+            let secret = hex::encode(env.secret(SECRET_BYTES));
+            spec.access.chap = Some(Some(ChapLogin { user, secret }));
+        }
+        spec.access.initiators = given(self.initiators);
+        spec.access.ip_ranges = given(self.ip_ranges);
+        spec.access.exports = given(self.exports);
+        warnings
+    }
+}
+
+/// Gives `spec` the rules of the original. Its present ones come before the backup's, which may
+/// admit a host that has been removed since. Returns the warnings.
+pub(crate) async fn inherit(
+    env: &Env,
+    client: &AdminClient,
+    source: &SourceDisk,
+    spec: &mut DiskSpec,
+) -> Result<Vec<String>> {
+    let present = original(client, source).await?;
+    let known = (present.as_ref().map(SourceAccess::of)).or_else(|| source.access.clone());
+    Ok(known.map_or_else(Vec::new, |access| access.apply(env, spec)))
+}
+
+/// The disk that was backed up, if this cluster still has it.
+async fn original(client: &AdminClient, source: &SourceDisk) -> Result<Option<DiskDetails>> {
+    if client.cluster_id().await? != source.cluster {
+        return Ok(None);
+    }
+    match client.show_disk(&source.name).await {
+        Ok(found) => Ok(Some(found).filter(|found| found.disk.id == source.id)),
+        Err(error) if error.code == ErrorCode::NotFound => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
