@@ -40,6 +40,20 @@ fn in_use(name: &str, how: &str) -> AdminError {
     AdminError::Refused(RefusalKind::IN_USE, text)
 }
 
+/// For a disk that leaves `tenant`, if the rules that admitted the tenant's hosts stay.
+fn kept_rules_warning(
+    name: &str,
+    (tenant, before): (Option<String>, AccessRules),
+    after: &AccessRules,
+) -> Option<String> {
+    let qos = after.qos;
+    let tenant = tenant.filter(|_| AccessRules { qos, ..before } == *after)?;
+    Some(format!(
+        "{name} keeps its access rules, so the hosts of the tenant {tenant} can still use it; \
+         `hedgerow disk set {name} --allow-ip RANGE` and the other rules change that"
+    ))
+}
+
 impl AdminService {
     /// The disk that `edit` asks for, with its owner and rules, and the class that it names.
     pub(in crate::admin) async fn plan_disk(
@@ -126,11 +140,14 @@ impl AdminService {
             check_policy_change(&policy)?;
         }
         let present = entry.access_rules().map_err(AdminError::invalid)?;
+        let former = (entry.labels().tenant, present.clone());
         let tenancy = DiskTenancy {
             tenant: self.tenant_of(edit, entry.record.tenant, owner).await?,
             class: edit.class.applied_to(entry.labels().class),
             rules: settings::rules(edit, class.as_ref(), present, owner.is_some())?,
         };
+        let is_moved = tenancy.tenant != entry.record.tenant && !entry.options.is_bucket();
+        let kept = kept_rules_warning(name, former, &tenancy.rules).filter(|_| is_moved);
         let command = TenancyCommand::ChangeDisk {
             disk,
             revision,
@@ -141,7 +158,7 @@ impl AdminService {
         let protected = edit.protected.unwrap_or(entry.options.protected);
         let warning = class.and_then(|class| services::class_warning(&class, &record.policy));
         let mut report = self.report_of_changed(record, protected).await;
-        report.warnings.extend(warning);
+        report.warnings.extend(warning.into_iter().chain(kept));
         Ok(report)
     }
 
