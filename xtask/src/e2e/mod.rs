@@ -14,6 +14,7 @@ pub(crate) mod cluster;
 mod counter;
 mod dev;
 pub(crate) mod drivers;
+mod guards;
 pub(crate) mod image;
 pub(crate) mod install;
 mod kms;
@@ -106,6 +107,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "services",
         claim: "deduplicated, compressed, encrypted data outlives its first writer, a node and a key",
         tell: services::tell,
+    },
+    Scenario {
+        name: "guards",
+        claim: "each guard holds through clone, revert, restore and a new owner, in every protocol",
+        tell: guards::tell,
     },
     Scenario {
         name: "tiers",

@@ -1,0 +1,301 @@
+"""The guards. `set` puts one on a subject, and `check` fails unless it holds in every protocol."""
+
+import json
+import time
+from pathlib import Path
+
+from cluster import eventually, refused
+from subjects import DATA, PATTERN
+
+READ = f"read -P {PATTERN} 0 64k"
+
+
+class Guard:
+    # Of the command that creates the subject.
+    flags = ""
+    # What the error says where this guard refuses a path.
+    refusal = None
+
+    def prepare(self, subject):
+        """Before the snapshot `before`."""
+
+    def set(self, subject):
+        """After that snapshot."""
+
+    def check(self, subject):
+        raise NotImplementedError
+
+
+def no_objects_for(caller, subject, key="data"):
+    name = subject.name
+    refused(caller.s3_read, name, key)
+    refused(caller.s3, "list_objects_v2", name)
+    refused(caller.s3, "put_object", name, Key="planted", Body=b"")
+    refused(caller.s3, "delete_object", name, Key=key)
+    if caller.tenant:
+        for account in [subject.owner.tenant, caller.tenant]:
+            refused(caller.swift, "get_object", name, key, account=account)
+            refused(caller.swift, "delete_object", name, key, account=account)
+
+
+class Tenant(Guard):
+    def check(self, subject):
+        name = subject.name
+        eventually(subject.read)
+        subject.owner.rest("GET", f"/disks/{name}")
+        for role in {"owner", "heir", "stranger"} - {subject.role}:
+            other = subject.people.caller(role)
+            for method, path, body in [
+                ("GET", "", None),
+                ("DELETE", "", None),
+                ("GET", "/snapshots/before/image", None),
+                ("POST", "/snapshots/before/revert", b"{}"),
+                ("POST", "/clones", json.dumps({"name": f"{name}-stolen"}).encode()),
+            ]:
+                refused(other.rest, method, f"/disks/{name}{path}", body, because="not_found")
+            if subject.kind == "bucket":
+                refused(other.rest, "GET", f"/buckets/{name}/object?key=data")
+                no_objects_for(other, subject)
+
+
+class Acl(Guard):
+    """The bucket and its object were public, and are then shared with one tenant alone."""
+
+    def prepare(self, subject):
+        subject.owner.s3("put_bucket_acl", subject.name, ACL="public-read-write")
+        subject.owner.s3("put_object_acl", subject.name, Key="data", ACL="public-read")
+        assert subject.people.caller(None).s3_read(subject.name) == DATA
+
+    def set(self, subject):
+        grant = f"id={subject.people.tenant('partner')}"
+        subject.owner.s3("put_bucket_acl", subject.name, GrantFullControl=grant)
+        subject.owner.s3("put_object_acl", subject.name, Key="data", GrantRead=grant)
+        assert subject.people.caller("partner").s3_read(subject.name) == DATA
+
+    def check(self, subject):
+        eventually(subject.read)
+        for role in {None, "stranger", "owner"} - {subject.role}:
+            no_objects_for(subject.people.caller(role), subject)
+
+
+class Namesake(Guard):
+    """The tenant that an ACL, a policy and a Swift ACL name is deleted, and another takes its name."""
+
+    def prepare(self, subject):
+        name, owner, partner = subject.name, subject.owner, subject.people.caller("partner")
+        owner.s3("put_bucket_acl", name, GrantFullControl=f"id={partner.tenant}")
+        owner.s3("put_object_acl", name, Key="data", GrantRead=f"id={partner.tenant}")
+        put_policy(subject, "Allow", f"arn:aws:iam::{partner.tenant}:root")
+        owner.swift("post_container", name, {"X-Container-Read": f"{partner.tenant}:*"})
+        assert partner.s3_read(name) == DATA
+        assert partner.swift("get_object", name, "data", account=owner.tenant)[1] == DATA
+
+    def set(self, subject):
+        subject.people.replace("partner")
+
+    def check(self, subject):
+        eventually(subject.read)
+        no_objects_for(subject.people.caller("partner"), subject)
+
+
+def put_policy(subject, effect, principal):
+    arn = f"arn:aws:s3:::{subject.name}"
+    statement = {"Effect": effect, "Principal": {"AWS": principal}, "Action": "s3:*"}
+    statement["Resource"] = [arn, f"{arn}/*"]
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    subject.owner.s3("put_bucket_policy", subject.name, Policy=policy)
+
+
+class Policy(Guard):
+    """A public policy gives way to one that denies one of the owner's keys."""
+
+    def prepare(self, subject):
+        put_policy(subject, "Allow", "*")
+        assert subject.people.caller(None).s3_read(subject.name) == DATA
+
+    def set(self, subject):
+        intern = subject.people.caller("owner", "intern")
+        put_policy(subject, "Deny", f"arn:aws:iam::{intern.tenant}:user/intern")
+
+    def check(self, subject):
+        eventually(subject.read)
+        no_objects_for(subject.people.caller("owner", "intern"), subject)
+        no_objects_for(subject.people.caller(None), subject)
+
+
+class SwiftAcl(Guard):
+    """The container was readable by anybody."""
+
+    def prepare(self, subject):
+        subject.owner.swift("post_container", subject.name, {"X-Container-Read": ".r:*"})
+        stranger, account = subject.people.caller("stranger"), subject.owner.tenant
+        assert stranger.swift("get_object", subject.name, "data", account=account)[1] == DATA
+
+    def set(self, subject):
+        subject.owner.swift("post_container", subject.name, {"X-Remove-Container-Read": "x"})
+
+    def check(self, subject):
+        assert eventually(lambda: subject.owner.swift("get_object", subject.name, "data"))[1] == DATA
+        no_objects_for(subject.people.caller("stranger"), subject)
+
+
+class Lock(Guard):
+    refusal = "lock"
+
+    def prepare(self, subject):
+        name, s3 = subject.name, subject.owner.s3
+        s3("put_bucket_versioning", name, VersioningConfiguration={"Status": "Enabled"})
+        s3(
+            "put_object_lock_configuration",
+            name,
+            ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"},
+        )
+        self.version = self.put(subject, "old")
+
+    def put(self, subject, key):
+        lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": time.time() + 86400}
+        options = {"Key": key, "Body": DATA, "Metadata": {"kept": "yes"}} | lock
+        return subject.owner.s3("put_object", subject.name, **options)["VersionId"]
+
+    def set(self, subject):
+        self.put(subject, "new")
+
+    def check(self, subject):
+        name, owner, at = subject.name, subject.owner, {"Key": "old", "VersionId": self.version}
+        eventually(subject.read)
+        refused(owner.s3, "delete_object", name, BypassGovernanceRetention=True, **at)
+        refused(owner.swift, "post_object", name, "old", {"X-Object-Meta-Kept": "no"})
+        refused(owner.rest, "DELETE", f"/buckets/{name}?force=true")
+        refused(owner.rest, "DELETE", f"/disks/{name}?force=true")
+        assert owner.s3("head_object", name, **at)["Metadata"] == {"kept": "yes"}
+
+
+class Hold(Guard):
+    def set(self, subject):
+        subject.cli("snapshot hold NAME before --by audit")
+
+    def check(self, subject):
+        path = f"/disks/{subject.name}/snapshots/before"
+        refused(subject.cli, "snapshot delete NAME before", because="audit")
+        refused(subject.owner.rest, "DELETE", path, because="audit")
+
+
+class Protect(Guard):
+    refusal = "protected"
+
+    def set(self, subject):
+        subject.cli("disk set NAME --protect true")
+
+    def check(self, subject):
+        name, owner = subject.name, subject.owner
+        refused(subject.cli, "disk delete NAME", because="protected")
+        refused(owner.rest, "DELETE", f"/disks/{name}?force=true", because="protected")
+        if subject.kind == "bucket":
+            refused(subject.cli, "bucket delete NAME --force", because="protected")
+            refused(owner.s3, "delete_bucket", name)
+            refused(owner.swift, "delete_container", name)
+        eventually(subject.read)
+
+
+class Initiators(Guard):
+    def set(self, subject):
+        subject.cli("disk set NAME --allow-initiator iqn.2026-01.test:listed")
+
+    def check(self, subject):
+        cluster, name = subject.cluster, subject.name
+        eventually(lambda: cluster.over_iscsi(name, READ, host="listed"))
+        refused(cluster.over_iscsi, name, READ, host="other")
+        refused(cluster.over_nbd, name, READ)
+
+
+class Addresses(Guard):
+    """Clients come from 127.0.0.1."""
+
+    def set(self, subject):
+        subject.cli("disk set NAME --allow-ip 127.0.0.2")
+
+    def check(self, subject):
+        assert subject.cli("disk show NAME")["disk"]["access"]["ip_ranges"] == ["127.0.0.2/32"]
+        refused(subject.read)
+        if subject.kind == "disk":
+            refused(subject.cluster.over_nbd, subject.name, READ)
+
+
+class Chap(Guard):
+    def set(self, subject):
+        Path(subject.name).touch(0o600)
+        Path(subject.name).write_text("a-long-chap-secret")
+        subject.cli("disk set NAME --chap-user vm --chap-secret-file NAME")
+        eventually(lambda: subject.read(secret="a-long-chap-secret"))
+
+    def check(self, subject):
+        assert subject.cli("disk show NAME")["disk"]["access"]["chap_user"] == "vm"
+        refused(subject.read)
+        refused(subject.read, secret="another-chap-secret")
+        refused(subject.cluster.over_nbd, subject.name, READ)
+
+
+class Exports(Guard):
+    def set(self, subject):
+        subject.cli("disk set NAME --export 127.0.0.0/8,ro,no-root-squash")
+
+    def check(self, subject):
+        eventually(subject.read)
+        path = f"{subject.name}/planted-{time.monotonic_ns()}"
+        refused(subject.cluster.nfs_write, path, b"x", because="ROFS")
+
+
+class TenantQuota(Guard):
+    """The subject has shrunk since the snapshot, and no tenant has room for more than it has now."""
+
+    refusal = "quota"
+
+    def prepare(self, subject):
+        if subject.kind == "bucket":
+            subject.fill("large", bytes(6 << 20))
+
+    def set(self, subject):
+        if subject.kind == "bucket":
+            subject.owner.s3("delete_object", subject.name, Key="large")
+        else:
+            eventually(lambda: subject.cli("disk resize NAME 4MiB --shrink"))
+        subject.cli(f"tenant set {subject.owner.tenant} --quota 4MiB")
+        subject.cli(f"tenant set {subject.people.tenant('heir')} --quota 1")
+
+    def check(self, subject):
+        tenant = subject.cli(f"tenant show {subject.owner.tenant}")["tenant"]
+        assert tenant["provisioned_bytes"] <= tenant["quota_bytes"], tenant
+
+
+class BucketQuota(Guard):
+    def set(self, subject):
+        subject.cli("bucket set NAME --quota-objects 1")
+
+    def check(self, subject):
+        name, owner = subject.name, subject.owner
+        eventually(subject.read)
+        refused(owner.s3, "put_object", name, Key="more", Body=b"x", because="Quota")
+        refused(owner.swift, "put_object", name, "more", b"x")
+        refused(owner.rest, "PUT", f"/buckets/{name}/object?key=more", b"x")
+
+
+class Encryption(Guard):
+    """What is written here is looked for in the pools when all rows have ended."""
+
+    flags = "--encryption"
+    TEXT, PATTERN = b"plaintext that no pool may hold", 0xC3
+
+    def prepare(self, subject):
+        self.write(subject)
+
+    def write(self, subject):
+        if subject.kind == "disk":
+            command = f"write -P {self.PATTERN} 1M 64k"
+            eventually(lambda: subject.cluster.over_iscsi(subject.name, command))
+        else:
+            subject.fill(f"secret-{time.monotonic_ns()}", self.TEXT)
+
+    def check(self, subject):
+        assert subject.cli("disk show NAME")["disk"]["policy"]["encryption"] != "none"
+        eventually(subject.read)
+        self.write(subject)
