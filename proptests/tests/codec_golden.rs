@@ -44,6 +44,7 @@ macro_rules! for_each_kind {
             hedgerow_protocol::PoolFlashReport, hedgerow_protocol::ClientCacheReport,
             hedgerow_protocol::SavedMapPage, hedgerow_protocol::SavedMapList,
             hedgerow_protocol::Rotation,
+            hedgerow_protocol::Condition, hedgerow_protocol::ClusterConditions,
             hedgerow_protocol::ServicesEdit, hedgerow_protocol::Sharing,
             hedgerow_protocol::Manifest,
             hedgerow_protocol::PairRecord, hedgerow_protocol::PairConnections,

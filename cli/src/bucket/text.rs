@@ -74,6 +74,10 @@ pub(super) fn details(details: &BucketDetails) -> String {
         ("served by", or_none(details.holder.as_ref())),
         ("created", bucket.created_at.clone()),
     ];
+    if let Some(condition) = &details.condition {
+        let text = format!("{} ({})", word(condition.health), condition.message);
+        fields.push(("health", text));
+    }
     let optional = [
         ("data centres", bucket.data_centres.join(", ")),
         (

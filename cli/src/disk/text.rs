@@ -194,11 +194,14 @@ fn listed_urls(disk: &Disk) -> Vec<String> {
 
 /// The verdict, and what is behind it.
 fn health(details: &DiskDetails) -> String {
+    let blocked = details.condition.as_ref().map(|one| one.message.clone());
+    let verdict = details.health.map_or("unknown".into(), word);
     let Some(copies) = &details.replication else {
-        return "unknown".into();
+        return blocked.map_or(verdict.clone(), |cause| format!("{verdict} ({cause})"));
     };
     let some = |bytes, what| (bytes > 0).then(|| format!("{} {what}", ByteCount(bytes)));
     let causes = [
+        blocked,
         copies.outage(),
         some(
             copies
@@ -211,8 +214,8 @@ fn health(details: &DiskDetails) -> String {
     ];
     let causes: Vec<String> = causes.into_iter().flatten().collect();
     match causes.is_empty() {
-        true => word(copies.health),
-        false => format!("{} ({})", word(copies.health), causes.join("; ")),
+        true => verdict,
+        false => format!("{verdict} ({})", causes.join("; ")),
     }
 }
 

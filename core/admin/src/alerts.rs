@@ -40,6 +40,12 @@ pub enum AlertKind {
     Damaged,
     /// A certificate expires soon, or has expired.
     CertificateExpiring,
+    /// A node's key service is away, lacks a master key or has a wrong one.
+    KeyUnavailable,
+    /// The hosts of a disk, bucket or share have been waiting or failing for a while.
+    IoBlocked,
+    /// A metadata replica on a node that is up stays behind its leader.
+    ReplicaLagging,
 }
 
 impl AlertKind {
@@ -55,6 +61,9 @@ impl AlertKind {
             Self::UnderReplicated => "under_replicated",
             Self::Damaged => "damaged",
             Self::CertificateExpiring => "certificate_expiring",
+            Self::KeyUnavailable => "key_unavailable",
+            Self::IoBlocked => "io_blocked",
+            Self::ReplicaLagging => "replica_lagging",
         }
     }
 }
@@ -78,7 +87,7 @@ pub struct Alert {
     pub kind: AlertKind,
     /// How urgent it is.
     pub severity: Severity,
-    /// The node, pool or certificate; empty for the whole cluster.
+    /// The node, pool, disk or certificate; empty for the whole cluster.
     pub subject: String,
     /// The condition, in a sentence.
     pub message: String,
@@ -109,6 +118,7 @@ pub(crate) fn firing(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
         .filter_map(|node| node_down(status, node));
     let mut alerts: Vec<Alert> = nodes.chain(status.pools.iter().filter_map(space)).collect();
     alerts.extend(availability(status));
+    alerts.extend(crate::conditions::alerts(status).cloned());
     alerts.extend(copies(status));
     alerts.extend(certificates(status, now));
     alerts.sort_by_key(|alert| (alert.severity, alert.kind));

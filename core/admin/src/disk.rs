@@ -145,8 +145,10 @@ pub struct DiskDetails {
     pub stored_bytes: Option<u64>,
     /// Where those are. Known for the residence `auto`, and in a cluster with both kinds of pool.
     pub tiers: Option<crate::DiskTiers>,
-    /// Its verdict, as in `replication`.
+    /// Its verdict: the worse of those in `replication` and `condition`.
     pub health: Option<crate::Health>,
+    /// What makes its hosts wait or fail, if anything does.
+    pub condition: Option<crate::DiskCondition>,
     /// The state of its copies; `None` if some shard did not report it.
     pub replication: Option<crate::DiskHealth>,
     /// The nodes that have it attached.
@@ -172,6 +174,8 @@ impl From<DiskReport> for DiskDetails {
         let exports = share.iter().flat_map(|summary| &summary.exports);
         access.exports = exports.map(|&rule| rule.into()).collect();
         let scsi = tenancy.scsi();
+        let condition = crate::DiskCondition::attached_to(&report.extensions);
+        let blocked = condition.as_ref().map(|condition| condition.health);
         let tiers = crate::DiskTiers::of(&report);
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
@@ -202,7 +206,11 @@ impl From<DiskReport> for DiskDetails {
             used_bytes: report.used_bytes,
             stored_bytes: report.stored_bytes,
             tiers,
-            health: replication.as_ref().map(|copies| copies.health),
+            health: replication
+                .as_ref()
+                .map(|copies| copies.health)
+                .max(blocked),
+            condition,
             replication,
             attached_to: report.attached_to,
             clients: Some(clients.collect()),
@@ -244,6 +252,7 @@ impl DiskDetails {
             stored_bytes: None,
             tiers: None,
             health: None,
+            condition: None,
             replication: None,
             attached_to,
             clients: None,

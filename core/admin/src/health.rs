@@ -17,7 +17,7 @@ use crate::{ClusterStatus, NamedDiskHealth, Node, Pool, PoolState};
 pub const USED_PERCENT_WARNING: u8 = 80;
 
 /// Most disks that get a warning of their own for one cause; the others are counted.
-const DISK_WARNINGS_MAX: usize = 10;
+pub(crate) const DISK_WARNINGS_MAX: usize = 10;
 
 /// The overall state of a cluster, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
@@ -48,6 +48,7 @@ pub(crate) fn assess(
         Some(all) => findings.extend(disks(all)),
         None => findings.extend(quorums(report, &status.nodes)),
     }
+    findings.extend(crate::conditions::findings(status));
     findings.extend(copies(report, status));
     findings.extend(pools.iter().filter_map(space));
     findings.extend(pools.iter().filter_map(oversized));

@@ -7,7 +7,7 @@ use hedgerow_env::{NodeId, StoreId};
 use hedgerow_net::{PeerObserver, StoreStamp, admin};
 use hedgerow_protocol::{AdminRequest, NodeState};
 
-use crate::{AdminClient, ClusterStatus, Node, Pair, PairRole};
+use crate::{AdminClient, Alert, AlertKind, ClusterStatus, Node, Pair, PairRole};
 
 /// The nodes in the order of their restarts: those in no pair, storage nodes first, and then the
 /// standby and the active proxy of each pair.
@@ -36,6 +36,7 @@ pub fn roll_obstacle(status: &ClusterStatus, pairs: &[Pair]) -> Option<String> {
         |node: &&Node| node.state == NodeState::Down || status.silent_nodes.contains(&node.name);
     let disks = status.disk_health.iter().flatten();
     let in_flight_bytes: u64 = disks.map(|disk| disk.copies.in_flight_bytes).sum();
+    let is_lag = |alert: &&Alert| alert.kind == AlertKind::ReplicaLagging;
     let is_short = |pair: &&Pair| {
         let has = |role| pair.member(role).is_some();
         let is_stale = pair.members.iter().all(|one| one.role == PairRole::Down);
@@ -45,6 +46,8 @@ pub fn roll_obstacle(status: &ClusterStatus, pairs: &[Pair]) -> Option<String> {
         Some(format!("node {} does not answer", node.name))
     } else if let Some(shard) = status.silent_groups.first() {
         Some(format!("shard {shard} has no leader"))
+    } else if let Some(alert) = status.alerts.iter().find(is_lag) {
+        Some(format!("a metadata replica on node {} lags", alert.subject))
     } else if status.under_replicated_bytes > in_flight_bytes || status.damaged > 0 {
         Some("some data lacks a copy".into())
     } else {

@@ -356,6 +356,7 @@ impl From<HealthReport> for ClusterStatus {
             status.misplaced_bytes = Some(disks.iter().map(|one| one.copies.misplaced_bytes).sum());
             status.disk_health = Some(disks);
         }
+        crate::conditions::apply(&report.conditions(), &mut status);
         (status.health, status.warnings) = health::assess(&report.cluster, Some(&report), &status);
         status
     }

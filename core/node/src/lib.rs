@@ -9,6 +9,7 @@
 mod admin;
 mod bootstrap;
 mod compaction;
+mod conditions;
 mod config;
 mod control;
 mod error;

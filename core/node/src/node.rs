@@ -379,6 +379,7 @@ impl Node {
         admin.signer = Arc::clone(&inner.admin_state.signer);
         admin.objects = Some(inner.objects.store());
         inner.running.start_compaction();
+        crate::conditions::start(&inner.env, &inner.groups, &inner.running);
         inner.running.start_pair();
         inner.admin_state.open(Arc::new(admin));
         event!(

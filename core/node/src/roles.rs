@@ -22,6 +22,7 @@ use hedgerow_protocol::{
 use hedgerow_proxy::{ClientCacheConfig, Compactor, Proxy, Volumes};
 
 use crate::admin::AdminService;
+use crate::conditions::Conditions;
 use crate::config::nfs::NfsConfig;
 use crate::config::{Exports, NodeConfig};
 use crate::error::RolesError;
@@ -66,6 +67,7 @@ pub(crate) struct Running {
     rpc: Rpc,
     groups: GroupClient,
     parts: Mutex<Parts>,
+    pub(crate) conditions: Conditions,
 }
 
 /// The directory of the system pool that holds Pages' state.
@@ -78,6 +80,7 @@ impl Running {
             rpc,
             groups,
             parts: Mutex::default(),
+            conditions: Conditions::default(),
         })
     }
 
@@ -305,6 +308,7 @@ impl Running {
         if let Some(background) = self.with(|parts| parts.hblock.as_ref().map(HBlock::background)) {
             compactor.share_limit(Box::new(move |bytes| background.reserve(bytes)));
         }
+        (self.conditions.recoveries).get_or_init(|| compactor.stalls());
         let compacting = crate::compaction::run(env, groups, Arc::clone(self), compactor);
         self.env.spawn("compactor", compacting);
     }

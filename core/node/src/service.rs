@@ -81,6 +81,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::Keyed(_)
             | NodeRequest::Share(_)
             | NodeRequest::Path(_)
+            | NodeRequest::Conditions
     )
 }
 
@@ -150,6 +151,7 @@ impl NodeService {
             NodeRequest::FeatureLevel => NodeReply::FeatureLevel(hedgerow_protocol::FEATURE_LEVEL),
             NodeRequest::Exports => self.exports(None).await,
             NodeRequest::ExportsOf(names) => self.exports(Some(&names)).await,
+            NodeRequest::Conditions => self.conditions(),
             NodeRequest::Pools => self.report_pools().await,
             NodeRequest::Scrub(action) => self.scrub(action).await,
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
@@ -166,6 +168,11 @@ impl NodeService {
             cache.attach_to(&mut pools);
         }
         NodeReply::Pools(pools)
+    }
+
+    fn conditions(&self) -> NodeReply {
+        let report = crate::conditions::report(&self.env, &self.running, &self.record.name);
+        NodeReply::Conditions(Box::new(report))
     }
 
     async fn keyed(&self, request: hedgerow_protocol::KeyedRequest) -> NodeReply {

@@ -9,6 +9,7 @@ mod bucket_management;
 mod bucket_restore;
 mod cluster;
 mod clustered;
+mod conditions;
 mod encryption;
 mod holders;
 mod lifecycle;

@@ -18,5 +18,5 @@ pub mod root;
 pub mod service;
 pub mod shard;
 
-pub use replica::{GroupReplica, Leadership, ProposeError, Proposed, ReadJob};
+pub use replica::{Follower, GroupReplica, Leadership, ProposeError, Proposed, ReadJob};
 pub use state::{Machine, MemoryState, Pair, StateError, Update, View};

@@ -35,6 +35,18 @@ impl Leadership {
     }
 }
 
+/// How far another member is, as its leader knows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Follower {
+    /// The member.
+    pub member: MemberId,
+    /// The last log entry that it has acknowledged in this term.
+    pub matched: u64,
+    /// Whether the leader has purged the entries that follow.
+    pub needs_snapshot: bool,
+}
+
 /// An applied proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposed {
@@ -90,6 +102,10 @@ pub trait GroupReplica: Send + Sync {
     /// The index of the last entry that it knows to be committed.
     fn commit_index(&self) -> u64 {
         self.applied_index()
+    }
+    /// The other members, if this replica leads.
+    fn followers(&self) -> Vec<Follower> {
+        Vec::new()
     }
     /// For people: its role, term and logs, and how far the others are if it leads.
     fn describe(&self) -> String;

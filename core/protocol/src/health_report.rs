@@ -31,7 +31,7 @@ pub struct HealthReport {
     pub replication: ReplicationReport,
     /// Shards that the sum lacks: they have no leader, or one of an older release.
     pub unreported: Vec<GroupId>,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_CLUSTER_CONDITIONS`](crate::TAG_CLUSTER_CONDITIONS).
     pub extensions: Extensions,
 }
 

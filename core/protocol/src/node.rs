@@ -99,6 +99,8 @@ pub enum NodeRequest {
     Share(Box<crate::ShareCall>),
     /// Ask a portal about a disk, or for it. Since protocol version 12.
     Path(Box<crate::PathCall>),
+    /// What makes hosts wait or fail there. Since protocol version 13.
+    Conditions,
 }
 
 impl NodeRequest {
@@ -117,6 +119,7 @@ impl NodeRequest {
             Self::Keyed(_) => 10,
             Self::Share(_) => 11,
             Self::Path(_) => 12,
+            Self::Conditions => 13,
             _ => 1,
         }
     }
@@ -214,6 +217,8 @@ pub enum NodeReply {
     Kms(crate::KmsAnswer),
     /// To `Path`.
     Path(crate::PathUse),
+    /// The answer to [`NodeRequest::Conditions`].
+    Conditions(Box<crate::NodeConditions>),
 }
 
 envelope! {

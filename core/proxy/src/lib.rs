@@ -12,6 +12,7 @@
 //! | `dedup`, `cipher` | deduplication and encryption |
 //! | `volumes` | [`Volumes`]: serves disks to gateways through the block port |
 //! | `metrics` | [`IoMetrics`]: counts and times clients' requests |
+//! | `stalls` | [`Stalls`]: what keeps failing for each disk, for the cluster's health |
 //!
 //! A public `async fn` awaits a private `*_boxed` function. Otherwise rustc would compile its body and
 //! drop glue again in every crate that awaits it.
@@ -34,6 +35,7 @@ mod proxy;
 mod read;
 mod rows;
 mod staging;
+mod stalls;
 mod unit;
 mod volumes;
 mod write;
@@ -57,6 +59,7 @@ pub use proxy::{AttachError, Proxy, ProxyConfig};
 pub use read::snapshot_reader::{SnapshotReadError, SnapshotReader};
 pub use rows::Transacted;
 pub use staging::StagingStep;
+pub use stalls::Stalls;
 pub use unit::{UnitError, decode_unit, encode_units};
 pub use volumes::path_client::PathClient;
 pub use volumes::{Listed, MeteredRequest, Traffic, VolumeCatalog, Volumes};

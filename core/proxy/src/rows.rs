@@ -20,6 +20,7 @@ use crate::attachment::disk::{Attachment, BACKOFF, READ_TIMEOUT};
 use crate::attachment::inflight::Operation;
 use crate::metrics::Trace;
 use crate::read::{Holes, LOOK_UP_TIMEOUT};
+use crate::stalls::Step;
 use crate::{IoError, VirtualDisk};
 
 /// How a transaction ended.
@@ -215,7 +216,9 @@ impl Attachment {
             low_water,
             transaction: transaction.clone(),
         })));
-        let ended = match self.committers.propose(group, command).await {
+        let outcome = self.committers.propose(group, command).await;
+        self.note_outcome(Step::Commit(container.id.index), &outcome);
+        let ended = match outcome {
             Ok(ShardOutcome::Committed { .. }) => Transacted::Applied,
             // Nothing but a failed condition makes a transaction's sequence void.
             Ok(ShardOutcome::Ended(_) | ShardOutcome::Refused(ShardRefusal::Void)) => {
@@ -270,7 +273,9 @@ impl Attachment {
         let mut backoff = BACKOFF;
         while !self.is_lost() {
             let generation = self.generation();
-            if let Some(answer) = self.ask_rows(container, &read).await? {
+            let answer = self.ask_rows(container, &read).await?;
+            self.note_look_up(container, answer.is_some());
+            if let Some(answer) = answer {
                 return Ok(answer);
             }
             if self.env.now() >= give_up {

@@ -213,6 +213,8 @@ pub struct BucketDetails {
     pub quota_objects: Option<u64>,
     /// The node that serves its requests at present.
     pub holder: Option<String>,
+    /// What makes its clients wait or fail, if anything does.
+    pub condition: Option<crate::DiskCondition>,
     /// What is missing from the fields above, and why.
     pub warnings: Vec<String>,
 }
@@ -226,6 +228,7 @@ impl From<BucketStatus> for BucketDetails {
             quota_bytes: settings.and_then(|known| known.quota_bytes),
             quota_objects: settings.and_then(|known| known.quota_objects),
             holder: status.holder,
+            condition: crate::DiskCondition::attached_to(&status.extensions),
             warnings: status.warnings,
         }
     }

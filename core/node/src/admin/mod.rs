@@ -7,6 +7,7 @@ mod access;
 mod alerts;
 mod backup;
 mod buckets;
+mod conditions;
 mod control;
 mod copies;
 mod create;

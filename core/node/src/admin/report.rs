@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join_all, join5};
+use futures_util::future::{join, join_all, join5};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hedgerow_env::{BoxFuture, NodeId, TenantId, VirtualDiskId};
 use hedgerow_net::GroupError;
@@ -143,9 +143,9 @@ impl AdminService {
         let (topology, entries) = (self.known_topology().await, listed.entries);
         let records = entries.iter().map(|entry| entry.record.clone()).collect();
         let cluster = self.groups.directory().view();
-        let (usages, sessions, exports, copies, mapped) = join5(
+        let (usages, (sessions, conditions), exports, copies, mapped) = join5(
             self.usages(records),
-            self.sessions(&topology),
+            join(self.sessions(&topology), self.conditions(&cluster)),
             self.ask_exports(&wanted),
             self.copies(&cluster),
             self.mapped_bytes(&entries, measuring).boxed(),
@@ -190,6 +190,9 @@ impl AdminService {
             let disk = report.view.record.disk;
             if copies.unreported.is_empty() {
                 report.set_replication(copies.sum.disk(disk));
+            }
+            if let Some(condition) = conditions.of_disk(&report.view.record) {
+                condition.attach_to(&mut report.extensions);
             }
             if let Some(summary) = buckets.get(&disk) {
                 report.set_bucket(summary);

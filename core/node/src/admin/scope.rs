@@ -42,6 +42,12 @@ fn hide_refused_clients(report: &mut DiskReport) {
     }
 }
 
+fn redact_condition(report: &mut DiskReport) {
+    if let Some(condition) = hedgerow_protocol::Condition::attached_to(&report.extensions) {
+        condition.redacted().attach_to(&mut report.extensions);
+    }
+}
+
 /// The reports on disks in a reply.
 fn reports_in(reply: &mut AdminReply) -> &mut [DiskReport] {
     match reply {
@@ -117,6 +123,7 @@ impl AdminService {
         let mut reply = self.dispatch(principal, request).await?;
         let reports = reports_in(&mut reply);
         reports.iter_mut().for_each(hide_refused_clients);
+        reports.iter_mut().for_each(redact_condition);
         self.hide_others_parents(tenant, reports).boxed().await;
         Ok(reply)
     }

@@ -97,7 +97,8 @@ impl AdminService {
             } = self.status().await?;
             self.add_retained(&cluster, &mut disks).await?;
             let nodes = &status.view.nodes;
-            let replies = self.ask_unless_down(nodes, &NodeRequest::Pools).await;
+            let replies = self.ask_unless_down(nodes, &NodeRequest::Pools);
+            let (replies, conditions) = join(replies, self.conditions(&cluster)).await;
             let pools = nodes
                 .iter()
                 .zip(replies)
@@ -114,7 +115,7 @@ impl AdminService {
                 extensions: Extensions::default(),
             };
             let root = self.groups.directory().table().root.members;
-            Ok(HealthReport {
+            let mut report = HealthReport {
                 cluster: report,
                 state: (*cluster.state).clone(),
                 root_members: root.iter().map(|member| member.node).collect(),
@@ -122,7 +123,9 @@ impl AdminService {
                 replication: copies.sum,
                 unreported: copies.unreported,
                 extensions: Extensions::default(),
-            })
+            };
+            report.set_conditions(&conditions.of_cluster(&disks));
+            Ok(report)
         })
     }
 

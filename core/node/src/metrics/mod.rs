@@ -7,6 +7,7 @@
 mod buckets;
 mod client_cache;
 mod cluster;
+mod conditions;
 mod io;
 mod local;
 mod memory;
@@ -65,6 +66,8 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
     for replica in running.replicas() {
         local::replica(&mut page, node, &*replica);
     }
+    let found = crate::conditions::report(env, running, node);
+    conditions::series(&mut page, node, &found.conditions);
     if let Some(proxy) = running.proxy() {
         io::proxy(&mut page, node, &proxy);
         if let Some(bytes) = proxy.dedup_cache_bytes() {

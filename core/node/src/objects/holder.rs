@@ -14,8 +14,8 @@ use hedgerow_env::{Account, Env, Instant, NodeId, TenantId, VirtualDiskId};
 use hedgerow_namespace::HeadCaches;
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    DedicatedProxies, DiskEntry, DiskRecord, Liveness, ObjectAction, ObjectError, ObjectReply,
-    RATE_HISTORY_SECONDS, Roles,
+    ConditionCause, DedicatedProxies, DiskEntry, DiskRecord, Liveness, ObjectAction, ObjectError,
+    ObjectReply, RATE_HISTORY_SECONDS, Roles,
 };
 use hedgerow_proxy::{AttachError, Proxy, Traffic, VirtualDisk};
 use tokio::sync::OwnedMutexGuard;
@@ -195,7 +195,25 @@ impl Holder {
         let asked = self.env.now();
         let found = self.find_or_attach(&target, attaches).await;
         *turn = found.as_ref().err().map(|miss| (asked, miss.clone()));
+        if attaches {
+            self.note_attempt(&target, found.as_ref().err());
+        }
         found
+    }
+
+    fn note_attempt(&self, target: &Target, miss: Option<&Miss>) {
+        let Some(proxy) = self.running.proxy() else {
+            return;
+        };
+        let (cause, detail) = match miss {
+            Some(Miss::Failed(ObjectError::Key(error))) => (ConditionCause::KEY, error.to_string()),
+            Some(Miss::Failed(ObjectError::Unavailable(text))) => {
+                (ConditionCause::ATTACH, text.clone())
+            }
+            // Requests are passed on to another holder.
+            _ => return proxy.note_attached(target.disk),
+        };
+        proxy.note_unattached((target.disk, &target.name), cause, detail);
     }
 
     async fn find_or_attach(

@@ -13,8 +13,8 @@ use hedgerow_env::{Env, Instant, NodeId, VirtualDiskId, event};
 use hedgerow_namespace::files::{FileCaches, FileCounters, FileError, FileSystem};
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
-    DedicatedProxies, DiskEntry, DiskRecord, HolderReply, LEASE_WAIT_MS, NodeReply, NodeRequest,
-    RATE_HISTORY_SECONDS, ShareAction, ShareCall,
+    ConditionCause, DedicatedProxies, DiskEntry, DiskRecord, HolderReply, LEASE_WAIT_MS, NodeReply,
+    NodeRequest, RATE_HISTORY_SECONDS, ShareAction, ShareCall,
 };
 use hedgerow_proxy::{AttachError, Proxy, Traffic, VirtualDisk};
 use tokio::sync::OwnedMutexGuard;
@@ -281,7 +281,21 @@ impl Holder {
     ) -> Result<Arc<Holding>, Miss> {
         let found = Box::pin(self.find_or_attach(&wanted)).await;
         *turn = (found.as_ref().err()).map(|miss| (self.env.now(), miss.clone()));
+        if wanted.is_for_client {
+            self.note_attempt(&wanted, found.as_ref().err());
+        }
         found
+    }
+
+    fn note_attempt(&self, wanted: &Wanted, miss: Option<&Miss>) {
+        let share = (wanted.disk, wanted.name.as_str());
+        let (cause, detail) = match miss {
+            None | Some(Miss::Gone) => return self.proxy.note_attached(wanted.disk),
+            Some(Miss::HeldBy(node)) => return self.proxy.note_held(share, *node),
+            Some(Miss::NotYet(text)) => (ConditionCause::ATTACH, text),
+            Some(Miss::Refused(text)) => (ConditionCause::KEY, text),
+        };
+        self.proxy.note_unattached(share, cause, detail.clone());
     }
 
     async fn find_or_attach(self: &Arc<Self>, wanted: &Wanted) -> Result<Arc<Holding>, Miss> {

@@ -39,6 +39,10 @@ impl Service {
         act(&mut self.0.lock().unwrap())
     }
 
+    pub(super) fn set_faults(&self, is_silent: bool, has_wrong_keys: bool) {
+        self.with(|it| (it.is_silent, it.has_wrong_keys) = (is_silent, has_wrong_keys));
+    }
+
     async fn xor(&self, master: &str, bytes: &[u8]) -> Result<Vec<u8>, KeyError> {
         if self.with(|it| it.is_silent) {
             std::future::pending::<()>().await;

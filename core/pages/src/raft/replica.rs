@@ -25,7 +25,7 @@ use super::network::Network;
 use super::quiesce::Quiescence;
 use super::types::{Batch, LogId, Types, Vote};
 use crate::replica::ReadJob;
-use crate::{GroupReplica, Leadership, ProposeError, Proposed};
+use crate::{Follower, GroupReplica, Leadership, ProposeError, Proposed};
 
 pub(crate) type TypedRaft = Raft<Types, StateHandle>;
 
@@ -224,6 +224,20 @@ impl GroupReplica for ReplicaHandle {
         let metrics = self.0.raft.metrics();
         let committed = metrics.borrow_watched().local_committed;
         committed.map_or(0, |id| id.index)
+    }
+
+    fn followers(&self) -> Vec<Follower> {
+        let metrics = self.0.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
+        let others = metrics.replication.iter().flatten();
+        let others = others.filter(|(member, _)| **member != self.0.me.member);
+        let followers = others.map(|(member, matched)| Follower {
+            member: *member,
+            matched: index(*matched),
+            needs_snapshot: index(*matched) < index(metrics.purged),
+        });
+        followers.collect()
     }
 
     fn describe(&self) -> String {

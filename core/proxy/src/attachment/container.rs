@@ -158,6 +158,11 @@ impl Container {
         })
     }
 
+    /// Why it could not be placed, if that is known.
+    pub(crate) fn why_waiting(&self) -> Option<String> {
+        self.with(|state| state.waiting.clone())
+    }
+
     /// Forgets the own placement, so that it is asked for again.
     pub(crate) fn forget_placement(&self) {
         self.with(|state| state.placements.remove(&self.id));

@@ -39,6 +39,7 @@ use crate::metrics::heat::DiskHeat;
 use crate::pieces::{Piece, pieces};
 use crate::read::Holes;
 use crate::read::fetch::{Fetcher, REFRESH_TIMEOUT};
+use crate::stalls::Stalls;
 use crate::write::change::WriteRequest;
 use crate::write::commit::Committers;
 use crate::write::range_locks::Sharing;
@@ -112,6 +113,8 @@ pub(crate) struct Attachment {
     pub(crate) heat: DiskHeat,
     /// Set for a deduplicating disk.
     pub(crate) dedup: OnceLock<Arc<Dedup>>,
+    /// Not set for a blob name that another proxy has lent.
+    pub(crate) stalls: OnceLock<Arc<Stalls>>,
     size_bytes: AtomicU64,
     containers: Mutex<BTreeMap<ContainerIndex, Arc<Container>>>,
     /// Set for a client's attachment.
@@ -148,6 +151,7 @@ impl VirtualDisk {
             policy: Mutex::new(KnownPolicy::granted(grant.disk.policy.clone())),
             heat: DiskHeat::new(&grant.disk.policy),
             dedup: OnceLock::new(),
+            stalls: OnceLock::new(),
             record: grant.disk,
             size_bytes,
             compaction: Compaction::default(),

@@ -18,6 +18,7 @@ use hedgerow_protocol::{
 use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, BACKOFF, IoError};
 use crate::attachment::term::Term;
+use crate::stalls::Step;
 
 /// How long a request of the background fencing is tried before it is made again.
 pub(crate) const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,7 +66,9 @@ impl Attachment {
                 };
                 let term = self.term();
                 let command = self.fence_command(container, &term);
-                match self.committers.propose(group, command).await {
+                let outcome = self.committers.propose(group, command).await;
+                self.note_outcome(Step::Fence(container.id.index), &outcome);
+                match outcome {
                     Ok(ShardOutcome::Fenced {
                         placement,
                         last_change,

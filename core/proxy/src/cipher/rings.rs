@@ -58,7 +58,9 @@ impl Proxy {
 }
 
 impl KeyRings {
-    pub(crate) fn new(env: Env, groups: GroupClient) -> Self {
+    /// The rings as a node reaches them through its key service, with or without a proxy.
+    #[must_use]
+    pub fn new(env: Env, groups: GroupClient) -> Self {
         Self { env, groups }
     }
 

@@ -29,7 +29,7 @@ use crate::compaction::pacer::Outcome;
 use crate::compaction::relocate::count_garbage;
 use crate::dedup::DedupPool;
 use crate::write::commit::Committers;
-use crate::{AttachError, Proxy};
+use crate::{AttachError, Proxy, Stalls};
 
 /// A command to the root or a shard; an election ends within it.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,6 +74,7 @@ pub struct Compactor {
     pub(crate) budget: Arc<Budget>,
     /// Unwraps keys for it.
     pub(crate) proxy: Option<Proxy>,
+    pub(crate) stalls: Arc<Stalls>,
 }
 
 impl Compactor {
@@ -97,6 +98,7 @@ impl Compactor {
             groups,
             budget,
             proxy: None,
+            stalls: Arc::default(),
         }
     }
 
@@ -252,6 +254,7 @@ impl Compactor {
             (grant, keys),
         );
         attachment.compaction.set_background();
+        attachment.stalls.get_or_init(|| Arc::clone(&self.stalls));
         attachment.start_dedup(|| Arc::new(DedupPool::without_cache(&self.env)));
         attachment
     }

@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use hedgerow_env::{Instant, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskCounts, Extensions, IoCounts, IoKind, IoOutcome, NodeMetrics, RATE_HISTORY_SECONDS,
-    SLOW_REQUESTS_MAX, SlowRequest,
+    DiskCounts, Extensions, IoCounts, IoKind, IoOutcome, IoStage, NodeMetrics,
+    RATE_HISTORY_SECONDS, SLOW_REQUESTS_MAX, SlowRequest,
 };
 
 use super::history::History;
@@ -143,11 +144,11 @@ impl DiskMeter {
         }
     }
 
-    pub(super) fn id(&self) -> VirtualDiskId {
+    pub(crate) fn id(&self) -> VirtualDiskId {
         self.id
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
@@ -195,6 +196,20 @@ impl DiskMeter {
             slow_requests,
             ..NodeMetrics::default()
         }
+    }
+
+    /// Of the running request that has waited longest, apart from its QoS limits: when it began,
+    /// that time, and the stage that took most of it.
+    pub(crate) fn longest_wait(&self, now: Instant) -> Option<(Instant, Duration, IoStage)> {
+        let wait = |request: &Request| {
+            let mut times = request.trace.times(microseconds(request.began, now));
+            times.retain(|time| time.stage != IoStage::Throttle);
+            let waited = Duration::from_micros(times.iter().map(|time| time.duration_us).sum());
+            Some((request.began, waited, times.first()?.stage))
+        };
+        let state = locked(&self.state);
+        let oldest = state.running.values().take(SLOW_REQUESTS_MAX);
+        oldest.filter_map(wait).max_by_key(|(_, waited, _)| *waited)
     }
 
     /// Frees what is too old; returns whether any history is left.

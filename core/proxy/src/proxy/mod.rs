@@ -18,8 +18,8 @@ use hedgerow_env::{
 };
 use hedgerow_net::{GroupClient, GroupError, Rpc};
 use hedgerow_protocol::{
-    DiskRecord, Grant, LEASE_RENEW_MS, Lineage, ProxySession, RootAnswer, RootCommand, RootOutcome,
-    RootQuery, RootRefusal,
+    ConditionCause, DiskRecord, Grant, LEASE_RENEW_MS, Lineage, ProxySession, RootAnswer,
+    RootCommand, RootOutcome, RootQuery, RootRefusal,
 };
 
 use crate::attachment::disk::{BACKOFF, VirtualDisk};
@@ -37,6 +37,7 @@ use crate::metacache::CachePool;
 use crate::metrics::IoMetrics;
 use crate::metrics::heat::UnreportedHeat;
 use crate::proxy::in_doubt::InDoubt;
+use crate::stalls::{Stalls, Step};
 use crate::write::commit::Committers;
 
 /// How long a clean stop tries to settle and release each disk. The root and a quorum answer in
@@ -111,6 +112,7 @@ struct Inner {
     holds: Holds,
     held_keys: HeldKeys,
     pauses: Pauses,
+    stalls: Arc<Stalls>,
     state: Mutex<State>,
 }
 
@@ -162,6 +164,7 @@ impl Proxy {
             holds: Holds::default(),
             held_keys: HeldKeys::default(),
             pauses: Pauses::default(),
+            stalls: Arc::default(),
             state: Mutex::new(State {
                 session,
                 lease: Arc::default(),
@@ -242,6 +245,10 @@ impl Proxy {
 
     pub(crate) fn pauses(&self) -> &Pauses {
         &self.0.pauses
+    }
+
+    pub(crate) fn stalls(&self) -> &Stalls {
+        &self.0.stalls
     }
 
     /// What outlasts attachments of this disk; forgotten when nobody has one or changes anything.
@@ -371,8 +378,9 @@ impl Proxy {
         let mut attach = self.attach_command(disk.id(), session);
         loop {
             let sent = self.0.env.now();
-            match self.root(attach.clone()).await {
+            let detail = match self.root(attach.clone()).await {
                 Ok(outcome) if let Some(grant) = grant_of(&outcome) => {
+                    disk.0.note_success(Step::Resume);
                     let mut lease = disk.0.lease.lock().expect("no panic under this lock");
                     lease.renewed(sent, self.0.env.now());
                     return Some(grant);
@@ -389,10 +397,15 @@ impl Proxy {
                     return None;
                 }
                 // A refused nonce is used up.
-                Ok(_) => attach = self.attach_command(disk.id(), session),
+                Ok(outcome) => {
+                    attach = self.attach_command(disk.id(), session);
+                    format!("the root answered {outcome:?}")
+                }
                 // The same nonce again raises the generation only once.
-                Err(_) => {}
-            }
+                Err(error) => error.to_string(),
+            };
+            let detail = format!("writes stay paused after a snapshot: {detail}");
+            (disk.0).note_failure(Step::Resume, ConditionCause::ATTACH, detail);
             disk.0.pause(&mut backoff, None).await;
         }
     }
@@ -469,6 +482,7 @@ impl Proxy {
             inflight,
             (grant, keys),
         );
+        disk.0.stalls.get_or_init(|| Arc::clone(&self.0.stalls));
         disk.0.use_cache(self.client_cache());
         disk.0.start_dedup(|| self.dedup_pool(&disk));
         disk.start(Arc::clone(&self.0.budget), &self.0.cache_pool);
@@ -648,6 +662,7 @@ impl Proxy {
             (self.held_keys()).sweep(self.0.env.now(), live.map(|disk| disk.id()));
             self.refresh_policies().await;
             self.report_heat();
+            self.0.stalls.expire(self.0.env.now());
             for disk in self.attached() {
                 disk.0.maintain_cache();
                 disk.tell_low_water().await;

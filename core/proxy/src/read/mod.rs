@@ -109,8 +109,10 @@ impl Attachment {
                 Some(extents) => Some(extents),
                 None => {
                     let look_up = pin!(self.look_up_miss(&container, &range, use_cache));
-                    self.at_shard(trace, IoStage::Lookup, &container, look_up)
-                        .await?
+                    let found = self.at_shard(trace, IoStage::Lookup, &container, look_up);
+                    let found = found.await?;
+                    self.note_look_up(&container, found.is_some());
+                    found
                 }
             };
             if let Some(mut extents) = extents {
@@ -161,6 +163,7 @@ impl Attachment {
         let (fetcher, lacking) = (&self.fetcher, Mutex::default());
         let fetched = fetcher.fetch(container, range, extents, &lacking, trace);
         let fetched = fetched.await;
+        self.note_fetch(container, fetched.is_ok());
         let lacking: Vec<Lacking> = lacking.into_inner().expect("no panic");
         if !lacking.is_empty() || self.may_have_nearer_member(container, extents) {
             self.look_again(container, range, lacking);

@@ -13,15 +13,16 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use hedgerow_env::{BlobName, PlacementEpoch, Sequence, StoreId, event};
 use hedgerow_net::{CallOptions, Message, ServiceId};
 use hedgerow_protocol::{
-    BlobHeader, Commit, CommitExtent, HBlockRefusal, HBlockReply, HBlockRequest, Liveness,
-    Placement, Quorum, SERVICE_HBLOCK, Seal, SealPage, ShardCommand, ShardOutcome, ShardRefusal,
-    StagingCommand, UnitRecord, Unrecovered, decode, digest, encode,
+    BlobHeader, Commit, CommitExtent, ConditionCause, HBlockRefusal, HBlockReply, HBlockRequest,
+    Liveness, Placement, Quorum, SERVICE_HBLOCK, Seal, SealPage, ShardCommand, ShardOutcome,
+    ShardRefusal, StagingCommand, UnitRecord, Unrecovered, decode, digest, encode,
 };
 
 use super::audit::{self, StagingStep};
 use super::seals::{Copies, Seals};
 use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, BACKOFF, IoError};
+use crate::stalls::Step;
 use crate::write::map_update::extents_of_header;
 
 /// One request to a member. Clients wait for a failover meanwhile.
@@ -78,11 +79,14 @@ impl Attachment {
             Ok(writes) => {
                 let text = format!("{id}: recovered {writes} staged writes of {writer}");
                 event!(self.env, Info, "proxy", "{text}");
+                self.note_success(Step::Fence(id.index));
                 Ok(true)
             }
             Err(Unfinished::Lost) => Err(IoError::Fenced),
             Err(Unfinished::Waits(reason)) => {
                 let text = format!("{id}: cannot recover the staged writes of {writer}: {reason}");
+                let detail = format!("{id}: {reason}");
+                self.note_failure(Step::Fence(id.index), ConditionCause::RECOVERY, detail);
                 if container.tell_waiting(reason) {
                     event!(self.env, Warn, "proxy", "{text}");
                 }

@@ -335,7 +335,12 @@ impl Volume {
             if self.with(|state| state.withdrawn) {
                 return Err(BlockError::Gone);
             }
-            match self.proxy.attach_exactly(name, self.id, Use::Owned).await {
+            let attached = self.proxy.attach_exactly(name, self.id, Use::Owned).await;
+            match &attached {
+                Ok(_) => self.proxy.note_attached(self.id),
+                Err(error) => self.proxy.note_attach_error((self.id, name), error),
+            }
+            match attached {
                 Ok(disk) => {
                     self.adopt(&disk);
                     return Ok(disk);
@@ -347,6 +352,7 @@ impl Volume {
                 Err(AttachError::Key(error)) => return Err(BlockError::Key(error)),
                 Err(AttachError::Held { holder }) if is_port => {
                     if self.is_in_use_at(holder.node).await {
+                        self.proxy.note_attached(self.id);
                         return Err(BlockError::Unavailable);
                     }
                 }
@@ -371,7 +377,11 @@ impl Volume {
 
     /// Refuses a new session whose first command would fail for lack of keys.
     pub(super) async fn check_keys(&self) -> Result<(), OpenError> {
-        match self.proxy.keys_for(&self.record()).await {
+        let keys = self.proxy.keys_for(&self.record()).await;
+        if let Err(error @ AttachError::Key(_)) = &keys {
+            self.proxy.note_attach_error((self.id, &self.name), error);
+        }
+        match keys {
             Err(AttachError::Key(error)) => Err(OpenError::Key(error)),
             _ => Ok(()),
         }

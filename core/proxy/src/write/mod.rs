@@ -40,6 +40,7 @@ use hedgerow_protocol::{
 use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, BACKOFF, IoError};
 use crate::attachment::inflight::Operation;
+use crate::stalls::Step;
 use crate::write::ack_tracker::{AckOutcome, AckTracker, Shortfall};
 use crate::write::map_update::MapUpdate;
 
@@ -289,6 +290,22 @@ impl Attachment {
 
     /// Stores the blob on a quorum.
     async fn store(&self, attempt: &Attempt<'_>, rounds: &mut Rounds) -> Result<Stored, IoError> {
+        let stored = self.try_store(attempt, rounds).await?;
+        let container = attempt.container;
+        match &stored {
+            Stored::NotYet(lack) => self.note_shortfall(container, *lack),
+            // Zeros need neither room nor a quorum.
+            Stored::Enough(..) if attempt.frame.is_none() => {}
+            Stored::Enough(..) => self.note_success(Step::Store(container.id.index)),
+        }
+        Ok(stored)
+    }
+
+    async fn try_store(
+        &self,
+        attempt: &Attempt<'_>,
+        rounds: &mut Rounds,
+    ) -> Result<Stored, IoError> {
         const NOT_YET: Stored = Stored::NotYet(Shortfall::Other);
         let _phase = self.env.phase(Phase::Store);
         let Some(frame) = &attempt.frame else {
@@ -586,6 +603,7 @@ impl Attachment {
         } else {
             self.committers.propose(group, command).await
         };
+        self.note_outcome(Step::Commit(attempt.container.id.index), &outcome);
         let refusal = match outcome {
             Ok(ShardOutcome::Committed { .. }) => {
                 attempt.container.with(|state| {
@@ -642,7 +660,9 @@ impl Attachment {
                     sequences: vec![attempt.sequence],
                     low_water: attempt.container.with(|state| state.sequences.low_water()),
                 };
-                match self.committers.propose(group, command).await {
+                let outcome = self.committers.propose(group, command).await;
+                self.note_outcome(Step::Commit(attempt.container.id.index), &outcome);
+                match outcome {
                     Ok(ShardOutcome::Ended(ends)) => {
                         if let Some(ended) = end_of(&ends, attempt.sequence) {
                             return Ok(ended);

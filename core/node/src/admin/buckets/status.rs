@@ -43,12 +43,16 @@ impl AdminService {
             .attachments
             .first();
         let topology = self.known_topology().await;
+        let (view, mut extensions) = (self.groups.directory().view(), Extensions::default());
+        if let Some(condition) = self.conditions(&view).await.of_disk(&entry.disk.record) {
+            condition.clone().redacted().attach_to(&mut extensions);
+        }
         BucketStatus {
             holder: attachment.map(|held| name_of(&topology, held.session.node)),
             entry,
             settings,
             warnings,
-            extensions: Extensions::default(),
+            extensions,
         }
     }
 

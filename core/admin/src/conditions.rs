@@ -1,0 +1,163 @@
+//! Words the conditions that nodes report: what hosts meet, why, and the cure.
+//!
+//! Invariant: a cause of a later release still gets its alert, with the node's own text.
+
+use std::collections::BTreeMap;
+
+use hedgerow_protocol::{ClusterConditions, Condition, ConditionCause, Extensions};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::healing::counted;
+use crate::health::DISK_WARNINGS_MAX;
+use crate::{Alert, AlertKind, ClusterStatus, Health, Severity};
+
+/// What makes the hosts of a disk, bucket or share wait or fail, or would at its next attach.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct DiskCondition {
+    /// `key`, `recovery`, `space`, `metadata`, `write_quorum`, `read`, `attach`, `held` or `slow`.
+    pub cause: String,
+    /// What it makes of the disk's health.
+    pub health: Health,
+    /// How long it has lasted.
+    pub seconds: u64,
+    /// The cause and the cure, in a sentence.
+    pub message: String,
+}
+
+impl DiskCondition {
+    /// The one in the fields of a disk's or a bucket's report.
+    pub(crate) fn attached_to(fields: &Extensions) -> Option<Self> {
+        let condition = Condition::attached_to(fields)?;
+        Some(Self {
+            cause: condition.cause.name().into(),
+            health: health(condition.is_critical),
+            seconds: condition.seconds,
+            message: message(&condition),
+        })
+    }
+}
+
+const fn health(is_critical: bool) -> Health {
+    match is_critical {
+        true => Health::Critical,
+        false => Health::Degraded,
+    }
+}
+
+/// What hosts meet, and the cure.
+const fn explain(cause: ConditionCause) -> (&'static str, &'static str) {
+    match cause {
+        ConditionCause::KEY => (
+            "keys are unavailable, so encrypted disks cannot be attached and logins may wait",
+            "restore the key service or the master key, and check with `hedgerow kms status`",
+        ),
+        ConditionCause::RECOVERY => (
+            "I/O waits for the recovery of staged writes",
+            "start the nodes that hold them or make room there, or remove those that are lost \
+             for good",
+        ),
+        ConditionCause::SPACE => (
+            "writes find no space",
+            "delete or trim disks, delete snapshots, or add capacity",
+        ),
+        ConditionCause::METADATA => (
+            "I/O waits for a metadata shard",
+            "check the network, the free space and the first pool of the shard's nodes",
+        ),
+        ConditionCause::WRITE_QUORUM => (
+            "writes get no quorum",
+            "start or reconnect the disk's nodes, or add one in the failure domain that it lacks",
+        ),
+        ConditionCause::READ => (
+            "reads reach no intact copy",
+            "start or reconnect the disk's nodes, and check their devices",
+        ),
+        ConditionCause::ATTACH => (
+            "it cannot be attached",
+            "let a revert or shrink finish, and check that the node reaches the metadata nodes",
+        ),
+        ConditionCause::HELD => (
+            "a host waits while it is in use at another node",
+            "connect all of its hosts to one node, or disconnect the other host",
+        ),
+        ConditionCause::SLOW => (
+            "a request does not end",
+            "`hedgerow why DISK` shows what it waits for",
+        ),
+        ConditionCause::REPLICA_LAG => (
+            "a metadata replica lags",
+            "check that node's network, load and first pool, and stop no other node meanwhile",
+        ),
+        _ => ("hosts wait or fail", "see the node's log"),
+    }
+}
+
+fn message(condition: &Condition) -> String {
+    let (what, cure) = explain(condition.cause);
+    let mut text = String::from(what);
+    match (condition.node.as_str(), condition.seconds) {
+        ("", _) => {}
+        (node, seconds) => text.push_str(&format!(", on node {node} for {seconds} s")),
+    }
+    if !condition.detail.is_empty() {
+        text.push_str(&format!(" ({})", condition.detail));
+    }
+    format!("{text}: {cure}")
+}
+
+fn alert(condition: &Condition) -> Alert {
+    let severity = match condition.is_critical {
+        true => Severity::Critical,
+        false => Severity::Warning,
+    };
+    let (text, node) = (message(condition), condition.node.as_str());
+    let (kind, subject, text) = match (&condition.disk, condition.cause) {
+        (Some((_, disk)), _) => {
+            let text = format!("disk {disk}: {text}");
+            (AlertKind::IoBlocked, disk.as_str(), text)
+        }
+        (None, ConditionCause::KEY) => (AlertKind::KeyUnavailable, node, text),
+        (None, ConditionCause::REPLICA_LAG) => (AlertKind::ReplicaLagging, node, text),
+        (None, _) => (AlertKind::IoBlocked, node, text),
+    };
+    Alert::new(kind, severity, subject, text)
+}
+
+/// Gives `status` the alerts of `conditions`, and lowers the health of the disks that they affect.
+pub(crate) fn apply(conditions: &ClusterConditions, status: &mut ClusterStatus) {
+    status.alerts = conditions.conditions.iter().map(alert).collect();
+    let affected = conditions.disks.iter();
+    let affected: BTreeMap<u64, bool> = affected.map(|(disk, is)| (disk.0, *is)).collect();
+    for disk in status.disk_health.iter_mut().flatten() {
+        if let Some(is_critical) = affected.get(&disk.id) {
+            disk.copies.health = disk.copies.health.max(health(*is_critical));
+        }
+    }
+}
+
+/// The alerts that [`apply`] has given `status`. Its other figures do not show their causes.
+pub(crate) fn alerts(status: &ClusterStatus) -> impl Iterator<Item = &Alert> {
+    use AlertKind::{IoBlocked, KeyUnavailable, ReplicaLagging};
+    let alerts = status.alerts.iter();
+    alerts.filter(|alert| matches!(alert.kind, IoBlocked | KeyUnavailable | ReplicaLagging))
+}
+
+/// A finding for each of those alerts, but only for the worst few about disks.
+pub(crate) fn findings(status: &ClusterStatus) -> Vec<(Health, String)> {
+    let (of_disks, of_nodes): (Vec<&Alert>, Vec<&Alert>) =
+        alerts(status).partition(|alert| alert.kind == AlertKind::IoBlocked);
+    let (shown, more) = of_disks.split_at(of_disks.len().min(DISK_WARNINGS_MAX));
+    let health = |alert: &Alert| health(alert.severity == Severity::Critical);
+    let shown = of_nodes.iter().chain(shown);
+    let mut findings: Vec<_> = shown
+        .map(|one| (health(one), one.message.clone()))
+        .collect();
+    if let Some(worst) = more.first() {
+        let more = counted(more.len() as u64, "more disk");
+        let text = format!("hosts wait for {more}: see `hedgerow alert list`");
+        findings.push((health(worst), text));
+    }
+    findings
+}

@@ -1,0 +1,118 @@
+//! Collects the nodes' conditions, and says which disks they affect.
+//!
+//! Invariant: a key service that fails is critical only if no node that answers has one that works.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use hedgerow_env::{BoxFuture, KeyError, VirtualDiskId};
+use hedgerow_protocol::{
+    CONDITIONS_MAX, ClusterConditions, ClusterView, Condition, ConditionCause, DiskRecord,
+    Encryption, Liveness, NodeConditions, NodeRecord, NodeReply, NodeRequest, Roles,
+};
+
+use crate::admin::AdminService;
+use crate::conditions::worst_of_each_disk;
+
+/// The conditions of the nodes that are up.
+pub(super) struct Surveyed {
+    /// Worst first.
+    of_nodes: Vec<Condition>,
+    of_disks: BTreeMap<VirtualDiskId, Condition>,
+    /// Set if every proxy that is up has said that it has no key service.
+    unconfigured: Option<Condition>,
+}
+
+impl AdminService {
+    /// A node that does not answer, or is of an older release, counts as having no condition.
+    #[inline(never)]
+    pub(super) fn conditions<'a>(&'a self, view: &'a ClusterView) -> BoxFuture<'a, Surveyed> {
+        Box::pin(async move {
+            let mut asked = Vec::new();
+            for node in &view.topology.nodes {
+                if view.liveness_of(node) == Liveness::Up {
+                    asked.push(self.conditions_of(node));
+                }
+            }
+            Surveyed::new(join_all(asked).await)
+        })
+    }
+
+    async fn conditions_of(&self, node: &NodeRecord) -> (Roles, Option<NodeConditions>) {
+        match self.ask_node(node, &NodeRequest::Conditions).await {
+            Some(NodeReply::Conditions(report)) => (node.roles, Some(*report)),
+            _ => (node.roles, None),
+        }
+    }
+}
+
+fn is_key_service(condition: &Condition) -> bool {
+    condition.cause == ConditionCause::KEY && condition.disk.is_none()
+}
+
+impl Surveyed {
+    fn new(replies: Vec<(Roles, Option<NodeConditions>)>) -> Self {
+        let proxies = replies.iter().filter(|one| one.0.contains(Roles::PROXY));
+        let proxies: Vec<_> = proxies.map(|(_, report)| report.as_ref()).collect();
+        // One that did not answer is given the benefit of the doubt.
+        let may_be_configured =
+            |report: &Option<&NodeConditions>| report.is_none_or(|report| report.has_key_service);
+        let is_unconfigured = !proxies.is_empty() && !proxies.iter().any(may_be_configured);
+        let has_keys = |report: &&NodeConditions| {
+            let mut conditions = report.conditions.iter();
+            report.has_key_service && !conditions.any(|one| is_key_service(one) && one.is_critical)
+        };
+        let some_has_keys = proxies.iter().flatten().any(has_keys);
+
+        let reports = replies.into_iter().filter_map(|(_, report)| report);
+        let (of_disks, mut of_nodes): (Vec<_>, Vec<_>) =
+            (reports.flat_map(|report| report.conditions)).partition(|one| one.disk.is_some());
+        for condition in of_nodes.iter_mut().filter(|one| is_key_service(one)) {
+            condition.is_critical &= !some_has_keys;
+        }
+        // Several leaders may report the same node.
+        let mut seen = BTreeSet::new();
+        of_nodes.retain(|one| seen.insert((one.cause, one.node.clone())));
+        of_nodes.sort_by(|a, b| (a.rank(), &a.node).cmp(&(b.rank(), &b.node)));
+        let of_disks = worst_of_each_disk(of_disks).into_iter();
+        let detail = KeyError::NotConfigured.to_string();
+        Self {
+            of_nodes,
+            of_disks: (of_disks.filter_map(|one| Some((one.disk.as_ref()?.0, one)))).collect(),
+            unconfigured: is_unconfigured
+                .then(|| Condition::new(ConditionCause::KEY, "", 0, &detail)),
+        }
+    }
+
+    /// The worst condition that affects the disk.
+    pub(super) fn of_disk(&self, record: &DiskRecord) -> Option<&Condition> {
+        let keys = || {
+            let failing = self.of_nodes.iter().find(|one| is_key_service(one));
+            failing.or(self.unconfigured.as_ref())
+        };
+        let keys = is_encrypted(record).then(keys).flatten();
+        let both = self.of_disks.get(&record.disk).into_iter().chain(keys);
+        both.min_by_key(|condition| condition.rank())
+    }
+
+    /// For the health of a cluster that has these disks.
+    pub(super) fn of_cluster(&self, disks: &[DiskRecord]) -> ClusterConditions {
+        let mut report = ClusterConditions::default();
+        let mut blocked = Vec::new();
+        for record in disks {
+            let worst = self.of_disk(record);
+            (report.disks).extend(worst.map(|one| (record.disk, one.is_critical)));
+            blocked.extend(self.of_disks.get(&record.disk));
+        }
+        blocked.sort_by_key(|condition| condition.rank());
+        let unconfigured = (self.unconfigured.iter()).filter(|_| disks.iter().any(is_encrypted));
+        let all = unconfigured.chain(&self.of_nodes).chain(blocked);
+        report.conditions = all.take(CONDITIONS_MAX).cloned().collect();
+        report.conditions.sort_by_key(Condition::rank);
+        report
+    }
+}
+
+fn is_encrypted(record: &DiskRecord) -> bool {
+    record.policy.encryption != Encryption::None
+}

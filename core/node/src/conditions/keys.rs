@@ -1,0 +1,147 @@
+//! Tries this node's key service at intervals, so that a missing key shows before a host needs it.
+//!
+//! Each check reads one page of the key rings, and unwraps one ring under each master key in it. So
+//! its cost does not grow with the number of disks, and every check tries the current master key.
+//!
+//! Invariants: a page that fails is checked again until it passes; a root that does not answer
+//! changes no verdict.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hedgerow_env::{Env, Instant, KeyError, event};
+use hedgerow_net::GroupClient;
+use hedgerow_protocol::{Condition, ConditionCause, KeyPage, KeyRingId, LEVEL_SERVICES};
+use hedgerow_proxy::KeyRings;
+
+use super::locked;
+use crate::roles::Running;
+
+/// Pause after a check that passed. A check is usually one call to the key service.
+const CHECK_PERIOD: Duration = Duration::from_secs(15);
+/// Pause after any other.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// A key service may be away this long, for a restart of its own. A missing or wrong key is
+/// reported as soon as a second check confirms it.
+const OUTAGE_PATIENCE: Duration = Duration::from_secs(10);
+
+/// Why a check failed.
+struct Failure {
+    error: KeyError,
+    /// It concerns the current master key, and not one that a rotation has left some disks under.
+    is_current: bool,
+}
+
+/// The checks that have failed since the last that passed.
+#[derive(Default)]
+pub(super) struct KeyWatch {
+    since: Option<Instant>,
+    /// The newest failure, and for how long checks had failed then; `None` while it may pass.
+    reported: Option<(Failure, Duration)>,
+}
+
+impl KeyWatch {
+    /// Takes in a check. Returns whether that began or ended the condition.
+    fn checked(&mut self, result: Result<(), Failure>, now: Instant) -> bool {
+        let was_reported = self.reported.is_some();
+        match result {
+            Ok(()) => *self = Self::default(),
+            Err(failure) => {
+                let lasted = now.since(*self.since.get_or_insert(now));
+                let patience = match failure.error {
+                    KeyError::Unavailable(_) => OUTAGE_PATIENCE,
+                    _ => RETRY_PAUSE,
+                };
+                if was_reported || lasted >= patience {
+                    self.reported = Some((failure, lasted));
+                }
+            }
+        }
+        was_reported != self.reported.is_some()
+    }
+
+    pub(super) fn condition(&self, node: &str) -> Option<Condition> {
+        let (failure, lasted) = self.reported.as_ref()?;
+        let detail = failure.error.to_string();
+        let mut condition = Condition::new(ConditionCause::KEY, node, lasted.as_secs(), &detail);
+        condition.is_critical = failure.is_current;
+        Some(condition)
+    }
+}
+
+pub(super) async fn watch(env: Env, groups: GroupClient, running: Arc<Running>) {
+    let rings = KeyRings::new(env.clone(), groups.clone());
+    let mut after = KeyRingId::default();
+    loop {
+        let mut pause = RETRY_PAUSE;
+        let has_rings = groups.directory().view().state.feature_level >= LEVEL_SERVICES;
+        if has_rings && let Ok(mut page) = rings.page(after).await {
+            if running.proxy().is_none() {
+                // Only a proxy unwraps a disk's keys.
+                page.rings.clear();
+            }
+            let result = check(&rings, &page).await;
+            let error = result.as_ref().err().map(|failure| failure.error.clone());
+            if error.is_none() {
+                (after, pause) = (page.next.unwrap_or_default(), CHECK_PERIOD);
+            }
+            let has_changed = locked(&running.conditions.keys).checked(result, env.now());
+            match error {
+                _ if !has_changed => {}
+                Some(error) => event!(env, Warn, "keys", "keys cannot be unwrapped: {error}"),
+                None => event!(env, Info, "keys", "the key service works again"),
+            }
+        }
+        env.sleep(pause).await;
+    }
+}
+
+async fn check(rings: &KeyRings, page: &KeyPage) -> Result<(), Failure> {
+    let Some(current) = page.master.as_deref() else {
+        return Ok(());
+    };
+    let mut samples = BTreeMap::new();
+    for ring in &page.rings {
+        samples.extend(ring.master().map(|master| (master, ring)));
+    }
+    let failure = |is_current| move |error| Failure { error, is_current };
+    let checked = match samples.remove(current) {
+        Some(ring) => rings.try_unwrap(ring).await,
+        None => rings.check(current).await,
+    };
+    checked.map_err(failure(true))?;
+    for ring in samples.into_values() {
+        rings.try_unwrap(ring).await.map_err(failure(false))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outage_is_given_more_time_than_a_wrong_key_and_one_success_ends_both() {
+        let away = || Some(KeyError::Unavailable("refused".into()));
+        let wrong = || Some(KeyError::WrongKey("v1".into()));
+        let mut watch = KeyWatch::default();
+        for (second, error, is_reported) in [
+            (0, away(), false),
+            (8, away(), false),
+            (10, None, false),
+            (25, away(), false),
+            (35, away(), true),
+            (37, None, false),
+            (52, wrong(), false),
+            (54, wrong(), true),
+            (56, away(), true),
+            (58, None, false),
+        ] {
+            let is_current = true;
+            let result = error.map_or(Ok(()), |error| Err(Failure { error, is_current }));
+            watch.checked(result, Instant::default() + Duration::from_secs(second));
+            assert_eq!(watch.condition("n1").is_some(), is_reported, "{second}");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! This node's conditions: its key service, its metadata replicas, and what blocks disks here.
+//!
+//! Invariant: a report waits for nothing, since the checks behind it run in tasks of their own.
+//! Does not: judge the cluster (`admin/conditions.rs` does).
+
+mod keys;
+mod lag;
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
+
+use hedgerow_env::Env;
+use hedgerow_net::GroupClient;
+use hedgerow_protocol::{CONDITIONS_MAX, Condition, NodeConditions};
+use hedgerow_proxy::Stalls;
+
+use crate::roles::Running;
+use keys::KeyWatch;
+use lag::LagWatch;
+
+/// How often the replicas' positions are compared. That sends no message.
+const SAMPLE_PERIOD: Duration = Duration::from_secs(5);
+
+/// What the node's checks have found.
+#[derive(Default)]
+pub(crate) struct Conditions {
+    keys: Mutex<KeyWatch>,
+    lag: Mutex<LagWatch>,
+    /// Those of the compactor of detached disks.
+    pub(crate) recoveries: OnceLock<Arc<Stalls>>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no panic under this lock")
+}
+
+/// Starts the checks, which run for as long as the node lives.
+pub(crate) fn start(env: &Env, groups: &GroupClient, running: &Arc<Running>) {
+    if env.key_service().is_ok() {
+        let watching = keys::watch(env.clone(), groups.clone(), Arc::clone(running));
+        env.spawn("key-watch", watching);
+    }
+    let sampling = sample(env.clone(), groups.clone(), Arc::clone(running));
+    env.spawn("lag-watch", sampling);
+}
+
+async fn sample(env: Env, groups: GroupClient, running: Arc<Running>) {
+    loop {
+        env.sleep(SAMPLE_PERIOD).await;
+        let (view, replicas) = (groups.directory().view(), running.replicas());
+        let positions = (replicas.iter()).flat_map(|replica| lag::positions(&**replica, &view));
+        locked(&running.conditions.lag).sample(positions.collect(), env.now());
+        if let Some(recoveries) = running.conditions.recoveries.get() {
+            recoveries.expire(env.now());
+        }
+    }
+}
+
+/// The present conditions of the node called `name`, worst first.
+pub(crate) fn report(env: &Env, running: &Running, name: &str) -> NodeConditions {
+    let own = &running.conditions;
+    let mut all = Vec::from_iter(locked(&own.keys).condition(name));
+    all.extend(locked(&own.lag).conditions());
+    let mut of_disks = (running.proxy()).map_or_else(Vec::new, |proxy| proxy.conditions(name));
+    if let Some(recoveries) = own.recoveries.get() {
+        of_disks.extend(recoveries.conditions(name, env.now()));
+    }
+    all.extend(worst_of_each_disk(of_disks));
+    // Those of the node come first, so that many blocked disks do not crowd them out.
+    all.truncate(CONDITIONS_MAX);
+    all.sort_by_key(Condition::rank);
+    let mut report = NodeConditions::default();
+    (report.has_key_service, report.conditions) = (env.key_service().is_ok(), all);
+    report
+}
+
+/// Keeps one of the conditions of each disk; worst first.
+pub(crate) fn worst_of_each_disk(mut conditions: Vec<Condition>) -> Vec<Condition> {
+    let disk = |condition: &Condition| condition.disk.as_ref().map(|(disk, _)| *disk);
+    conditions.sort_by_key(|condition| (disk(condition), condition.rank()));
+    conditions.dedup_by_key(|condition| disk(condition));
+    conditions.sort_by_key(Condition::rank);
+    conditions
+}

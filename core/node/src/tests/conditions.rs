@@ -1,0 +1,233 @@
+//! What makes hosts wait or fail shows in health, alerts and metrics, and clears when it is cured.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use hedgerow_admin::{AlertKind, ClusterStatus, Health, Severity};
+use hedgerow_ports::{BlockSession, OperationTag};
+use hedgerow_protocol::Roles;
+use hedgerow_proxy::Volumes;
+use serde_json::{Value, from_value, json};
+
+use super::cluster::{Cluster, Machine};
+use super::encryption::Service;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn create(machine: &Machine, mut spec: Value) {
+    spec["size_bytes"] = json!(1 << 30);
+    let admin = machine.admin();
+    let made = admin.provision_disk(from_value(spec).unwrap(), None);
+    made.await.unwrap();
+}
+
+async fn open(machine: &Machine, name: &str) -> BlockSession {
+    let volumes = Volumes::new(machine.node.proxy().unwrap());
+    volumes.start();
+    machine.node.env().sleep(2 * SECOND).await;
+    let catalog = volumes.catalog(|_| true);
+    let identity = catalog.find(name).unwrap().identity;
+    catalog.admit(name, identity, "host").unwrap()
+}
+
+async fn write(session: &BlockSession, block: u64) -> bool {
+    let (data, tag) = (Bytes::from(vec![7; 4096]), OperationTag(block));
+    session.device.write(block * 4096, data, tag).await.is_ok()
+}
+
+/// Never returns.
+async fn keep_writing(machine: &Machine, session: &BlockSession) {
+    for block in 0.. {
+        write(session, block).await;
+        machine.node.env().sleep(SECOND).await;
+    }
+}
+
+/// Runs `test` while `host` does.
+async fn beside<T>(host: impl Future<Output = ()>, test: impl Future<Output = T>) -> T {
+    match select(Box::pin(host), Box::pin(test)).await {
+        Either::Left(_) => panic!("the host has stopped"),
+        Either::Right((result, _)) => result,
+    }
+}
+
+/// The ids and severities of the alerts that come from conditions.
+fn found(status: &ClusterStatus) -> Vec<(&str, Severity)> {
+    use AlertKind::{IoBlocked, KeyUnavailable, ReplicaLagging};
+    let alerts = status.alerts.iter();
+    let own = alerts.filter(|one| matches!(one.kind, IoBlocked | KeyUnavailable | ReplicaLagging));
+    own.map(|one| (one.id.as_str(), one.severity)).collect()
+}
+
+async fn wait_for(machine: &Machine, expected: &[(&str, Severity)]) -> ClusterStatus {
+    let mut last = None;
+    for _ in 0..45 {
+        match machine.admin().status().await {
+            Ok(status) if found(&status) == expected => return status,
+            other => last = Some(other.map(|status| status.alerts)),
+        }
+        machine.node.env().sleep(2 * SECOND).await;
+    }
+    panic!("expected {expected:?}, found {last:?}");
+}
+
+async fn health_of(machine: &Machine, name: &str) -> (Health, Option<String>) {
+    let details = machine.admin().show_disk(name).await.unwrap();
+    let status = machine.admin().status().await.unwrap();
+    let mut listed = status.disk_health.into_iter().flatten();
+    let listed = listed.find(|disk| disk.name == name).unwrap();
+    assert_eq!(details.health, Some(listed.copies.health));
+    (listed.copies.health, details.condition.map(|one| one.cause))
+}
+
+async fn has_sample(machine: &Machine, sample: &str) -> bool {
+    let page = machine.node.metrics_text().await;
+    page.lines().any(|line| line.starts_with(sample))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_key_service_shows_before_any_host_has_tried() {
+    let (mut cluster, mut machines) = (Cluster::empty(), Vec::new());
+    let services = [(); 2].map(|()| Arc::new(Service::default()));
+    for number in 1..=3 {
+        let service = services.get(machines.len()).cloned();
+        cluster.key_service = service.map(|service| service as _);
+        machines.push(cluster.add(number).await);
+    }
+    let asked = &machines[2];
+    let secret = json!({"name": "secret", "encryption": "aes-256-gcm"});
+    create(asked, secret).await;
+    create(asked, json!({"name": "plain"})).await;
+    let key = || Some("key".to_owned());
+
+    services[1].set_faults(false, true);
+    let status = wait_for(asked, &[("key_unavailable:n2", Severity::Warning)]).await;
+    assert_eq!(status.health, Health::Degraded);
+    assert!(status.warnings[0].contains("wrong master key"));
+    assert_eq!(health_of(asked, "secret").await, (Health::Degraded, key()));
+    let sample = r#"hedgerow_conditions{node="n2",cause="key"} 1"#;
+    assert!(has_sample(&machines[1], sample).await);
+
+    services[0].set_faults(true, false);
+    let both = ["key_unavailable:n1", "key_unavailable:n2"].map(|id| (id, Severity::Critical));
+    let status = wait_for(asked, &both).await;
+    assert_eq!(status.health, Health::Critical);
+    assert_eq!(health_of(asked, "secret").await, (Health::Critical, key()));
+    assert_eq!(health_of(asked, "plain").await, (Health::Ok, None));
+
+    for service in &services {
+        service.set_faults(false, false);
+    }
+    assert_eq!(wait_for(asked, &[]).await.health, Health::Ok);
+
+    // Without their [kms] sections no node has a check that could fail.
+    cluster.key_service = None;
+    let asked = machines.pop().unwrap();
+    let _second = cluster.restart(2, machines.pop().unwrap()).await;
+    assert_eq!(found(&asked.admin().status().await.unwrap()), []);
+    let _first = cluster.restart(1, machines.pop().unwrap()).await;
+    wait_for(&asked, &[("key_unavailable", Severity::Critical)]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_that_waits_shows_while_no_host_has_the_disk() {
+    let (mut cluster, mut machines) = (Cluster::empty(), Vec::new());
+    for number in 1..=7 {
+        cluster.roles = match number {
+            1..=3 => Roles::PAGES,
+            4..=6 => Roles::HBLOCK,
+            _ => Roles::PROXY,
+        };
+        machines.push(cluster.add(number).await);
+    }
+    let asked = &machines[0];
+    create(asked, json!({"name": "db"})).await;
+    let session = open(&machines[6], "db").await;
+    for block in 0..50 {
+        assert!(write(&session, block).await);
+        cluster.env.sleep(SECOND / 100).await;
+    }
+    for (number, machine) in (5..).zip(&machines[4..]) {
+        machine.process.kill();
+        cluster.network.unlisten(&format!("n{number}:1"));
+    }
+    let status = wait_for(asked, &[("io_blocked:db", Severity::Critical)]).await;
+    let told = |text: &String| text.contains("recovery of staged writes") && text.contains("n5");
+    assert!(status.warnings.iter().any(told), "{:?}", status.warnings);
+    assert_eq!(health_of(asked, "db").await.1.unwrap(), "recovery");
+
+    cluster.roles = Roles::HBLOCK;
+    let _back = cluster.start(5, Arc::clone(&machines[4].disk)).await;
+    wait_for(asked, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_write_that_cannot_be_placed_shows_although_the_disk_has_no_container() {
+    let (mut cluster, mut machines) = (Cluster::empty(), Vec::new());
+    for number in 1..=4 {
+        cluster.roles = match number {
+            1..=3 => Roles::PAGES.with(Roles::PROXY),
+            _ => Roles::HBLOCK,
+        };
+        machines.push(cluster.add(number).await);
+    }
+    let asked = &machines[0];
+    create(asked, json!({"name": "db", "replication_factor": 1})).await;
+    machines[3].process.kill();
+    cluster.network.unlisten("n4:1");
+    cluster.env.sleep(20 * SECOND).await;
+    let session = open(&machines[1], "db").await;
+    let test = async {
+        wait_for(asked, &[("io_blocked:db", Severity::Critical)]).await;
+        let blocked = (Health::Critical, Some("write_quorum".to_owned()));
+        assert_eq!(health_of(asked, "db").await, blocked);
+        let sample = r#"hedgerow_disk_blocked_seconds{node="n2",disk="db",cause="write_quorum"}"#;
+        assert!(has_sample(&machines[1], sample).await);
+        let _back = cluster.start(4, Arc::clone(&machines[3].disk)).await;
+        assert_eq!(found(&asked.admin().status().await.unwrap()), []);
+    };
+    beside(keep_writing(&machines[1], &session), test).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_at_the_wrong_node_is_a_warning_and_a_failover_is_nothing() {
+    let (cluster, [first, second, asked]) = Cluster::of_three().await;
+    create(&asked, json!({"name": "db"})).await;
+    let (holder, other) = (open(&first, "db").await, open(&second, "db").await);
+    assert!(write(&holder, 0).await);
+    let waiting = wait_for(&asked, &[("io_blocked:db", Severity::Warning)]);
+    let status = beside(keep_writing(&second, &other), waiting).await;
+    assert!(status.warnings[0].contains("n1 holds it"));
+    wait_for(&asked, &[]).await;
+
+    first.process.kill();
+    cluster.network.unlisten("n1:1");
+    let watching = async {
+        for _ in 0..30 {
+            if let Ok(status) = asked.admin().status().await {
+                assert_eq!(found(&status), []);
+            }
+            cluster.env.sleep(2 * SECOND).await;
+        }
+    };
+    beside(keep_writing(&second, &other), watching).await;
+    assert!(write(&other, 1000).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_stays_behind_on_a_node_that_is_up_shows_and_holds_up_a_restart() {
+    let (_cluster, [asked, _second, slow]) = Cluster::of_three().await;
+    create(&asked, json!({"name": "db"})).await;
+    let session = open(&asked, "db").await;
+    let test = async {
+        slow.disk.hold_syncs(Some(""));
+        let status = wait_for(&asked, &[("replica_lagging:n3", Severity::Warning)]).await;
+        let obstacle = hedgerow_admin::roll_obstacle(&status, &[]).unwrap();
+        assert!(obstacle.contains("n3 lags"), "{obstacle}");
+        slow.disk.hold_syncs(None);
+        wait_for(&asked, &[]).await;
+    };
+    beside(keep_writing(&asked, &session), test).await;
+}
