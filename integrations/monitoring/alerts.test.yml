@@ -133,6 +133,46 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: hedgerow_conditions{job="hedgerow",node="node-1",cause="key"}
+        values: 0x9 1x30
+      - series: hedgerow_conditions{job="hedgerow",node="node-1",cause="recovery"}
+        values: 0x9 1x30
+      - series: hedgerow_conditions{job="hedgerow",node="node-1",cause="held"}
+        values: 0x9 1x30
+      - series: hedgerow_conditions{job="hedgerow",node="node-1",cause="replica_lag"}
+        values: 0x9 1x30
+    alert_rule_test:
+      - { alertname: HedgerowKeyUnavailable, eval_time: 10m }
+      - alertname: HedgerowKeyUnavailable
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "critical", node: "node-1", cause: "key" }
+            exp_annotations:
+              summary: "node-1 cannot unwrap keys; see `hedgerow kms status`."
+      - { alertname: HedgerowIoBlocked, eval_time: 10m }
+      - alertname: HedgerowIoBlocked
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "critical", node: "node-1", cause: "recovery" }
+            exp_annotations:
+              summary: "I/O is blocked at node-1 (recovery); see `hedgerow alert list`."
+      - { alertname: HedgerowHostWaits, eval_time: 10m }
+      - alertname: HedgerowHostWaits
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", cause: "held" }
+            exp_annotations:
+              summary: "A host waits at node-1 (held); see `hedgerow alert list`."
+      - { alertname: HedgerowReplicaLagging, eval_time: 10m }
+      - alertname: HedgerowReplicaLagging
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", cause: "replica_lag" }
+            exp_annotations:
+              summary: "node-1 sees a metadata replica lag; see `hedgerow alert list`."
+
+  - interval: 1m
+    input_series:
       - series: hedgerow_proxy_errors_total{job="hedgerow",node="node-1",op="write"}
         values: 3x9 4+1x30
     alert_rule_test:

@@ -69,6 +69,34 @@ groups:
         annotations:
           summary: "Damaged copies that are not repaired: {{ $value }}."
 
+      - alert: HedgerowKeyUnavailable
+        expr: hedgerow_conditions{cause="key"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.node }} cannot unwrap keys; see `hedgerow kms status`."
+
+      - alert: HedgerowIoBlocked
+        expr: hedgerow_conditions{cause!~"key|held|slow|replica_lag"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "I/O is blocked at {{ $labels.node }} ({{ $labels.cause }}); see `hedgerow alert list`."
+
+      - alert: HedgerowHostWaits
+        expr: hedgerow_conditions{cause=~"held|slow"} > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A host waits at {{ $labels.node }} ({{ $labels.cause }}); see `hedgerow alert list`."
+
+      - alert: HedgerowReplicaLagging
+        expr: hedgerow_conditions{cause="replica_lag"} > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} sees a metadata replica lag; see `hedgerow alert list`."
+
       - alert: HedgerowRequestsFail
         expr: sum by (job, node) (rate(hedgerow_proxy_errors_total[2m])) > 0
         for: 5m

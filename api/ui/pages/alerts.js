@@ -19,6 +19,7 @@ const WEBHOOK = "/alerts/webhook";
 
 /** @param {Api.AlertKind} kind */
 function titleOf(kind) {
+  if (kind === "io_blocked") return "I/O blocked";
   return kind === "under_replicated" ? "Under-replicated" : words(kind);
 }
 

@@ -40,11 +40,14 @@ export function Bucket({ item: name }) {
     bucket.protected && html`<${Badge} icon="lock">Protected<//>`,
     bucket.read_only && html`<${Badge} icon="lock">Read-only<//>`,
   ];
+  const { condition } = bucket;
+  const tone = condition?.health === "critical" ? "bad" : "warn";
   const objects = may("provision")
     ? html`<${Objects} key=${prefix} bucket=${bucket} prefix=${prefix} />`
     : html`<${Card}><${Empty} icon="lock" title="Your role does not show objects" /><//>`;
   return html`<${Page} title=${name} parent=${PARENT} summary=${bucket.description} badges=${badges}
     actions=${actions(bucket)}>
+    ${condition && html`<${Notice} tone=${tone}>${capitalise(condition.message)}<//>`}
     ${bucket.warnings.map((text) => html`<${Notice} tone="warn">${capitalise(text)}<//>`)}
     <${Loaded} resource=${resource}>${figures}<//>
     ${objects}

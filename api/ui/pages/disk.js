@@ -153,9 +153,11 @@ function Overview({ disk }) {
 }
 
 /** @param {Api.DiskDetails} disk */
-function problemsOf({ replication: copies, warnings }) {
+function problemsOf({ replication: copies, condition, warnings }) {
   const problems = warnings.map((text) => ["info", text]);
-  if (!copies) return problems;
+  const tone = condition?.health === "critical" ? "bad" : "warn";
+  const blocked = condition ? [[tone, condition.message]] : [];
+  if (!copies) return [...blocked, ...problems];
   const missing = copies.under_replicated_bytes - copies.in_flight_bytes;
   const stalled = plural(copies.stalled_containers, "container");
   const found = [
@@ -165,7 +167,7 @@ function problemsOf({ replication: copies, warnings }) {
     !!copies.blocked_reason && ["warn", `The policy cannot be met: ${copies.blocked_reason}`],
     copies.misplaced_bytes > 0 && ["info", `${bytes(copies.misplaced_bytes)} is still to move.`],
   ];
-  return [...found.filter((problem) => problem !== false), ...problems];
+  return [...blocked, ...found.filter((problem) => problem !== false), ...problems];
 }
 
 /**

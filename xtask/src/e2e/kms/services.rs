@@ -32,12 +32,22 @@ fn make_certificates(folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn wait_for_key_alert(site: &Site, is_firing: bool) -> anyhow::Result<()> {
+    let has_alert = |list: &serde_json::Value| {
+        let mut alerts = list["alerts"].as_array().into_iter().flatten();
+        alerts.any(|alert| alert["kind"] == "key_unavailable")
+    };
+    let is_reached = |list: &serde_json::Value| (has_alert(list) == is_firing).then_some(());
+    wait_until(READY_TIMEOUT * 3, || site.ask("alert list"), is_reached)
+}
+
 pub(super) fn kmip(folder: &Path, python: &Path) -> anyhow::Result<()> {
     let own = folder.join("kmip");
     std::fs::create_dir(&own)?;
     make_certificates(&own)?;
-    let port = free_ports(1)?[0];
-    let serve = |database: &str| {
+    let ports = free_ports(2)?;
+    let (port, spare) = (ports[0], ports[1]);
+    let serve = |port: u16, database: &str| {
         let mut command = Command::new(python);
         command.arg(repository::root().join("tests/kmip/server.py"));
         command
@@ -48,9 +58,9 @@ pub(super) fn kmip(folder: &Path, python: &Path) -> anyhow::Result<()> {
         server.wait_line("ready", READY_TIMEOUT * 3)?;
         anyhow::Ok(server)
     };
-    let server = serve("keys.db")?;
+    let server = serve(port, "keys.db")?;
     let section = format!(
-        "[kms.kmip]\nservers = [\"127.0.0.1:{port}\"]\nca = \"ca.crt\"\n\
+        "[kms.kmip]\nservers = [\"127.0.0.1:{port}\", \"127.0.0.1:{spare}\"]\nca = \"ca.crt\"\n\
          certificate = \"client.crt\"\nprivate_key = \"client.key\"\n"
     );
     let site = Site::start(folder, "kmip", &[&section])?;
@@ -82,8 +92,12 @@ pub(super) fn kmip(folder: &Path, python: &Path) -> anyhow::Result<()> {
         reason,
     )?;
 
-    let _server = serve("keys.db")?;
+    wait_for_key_alert(&site, true)?;
+
+    // The first server answers again, but only the second has the keys.
+    let _servers = (serve(port, "empty.db")?, serve(spare, "keys.db")?);
     wait_until(READY_TIMEOUT, || site.ask("kms status"), |_| Some(()))?;
+    wait_for_key_alert(&site, false)?;
     qemu::io(&site.url("idle")?, &["read -P 0 0 4k"])?;
     site.holds("busy", &[&[2; 4096], &contents()[4096..]].concat())
 }
