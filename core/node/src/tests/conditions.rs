@@ -6,8 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use hedgerow_admin::{AlertKind, ClusterStatus, Health, Severity};
+use hedgerow_env::{BoxFuture, Instant};
+use hedgerow_net::{Caller, Message, Refusal, RefusalCode, ServiceId};
 use hedgerow_ports::{BlockSession, OperationTag};
-use hedgerow_protocol::Roles;
+use hedgerow_protocol::{Roles, SERVICE_RAFT};
 use hedgerow_proxy::Volumes;
 use serde_json::{Value, from_value, json};
 
@@ -15,6 +17,20 @@ use super::cluster::{Cluster, Machine};
 use super::encryption::Service;
 
 const SECOND: Duration = Duration::from_secs(1);
+
+/// In place of a node's Raft service, so that the node is up and takes no log entry.
+struct Overloaded;
+
+impl hedgerow_net::Service for Overloaded {
+    fn call(
+        &self,
+        _caller: Caller,
+        _request: Message,
+        _deadline: Instant,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        Box::pin(async { Err(Refusal::new(RefusalCode::Overloaded, "too busy")) })
+    }
+}
 
 async fn create(machine: &Machine, mut spec: Value) {
     spec["size_bytes"] = json!(1 << 30);
@@ -218,15 +234,15 @@ async fn a_host_at_the_wrong_node_is_a_warning_and_a_failover_is_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_stays_behind_on_a_node_that_is_up_shows_and_holds_up_a_restart() {
-    let (_cluster, [asked, _second, slow]) = Cluster::of_three().await;
+    let (cluster, [asked, _second, slow]) = Cluster::of_three().await;
     create(&asked, json!({"name": "db"})).await;
     let session = open(&asked, "db").await;
     let test = async {
-        slow.disk.hold_syncs(Some(""));
+        (slow.node.rpc()).serve(ServiceId(SERVICE_RAFT), Arc::new(Overloaded));
         let status = wait_for(&asked, &[("replica_lagging:n3", Severity::Warning)]).await;
         let obstacle = hedgerow_admin::roll_obstacle(&status, &[]).unwrap();
         assert!(obstacle.contains("n3 lags"), "{obstacle}");
-        slow.disk.hold_syncs(None);
+        let _mended = cluster.restart(3, slow).await;
         wait_for(&asked, &[]).await;
     };
     beside(keep_writing(&asked, &session), test).await;
