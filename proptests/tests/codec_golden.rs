@@ -40,6 +40,7 @@ macro_rules! for_each_kind {
             CredentialRecord, RevocationList, SecurityReport, WebhookRecord, SnapshotRecord,
             DiskAncestry, BackupTargetRecord, BucketShape, BucketConfig, AccessKeyRecord,
             AccountRecord, BucketSummary, hedgerow_protocol::KeyRing,
+            hedgerow_protocol::LockStatus,
             hedgerow_protocol::TierSettings, hedgerow_protocol::TierUsage,
             hedgerow_protocol::PoolFlashReport, hedgerow_protocol::ClientCacheReport,
             hedgerow_protocol::SavedMapPage, hedgerow_protocol::SavedMapList,

@@ -4,6 +4,7 @@
 
 mod bucket;
 mod keys;
+mod lock;
 mod objects;
 mod transfer;
 
@@ -14,6 +15,7 @@ pub use self::bucket::{
     DiskKind, VersioningState,
 };
 pub use self::keys::{AccessKey, CreatedAccessKey, NewAccessKey, new_access_secret};
+pub use self::lock::{ObjectLock, RetentionMode};
 pub use self::objects::{ObjectFilter, ObjectList, ObjectSummary};
 use crate::{AdminClient, AdminError};
 

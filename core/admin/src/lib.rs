@@ -41,6 +41,7 @@ mod tenancy;
 mod tests;
 mod tiers;
 mod upgrade;
+mod warnings;
 
 pub use access::*;
 pub use alerts::*;

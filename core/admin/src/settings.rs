@@ -31,6 +31,9 @@ pub struct SettingValues {
     pub tier_cold_after_ms: u64,
     /// Such containers fill a flash pool no further than this.
     pub tier_flash_limit_percent: u8,
+    /// Whether an operator may delete or revert a bucket that has locked versions. Once it is
+    /// `false` it stays so.
+    pub lock_override: bool,
 }
 
 impl From<&Settings> for SettingValues {
@@ -45,6 +48,7 @@ impl From<&Settings> for SettingValues {
             background_bytes_per_second: settings.background_bytes_per_second,
             rebalance: settings.rebalance,
             split_after_blobs: settings.split_after_blobs,
+            lock_override: settings.lock_override(),
         }
     }
 }

@@ -451,6 +451,8 @@ catalogue! {
     RowKeepsNoHistory = "row-keeps-no-history",
     /// An object is published although its precondition does not hold.
     PreconditionIgnored = "precondition-ignored",
+    /// A holder stores a locked version while the root still records the bucket as unlocked.
+    LockNotReported = "lock-not-reported",
     /// The ranges of an overwritten object are not listed as garbage.
     ReplacedObjectLeaks = "replaced-object-leaks",
     /// An earlier holder's open arena is closed without zeroing what no row names.

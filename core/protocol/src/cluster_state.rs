@@ -26,7 +26,7 @@ pub struct Settings {
     pub rebalance: bool,
     /// A shard with more live blobs than this is split; `None` for never.
     pub split_after_blobs: Option<u64>,
-    /// Later fields: [`crate::TAG_TIER_SETTINGS`].
+    /// Later fields: [`crate::TAG_TIER_SETTINGS`], [`crate::TAG_NO_LOCK_OVERRIDE`].
     pub extensions: Extensions,
 }
 

@@ -125,6 +125,10 @@ impl RootCommand {
             Self::GrantCompactor { .. } => LEVEL_HEALING,
             Self::ChangeRecord(_) | Self::Audit(_) | Self::Tenancy(_) => LEVEL_MANAGEMENT,
             Self::Snapshots(_) => LEVEL_SNAPSHOTS,
+            Self::Buckets(
+                crate::BucketCommand::DeleteLocked { .. }
+                | crate::BucketCommand::RevertLocked { .. },
+            ) => LEVEL_GUARDS,
             Self::Buckets(_) => LEVEL_OBJECTS,
             Self::Pair(_) | Self::Paths(_) => LEVEL_CLUSTERED,
             Self::Keys(_) => LEVEL_SERVICES,

@@ -45,7 +45,7 @@ impl Settings {
                 "split-after must be at least {SPLIT_AFTER_BLOBS_MIN} blobs, or `never`"
             ));
         }
-        let checked = self.extensions.check(&[]);
+        let checked = self.extensions.check(&[crate::TAG_NO_LOCK_OVERRIDE]);
         checked.map_err(|error| format!("settings: {error}"))
     }
 }

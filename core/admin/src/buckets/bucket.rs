@@ -211,6 +211,8 @@ pub struct BucketDetails {
     pub quota_bytes: Option<u64>,
     /// Limit on `objects`.
     pub quota_objects: Option<u64>,
+    /// `null` if it has no object lock, or its holder did not answer.
+    pub object_lock: Option<super::ObjectLock>,
     /// The node that serves its requests at present.
     pub holder: Option<String>,
     /// What makes its clients wait or fail, if anything does.
@@ -223,6 +225,7 @@ impl From<BucketStatus> for BucketDetails {
     fn from(status: BucketStatus) -> Self {
         let settings = status.settings;
         Self {
+            object_lock: status.lock().map(Into::into),
             bucket: status.entry.into(),
             versioning: settings.map(|known| known.versioning.into()),
             quota_bytes: settings.and_then(|known| known.quota_bytes),
@@ -400,10 +403,11 @@ impl AdminClient {
     }
 
     /// Deletes a bucket that is empty; with `force`, also its objects and snapshots. Succeeds if it
-    /// is already gone.
+    /// is already gone. An operator's `force` overrides locks: see
+    /// [`AdminClient::deletion_warnings`].
     ///
     /// # Errors
-    /// `InUse` if it is not empty, `Protected`, `Forbidden`, or no answer.
+    /// `InUse` if it is not empty, `Protected` (also by a lock), `Forbidden`, or no answer.
     pub async fn delete_bucket(&self, seen: &Bucket, force: bool) -> Result<(), AdminError> {
         let bucket = seen.reference();
         (self

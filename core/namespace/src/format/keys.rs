@@ -16,6 +16,7 @@ pub(crate) enum Table {
     Current = b'c',
     Deleted = b'd',
     Garbage = b'g',
+    Lock = b'l',
     Manifest = b'm',
     Cursors = b'n',
     Part = b'p',
@@ -25,6 +26,15 @@ pub(crate) enum Table {
     Upload = b'u',
     Version = b'v',
     Expires = b'x',
+}
+
+/// What keeps a version: the second byte of a `Lock` row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum LockKind {
+    LegalHold = 0,
+    Compliance = 1,
+    Governance = 2,
 }
 
 /// The partition that also has the rows of the bucket as a whole.
@@ -126,6 +136,21 @@ pub(crate) fn manifest(upload: Stamp) -> Bytes {
 
 pub(crate) fn expires(due: WallTime, version: Stamp) -> Bytes {
     Table::Expires.row(&[&due.0.to_be_bytes(), &stamp_bytes(version)])
+}
+
+pub(crate) fn locks_of(kind: LockKind) -> Bytes {
+    Table::Lock.row(&[&[kind as u8]])
+}
+
+/// The lock that ends last comes first.
+pub(crate) fn lock(kind: LockKind, until: WallTime, version: Stamp) -> Bytes {
+    let remaining = (!until.0).to_be_bytes();
+    Table::Lock.row(&[&[kind as u8], &remaining, &stamp_bytes(version)])
+}
+
+/// When the lock of a `Lock` row ends.
+pub(crate) fn lock_end(row: &[u8]) -> Option<WallTime> {
+    Some(WallTime(!number(row.get(1..)?)?))
 }
 
 pub(crate) fn garbage_at(address: u64) -> Bytes {

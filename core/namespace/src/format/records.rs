@@ -10,7 +10,7 @@ use hedgerow_protocol::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::keys::{self, Table};
+use super::keys::{self, LockKind, Table};
 
 /// Whole blocks of the bucket's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +98,27 @@ impl Version {
         }
         let retained = self.attributes.retention.map(|retention| retention.until);
         Some(self.attributes.expires?.max(retained.unwrap_or_default()))
+    }
+
+    /// Its rows in the index of locks. A retention has one also after it has ended.
+    pub(crate) fn lock_rows(&self) -> impl Iterator<Item = Bytes> + use<> {
+        let row = |kind, until| keys::lock(kind, until, self.stamp);
+        let is_held = self.attributes.legal_hold == Some(true);
+        let hold = is_held.then(|| row(LockKind::LegalHold, WallTime(u64::MAX)));
+        let retention = (self.attributes.retention).map(|kept| match kept.is_compliance {
+            true => row(LockKind::Compliance, kept.until),
+            false => row(LockKind::Governance, kept.until),
+        });
+        hold.into_iter().chain(retention)
+    }
+
+    /// The value of its rows in the indexes of expiry and of locks.
+    pub(crate) fn index_entry(&self, key: &str) -> RowChange {
+        put(&Expiring {
+            key: key.into(),
+            version: self.stamp,
+            extensions: Extensions::default(),
+        })
     }
 
     pub(crate) fn has_expired(&self, now: WallTime) -> bool {
@@ -241,7 +262,7 @@ impl Garbage {
     }
 }
 
-/// An entry of the index of versions that expire.
+/// An entry of the index of versions that expire, or of those that are locked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Expiring {
     pub(crate) key: String,

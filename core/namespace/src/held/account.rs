@@ -189,9 +189,16 @@ impl Holder {
         }
         let set_doubt = |doubt| self.account.with(|all| all.is_config_in_doubt = doubt);
         set_doubt(true);
-        let changes = vec![(Table::Config.prefix(), RowChange::Put(value))];
+        let mut changes = vec![(Table::Config.prefix(), RowChange::Put(value))];
+        // No version had a lock until now, so there is nothing to scan for.
+        let is_indexed =
+            config.has_object_lock() && !before.has_object_lock() && self.ledger.keeps_lock_index();
+        changes.extend(is_indexed.then(|| self.lock_index_row(self.geometry.partitions)));
         let stored = self.change_rows(FIRST_PARTITION, changes).await;
         if stored.is_ok() {
+            if is_indexed {
+                self.note_locks_indexed(self.geometry.partitions);
+            }
             self.set_config(config.clone());
         }
         set_doubt(false);

@@ -1,7 +1,7 @@
 //! [`Edit`]: one change of a key's versions, as a transaction. Also the checks that precede one.
 //!
-//! Invariant: the versions, the copy of the newest, the index of expiry, the garbage and the totals
-//! change together.
+//! Invariant: the versions, the copy of the newest, the indexes of expiry and of locks, the garbage
+//! and the totals change together.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use hedgerow_protocol::{
 use super::disk::BucketDisk;
 use super::heads::Head;
 use crate::format::keys::{self, Table};
-use crate::format::records::{Body, Expiring, Freed, Garbage, Newest, Totals, Version, put};
+use crate::format::records::{Body, Freed, Garbage, Newest, Totals, Version, put};
 
 /// Most bytes of encoded attributes. A transaction has room for three versions and a manifest.
 const ENCODED_ATTRIBUTES_BYTES_MAX: usize = 48 << 10;
@@ -135,17 +135,17 @@ impl<'a> Edit<'a> {
     }
 
     fn index(&mut self, version: &Version) {
+        for row in version.lock_rows() {
+            self.changes.insert(row, version.index_entry(self.key));
+        }
         let Some(due) = version.due() else { return };
-        let entry = Expiring {
-            key: self.key.into(),
-            version: version.stamp,
-            extensions: Extensions::default(),
-        };
-        (self.changes).insert(keys::expires(due, version.stamp), put(&entry));
+        let row = keys::expires(due, version.stamp);
+        self.changes.insert(row, version.index_entry(self.key));
         self.due = Some(due);
     }
 
     fn unindex(&mut self, version: &Version) {
+        (self.changes).extend(version.lock_rows().map(|row| (row, RowChange::Delete)));
         if let Some(due) = version.due() {
             (self.changes).insert(keys::expires(due, version.stamp), RowChange::Delete);
         }
@@ -243,6 +243,27 @@ pub(super) fn check_retention_kept(
         (Some(old), Some(new)) if new.is_compliance && new.until >= old.until => Ok(()),
         _ => Err(ObjectError::Locked),
     }
+}
+
+/// Of a locked version only that changes which S3 lets change: its locks, its tags and its ACL.
+/// Another protocol's notes may say what its contents are.
+pub(super) fn check_locked_kept(
+    before: &Attributes,
+    (after, touch): (&Attributes, bool),
+    now: WallTime,
+) -> Result<(), ObjectError> {
+    fn frozen_notes(attributes: &Attributes) -> impl Iterator<Item = (&String, &String)> {
+        (attributes.notes.iter()).filter(|(name, _)| !name.starts_with("s3."))
+    }
+    let is_kept = !touch
+        && before.headers == after.headers
+        && before.metadata == after.metadata
+        && before.expires == after.expires
+        && frozen_notes(before).eq(frozen_notes(after));
+    if is_kept || !before.is_locked(now) {
+        return Ok(());
+    }
+    Err(ObjectError::Locked)
 }
 
 pub(super) fn check_key(key: &str) -> Result<(), ObjectError> {

@@ -24,11 +24,11 @@ use crate::format::records::{
 };
 
 /// Rows of one page of a scan.
-const PAGE_ROWS: usize = 256;
+pub(super) const PAGE_ROWS: usize = 256;
 /// Rows of the index that one step reads of a partition.
 const INDEX_ROWS: usize = 32;
 /// Pause after each page, which keeps a scan below 13,000 rows a second.
-const PAGE_PAUSE: Duration = Duration::from_millis(20);
+pub(super) const PAGE_PAUSE: Duration = Duration::from_millis(20);
 /// The wall clock may step, so a wait looks at it this often.
 const CLOCK_CHECK_PERIOD: Duration = Duration::from_secs(60);
 
@@ -82,6 +82,9 @@ impl Holder {
     }
 
     pub(super) fn next_due(&self) -> Option<WallTime> {
+        if self.has_locks_to_index() {
+            return Some(WallTime(0));
+        }
         self.schedule.with(|schedule| {
             let rules_due = schedule.rules_due(self.geometry.partitions);
             schedule.index_due().into_iter().chain(rules_due).min()

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{Either, join, join3, select};
+use futures_util::future::{Either, join3, select};
 use hedgerow_env::{Backoff, WallTime, event};
 use hedgerow_protocol::ObjectError;
 
@@ -196,7 +196,11 @@ impl Holder {
         if self.geometry.is_read_only {
             return self.end_idle_transfers().await;
         }
-        let expiring = join(self.keep_expiring(), self.keep_applying_rules());
+        let expiring = join3(
+            self.keep_expiring(),
+            self.keep_applying_rules(),
+            self.keep_indexing_locks(),
+        );
         join3(self.end_idle_transfers(), self.keep_cleaning(), expiring).await;
     }
 
@@ -205,7 +209,8 @@ impl Holder {
             (self.life).update(|life| (life.is_loaded, life.is_restoring) = (true, true));
             return Ok(());
         }
-        let singles = [Table::Config, Table::Cursors, Table::RuleScan].map(Table::prefix);
+        let singles =
+            [Table::Config, Table::Cursors, Table::RuleScan, Table::Lock].map(Table::prefix);
         let arenas = Table::Arena.prefix();
         let (totals, singles, arenas) = join3(
             self.read_totals(),
@@ -213,7 +218,7 @@ impl Holder {
             self.rows(FIRST_PARTITION, &arenas, Bytes::new(), usize::MAX),
         )
         .await;
-        let (totals, [config, cursors, scan]) = (totals?, singles?);
+        let (totals, [config, cursors, scan, locks]) = (totals?, singles?);
         let config = config.as_deref().map(read).transpose()?;
         let cursors = cursors.as_deref().map(read).transpose()?;
         let scan = scan.as_deref().map(read).transpose()?;
@@ -222,6 +227,7 @@ impl Holder {
             abandoned.push(Extent::of_row(&row, &value)?.range());
         }
         self.account.with(|account| account.totals = totals);
+        self.load_lock_index(locks.as_deref());
         self.set_config(config.unwrap_or_default());
         if !self.geometry.is_read_only {
             self.space.with(|space| space.load(cursors, abandoned));

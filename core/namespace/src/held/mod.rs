@@ -14,6 +14,7 @@ mod io;
 mod lending;
 mod life;
 mod listing;
+mod locks;
 mod merge;
 mod multipart;
 mod objects;
@@ -47,6 +48,7 @@ use self::expiry::Schedule;
 pub use self::heads::HeadCaches;
 use self::heads::Heads;
 use self::life::Life;
+use self::locks::LockIndex;
 use self::pins::Pins;
 use self::shared::Shared;
 use self::space::Space;
@@ -64,6 +66,17 @@ pub trait Ledger: Send + Sync {
     /// Deletes the bucket under the attachment's generation. After [`ObjectError::Unknown`] the
     /// attachment is lost.
     fn delete(&self) -> BoxFuture<'static, Result<(), ObjectError>>;
+
+    /// Records whether the bucket is free of locked versions, and so may be deleted or reverted.
+    /// Ready at once if that is recorded already.
+    fn set_unlocked(&self, _is_unlocked: bool) -> BoxFuture<'static, Result<(), ObjectError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Whether every later holder is known to keep the index of locks: feature level 11.
+    fn keeps_lock_index(&self) -> bool {
+        false
+    }
 }
 
 /// A bucket at its holder. Its tasks end with the attachment.
@@ -87,6 +100,7 @@ struct Holder {
     pins: Shared<Pins>,
     transfers: Shared<Transfers>,
     schedule: Shared<Schedule>,
+    lock_index: Shared<LockIndex>,
     /// Shared by changes; the bucket's deletion and `settle` exclude them.
     gate: RwLock<()>,
     /// Held while an arena is claimed.
@@ -169,6 +183,7 @@ impl HeldBucket {
             pins: Shared::new(Pins::default(), &changed),
             transfers: Shared::new(Transfers::default(), &changed),
             schedule: Shared::new(Schedule::default(), &changed),
+            lock_index: Shared::new(LockIndex::default(), &changed),
             changed,
             gate: RwLock::new(()),
             claiming: Mutex::new(()),
@@ -237,7 +252,10 @@ impl HeldBucket {
         holder.loaded().await?;
         let needs_no_rows = matches!(
             action,
-            ObjectAction::Restore(_) | ObjectAction::Maintain | ObjectAction::DeleteBucket
+            ObjectAction::Restore(_)
+                | ObjectAction::Maintain
+                | ObjectAction::DeleteBucket
+                | ObjectAction::Locks { .. }
         );
         if !needs_no_rows && holder.is_restoring() {
             return Err(holder.not_restored());
@@ -334,6 +352,7 @@ impl Holder {
                 after,
                 limit,
             } => self.list_parts(key, of, after, limit).await?,
+            ObjectAction::Locks { record } => ObjectReply::Locks(self.locks(record).await?),
             ObjectAction::Maintain => ObjectReply::Done,
             _ => return Err(not_served()),
         };

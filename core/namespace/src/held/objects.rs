@@ -14,7 +14,7 @@ use tokio::sync::{OwnedMutexGuard, RwLockReadGuard};
 
 use super::Holder;
 use super::edit::{
-    Edit, Edited, check_attributes, check_etag, check_key, check_precondition,
+    Edit, Edited, check_attributes, check_etag, check_key, check_locked_kept, check_precondition,
     check_retention_kept, check_unlocked,
 };
 use super::heads::{Head, KeyUse};
@@ -143,6 +143,7 @@ impl Holder {
     ) -> Result<(), ObjectError> {
         let mut rows = edited.transaction.changes.iter();
         let has_garbage = rows.any(|(row, _)| Table::Garbage.holds(row));
+        self.report_locks(&edited.transaction).await?;
         lock.in_use.begin_change();
         let applied = (self.transact(lock.partition, edited.transaction, edited.totals)).await;
         (lock.in_use).end_change(applied.is_ok().then_some(edited.head));
@@ -244,6 +245,7 @@ impl Holder {
         };
         let before = found.filter(is_as_read).ok_or(ObjectError::Conflict)?;
         check_retention_kept(&before.attributes, &wanted.attributes, now)?;
+        check_locked_kept(&before.attributes, (&wanted.attributes, update.touch), now)?;
         let after = Version {
             revision: before.revision + 1,
             modified: if update.touch { now } else { before.modified },

@@ -103,6 +103,8 @@ impl Holder {
         }
         let total_bytes = self.read_totals().await?.usage().total_bytes;
         self.ledger.reserve(total_bytes).await?;
+        // The rows may have locks.
+        self.ledger.set_unlocked(false).await?;
         let changes = vec![(RESTORED, RowChange::Put(Bytes::from_static(&[1])))];
         self.change_rows(FIRST_PARTITION, changes).await?;
         self.load().await

@@ -10,10 +10,10 @@ use hedgerow_net::Peer;
 use hedgerow_pages::root::DESCRIPTION_BYTES_MAX;
 use hedgerow_protocol::{
     AdminReply, DEFAULT_CONTAINER_BYTES, DiskEntries, DiskEntry, DiskOptions, DiskRecord,
-    DiskReport, DiskTenancy, DiskView, NewDisk, NodeRecord, NodeState, Policy, RefusalKind, Roles,
-    RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, TAG_DATA_CENTRES,
-    TAG_DISK_ANCESTRY, TAG_DISK_REPLICATION, TAG_DISK_SHARE, TAG_DISK_TENANCY, TenancyAnswer,
-    TenancyCommand, TenancyQuery, Topology, check_disk_name,
+    DiskReport, DiskTenancy, DiskView, NewDisk, NodeRecord, NodeState, Policy, Principal,
+    RefusalKind, Roles, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal,
+    TAG_DATA_CENTRES, TAG_DISK_ANCESTRY, TAG_DISK_REPLICATION, TAG_DISK_SHARE, TAG_DISK_TENANCY,
+    TenancyAnswer, TenancyCommand, TenancyQuery, Topology, check_disk_name,
 };
 
 use crate::admin::{
@@ -201,19 +201,20 @@ impl AdminService {
 
     pub(super) async fn delete_named(
         &self,
-        owner: Option<TenantId>,
+        caller: &Principal,
         name: &str,
     ) -> Result<AdminReply, AdminError> {
-        let record = self.find_for(owner, name).await?;
-        self.delete(owner, record.disk).await
+        let record = self.find_for(caller.tenant(), name).await?;
+        self.delete(caller, record.disk).await
     }
 
-    /// Deletes a disk; with an `owner`, only if it is that tenant's.
+    /// Deletes a disk; for a tenant, only if it is that tenant's.
     pub(super) async fn delete(
         &self,
-        owner: Option<TenantId>,
+        caller: &Principal,
         disk: VirtualDiskId,
     ) -> Result<AdminReply, AdminError> {
+        let owner = caller.tenant();
         let command = match owner {
             Some(_) => RootCommand::Tenancy(TenancyCommand::DeleteDisk {
                 disk,
@@ -222,6 +223,11 @@ impl AdminService {
             }),
             None => RootCommand::DeleteDisk { disk },
         };
+        Box::pin(self.delete_unless_locked(caller, disk, command)).await
+    }
+
+    /// Proposes a command that deletes a disk.
+    pub(super) async fn deletion(&self, command: RootCommand) -> Result<AdminReply, AdminError> {
         match self.command(command).await? {
             RootOutcome::Disk(record) => Ok(AdminReply::Disk(view(record, &self.exports().await))),
             // The disk existed when its id was read, and ids are never reused: an earlier attempt

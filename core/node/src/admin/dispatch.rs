@@ -76,8 +76,8 @@ impl AdminService {
             },
             R::SetPolicy(change) => self.set_policy(change).await,
             R::AdmitClients { disk, clients } => self.admit(disk, clients).await,
-            R::DeleteDisk { name } => self.delete_named(owner, &name).await,
-            R::DeleteDiskById { disk } => self.delete(owner, disk).await,
+            R::DeleteDisk { name } => self.delete_named(caller, &name).await,
+            R::DeleteDiskById { disk } => self.delete(caller, disk).await,
 
             // The cluster.
             R::Status => Ok(Reply::Status(self.status().await?.status.view)),
@@ -111,7 +111,7 @@ impl AdminService {
             R::Paths(it) => Ok(Reply::Paths(self.answer_paths(owner, it).await?.into())),
             R::Pki(it) => Ok(Reply::Pki(self.answer_pki(caller, it).await?.into())),
             R::Snapshots(it) =>
-                Ok(Reply::Snapshots(self.answer_snapshots(owner, it).await?.into())),
+                Ok(Reply::Snapshots(self.answer_snapshots(caller, it).await?.into())),
             R::Tenancy(it) => Ok(Reply::Tenancy(self.answer_tenancy(owner, it).await?.into())),
             R::WithErrorCodes { .. } => Err(AdminError::invalid("WithErrorCodes cannot be nested")),
         })

@@ -1,6 +1,8 @@
 //! Reads and changes the settings of the cluster.
 
-use hedgerow_protocol::{AdminReply, RootCommand, RootOutcome, Settings, SettingsRow};
+use hedgerow_protocol::{
+    AdminReply, LEVEL_GUARDS, RootCommand, RootOutcome, Settings, SettingsRow,
+};
 
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected};
 
@@ -22,6 +24,9 @@ impl AdminService {
     ) -> Result<AdminReply, AdminError> {
         settings.check().map_err(AdminError::invalid)?;
         settings.checked_tiers().map_err(AdminError::invalid)?;
+        if !settings.lock_override() {
+            self.check_level(LEVEL_GUARDS).await?;
+        }
         let feature_level = self.healing_view().await?.state.feature_level;
         let row = SettingsRow {
             revision: revision.saturating_add(1),

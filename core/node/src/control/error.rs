@@ -4,7 +4,7 @@ use hedgerow_net::GroupError;
 use hedgerow_protocol::{RefusalKind, RootRefusal};
 
 /// Why a request was not answered as asked.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum AdminError {
     /// Nothing was changed.
     Refused(RefusalKind, String),

@@ -82,6 +82,7 @@ fn cost(action: &ObjectAction, data: &Bytes) -> Option<(IoKind, u64, u64)> {
         | A::Begin { .. }
         | A::Stored { .. }
         | A::Close(_)
+        | A::Locks { .. }
         | A::Maintain
         | A::Release => {
             return None;

@@ -2,7 +2,7 @@
 //!
 //! Invariants: one command is under way at a time, and each has a higher sequence number; after a
 //! refused deletion the bucket is used again only once a later report has made every copy of that
-//! command void; a bucket without a tenant never waits for the root to store something.
+//! command void; a bucket without a tenant waits for the root only to store its first lock.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -11,8 +11,8 @@ use hedgerow_env::{BoxFuture, Env, Generation, TenantId, WallTime};
 use hedgerow_namespace::{HeldBucket, Ledger};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    BucketCommand, BucketEntry, BucketReport, BucketUsage, Extensions, ObjectError, RefusalKind,
-    RootCommand, RootOutcome, RootRefusal,
+    BucketCommand, BucketEntry, BucketReport, BucketUsage, Extensions, LEVEL_GUARDS, ObjectError,
+    RefusalKind, RootCommand, RootOutcome, RootRefusal, TAG_UNLOCKED,
 };
 use hedgerow_proxy::VirtualDisk;
 
@@ -31,6 +31,8 @@ struct State {
     reported: Option<(BucketUsage, u64)>,
     /// The root refused slack since the last review, so it is not asked for any.
     is_near_quota: bool,
+    /// Whether the root records the bucket as unlocked; `None` while a change of that is in doubt.
+    is_unlocked: Option<bool>,
     is_deleted: bool,
 }
 
@@ -64,6 +66,7 @@ impl RootLedger {
                 usage: entry.usage,
                 reported: None,
                 is_near_quota: false,
+                is_unlocked: Some(entry.is_unlocked()),
                 is_deleted: false,
             }),
             sequence: tokio::sync::Mutex::new(0),
@@ -135,8 +138,13 @@ impl RootLedger {
             let mut state = self.state();
             (state.usage, state.reported.take())
         };
+        let mut extensions = Extensions::default();
         let (is_settled, due) = match standing {
             Standing::InUse => (false, None),
+            Standing::Unlocked(is_unlocked) => {
+                extensions.set(TAG_UNLOCKED, vec![is_unlocked.into()]);
+                (false, None)
+            }
             Standing::Settled(due) => (true, due),
         };
         let command = |generation, sequence| {
@@ -148,7 +156,7 @@ impl RootLedger {
                 reserved_bytes,
                 is_settled,
                 due,
-                extensions: Extensions::default(),
+                extensions: extensions.clone(),
             })
         };
         let Some(refusal) = self.propose(sequence, command).await? else {
@@ -220,6 +228,28 @@ impl RootLedger {
         Ok(())
     }
 
+    async fn report_unlocked(&self, is_unlocked: bool) -> Result<(), ObjectError> {
+        let turn = (self.0.env).timeout(ROOT_TIMEOUT, self.0.sequence.lock());
+        let waited = |_| unavailable("the root is slow to record the bucket's locks");
+        let mut sequence = turn.await.map_err(waited)?;
+        let reserved_bytes = {
+            let mut state = self.state();
+            if state.is_unlocked == Some(is_unlocked) {
+                return Ok(());
+            }
+            state.is_unlocked = None;
+            state.reservation.granted_bytes()
+        };
+        (self.report(
+            &mut sequence,
+            reserved_bytes,
+            Standing::Unlocked(is_unlocked),
+        ))
+        .await?;
+        self.state().is_unlocked = Some(is_unlocked);
+        Ok(())
+    }
+
     async fn delete_empty(&self) -> Result<(), ObjectError> {
         let (mut sequence, disk) = (self.0.sequence.lock().await, self.0.disk.id());
         let command = |generation, sequence| BucketCommand::Delete {
@@ -257,6 +287,8 @@ impl RootLedger {
 #[derive(Clone, Copy)]
 enum Standing {
     InUse,
+    /// In use, with whether it is free of locked versions.
+    Unlocked(bool),
     /// With the time when something next expires.
     Settled(Option<WallTime>),
 }
@@ -275,5 +307,17 @@ impl Ledger for RootLedger {
         let (env, this) = (self.0.env.clone(), self.clone());
         let deleting = async move { this.delete_empty().await };
         Box::pin(async move { env.to_the_end("bucket-delete", deleting).await })
+    }
+
+    fn set_unlocked(&self, is_unlocked: bool) -> BoxFuture<'static, Result<(), ObjectError>> {
+        if self.state().is_unlocked == Some(is_unlocked) {
+            return Box::pin(std::future::ready(Ok(())));
+        }
+        let this = self.clone();
+        Box::pin(async move { this.report_unlocked(is_unlocked).await })
+    }
+
+    fn keeps_lock_index(&self) -> bool {
+        self.0.groups.directory().view().state.feature_level >= LEVEL_GUARDS
     }
 }

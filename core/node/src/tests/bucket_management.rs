@@ -17,16 +17,16 @@ use serde_json::{Value, from_value, json};
 
 use super::cluster::{Cluster, Machine};
 
-fn form<T: DeserializeOwned>(json: Value) -> T {
+pub(super) fn form<T: DeserializeOwned>(json: Value) -> T {
     from_value(json).unwrap()
 }
 
-fn code<T: std::fmt::Debug>(result: Result<T, AdminError>) -> ErrorCode {
+pub(super) fn code<T: std::fmt::Debug>(result: Result<T, AdminError>) -> ErrorCode {
     result.unwrap_err().code
 }
 
 /// Creates a tenant, and returns a client in its role.
-async fn tenant(machine: &Machine, name: &str) -> AdminClient {
+pub(super) async fn tenant(machine: &Machine, name: &str) -> AdminClient {
     let new = form(json!({ "name": name }));
     let tenant = machine.admin().create_tenant(new, None).await.unwrap();
     machine.client(Principal {

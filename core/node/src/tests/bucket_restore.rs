@@ -9,7 +9,7 @@ use serde_json::{from_value, json};
 
 use super::cluster::{A_WHILE, Cluster, Machine};
 
-const PARTITIONS: u16 = 2;
+pub(super) const PARTITIONS: u16 = 2;
 
 async fn put(machine: &Machine, key: &str, data: &[u8]) -> Result<ObjectHead, ObjectError> {
     let bucket = machine.node.objects().bucket("photos").await?;
@@ -25,7 +25,7 @@ async fn get(machine: &Machine, key: &str, version: VersionChoice) -> Bytes {
     download.next().await.unwrap().unwrap()
 }
 
-async fn steps(admin: &AdminClient, snapshot: &Snapshot) -> Vec<(RestoreStep, Bytes)> {
+pub(super) async fn steps(admin: &AdminClient, snapshot: &Snapshot) -> Vec<(RestoreStep, Bytes)> {
     let (mut steps, page) = (Vec::new(), admin.page_bucket_changes(snapshot, None, 0));
     for range in page.await.unwrap().ranges {
         let (offset, length) = (range.offset, u32::try_from(range.length).unwrap());

@@ -336,6 +336,7 @@ pub(super) fn delete(
         return Ok(RootOutcome::Disk(shares::as_deleted(state, record)?));
     }
     options::check_unprotected(state, &record)?;
+    buckets::check_unlocked(state, &record)?;
     state.delete(&keys::name(&record.name))?;
     quota::remove_disk(state, &record)?;
     buckets::remove(state, &record)?;

@@ -1,12 +1,13 @@
 //! The settings of the cluster.
 //!
-//! Invariants: the stored settings are within their limits; a delayed change undoes no later one.
+//! Invariants: the stored settings are within their limits; a delayed change undoes no later one;
+//! once `lock-override` is off, no change turns it on.
 
-use hedgerow_protocol::{RootOutcome, RootRefusal, Settings, SettingsRow, encode};
+use hedgerow_protocol::{LEVEL_GUARDS, RootOutcome, RootRefusal, Settings, SettingsRow, encode};
 
 use super::tables::{self, Stop, invalid};
 use super::{keys, status};
-use crate::Update;
+use crate::{Update, View};
 
 /// `SetSettings`.
 pub(super) fn set(
@@ -29,7 +30,19 @@ pub(super) fn set(
         let revision = present.revision;
         return Err(RootRefusal::SettingsChanged { revision }.into());
     }
+    check_lock_override(state, &present.settings, settings)?;
     state.put(&keys::settings(), &encode(&wanted))?;
     status::touch(state, index)?;
     Ok(RootOutcome::Done)
+}
+
+fn check_lock_override(view: &dyn View, present: &Settings, wanted: &Settings) -> Result<(), Stop> {
+    let (needed, committed) = (LEVEL_GUARDS, tables::feature_level(view)?);
+    if !wanted.lock_override() && committed < needed {
+        return Err(RootRefusal::FeatureLevel { needed, committed }.into());
+    }
+    if wanted.lock_override() && !present.lock_override() {
+        return Err(invalid("lock-override is off for good, and cannot be turned on again").into());
+    }
+    Ok(())
 }

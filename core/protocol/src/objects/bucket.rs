@@ -95,7 +95,7 @@ pub struct BucketEntry {
     pub usage: BucketUsage,
     /// What it counts against its tenant's quota.
     pub reserved_bytes: u64,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_UNLOCKED`].
     pub extensions: Extensions,
 }
 

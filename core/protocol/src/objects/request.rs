@@ -174,6 +174,12 @@ pub enum ObjectAction {
         /// Where the blob is.
         receipt: Box<crate::Receipt>,
     },
+    /// The locks in force; answered [`ObjectReply::Locks`]. Feature level 11.
+    Locks {
+        /// If there are none, record that in the root, which then lets the bucket be deleted or
+        /// reverted.
+        record: bool,
+    },
 }
 
 /// What [`ObjectAction::Put`] asks for.
@@ -348,6 +354,8 @@ pub enum ObjectReply {
     Loan(Box<crate::Loan>),
     /// Send the piece with [`ObjectAction::Write`].
     Declined,
+    /// The locks in force.
+    Locks(crate::BucketLocks),
 }
 
 impl ObjectAction {
@@ -377,6 +385,7 @@ impl ObjectAction {
             | Self::List { .. }
             | Self::ListUploads(_)
             | Self::ListParts { .. }
+            | Self::Locks { .. }
             | Self::Maintain
             | Self::Restore(_)
             | Self::Release => false,

@@ -11,7 +11,7 @@ pub const BUCKET_PAGE_MAX: u32 = 1000;
 /// reservation that the bucket had then.
 pub const TAG_BUCKET_TOTALS: u16 = 1;
 
-/// A command of the root's log. Each is refused unless the bucket is still under its generation.
+/// A command of the root's log. A holder's is refused unless the bucket is under its generation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BucketCommand {
     /// Records a holder's report; refused if the reservation rises beyond the tenant's quota.
@@ -24,6 +24,21 @@ pub enum BucketCommand {
         generation: Generation,
         /// Counted with its reports, so that a later report makes a delayed deletion void.
         sequence: u64,
+    },
+    /// An operator's deletion of a bucket despite its locks, under any generation. Refused if the
+    /// settings forbid that. Feature level 11, like the next.
+    DeleteLocked {
+        /// The bucket.
+        disk: VirtualDiskId,
+    },
+    /// An operator's [`crate::SnapshotCommand::Revert`] despite the bucket's locks.
+    RevertLocked {
+        /// The snapshot.
+        id: crate::SnapshotId,
+        /// The generation of the detached bucket.
+        generation: Generation,
+        /// Drawn by the requester; makes a retry idempotent.
+        nonce: u64,
     },
 }
 
@@ -45,7 +60,7 @@ pub struct BucketReport {
     pub is_settled: bool,
     /// When something next expires.
     pub due: Option<WallTime>,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_UNLOCKED`].
     pub extensions: Extensions,
 }
 

@@ -92,11 +92,12 @@ pub(super) async fn protect(access: &Access<'_>, mut new: Attributes) -> Result<
     Ok(new)
 }
 
+pub(super) fn is_manifest(attributes: &Attributes) -> bool {
+    (MANIFESTS.iter()).any(|note| attributes.notes.contains_key(*note))
+}
+
 pub(super) fn check_not_manifest(head: &ObjectHead) -> Result {
-    if MANIFESTS
-        .iter()
-        .any(|note| head.attributes.notes.contains_key(*note))
-    {
+    if is_manifest(&head.attributes) {
         refuse!(
             NotImplemented,
             "the object is a Swift large object: read it through Swift"

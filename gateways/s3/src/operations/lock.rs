@@ -3,7 +3,9 @@
 //! The bucket's holder refuses to remove a locked version; this decides who may change a lock.
 
 use hedgerow_env::WallTime;
-use hedgerow_protocol::{Attributes, BucketConfig, ObjectRetention, Versioning};
+use hedgerow_protocol::{
+    Attributes, BucketConfig, LOCK_DOCUMENT as LOCK, ObjectRetention, Versioning,
+};
 use hyper::StatusCode;
 use s3s::dto::{ObjectLockConfiguration, ObjectLockLegalHold, ObjectLockRetention};
 
@@ -13,13 +15,11 @@ use crate::response::{self, Response, SetHeader as _};
 use crate::text::{self, DAY_MS};
 use crate::xml::{self, Xml};
 
-/// The document that a bucket with object lock has. The Swift gateway reads it too.
-const LOCK: &str = "s3.lock";
 /// A hundred years, as in S3.
 const RETENTION_DAYS_MAX: u64 = 36_525;
 
 pub(super) fn is_enabled(config: &BucketConfig) -> bool {
-    config.documents.contains_key(LOCK)
+    config.has_object_lock()
 }
 
 pub(super) fn enable(config: &mut BucketConfig) {
@@ -32,6 +32,17 @@ pub(super) fn enable(config: &mut BucketConfig) {
 fn check_enabled(access: &Access<'_>) -> Result {
     if !is_enabled(access.config()) {
         refuse!(InvalidRequest, "the bucket does not have object lock");
+    }
+    Ok(())
+}
+
+/// A lock on a Swift manifest would not keep its segments, which are its contents.
+fn check_lockable(attributes: &Attributes) -> Result {
+    if super::attributes::is_manifest(attributes) {
+        refuse!(
+            InvalidRequest,
+            "a large object of Swift cannot be locked: upload it through S3"
+        );
     }
     Ok(())
 }
@@ -236,6 +247,9 @@ pub(super) async fn put_retention(
                 refuse!(AccessDenied, "a running retention can only be extended");
             }
         }
+        if wanted.is_some() {
+            check_lockable(attributes)?;
+        }
         attributes.retention = wanted;
         Ok(())
     });
@@ -267,6 +281,9 @@ pub(super) async fn put_legal_hold(
     };
     let changed = access.update(Subject::of(access.request)?, |attributes| {
         check_enabled(access)?;
+        if is_on {
+            check_lockable(attributes)?;
+        }
         attributes.legal_hold = Some(is_on);
         Ok(())
     });

@@ -5,7 +5,9 @@
 use std::collections::BTreeSet;
 
 use hedgerow_namespace::Bucket;
-use hedgerow_protocol::{DeleteObject, ObjectRange, Precondition, VersionChoice, Versioning};
+use hedgerow_protocol::{
+    DeleteObject, ObjectError, ObjectRange, Precondition, VersionChoice, Versioning,
+};
 use hyper::StatusCode;
 
 use super::manifest::{self, Segment, Summary};
@@ -128,6 +130,10 @@ async fn segments_of(session: &Session, place: Place<'_>) -> Result<Option<Vec<S
     let download = (bucket.get(place.key, VersionChoice::Current, ObjectRange::All)).await?;
     if Summary::of(download.head()).is_none() {
         return Ok(None);
+    }
+    // Its segments are its contents.
+    if (download.head().attributes).is_locked(session.env().wall()) {
+        return Err(ObjectError::Locked.into());
     }
     manifest::load(download).await.map(Some)
 }

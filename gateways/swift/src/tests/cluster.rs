@@ -37,7 +37,7 @@ pub(super) struct State {
 pub(super) struct Held {
     entry: BucketEntry,
     pub(super) config: BucketConfig,
-    objects: BTreeMap<String, (ObjectHead, Bytes)>,
+    pub(super) objects: BTreeMap<String, (ObjectHead, Bytes)>,
 }
 
 impl Cluster {

@@ -141,3 +141,17 @@ async fn a_dynamic_large_object_is_whatever_has_its_prefix() {
     owner.check("PUT /box/n", &wrong, "", 400).await;
     owner.check("POST /box/outer", &manifest, "", 400).await;
 }
+
+#[tokio::test]
+async fn the_segments_of_a_locked_manifest_are_not_deleted_with_it() {
+    let (site, owner) = Site::new().await;
+    owner.put("/box/a", "abc").await;
+    put_manifest(&owner, "large", r#"[{"path": "box/a"}]"#, 201).await;
+    for bucket in site.cluster.state().buckets.values_mut() {
+        let (head, _) = bucket.objects.get_mut("large").unwrap();
+        head.attributes.legal_hold = Some(true);
+    }
+    let line = "DELETE /box/large?multipart-manifest=delete";
+    owner.check(line, &[], "", 403).await;
+    assert_eq!(owner.get("/box/large").await, "abc");
+}

@@ -3,12 +3,13 @@
 mod expiry;
 mod fake;
 mod listings;
+mod locks;
 mod model;
 mod multipart;
 mod objects;
 mod space;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -55,8 +56,8 @@ impl Clock for Calendar {
     }
 }
 
-/// A tenant's quota.
-struct Quota(AtomicU64);
+/// A tenant's quota, and whether the root records the bucket as unlocked.
+struct Quota(AtomicU64, AtomicBool);
 
 impl Ledger for Quota {
     fn reserve(&self, total_bytes: u64) -> Answer<()> {
@@ -66,6 +67,11 @@ impl Ledger for Quota {
     }
 
     fn delete(&self) -> Answer<()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn set_unlocked(&self, is_unlocked: bool) -> Answer<()> {
+        self.1.store(is_unlocked, Ordering::SeqCst);
         Box::pin(async { Ok(()) })
     }
 }
@@ -198,7 +204,7 @@ impl Bed {
         let node = Arc::new(Node {
             env: env.clone(),
             world: Arc::new(Mutex::new(World::new(geometry, seed))),
-            quota: Arc::new(Quota(AtomicU64::new(u64::MAX))),
+            quota: Arc::new(Quota(AtomicU64::new(u64::MAX), AtomicBool::new(true))),
             held: Mutex::default(),
         });
         let store = ObjectStore::new(env, node.clone());

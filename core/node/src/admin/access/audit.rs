@@ -14,7 +14,7 @@ use hedgerow_protocol::{
     RefusalKind, Role, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal,
 };
 
-use super::describe::Description;
+use super::describe::{Description, Target};
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions};
 
 /// A reply waits this long for its outcome to be stored, so that the client still gets it in time.
@@ -161,6 +161,29 @@ impl AdminService {
         if stored.is_err() {
             self.store_in_background(record);
         }
+    }
+
+    /// Runs `change`, which overrides the object lock of `bucket`, under an entry of its own.
+    pub(in crate::admin) async fn audit_override<T>(
+        &self,
+        principal: &Principal,
+        (bucket, warning): (&str, &str),
+        change: impl Future<Output = Result<T, AdminError>>,
+    ) -> Result<T, AdminError> {
+        let description = Description {
+            action: "bucket.override-lock",
+            target: Target::Named(bucket.into()),
+            parameters: format!("warning={warning:?}"),
+        };
+        let entry = self.audit_entry(principal, description, bucket);
+        store(&self.env, &self.groups, &entry.record, GROUP_TIMEOUT).await?;
+        let result = change.await;
+        let outcome = match &result {
+            Ok(_) => Ok(AdminReply::Done),
+            Err(error) => Err(error.clone()),
+        };
+        self.audit_outcome(entry, &outcome).await;
+        result
     }
 
     fn store_in_background(&self, record: AuditRecord) {

@@ -112,6 +112,10 @@ impl Description {
             .limit("background_bytes_per_second", rate)
             .with("rebalance", settings.rebalance)
             .limit("split_after_blobs", settings.split_after_blobs)
+            .given(
+                "lock_override",
+                (!settings.lock_override()).then_some("off"),
+            )
             .given("tier_window_ms", tiers.map(|tiers| tiers.window_ms))
             .given("tier_hot_requests", tiers.map(|tiers| tiers.hot_requests))
             .given("tier_cold_after_ms", tiers.map(|tiers| tiers.cold_after_ms))

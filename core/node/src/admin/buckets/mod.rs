@@ -7,6 +7,7 @@
 mod create;
 mod disks;
 mod keys;
+mod locks;
 mod objects;
 mod status;
 mod transfer;
@@ -57,7 +58,7 @@ impl AdminService {
             }
             R::Show { name } => {
                 let entry = self.bucket_named(owner, &name).await?;
-                BucketReply::Status(Box::new(self.bucket_status(entry).await))
+                BucketReply::Status(Box::new(self.bucket_status(principal, entry).await))
             }
             R::SetQuota {
                 bucket,
@@ -66,10 +67,13 @@ impl AdminService {
             } => {
                 let entry = self.bucket_seen(owner, &bucket).await?;
                 self.set_bucket_quota(&entry, &bytes, &objects).await?;
-                BucketReply::Status(Box::new(self.bucket_status(entry).await))
+                BucketReply::Status(Box::new(self.bucket_status(principal, entry).await))
             }
             R::Delete { bucket, force } => {
-                self.delete_bucket(owner, &bucket, force).await?;
+                match force {
+                    true => self.force_delete_bucket(principal, &bucket).boxed().await?,
+                    false => self.delete_bucket(owner, &bucket).await?,
+                }
                 BucketReply::Done
             }
             R::ListObjects { name, range } => self.list_objects(owner, &name, range).await?,
@@ -147,24 +151,35 @@ impl AdminService {
         Ok(BucketPage { buckets, next })
     }
 
+    async fn force_delete_bucket(
+        &self,
+        caller: &Principal,
+        seen: &BucketRef,
+    ) -> Result<(), AdminError> {
+        if self.entries_by_id(seen.disk).await?.entries.is_empty() {
+            return Ok(());
+        }
+        let entry = self.bucket_seen(caller.tenant(), seen).await?;
+        // One that may be locked is released only once its deletion is allowed.
+        let is_deletable = !entry.disk.options.protected && entry.is_unlocked();
+        if is_deletable && !entry.disk.record.attachments.is_empty() {
+            // Else its holder learns of the deletion by being fenced, and logs an error.
+            let released = self.release_bucket(&seen.name).boxed();
+            self.env.timeout(RELEASE_TIMEOUT, released).await.ok();
+        }
+        self.delete(caller, seen.disk).await.map(drop)
+    }
+
+    /// Deletes a bucket if it is empty.
     pub(super) async fn delete_bucket(
         &self,
         owner: Option<TenantId>,
         seen: &BucketRef,
-        force: bool,
     ) -> Result<(), AdminError> {
         if self.entries_by_id(seen.disk).await?.entries.is_empty() {
             return Ok(());
         }
         let entry = self.bucket_seen(owner, seen).await?;
-        if force {
-            if !entry.disk.options.protected && !entry.disk.record.attachments.is_empty() {
-                // Else its holder learns of the deletion by being fenced, and logs an error.
-                let released = self.release_bucket(&seen.name).boxed();
-                self.env.timeout(RELEASE_TIMEOUT, released).await.ok();
-            }
-            return self.delete(owner, seen.disk).await.map(drop);
-        }
         let (store, action) = (self.objects()?, ObjectAction::DeleteBucket);
         match (store.service().call(&entry, action, Default::default())).await {
             Ok(_) | Err(ObjectError::NoSuchBucket) => Ok(()),

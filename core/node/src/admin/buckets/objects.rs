@@ -11,7 +11,7 @@ use hedgerow_protocol::{
 
 use crate::admin::{AdminError, AdminService};
 
-fn unexpected() -> AdminError {
+pub(super) fn unexpected() -> AdminError {
     AdminError::Unknown("unexpected answer of the bucket's holder".into())
 }
 

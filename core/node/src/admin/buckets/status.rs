@@ -1,37 +1,42 @@
-//! What only a bucket's holder knows: its exact totals, its versioning and its quotas.
+//! What only a bucket's holder knows: its exact totals, its versioning, its quotas and its locks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use hedgerow_protocol::{
-    BucketEntry, BucketSettings, BucketStatus, BucketUsage, Edit, Extensions, ObjectError,
+    BucketEntry, BucketSettings, BucketStatus, BucketUsage, Edit, Extensions, LockStatus,
+    ObjectError, Principal,
 };
 
 use crate::admin::report::name_of;
 use crate::admin::{AdminError, AdminService};
 
 /// Outlasts a dead holder's lease, and stays below the client's time-out of 20 s.
-const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl AdminService {
     /// Only the root is essential: what the holder does not deliver in time is named in a warning.
-    pub(super) async fn bucket_status(&self, mut entry: BucketEntry) -> BucketStatus {
-        let asked = self.ask_bucket_holder(&entry).boxed();
+    pub(super) async fn bucket_status(
+        &self,
+        caller: &Principal,
+        mut entry: BucketEntry,
+    ) -> BucketStatus {
+        let asked = self.ask_bucket_holder(caller, &entry).boxed();
         let answer = self.env.timeout(HOLDER_TIMEOUT, asked).await;
         let answer = answer.unwrap_or_else(|_| Err(AdminError::TryAgain("timed out".into())));
         let mut warnings = Vec::new();
-        let settings = match answer {
-            Ok((usage, settings)) => {
+        let (settings, lock) = match answer {
+            Ok((usage, settings, lock)) => {
                 entry.usage = usage;
-                Some(settings)
+                (Some(settings), lock)
             }
             Err(error) => {
                 warnings.push(format!(
                     "versioning and quotas are unknown, and the totals may be out of date: {}",
                     error.text()
                 ));
-                None
+                (None, None)
             }
         };
         // Asking has attached it.
@@ -47,19 +52,24 @@ impl AdminService {
         if let Some(condition) = self.conditions(&view).await.of_disk(&entry.disk.record) {
             condition.clone().redacted().attach_to(&mut extensions);
         }
-        BucketStatus {
+        let mut status = BucketStatus {
             holder: attachment.map(|held| name_of(&topology, held.session.node)),
             entry,
             settings,
             warnings,
             extensions,
+        };
+        if let Some(lock) = &lock {
+            status.set_lock(lock);
         }
+        status
     }
 
     async fn ask_bucket_holder(
         &self,
+        caller: &Principal,
         entry: &BucketEntry,
-    ) -> Result<(BucketUsage, BucketSettings), AdminError> {
+    ) -> Result<(BucketUsage, BucketSettings, Option<LockStatus>), AdminError> {
         let bucket = self.objects()?.describe(Arc::new(entry.clone())).await?;
         let config = bucket.config();
         let settings = BucketSettings {
@@ -67,7 +77,13 @@ impl AdminService {
             quota_bytes: config.quota_bytes,
             quota_objects: config.quota_objects,
         };
-        Ok((bucket.usage().await?, settings))
+        let mut lock = config.has_object_lock().then(LockStatus::default);
+        if let Some(lock) = &mut lock {
+            lock.default_retention = config.default_retention();
+            lock.locks = self.ask_locks(entry, false).await?;
+            lock.can_override = self.can_override(caller).await?;
+        }
+        Ok((bucket.usage().await?, settings, lock))
     }
 
     pub(super) async fn set_bucket_quota(

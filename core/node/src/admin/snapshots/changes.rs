@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use hedgerow_env::{Generation, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskEntry, DiskRecord, RefusalKind, RootCommand, Schedule, SnapshotCommand, SnapshotId,
-    SnapshotRef, SnapshotReply, check_snapshot_name,
+    BucketCommand, DiskEntry, DiskRecord, Principal, RefusalKind, RootCommand, Schedule,
+    SnapshotCommand, SnapshotId, SnapshotRef, SnapshotReply, check_snapshot_name,
 };
 
 use super::{Measuring, no_such_snapshot, report};
@@ -72,11 +72,12 @@ impl AdminService {
 
     pub(super) async fn revert(
         &self,
-        owner: Option<TenantId>,
+        caller: &Principal,
         nonce: u64,
         snapshot: &SnapshotRef,
         seen: Generation,
     ) -> Result<SnapshotReply, AdminError> {
+        let (owner, mut warning) = (caller.tenant(), None);
         let entry = match self.entry_for(owner, snapshot.id.disk).await {
             Err(AdminError::Refused(..)) => return Err(no_such_snapshot(&snapshot.label)),
             other => other?,
@@ -93,7 +94,11 @@ impl AdminService {
         };
         let record = match detached {
             Some(_) if entry.options.is_bucket() => {
-                self.revert_bucket(&entry.record, command).boxed().await?
+                let reverting =
+                    self.revert_unless_locked(caller, &entry, (snapshot.id, nonce), command);
+                let (record, overridden) = reverting.boxed().await?;
+                warning = overridden;
+                record
             }
             Some(_) if entry.options.is_share() => {
                 self.revert_share(&entry.record, command).boxed().await?
@@ -107,7 +112,42 @@ impl AdminService {
         // The revert has begun, so a failure to see its end is not one of the request.
         let reverted = self.await_reverted(record.disk);
         self.env.timeout(REVERT_TIMEOUT, reverted).await.ok();
-        Ok(self.reply_changed(record, &entry).await)
+        let mut reply = self.reply_changed(record, &entry).await;
+        if let SnapshotReply::Disk(report) = &mut reply {
+            report.warnings.extend(warning);
+        }
+        Ok(reply)
+    }
+
+    /// Reverts a bucket by `command`, unless it has locks that `caller` cannot override. Returns
+    /// the warning of an override too.
+    async fn revert_unless_locked(
+        &self,
+        caller: &Principal,
+        bucket: &DiskEntry,
+        (id, nonce): (SnapshotId, u64),
+        command: impl Fn(Generation) -> RootCommand,
+    ) -> Result<(DiskRecord, Option<String>), AdminError> {
+        // During a revert it has no holder, and the root knows whether this is a retry.
+        if bucket.ancestry().is_reverting {
+            let repeated = self.disk_command(command(Generation(0))).await?;
+            return Ok((repeated, None));
+        }
+        let Some(overriding) = self.check_locks(caller, bucket, "reverting").await? else {
+            return Ok((self.revert_bucket(&bucket.record, command).await?, None));
+        };
+        let is_guarded = overriding.is_guarded;
+        let reverting = self.revert_bucket(&bucket.record, move |generation| match is_guarded {
+            true => RootCommand::Buckets(BucketCommand::RevertLocked {
+                id,
+                generation,
+                nonce,
+            }),
+            false => command(generation),
+        });
+        let what = (bucket.record.name.as_str(), overriding.warning.as_str());
+        let record = self.audit_override(caller, what, reverting).await?;
+        Ok((record, Some(overriding.warning)))
     }
 
     /// Any client's request attaches a bucket again, so the revert may lose a few races.

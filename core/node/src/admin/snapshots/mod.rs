@@ -20,9 +20,9 @@ use std::sync::Arc;
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    DiskEntry, Extensions, LEVEL_SNAPSHOTS, ReadSource, RefusalKind, RootAnswer, RootCommand,
-    RootOutcome, RootQuery, SnapshotAnswer, SnapshotCommand, SnapshotOutcome, SnapshotQuery,
-    SnapshotRecord, SnapshotRef, SnapshotReply, SnapshotReport, SnapshotRequest,
+    DiskEntry, Extensions, LEVEL_SNAPSHOTS, Principal, ReadSource, RefusalKind, RootAnswer,
+    RootCommand, RootOutcome, RootQuery, SnapshotAnswer, SnapshotCommand, SnapshotOutcome,
+    SnapshotQuery, SnapshotRecord, SnapshotRef, SnapshotReply, SnapshotReport, SnapshotRequest,
 };
 
 pub(super) use self::holders::Holder;
@@ -78,10 +78,11 @@ fn report(disk: &str, mut record: SnapshotRecord) -> SnapshotReport {
 impl AdminService {
     pub(super) async fn answer_snapshots(
         self: &Arc<Self>,
-        owner: Option<TenantId>,
+        caller: &Principal,
         request: SnapshotRequest,
     ) -> Result<SnapshotReply, AdminError> {
         use SnapshotRequest as R;
+        let owner = caller.tenant();
         self.check_level(LEVEL_SNAPSHOTS).await?;
         let handler = match_boxed!(request {
             R::List { disk, after, limit, with_space } =>
@@ -112,7 +113,7 @@ impl AdminService {
             R::Hold { snapshot, hold, is_held } =>
                 self.hold_snapshot(owner, &snapshot, hold, is_held).await,
             R::Revert { nonce, snapshot, generation } =>
-                self.revert(owner, nonce, &snapshot, generation).await,
+                self.revert(caller, nonce, &snapshot, generation).await,
             R::Clone(new) => self.clone_disk(owner, &new).await,
             R::Flatten { name, disk } => self.begin_flatten(owner, (&name, disk)).await,
             R::SetSchedule { name, disk, revision, schedule } =>

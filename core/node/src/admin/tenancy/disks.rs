@@ -222,7 +222,6 @@ impl AdminService {
                             name: name.into(),
                             disk,
                         },
-                        false,
                     )
                     .boxed()
                     .await;

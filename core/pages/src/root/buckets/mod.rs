@@ -5,6 +5,7 @@
 //! the list of disks depends on.
 //! Does not: see objects. It takes the holder's word for the totals, and that a bucket is empty.
 
+mod locks;
 mod query;
 mod row;
 
@@ -12,9 +13,10 @@ use hedgerow_env::{Generation, VirtualDiskId};
 use hedgerow_protocol::{
     BUCKET_ADDRESS_BYTES, BucketCommand, BucketReport, BucketShape, CONTAINER_NAME_BYTES_MAX,
     DiskRecord, LEVEL_OBJECTS, NewDisk, PARTITIONS_MAX, RefusalKind, RootOutcome, RootRefusal,
-    SnapshotRecord, TAG_BUCKET_TOTALS, check_bucket_name,
+    SnapshotRecord, TAG_BUCKET_TOTALS, TAG_UNLOCKED, check_bucket_name,
 };
 
+pub(super) use self::locks::check_unlocked;
 pub(super) use self::query::answer;
 pub use self::query::has_buckets;
 use self::row::{Row, Totals};
@@ -35,6 +37,12 @@ pub(super) fn apply(
             generation,
             sequence,
         } => delete(state, index, disk, (generation, sequence)),
+        BucketCommand::DeleteLocked { disk } => locks::delete_locked(state, index, disk),
+        BucketCommand::RevertLocked {
+            id,
+            generation,
+            nonce,
+        } => locks::revert_locked(state, index, id, (generation, nonce)),
     }
 }
 
@@ -79,6 +87,7 @@ fn record_report(state: &mut dyn Update, report: &BucketReport) -> Result<RootOu
     };
     (row.is_settled, row.due) = (report.is_settled, report.due);
     row.write(state, &record.name)?;
+    locks::note_report(state, report)?;
     Ok(RootOutcome::Done)
 }
 
@@ -96,7 +105,11 @@ fn delete(
     }
     options::check_unprotected(state, &record)?;
     match snapshots::count(state, disk)? {
-        0 => disks::delete(state, index, disk),
+        0 => {
+            // It has no version at all.
+            locks::set_unlocked(state, disk, true)?;
+            disks::delete(state, index, disk)
+        }
         count => {
             let plural = if count == 1 { "" } else { "s" };
             let message = format!("it has {count} snapshot{plural}");
@@ -143,13 +156,17 @@ pub(super) fn add(state: &mut dyn Update, record: &DiskRecord) -> Result<(), Sta
         is_settled: true,
         due: None,
     };
+    locks::set_unlocked(state, record.disk, true)?;
     row.write(state, &record.name)
 }
 
 /// Removes the row of a disk that is being deleted, if it is a bucket.
 pub(super) fn remove(state: &mut dyn Update, record: &DiskRecord) -> Result<(), StateError> {
     match Row::of(state, record)? {
-        Some(_) => state.delete(&row::key(&record.name)),
+        Some(_) => {
+            locks::set_unlocked(state, record.disk, false)?;
+            state.delete(&row::key(&record.name))
+        }
         None => Ok(()),
     }
 }
@@ -171,6 +188,7 @@ pub(super) fn note_totals(
 ) -> Result<(), StateError> {
     if let Some(row) = Row::of(view, record)? {
         (snapshot.extensions).set(TAG_BUCKET_TOTALS, row.totals.encoded());
+        locks::flag_unlocked(view, record.disk, &mut snapshot.extensions)?;
     }
     Ok(())
 }
@@ -222,6 +240,8 @@ pub(super) fn restore(
     let before = row.totals.reserved_bytes;
     quota::resize(state, record.tenant, before, totals.reserved_bytes)?;
     (row.totals, row.is_settled, row.due) = (totals, false, None);
+    let was_unlocked = snapshot.extensions.get(TAG_UNLOCKED).is_some();
+    locks::set_unlocked(state, record.disk, was_unlocked)?;
     Ok(row.write(state, &record.name)?)
 }
 

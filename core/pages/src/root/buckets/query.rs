@@ -99,12 +99,14 @@ fn page_of(
     let entries = query::entries_of(view, records)?.entries;
     for (disk, row) in entries.into_iter().zip(rows) {
         let damaged = || StateError::Damaged(format!("bucket {} has no shape", row.disk));
+        let mut extensions = Extensions::default();
+        super::locks::flag_unlocked(view, row.disk, &mut extensions)?;
         buckets.push(BucketEntry {
             shape: disk.options.bucket().ok_or_else(damaged)?,
             disk,
             usage: row.totals.usage,
             reserved_bytes: row.totals.reserved_bytes,
-            extensions: Extensions::default(),
+            extensions,
         });
     }
     Ok(BucketPage { buckets, next })

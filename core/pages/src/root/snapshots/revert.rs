@@ -97,7 +97,7 @@ fn check(view: &dyn View, record: &DiskRecord, generation: Generation) -> Result
         let message = format!("disk {name} was used or changed after the revert was requested");
         return Err(refusal(RefusalKind::CHANGED, message));
     }
-    Ok(())
+    buckets::check_unlocked(view, record)
 }
 
 /// Refuses to grant a writer id for a disk, or to change its size, during a revert.

@@ -1,5 +1,7 @@
 //! Buckets: their creation, reports, quota, deletion, clones and reverts.
 
+mod locks;
+
 use hedgerow_protocol::{
     BUCKET_ADDRESS_BYTES, BucketCommand, BucketEntry, BucketPage, BucketQuery, BucketReport,
     BucketShape, BucketUsage, Extensions, LEVEL_OBJECTS, PolicyChange, TenancyAnswer, TenancyQuery,
