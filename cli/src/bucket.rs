@@ -31,7 +31,7 @@ pub(crate) enum BucketCommand {
         #[arg(long)]
         tenant: Option<String>,
     },
-    /// Show a bucket's exact totals, quotas, versioning and policy
+    /// Show a bucket's exact totals, quotas, versioning, object lock and policy
     Show {
         /// The bucket's name
         name: String,
@@ -42,7 +42,8 @@ pub(crate) enum BucketCommand {
     Delete {
         /// The bucket's name
         name: String,
-        /// Delete it with all that it holds. Its clones keep their objects
+        /// Delete it with all that it holds. Its clones keep their objects. For an operator this
+        /// overrides object lock, unless the cluster's setting lock-override is off
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation of `--force` (only a terminal is asked)
@@ -250,11 +251,16 @@ async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
 
 async fn delete(session: &Session, name: &str, force: bool, yes: bool) -> anyhow::Result<()> {
     let mut bucket = find(session, name).await?;
+    let mut warnings = Vec::new();
+    if force {
+        let looking = session.client.deletion_warnings(name);
+        warnings = session.wait("looking for holds and locks", looking).await;
+    }
     // A protected one is refused, so there is nothing to confirm.
     if force && !yes && !bucket.protected && confirm::is_interactive() {
         bucket = show(session, name).await?.bucket;
         let question = format!("Delete {name}?");
-        confirm::ask(&text::delete_consequence(&bucket), &question)?;
+        confirm::ask_warned(&warnings, &text::delete_consequence(&bucket), &question)?;
     }
     let deleting = session.client.delete_bucket(&bucket, force);
     if let Err(mut error) = session.wait("deleting the bucket", deleting).await {
@@ -264,9 +270,12 @@ async fn delete(session: &Session, name: &str, force: bool, yes: bool) -> anyhow
         }
         return Err(error.into());
     }
-    match session.options.json {
-        true => say!("{}", render::json(&json!({ "bucket": bucket }))),
-        false => say!("deleted bucket {}", bucket.name),
+    if session.options.json {
+        let document = json!({ "bucket": bucket, "warnings": warnings });
+        say!("{}", render::json(&document));
+    } else {
+        say!("deleted bucket {}", bucket.name);
+        confirm::warn(&warnings);
     }
     Ok(())
 }

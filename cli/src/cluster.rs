@@ -27,20 +27,24 @@ pub(crate) enum Operation {
     /// Show the settings with their defaults, or the value of one
     Get {
         /// rebuild-after, background-rate, rebalance, split-after, tier-window, tier-hot-requests,
-        /// tier-cold-after or tier-flash-limit
+        /// tier-cold-after, tier-flash-limit or lock-override
         key: Option<String>,
     },
     /// Change a setting of the whole cluster
     Set {
         /// rebuild-after, background-rate, rebalance, split-after, tier-window, tier-hot-requests,
-        /// tier-cold-after or tier-flash-limit
+        /// tier-cold-after, tier-flash-limit or lock-override
         key: String,
         /// rebuild-after: 1s to 30d. background-rate, for each node: 1MiB/s or more, or
         /// `unlimited`. rebalance: `on` or `off`. split-after: 8 blobs or more, or `never`.
         /// tier-window: 2s to 1d. tier-hot-requests: 1 or more. tier-cold-after: 2s to 365d.
-        /// tier-flash-limit: 1% to 85%. `default` resets any of them
+        /// tier-flash-limit: 1% to 85%. `default` resets any of them. lock-override: `off`, which
+        /// cannot be undone
         #[arg(allow_hyphen_values = true)]
         value: String,
+        /// Confirm a change that cannot be undone
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Hold the rebuild of a node off, for a planned stop. Refused if stopping the node now would
     /// lose a quorum or the last live copy
@@ -102,7 +106,7 @@ pub(crate) fn run(
 async fn operate(session: &Session, command: Operation) -> anyhow::Result<()> {
     match command {
         Operation::Get { key } => settings::get(session, key.as_deref()).await,
-        Operation::Set { key, value } => settings::set(session, &key, &value).await,
+        Operation::Set { key, value, yes } => settings::set(session, &key, &value, yes).await,
         Operation::Maintenance {
             node, off: true, ..
         } => lifecycle::end_maintenance(session, &node).await,

@@ -45,6 +45,23 @@ pub(crate) fn ask(consequence: &str, question: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// As [`ask`], after a line for each of `warnings`.
+pub(crate) fn ask_warned(
+    warnings: &[String],
+    consequence: &str,
+    question: &str,
+) -> anyhow::Result<()> {
+    warn(warnings);
+    ask(consequence, question)
+}
+
+/// Prints `warnings` on standard error, which leaves the output that scripts read as it is.
+pub(crate) fn warn(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", printable(warning));
+    }
+}
+
 fn is_yes(answer: &[u8]) -> bool {
     let answer = answer.trim_ascii();
     answer.eq_ignore_ascii_case(b"y") || answer.eq_ignore_ascii_case(b"yes")

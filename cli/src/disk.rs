@@ -409,23 +409,38 @@ async fn resize(session: &Session, name: &str, size: &str, yes: bool) -> anyhow:
 }
 
 async fn delete(session: &Session, name: &str, yes: bool) -> anyhow::Result<()> {
-    let disk = if !yes && confirm::is_interactive() {
-        let details = show(session, name).await?;
-        refuse_if_protected(&details)?;
-        let question = format!("Delete {name}?");
-        confirm::ask(&text::delete_consequence(&details), &question)?;
-        details.disk
-    } else {
-        find(session, name).await?
+    let details = match !yes && confirm::is_interactive() {
+        true => Some(show(session, name).await?),
+        false => None,
     };
+    let disk = match &details {
+        Some(details) => details.disk.clone(),
+        None => find(session, name).await?,
+    };
+    let looking = session.client.deletion_warnings(&disk.name);
+    let warnings = session.wait("looking for holds and locks", looking).await;
+    if let Some(details) = &details {
+        refuse_if_protected(details)?;
+        let question = format!("Delete {name}?");
+        confirm::ask_warned(&warnings, &text::delete_consequence(details), &question)?;
+    }
     let is_bucket = session.client.is_bucket(&disk).await?;
     let deleting = session.client.delete_disk(&disk);
-    match session.wait("deleting the disk", deleting).await? {
-        Some(_) if is_bucket && !session.options.json => say!("deleted bucket {}", disk.name),
+    let deleted = session.wait("deleting the disk", deleting).await?;
+    if session.options.json {
+        let mut document = json!({ "warnings": warnings });
+        if let Some(disk) = deleted {
+            document["disk"] = json!(disk);
+        }
+        say!("{}", render::json(&document));
+        return Ok(());
+    }
+    match deleted {
+        Some(_) if is_bucket => say!("deleted bucket {}", disk.name),
         Some(disk) => print_disk(session, &disk),
-        None if session.options.json => say!("{}", render::json(&json!({}))),
         None => say!("done"),
     }
+    confirm::warn(&warnings);
     Ok(())
 }
 

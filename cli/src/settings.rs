@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::client::Session;
 use crate::out::say;
 use crate::render::Column::Left;
-use crate::{duration, render};
+use crate::{confirm, duration, render};
 
 /// A setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,10 +23,11 @@ enum Key {
     TierHotRequests,
     TierColdAfter,
     TierFlashLimit,
+    LockOverride,
 }
 
 impl Key {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::RebuildAfter,
         Self::BackgroundRate,
         Self::Rebalance,
@@ -35,6 +36,7 @@ impl Key {
         Self::TierHotRequests,
         Self::TierColdAfter,
         Self::TierFlashLimit,
+        Self::LockOverride,
     ];
 
     fn name(self) -> &'static str {
@@ -47,6 +49,7 @@ impl Key {
             Self::TierHotRequests => "tier-hot-requests",
             Self::TierColdAfter => "tier-cold-after",
             Self::TierFlashLimit => "tier-flash-limit",
+            Self::LockOverride => "lock-override",
         }
     }
 
@@ -60,6 +63,7 @@ impl Key {
             Self::TierHotRequests => "the requests in a window that move a container to flash",
             Self::TierColdAfter => "how long a container is hardly used before it moves to hdd",
             Self::TierFlashLimit => "how far the residence auto fills a flash pool",
+            Self::LockOverride => "whether an operator can destroy locked versions; off is final",
         }
     }
 
@@ -90,6 +94,7 @@ impl Key {
             Self::TierHotRequests => values.tier_hot_requests.to_string(),
             Self::TierColdAfter => duration::text(values.tier_cold_after_ms),
             Self::TierFlashLimit => format!("{}%", values.tier_flash_limit_percent),
+            Self::LockOverride => if values.lock_override { "on" } else { "off" }.into(),
         }
     }
 
@@ -107,7 +112,11 @@ impl Key {
             (Self::BackgroundRate, _) => settings.background_bytes_per_second = Some(rate(value)?),
             (Self::Rebalance, "on" | "true" | "yes") => settings.rebalance = true,
             (Self::Rebalance, "off" | "false" | "no") => settings.rebalance = false,
-            (Self::Rebalance, _) => return Err(format!("{value:?} is neither `on` nor `off`")),
+            (Self::LockOverride, "on" | "true" | "yes") => {}
+            (Self::LockOverride, "off" | "false" | "no") => settings.set_lock_override(false),
+            (Self::Rebalance | Self::LockOverride, _) => {
+                return Err(format!("{value:?} is neither `on` nor `off`"));
+            }
             (Self::SplitAfter, "never" | "off") => settings.split_after_blobs = None,
             (Self::SplitAfter, _) => settings.split_after_blobs = Some(count(value)?),
             (Self::TierWindow, _) => tiers.window_ms = milliseconds(value)?,
@@ -141,6 +150,7 @@ impl Key {
             Self::TierHotRequests => tiers.hot_requests = wanted.hot_requests,
             Self::TierColdAfter => tiers.cold_after_ms = wanted.cold_after_ms,
             Self::TierFlashLimit => tiers.flash_limit_percent = wanted.flash_limit_percent,
+            Self::LockOverride => to.set_lock_override(from.lock_override()),
         }
         if tiers != to.tiers() {
             to.set_tiers(tiers);
@@ -207,10 +217,34 @@ pub(crate) async fn get(session: &Session, key: Option<&str>) -> anyhow::Result<
     Ok(())
 }
 
+/// A script must confirm too: nothing can take this back.
+async fn confirm_no_lock_override(session: &Session) -> anyhow::Result<()> {
+    const CONSEQUENCE: &str = "With lock-override off, nobody can delete or revert a bucket until \
+        all its retentions and legal holds have ended, even if the cluster fills up. This cannot \
+        be undone.";
+    let reading = session.client.settings();
+    let all = session.wait("reading the settings", reading).await?;
+    if !all.settings.lock_override {
+        return Ok(());
+    }
+    if !confirm::is_interactive() {
+        return Err(invalid(format!("{CONSEQUENCE} Add --yes to confirm")).into());
+    }
+    confirm::ask(CONSEQUENCE, "Turn lock-override off for good?")
+}
+
 /// Runs `hedgerow cluster set`.
-pub(crate) async fn set(session: &Session, key: &str, value: &str) -> anyhow::Result<()> {
+pub(crate) async fn set(
+    session: &Session,
+    key: &str,
+    value: &str,
+    yes: bool,
+) -> anyhow::Result<()> {
     let key = Key::parse(key).map_err(invalid)?;
     let wanted = key.read(value).map_err(invalid)?;
+    if !wanted.lock_override() && !yes {
+        confirm_no_lock_override(session).await?;
+    }
     let changing = session.client.change_settings(|all| key.copy(&wanted, all));
     let all = session.wait("changing the setting", changing).await?;
     if session.options.json {
@@ -276,6 +310,7 @@ mod tests {
             ("tier-hot-requests", "2k", "2000"),
             ("tier-cold-after", "2h", "2h"),
             ("tier-flash-limit", "60", "60%"),
+            ("lock-override", "no", "off"),
         ] {
             assert_eq!(check(key, value).as_deref(), Ok(shown), "{key} {value}");
             assert_eq!(check(key, shown).as_deref(), Ok(shown));

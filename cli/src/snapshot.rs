@@ -207,9 +207,11 @@ async fn delete(
 async fn revert(session: &Session, name: &SnapshotName, yes: bool) -> anyhow::Result<()> {
     let (client, (disk, name)) = (&session.client, name.split()?);
     let snapshot = find(session, disk, name).await?;
+    let looking = client.revert_warnings(&snapshot);
+    let warnings = session.wait("looking for locks", looking).await;
     if !yes && confirm::is_interactive() {
         let question = format!("Revert {disk}?");
-        confirm::ask(&text::revert_consequence(&snapshot), &question)?;
+        confirm::ask_warned(&warnings, &text::revert_consequence(&snapshot), &question)?;
     }
     let begun = session
         .wait("reverting", client.revert_to(&snapshot, None))
@@ -220,13 +222,14 @@ async fn revert(session: &Session, name: &SnapshotName, yes: bool) -> anyhow::Re
     let waiting = client.wait_for_disk(begun, |now| !now.reverting);
     let details = session.wait("reverting", waiting).await?;
     if session.options.json {
-        let document = json!({ "disk": details, "snapshot": snapshot });
+        let document = json!({ "disk": details, "snapshot": snapshot, "warnings": warnings });
         say!("{}", render::json(&document));
     } else {
         say!(
             "{}",
             render::printable(&format!("reverted {disk} to {}", snapshot.label()))
         );
+        confirm::warn(&warnings);
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use utoipa_axum::routes;
 use super::extract::{Body, Empty, Path, Query};
 use super::idempotency::{IdempotencyKey, Keyed};
 use super::page::{Page, Paging, list_of};
-use super::reply::Located;
+use super::reply::{Located, with_warnings};
 use crate::Caller;
 use crate::problem::Problem;
 
@@ -100,7 +100,7 @@ async fn create_bucket(caller: Caller, request: Keyed<BucketSpec>) -> Result<Res
     creating.await
 }
 
-/// Show a bucket's exact totals, versioning and quotas
+/// Show a bucket's exact totals, versioning, quotas and object lock
 #[utoipa::path(
     get, path = "/buckets/{name}", tag = "buckets", params(BucketPath),
     responses((status = 200, description = "The bucket.", body = BucketDetails))
@@ -139,21 +139,28 @@ struct DeleteQuery {
 }
 
 /// Delete a bucket
+///
+/// With `force`, a `Warning` header names each hold on its snapshots, and the object lock that an
+/// operator overrides. A tenant cannot delete a bucket that has locked versions.
 #[utoipa::path(
     delete, path = "/buckets/{name}", tag = "buckets", params(BucketPath, DeleteQuery),
     responses(
         (status = 204, description = "It is deleted. Its space is reclaimed in the background."),
-        (status = 409, description = "It is not empty (`force_required`), or it is `protected`."),
+        (status = 409, description = "It is not empty (`force_required`), or locked or `protected`."),
     )
 )]
 async fn delete_bucket(
     caller: Caller,
     Path(path): Path<BucketPath>,
     Query(query): Query<DeleteQuery>,
-) -> Result<StatusCode, Problem> {
+) -> Result<Response, Problem> {
     let seen = caller.client.find_bucket(&path.name).await?;
+    let warnings = match query.force {
+        true => caller.client.deletion_warnings(&seen.name).await,
+        false => Vec::new(),
+    };
     match caller.client.delete_bucket(&seen, query.force).await {
-        Ok(()) => Ok(StatusCode::NO_CONTENT),
+        Ok(()) => Ok(with_warnings(StatusCode::NO_CONTENT, &warnings)),
         Err(error) if error.code == ErrorCode::InUse && !query.force => {
             Err(Problem::force_required(format!("{error} with ?force=true")))
         }

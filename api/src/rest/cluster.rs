@@ -69,6 +69,14 @@ struct SettingsChange {
     #[serde(default, deserialize_with = "present")]
     #[schema(minimum = 1, maximum = 85, nullable = false)]
     tier_flash_limit_percent: Option<u8>,
+    /// Whether an operator may delete or revert a bucket that has locked versions. `false` cannot
+    /// be undone, and needs `force`.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(nullable = false)]
+    lock_override: Option<bool>,
+    /// Confirms a change that cannot be undone.
+    #[serde(default)]
+    force: bool,
 }
 
 /// Leaves `None` to absent fields, so that `null` is a value like any other.
@@ -92,6 +100,9 @@ impl SettingsChange {
         );
         set(&mut settings.rebalance, self.rebalance);
         set(&mut settings.split_after_blobs, self.split_after_blobs);
+        if let Some(is_allowed) = self.lock_override {
+            settings.set_lock_override(is_allowed);
+        }
         let mut tiers = settings.tiers();
         set(&mut tiers.window_ms, self.tier_window_ms);
         set(&mut tiers.hot_requests, self.tier_hot_requests);
@@ -110,12 +121,22 @@ impl SettingsChange {
 #[utoipa::path(
     patch, path = "/settings", tag = "cluster",
     request_body(content = SettingsChange, example = json!({ "rebuild_after_ms": 600_000 })),
-    responses((status = 200, description = "The settings, changed.", body = ClusterSettings))
+    responses(
+        (status = 200, description = "The settings, changed.", body = ClusterSettings),
+        (status = 409, description = "The change cannot be undone (`force_required`)."),
+    )
 )]
 async fn change_settings(
     caller: Caller,
     Body(change): Body<SettingsChange>,
 ) -> Result<Json<ClusterSettings>, Problem> {
+    let is_unconfirmed = change.lock_override == Some(false) && !change.force;
+    if is_unconfirmed && caller.client.settings().await?.settings.lock_override {
+        return Err(Problem::force_required(
+            "turning lock_override off cannot be undone: nobody can then delete or revert a bucket \
+             until its locks have ended; set \"force\": true to confirm",
+        ));
+    }
     Ok(Json(
         caller
             .client

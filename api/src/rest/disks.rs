@@ -223,7 +223,8 @@ struct DeleteQuery {
 
 /// Delete a disk and all of its data
 ///
-/// Its snapshots are deleted too. Its clones keep their data.
+/// Its snapshots are deleted too, and a `Warning` header names each hold on them. Its clones keep
+/// their data.
 #[utoipa::path(
     delete, path = "/disks/{name}", tag = "disks", params(DiskPath, DeleteQuery),
     responses(
@@ -235,14 +236,18 @@ async fn delete_disk(
     caller: Caller,
     Path(path): Path<DiskPath>,
     Query(query): Query<DeleteQuery>,
-) -> Result<StatusCode, Problem> {
+) -> Result<Response, Problem> {
     let disk = caller.client.find_disk(&path.name).await?;
+    let warnings = caller.client.deletion_warnings(&disk.name).await;
     let deleted = match query.force {
         true => caller.client.delete_disk(&disk).await.map(drop),
         false => caller.client.delete_unattached_disk(&disk).await,
     };
     match deleted {
-        Ok(()) => Ok(StatusCode::NO_CONTENT),
+        Ok(()) => Ok(super::reply::with_warnings(
+            StatusCode::NO_CONTENT,
+            &warnings,
+        )),
         Err(error) if error.code == ErrorCode::InUse && !query.force => Err(
             Problem::force_required(format!("{error}; add ?force=true to delete it anyway")),
         ),

@@ -1,10 +1,10 @@
-//! [`Located`]: an answer that names a new object or task.
+//! [`Located`]: an answer that names a new object or task. Also the warnings of an answer.
 //!
 //! Invariant: a name reaches the `Location` header only percent-encoded.
 
 use axum::Json;
-use axum::http::StatusCode;
-use axum::http::header::{CACHE_CONTROL, LOCATION};
+use axum::http::header::{CACHE_CONTROL, LOCATION, WARNING};
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hedgerow_admin::Task;
 use serde::Serialize;
@@ -60,6 +60,18 @@ impl IntoResponse for Located {
         ];
         (self.status, headers, Json(&self.body)).into_response()
     }
+}
+
+/// Adds a `Warning` header (RFC 7234 5.5) for each of `warnings`, which an answer without a body
+/// has no other place for.
+pub(super) fn with_warnings(answer: impl IntoResponse, warnings: &[String]) -> Response {
+    let mut response = answer.into_response();
+    for warning in warnings {
+        let value = HeaderValue::try_from(format!("299 - \"{}\"", warning.escape_default()));
+        let value = value.expect("escaped to printable ASCII");
+        response.headers_mut().append(WARNING, value);
+    }
+    response
 }
 
 /// Encodes all but the unreserved characters of RFC 3986 2.3.

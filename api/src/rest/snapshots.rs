@@ -250,6 +250,7 @@ async fn delete_snapshot(
 /// Revert a disk to a snapshot
 ///
 /// What was written since its newest snapshot is lost; all snapshots stay. No host may be attached.
+/// A tenant cannot revert a bucket that has locked versions; an operator gets a `Warning` header.
 #[utoipa::path(
     post, path = "/disks/{name}/snapshots/{snapshot}/revert", tag = "snapshots",
     params(SnapshotPath, IdempotencyKey),
@@ -265,6 +266,15 @@ async fn revert_disk(
     Path(path): Path<SnapshotPath>,
     request: Keyed<Option<Empty>>,
 ) -> Result<Response, Problem> {
+    let warnings = match caller
+        .client
+        .find_snapshot(&path.name, &path.snapshot)
+        .await
+    {
+        Ok(snapshot) => caller.client.revert_warnings(&snapshot).await,
+        // The attempt reports that, unless it repeats an earlier answer.
+        Err(_) => Vec::new(),
+    };
     let reverting = request.once(caller, |attempt| async move {
         let (client, name) = (&attempt.client, path.name.as_str());
         let snapshot = client.find_snapshot(name, &path.snapshot).await?;
@@ -274,7 +284,7 @@ async fn revert_disk(
             false => Ok(Located::at(StatusCode::OK, &["disks", name], &details)),
         }
     });
-    reverting.await
+    Ok(super::reply::with_warnings(reverting.await?, &warnings))
 }
 
 #[derive(Deserialize, IntoParams)]

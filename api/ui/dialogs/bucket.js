@@ -2,6 +2,7 @@
 
 import { FormDialog } from "../components/dialog.js";
 import { Checkbox, NameField, TextField, useForm } from "../components/fields.js";
+import { HoldWarnings, LockWarning } from "../components/guards.js";
 import { Notice } from "../components/layout.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { path, send, withQuery } from "../lib/api.js";
@@ -76,6 +77,8 @@ export function DeleteBucket({ bucket }) {
   return html`<${FormDialog} title=${title} action="Delete bucket" danger onSubmit=${remove}
     disabled=${values.name !== bucket.name || (hasContents && !values.force)}>
     <p>It has ${contents.join(" and ")}. Deleting it cannot be undone.</p>
+    <${LockWarning} bucket=${bucket.name} />
+    ${bucket.snapshots > 0 && html`<${HoldWarnings} disk=${bucket.name} />`}
     <${TextField} label="Type the bucket's name to confirm" ...${bind("name")} />
     <${Checkbox} label="Destroy its objects, versions and snapshots" ...${bind("force")} />
   <//>`;

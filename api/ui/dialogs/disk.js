@@ -3,6 +3,7 @@
 import { useState } from "../vendor/preact-hooks.js";
 import { FormDialog } from "../components/dialog.js";
 import { Checkbox, NameField, Segments, TextField, useForm } from "../components/fields.js";
+import { HoldWarnings, LockWarning } from "../components/guards.js";
 import { Notice } from "../components/layout.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { hasCode, path, send, withQuery } from "../lib/api.js";
@@ -164,6 +165,8 @@ export function DeleteDisk({ disk }) {
     disabled=${values.name !== disk.name || (isAttached && !values.force)} onSubmit=${remove}>
     <p>This destroys the disk${snapshots} and all data on it. It cannot be undone.</p>
     ${!!disk.snapshots && html`<p class="muted">Its clones and backups keep their data.</p>`}
+    ${disk.kind === "bucket" && html`<${LockWarning} bucket=${disk.name} />`}
+    ${!!disk.snapshots && html`<${HoldWarnings} disk=${disk.name} />`}
     <${TextField} label="Type the disk's name to confirm" ...${bind("name")} />
     ${
       isAttached &&

@@ -51,7 +51,7 @@ export function EditSettings({ settings, defaults }) {
     flash: String(settings.tier_flash_limit_percent),
   };
   const { values, bind } = useForm(before);
-  /** @type {(values: typeof before) => Api.SettingValues} */
+  /** @type {(values: typeof before) => Partial<Api.SettingValues>} */
   const body = ({ rebuild, rate, rebalance, split, ...tiers }) => ({
     rebuild_after_ms: (valueOf(rebuild) ?? 0) * 1000,
     background_bytes_per_second: valueOf(rate),
@@ -89,6 +89,22 @@ export function EditSettings({ settings, defaults }) {
       <${TextField} label="Fill flash pools up to, in %" inputmode="numeric" required
         pattern="[0-9]{1,3}" hint="Default: ${usual.flash}." ...${bind("flash")} />
     <//>
+  <//>`;
+}
+
+export function EndLockOverride() {
+  const { values, bind } = useForm({ sure: false });
+  const end = () =>
+    send("PATCH", "/settings", { lock_override: false, force: true }).then(
+      () => "The override is off.",
+    );
+  return html`<${FormDialog} title="Turn the override off for good?" action="Turn off" danger
+    disabled=${!values.sure} onSubmit=${end}>
+    <p>
+      Nobody can then delete or revert a bucket until all its retentions and legal holds have ended,
+      even if the cluster fills up.
+    </p>
+    <${Checkbox} label="I understand that this cannot be undone" ...${bind("sure")} />
   <//>`;
 }
 

@@ -10,6 +10,7 @@ import {
   TextField,
   useForm,
 } from "../components/fields.js";
+import { LockWarning } from "../components/guards.js";
 import { Notice } from "../components/layout.js";
 import { QuantityField, TIME_UNITS, valueOf } from "../components/quantity.js";
 import { Loaded } from "../components/states.js";
@@ -165,6 +166,7 @@ export function RevertDisk({ disk, snapshot }) {
     <p>
       The disk gets back its contents of ${absoluteTime(snapshot.created_at)}. All snapshots stay.
     </p>
+    ${disk.kind === "bucket" && html`<${LockWarning} bucket=${disk.name} />`}
     ${
       obstacle
         ? html`<${Notice} tone="info">${obstacle}<//>`

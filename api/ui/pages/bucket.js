@@ -5,7 +5,7 @@ import { Badge, Button, Card, Meter, Notice, Page, Stat } from "../components/la
 import { Empty, Loaded } from "../components/states.js";
 import { DeleteBucket, EditQuotas } from "../dialogs/bucket.js";
 import { hasCode, path } from "../lib/api.js";
-import { UNKNOWN, bytes, capitalise, count } from "../lib/format.js";
+import { UNKNOWN, bytes, capitalise, count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { copiesSummary } from "../lib/labels.js";
 import { useResource } from "../lib/resource.js";
@@ -38,6 +38,7 @@ export function Bucket({ item: name }) {
   const badges = [
     bucket.tenant && html`<${Badge} icon="tenant">${bucket.tenant}<//>`,
     bucket.protected && html`<${Badge} icon="lock">Protected<//>`,
+    bucket.object_lock && html`<${Badge} icon="lock">Object lock<//>`,
     bucket.read_only && html`<${Badge} icon="lock">Read-only<//>`,
   ];
   const { condition } = bucket;
@@ -49,9 +50,17 @@ export function Bucket({ item: name }) {
     actions=${actions(bucket)}>
     ${condition && html`<${Notice} tone=${tone}>${capitalise(condition.message)}<//>`}
     ${bucket.warnings.map((text) => html`<${Notice} tone="warn">${capitalise(text)}<//>`)}
+    ${bucket.object_lock && html`<${Notice} tone="info">${lockText(bucket.object_lock)}<//>`}
     <${Loaded} resource=${resource}>${figures}<//>
     ${objects}
   <//>`;
+}
+
+/** @param {Api.ObjectLock} lock */
+function lockText({ default_mode: mode, default_days: days, default_years: years, protects }) {
+  const length = days ? plural(days, "day") : plural(years ?? 0, "year");
+  const rule = mode ? `New versions get ${mode} retention for ${length}.` : "No default retention.";
+  return `${protects ? `Object lock protects ${protects}.` : "No version is locked."} ${rule}`;
 }
 
 /** @param {Api.BucketDetails} bucket */

@@ -4,7 +4,13 @@ import { confirmAction, openDialog } from "../components/dialog.js";
 import { Ago, Badge, Button, Card, Facts, Meter, Notice, Page } from "../components/layout.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table } from "../components/table.js";
-import { EditSettings, StartScrub, Upgrade, settingTexts } from "../dialogs/settings.js";
+import {
+  EditSettings,
+  EndLockOverride,
+  StartScrub,
+  Upgrade,
+  settingTexts,
+} from "../dialogs/settings.js";
 import { path, send } from "../lib/api.js";
 import { bytes, count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -34,6 +40,19 @@ function Healing() {
   };
   return html`<${Card} title="Background work" summary="How the cluster heals and spreads its data."
     actions=${may("administer") && edit}>
+    <${Loaded} resource=${resource}>${facts}<//>
+  <//>`;
+}
+
+function ObjectLock() {
+  /** @type {Resource<Api.ClusterSettings>} */
+  const resource = useResource("/settings", SLOW_POLL_MS);
+  const end = html`<${Button} onClick=${() => openDialog(EndLockOverride, {})}>Turn off<//>`;
+  const facts = (/** @type {Api.ClusterSettings} */ { settings }) =>
+    html`<${Facts} rows=${[["Override", settings.lock_override ? "On" : "Off for good"]]} />`;
+  return html`<${Card} title="Object lock"
+    summary="Whether an operator can delete or revert a bucket that has locked versions."
+    actions=${may("administer") && resource.data?.settings.lock_override && end}>
     <${Loaded} resource=${resource}>${facts}<//>
   <//>`;
 }
@@ -122,6 +141,7 @@ export function Settings() {
   return html`<${Page} title="Settings" summary="These apply to the whole cluster.">
     <div class="columns"><${Healing} /><${Scrub} /></div>
     <${FeatureLevel} />
+    <${ObjectLock} />
     <${Card} title="Metadata shards">
       <${Loaded} resource=${useResource("/status", SLOW_POLL_MS)}>${shardTable}<//>
     <//>

@@ -1,6 +1,6 @@
 //! Buckets as text for people.
 
-use hedgerow_admin::{Bucket, BucketDetails};
+use hedgerow_admin::{Bucket, BucketDetails, ObjectLock};
 use hedgerow_env::ByteCount;
 
 use crate::limit::qos_text;
@@ -36,12 +36,26 @@ pub(super) fn table<'a>(buckets: impl IntoIterator<Item = &'a Bucket>) -> String
     render::table(columns, buckets.into_iter().map(row))
 }
 
+/// Whether a bucket has object lock, and the retention of its new versions.
+fn lock_setting(lock: Option<&ObjectLock>) -> String {
+    let Some(lock) = lock else {
+        return "off".into();
+    };
+    let days = lock.default_days.map(|days| count(u64::from(days), "day"));
+    let years = (lock.default_years).map(|years| count(u64::from(years), "year"));
+    match lock.default_mode.zip(days.or(years)) {
+        Some((mode, length)) => format!("enabled, by default {} for {length}", word(mode)),
+        None => "enabled, without a default retention".into(),
+    }
+}
+
 /// Everything that is known of a bucket.
 pub(super) fn details(details: &BucketDetails) -> String {
     let (bucket, policy) = (&details.bucket, &details.bucket.policy);
     let yes_no = |flag: bool| String::from(if flag { "yes" } else { "no" });
     let exact = |bytes| format!("{} ({bytes} bytes)", ByteCount(bytes));
     let if_known = |text: String| details.versioning.map_or("unknown".into(), |_| text);
+    let lock = details.object_lock.as_ref();
     let (copies, quorum) = (policy.replication_factor, policy.write_quorum());
     let mut fields = vec![
         ("name", bucket.name.clone()),
@@ -57,6 +71,7 @@ pub(super) fn details(details: &BucketDetails) -> String {
             "versioning",
             details.versioning.map_or("unknown".into(), word),
         ),
+        ("object lock", if_known(lock_setting(lock))),
         ("tenant", or_none(bucket.tenant.as_ref())),
         ("class", or_none(bucket.class.as_ref())),
         ("limits", qos_text(&bucket.qos)),
@@ -79,6 +94,10 @@ pub(super) fn details(details: &BucketDetails) -> String {
         fields.push(("health", text));
     }
     let optional = [
+        (
+            "locked",
+            (lock.map(|lock| or_none(lock.protects.as_ref()))).unwrap_or_default(),
+        ),
         ("data centres", bucket.data_centres.join(", ")),
         (
             "read-only",
