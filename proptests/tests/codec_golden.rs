@@ -48,6 +48,7 @@ macro_rules! for_each_kind {
             hedgerow_protocol::Condition, hedgerow_protocol::ClusterConditions,
             hedgerow_protocol::ServicesEdit, hedgerow_protocol::Sharing,
             hedgerow_protocol::Manifest,
+            hedgerow_protocol::SharedCopies, hedgerow_protocol::FaultySources,
             hedgerow_protocol::PairRecord, hedgerow_protocol::PairConnections,
             hedgerow_protocol::ShareShape, hedgerow_protocol::ShareTotals,
             hedgerow_protocol::ExportRules, hedgerow_protocol::ShareEdit,

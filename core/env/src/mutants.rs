@@ -421,6 +421,12 @@ catalogue! {
     MisplacedCopyStays = "misplaced-copy-stays",
     /// Existing containers keep their number of copies when a disk's policy changes.
     PolicyChangeIgnored = "policy-change-ignored",
+    /// A parent's containers follow its own policy, although a clone asks for more.
+    CloneDemandIgnored = "clone-demand-ignored",
+    /// The shards are not told that a clone which asks for more has come or gone.
+    CloneNotAnnounced = "clone-not-announced",
+    /// A disk's health leaves out the data that it inherits or shares.
+    InheritedFaultsHidden = "inherited-faults-hidden",
     /// A Raft voter on a failed node is not replaced.
     DeadVoterKept = "dead-voter-kept",
     /// A removed node is let in again.

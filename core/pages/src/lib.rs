@@ -7,6 +7,7 @@
 //! [`GroupReplica`].
 
 mod fields;
+mod read_graph;
 mod reconcile;
 mod replica;
 mod state;
@@ -18,5 +19,6 @@ pub mod root;
 pub mod service;
 pub mod shard;
 
+pub use read_graph::ReadGraph;
 pub use replica::{Follower, GroupReplica, Leadership, ProposeError, Proposed, ReadJob};
 pub use state::{Machine, MemoryState, Pair, StateError, Update, View};

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
 use crate::{
-    ClusterReport, ClusterState, DiskReplication, DiskReport, Extensions, ReplicationReport,
-    decode, encode,
+    BucketStatus, ClusterReport, ClusterState, DiskReplication, DiskReport, Extensions,
+    ReplicationReport, TAG_SHARED_COPIES, decode, encode,
 };
 
-/// The field of a [`DiskReport`] that holds its encoded [`DiskReplication`].
+/// The field of a [`DiskReport`] or a [`BucketStatus`] that holds its encoded [`DiskReplication`].
 pub const TAG_DISK_REPLICATION: u16 = 16;
 /// A longer reason is cut off there, so that the field fits into [`Extensions`].
 const REASON_CHARS_MAX: usize = 256;
@@ -57,6 +57,7 @@ impl ReplicationReport {
                 if let Some(domain) = part.lent_to() {
                     sum.set_lent_to(domain);
                 }
+                sum.add_shared(part.shared());
                 sum.blocked_reason = sum.blocked_reason.take().or(part.blocked_reason);
             },
         );
@@ -121,12 +122,30 @@ impl DiskReport {
     }
 
     /// Sets [`DiskReport::replication`].
-    pub fn set_replication(&mut self, mut copies: DiskReplication) {
-        let cut = |reason: String| reason.chars().take(REASON_CHARS_MAX).collect();
-        copies.blocked_reason = copies.blocked_reason.map(cut);
-        let field = encode(&copies).to_vec();
-        self.extensions.set(TAG_DISK_REPLICATION, field);
+    pub fn set_replication(&mut self, copies: DiskReplication) {
+        attach(copies, &mut self.extensions);
     }
+}
+
+impl BucketStatus {
+    /// The state of the bucket's copies, if every shard reported it.
+    #[must_use]
+    pub fn replication(&self) -> Option<DiskReplication> {
+        decode(self.extensions.get(TAG_DISK_REPLICATION)?).ok()
+    }
+
+    /// Sets [`BucketStatus::replication`].
+    pub fn set_replication(&mut self, copies: DiskReplication) {
+        attach(copies, &mut self.extensions);
+    }
+}
+
+fn attach(mut copies: DiskReplication, extensions: &mut Extensions) {
+    let cut = |reason: String| reason.chars().take(REASON_CHARS_MAX).collect();
+    copies.blocked_reason = copies.blocked_reason.map(cut);
+    // It may name another tenant's clone, and clients do not read it.
+    copies.extensions.remove(TAG_SHARED_COPIES);
+    extensions.set(TAG_DISK_REPLICATION, encode(&copies).to_vec());
 }
 
 envelope! { DiskReplication = 74 v 1 }

@@ -49,7 +49,8 @@ pub struct DiskReplication {
     pub blocked_containers: u64,
     /// What the first of those lacks, for people.
     pub blocked_reason: Option<String>,
-    /// Later fields: [`crate::TAG_TIER_USAGE`], [`crate::TAG_LENT_TO`].
+    /// Later fields: [`crate::TAG_TIER_USAGE`], [`crate::TAG_LENT_TO`],
+    /// [`crate::TAG_SHARED_COPIES`], [`crate::TAG_FAULTY_SOURCES`].
     pub extensions: Extensions,
 }
 

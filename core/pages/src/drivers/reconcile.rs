@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use hedgerow_env::{GroupId, Instant, StoreId, VirtualDiskId, event};
 use hedgerow_protocol::{
-    ClusterView, DiskEntries, Extensions, ReplicationReport, ShardCommand, TierSettings,
+    ClusterView, DiskEntries, Extensions, LEVEL_GUARDS, LEVEL_SNAPSHOTS, ReplicationReport,
+    ShardCommand, TierSettings,
 };
 
 use super::Drivers;
@@ -66,6 +67,7 @@ struct Reconciler {
     horizon: Horizon,
     /// Whether the view and the policies were fetched in this term.
     is_synced: bool,
+    synced_at: Instant,
     root_retry_at: Instant,
     /// Members that a linearizable view did not list.
     vanished: BTreeSet<StoreId>,
@@ -101,8 +103,8 @@ impl Drivers {
                 continue;
             }
             let state = self.client.directory().view().state;
-            if let Some(entries) = self.disks_with_data().await {
-                cache.set(Policies::new(&state, entries));
+            if let Some(list) = self.disks_with_data().await {
+                cache.set(Policies::new(&state, &list.entries));
                 for ((), done) in requests {
                     // One that gave up does not want to know.
                     done.send(()).ok();
@@ -136,6 +138,7 @@ impl Reconciler {
             progress: Progress::default(),
             horizon: Horizon::default(),
             is_synced: false,
+            synced_at: Instant::default(),
             root_retry_at: Instant::default(),
             vanished: BTreeSet::new(),
             deleted: BTreeSet::new(),
@@ -230,7 +233,8 @@ impl Reconciler {
     /// Walks; if that meets something which only the root can explain, asks it and walks again.
     async fn informed_walk(&mut self, is_reporting: bool) -> Option<(ClusterView, Walk)> {
         let (mut view, mut walk) = self.walk(is_reporting).await?;
-        if self.needs_root(&view, &walk) && self.sync(&walk).await {
+        let is_stale = self.needs_root(&view, &walk) || is_reporting && self.may_miss_clones(&view);
+        if is_stale && self.sync(&walk).await {
             (view, walk) = self.walk(is_reporting).await?;
         }
         if self.needs_root(&view, &walk) {
@@ -250,6 +254,12 @@ impl Reconciler {
         !is_current && !walk.disks.is_empty()
             || !walk.unknown_stores.is_empty()
             || !walk.unknown_disks.is_subset(&self.deleted)
+    }
+
+    /// Below feature level 11 the policy index does not rise when a clone comes or goes.
+    fn may_miss_clones(&self, view: &ClusterView) -> bool {
+        (LEVEL_SNAPSHOTS..LEVEL_GUARDS).contains(&view.state.feature_level)
+            && self.drivers.env.now().since(self.synced_at) >= SETTLED_PAUSE
     }
 
     async fn fetch_view(&mut self) -> Option<ClusterView> {
@@ -277,6 +287,7 @@ impl Reconciler {
         if cache.refreshes.ask(()).await.is_some() {
             self.deleted.clone_from(&walk.unknown_disks);
             self.is_synced = true;
+            self.synced_at = self.drivers.env.now();
         }
         true
     }
@@ -339,9 +350,7 @@ impl Reconciler {
 
     fn give_heat(&self, walk: &mut Walk, settings: TierSettings) {
         let (now, mut heat) = (self.drivers.env.now(), self.desk.heat());
-        let disks = walk.policies.disks.iter();
-        let tiered = disks.filter_map(|(disk, rules)| rules.is_tiered().then_some(*disk));
-        heat.watch(now, &settings, tiered);
+        heat.watch(now, &settings, walk.policies.tiered());
         walk.tiering.go_by(heat.clone(), now, settings);
     }
 

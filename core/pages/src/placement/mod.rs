@@ -9,6 +9,7 @@ mod choose;
 mod groups;
 pub(crate) mod hosts;
 mod location;
+mod protection;
 pub(crate) mod replica_plan;
 mod stores;
 mod tiers;
@@ -20,6 +21,7 @@ pub use location::location_of_name;
 pub use watchers::{WATCHERS, WatchRing};
 
 pub(crate) use choose::{Candidate, candidates, pick, place_among, substitute_among};
+pub(crate) use protection::Protection;
 pub(crate) use stores::{Fitness, Misfit, Rules, Store, Stores};
 pub(crate) use tiers::place_tiered;
 

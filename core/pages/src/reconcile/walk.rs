@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hedgerow_env::{StoreId, VirtualDiskId};
-use hedgerow_protocol::{ActivityKind, DiskReplication, Liveness, MemberState, StoreHolding};
+use hedgerow_protocol::{
+    ActivityKind, DiskReplication, Liveness, MemberState, SharedCopies, Shortfall, StoreHolding,
+};
 
 use super::plan::{self, Plan};
 use super::progress::Left;
@@ -25,6 +27,8 @@ pub(crate) struct Walk {
     pub(crate) queue: Queue,
     pub(crate) tiering: Tiering,
     pub(crate) disks: BTreeMap<VirtualDiskId, DiskReplication>,
+    /// Goes into `disks` at the end.
+    shared: BTreeMap<VirtualDiskId, SharedCopies>,
     pub(crate) stores: BTreeMap<StoreId, StoreHolding>,
     pub(crate) work: BTreeMap<ActivityKind, Left>,
     /// Bytes that active members lack in containers which are otherwise healthy.
@@ -135,6 +139,16 @@ impl Walk {
         for (disk, usage) in self.tiering.take_usage() {
             self.disks.entry(disk).or_default().add_tiers(usage);
         }
+        for (id, shared) in std::mem::take(&mut self.shared) {
+            let disk = self.disks.entry(id).or_default();
+            disk.disk = id;
+            disk.add_shared(shared);
+        }
+    }
+
+    /// Notes that `disk` refers to pinned blobs. It may have no placed container.
+    pub(crate) fn note_references(&mut self, disk: VirtualDiskId) {
+        self.shared.entry(disk).or_default().has_references = true;
     }
 
     /// Whether `member` is up, and not about to go down for maintenance.
@@ -189,18 +203,33 @@ impl Walk {
             None => container.writable().count(),
         };
         let is_stalled = !self.has_quorum(container, true, |member| stores.is_up(member.store));
+        let blocked = plan.and_then(|plan| plan.blocked.as_ref());
+        let shortfall = Shortfall {
+            under_replicated_bytes: container.under_replicated_bytes(stores, wanted),
+            misplaced_bytes: plan.map_or(0, |plan| plan.misplaced_bytes),
+            unavailable_bytes: container.unavailable_bytes(stores),
+            blocked_containers: u64::from(blocked.is_some()),
+        };
+        let mut shared = SharedCopies {
+            kept: self.policies.kept(id, container.pinned_domain),
+            ..SharedCopies::default()
+        };
         let disk = self.disks.entry(id).or_default();
         disk.disk = id;
         disk.containers += 1;
         if let Some(domain) = container.pinned_domain {
             disk.set_lent_to(domain.0);
+            shared.lent = shortfall;
+        }
+        if shared != SharedCopies::default() {
+            self.shared.entry(id).or_default().add_part(shared);
         }
         disk.stored_bytes += container.stored_bytes;
-        disk.under_replicated_bytes += container.under_replicated_bytes(stores, wanted);
-        disk.unavailable_bytes += container.unavailable_bytes(stores);
+        disk.under_replicated_bytes += shortfall.under_replicated_bytes;
+        disk.unavailable_bytes += shortfall.unavailable_bytes;
         disk.stalled_containers += u64::from(is_stalled);
-        disk.misplaced_bytes += plan.map_or(0, |plan| plan.misplaced_bytes);
-        if let Some(reason) = plan.and_then(|plan| plan.blocked.as_ref()) {
+        disk.misplaced_bytes += shortfall.misplaced_bytes;
+        if let Some(reason) = blocked {
             disk.blocked_containers += 1;
             disk.blocked_reason.get_or_insert_with(|| reason.clone());
         }

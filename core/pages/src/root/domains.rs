@@ -8,7 +8,7 @@
 //! retained disks of a domain have one tenant, key ring, placement rule and list of data centres; a new disk
 //! joins a domain only if a live disk of it also has its replication factor and residence.
 //! Does not: protect shared data when those two change later. The shards' reconcilers give it the
-//! highest protection that any disk of the domain asks for.
+//! highest protection that any disk of the domain, or any clone of one, asks for.
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{DiskOptions, DiskRecord, PlacementRule, RefusalKind, Residence, digest};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use hedgerow_protocol::{
-    DiskOptions, NewDisk, RootBatch, RootCommand, RootOutcome, decode, encode,
+    DiskOptions, LEVEL_GUARDS, NewDisk, RootBatch, RootCommand, RootOutcome, decode, encode,
 };
 
 use super::listing::Tracked;
@@ -273,6 +273,10 @@ fn finalise(state: &mut dyn Update, index: u64, level: u16) -> Result<RootOutcom
         tables::write_number(state, &keys::feature(), u64::from(level))?;
         if status::is_enabled(state)? {
             status::touch(state, index)?;
+        }
+        if committed < LEVEL_GUARDS && level >= LEVEL_GUARDS {
+            // Clones have come and gone unannounced until now.
+            status::touch_policies(state, index)?;
         }
     }
     Ok(RootOutcome::Done)

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use hedgerow_env::{GroupId, VirtualDiskId};
 use hedgerow_protocol::{
-    ClusterState, DiskEntries, DiskEntry, DiskRecord, DiskState, Extensions, PendingShardWork,
-    RootAnswer, RootQuery, ShardTable, Topology,
+    ClusterState, DiskEntries, DiskEntry, DiskRecord, DiskState, Extensions, LEVEL_GUARDS,
+    PendingShardWork, RootAnswer, RootQuery, ShardTable, Topology,
 };
 
 use super::{clients, keys, options, snapshots, status, tables};
@@ -86,8 +86,12 @@ pub(super) fn disks(view: &dyn View) -> Result<Vec<DiskRecord>, StateError> {
     Ok(found)
 }
 
-/// Disks whose data must keep its copies: those that can be used, and those retained for clones.
+/// The disks whose policies a drain must leave enough nodes for. A retained disk is placed by the
+/// policies of its live clones, so it counts only while older replicas may still count it.
 pub(super) fn disks_with_data(view: &dyn View) -> Result<Vec<DiskRecord>, StateError> {
+    if tables::feature_level(view)? >= LEVEL_GUARDS {
+        return disks(view);
+    }
     Ok([disks(view)?, snapshots::retained(view)?].concat())
 }
 

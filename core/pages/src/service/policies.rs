@@ -9,11 +9,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hedgerow_env::VirtualDiskId;
-use hedgerow_protocol::{ClusterState, DiskEntries, DomainId, Policy, Residence};
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_protocol::{
+    ClusterState, DiskEntry, DiskState, DomainId, KeptCopies, Policy, Residence,
+};
 
 use super::Asked;
 use super::demand::Demand;
-use crate::placement::Rules;
+use crate::ReadGraph;
+use crate::placement::{Protection, Rules};
 
 /// How long a write that needs a placement waits for the root: half of one attempt of its request.
 const ROOT_WAIT: Duration = Duration::from_millis(750);
@@ -23,58 +27,94 @@ const ROOT_WAIT: Duration = Duration::from_millis(750);
 pub(crate) struct Policies {
     /// The listing is at least as new as the cluster state with this index.
     pub(crate) state_index: u64,
-    pub(crate) disks: BTreeMap<VirtualDiskId, Rules>,
-    /// The most that any disk of each deduplication domain asks for.
-    pub(crate) domains: BTreeMap<DomainId, Rules>,
+    /// Each disk that a live disk reads.
+    disks: BTreeMap<VirtualDiskId, Protection>,
+    /// Each deduplication domain that a live disk may refer to.
+    domains: BTreeMap<DomainId, Protection>,
 }
 
 impl Policies {
-    /// `entries` must have been asked for after `state` was known, and list live disks first: those
-    /// of one domain agree on the placement rule and the data centres.
-    pub(crate) fn new(state: &ClusterState, entries: DiskEntries) -> Self {
+    /// `entries` must have been asked for after `state` was known, and list live disks first.
+    pub(crate) fn new(state: &ClusterState, entries: &[DiskEntry]) -> Self {
         let mut policies = Self {
             state_index: state.index,
             ..Self::default()
         };
-        for entry in entries.entries {
-            let rules = Rules {
-                data_centres: entry.options.data_centres(),
-                policy: entry.record.policy,
-            };
+        let live = (entries.iter()).filter(|entry| entry.record.state == DiskState::Ready);
+        let rules = |entry: &DiskEntry| Rules {
+            data_centres: entry.options.data_centres(),
+            policy: entry.record.policy.clone(),
+        };
+        for entry in live.clone() {
             let domain = entry.options.dedup_domain().map(DomainId);
-            policies.add(entry.record.disk, rules, domain);
+            policies.add(entry.record.disk, &rules(entry), domain);
+        }
+        let graph = ReadGraph::new(entries);
+        for entry in live.filter(|_| !active(Mutant::CloneDemandIgnored)) {
+            let (heir, rules) = (entry.record.disk, rules(entry));
+            for (ancestor, domain) in graph.chain(heir).skip(1) {
+                for protection in policies.protections(ancestor, domain, &rules) {
+                    protection.add_heir(heir, &rules);
+                }
+            }
         }
         policies
     }
 
-    pub(crate) fn add(&mut self, disk: VirtualDiskId, rules: Rules, domain: Option<DomainId>) {
-        if let Some(domain) = domain {
-            let most = self.domains.entry(domain).or_insert_with(|| rules.clone());
-            let (most, policy) = (&mut most.policy, &rules.policy);
-            most.replication_factor = most.replication_factor.max(policy.replication_factor);
-            if policy.residence == Residence::Flash {
-                most.residence = Residence::Flash;
-            }
+    /// Adds a live disk, as the owner of its data and as one of its domain's.
+    pub(crate) fn add(&mut self, disk: VirtualDiskId, rules: &Rules, domain: Option<DomainId>) {
+        for protection in self.protections(disk, domain, rules) {
+            protection.add_owner(rules);
         }
-        self.disks.insert(disk, rules);
     }
 
-    /// The rules of a container of `disk`. One with pins serves every disk of its domain, also after
-    /// its own is gone.
+    /// Those of `disk` and of its domain, for a reader with these rules.
+    fn protections(
+        &mut self,
+        disk: VirtualDiskId,
+        domain: Option<DomainId>,
+        rules: &Rules,
+    ) -> impl Iterator<Item = &mut Protection> + use<'_> {
+        let new = || Protection::new(rules);
+        let shared = match domain {
+            Some(domain) => Some(self.domains.entry(domain).or_insert_with(new)),
+            None => None,
+        };
+        std::iter::once(self.disks.entry(disk).or_insert_with(new)).chain(shared)
+    }
+
+    /// The rules of a container of `disk`, which serve the disk and its clones. One with pins
+    /// serves all readers of its domain, also after its own disk is gone.
     pub(crate) fn rules(
         &self,
         disk: VirtualDiskId,
         pinned_domain: Option<DomainId>,
     ) -> Option<Cow<'_, Rules>> {
-        let own = self.disks.get(&disk);
+        let own = self.disks.get(&disk).map(|own| &own.rules);
         let Some(shared) = pinned_domain.and_then(|domain| self.domains.get(&domain)) else {
             return own.map(Cow::Borrowed);
         };
-        let mut rules = shared.clone();
-        if let Some(own) = own.filter(|_| shared.policy.residence != Residence::Flash) {
+        let mut rules = shared.rules.clone();
+        if let Some(own) = own.filter(|_| rules.policy.residence != Residence::Flash) {
             rules.policy.residence = own.policy.residence;
         }
         Some(Cow::Owned(rules))
+    }
+
+    /// What such a container has beyond the policy of its disk.
+    pub(crate) fn kept(
+        &self,
+        disk: VirtualDiskId,
+        pinned_domain: Option<DomainId>,
+    ) -> Option<KeptCopies> {
+        let shared = pinned_domain.and_then(|domain| self.domains.get(&domain));
+        self.disks.get(&disk)?.kept(shared)
+    }
+
+    /// The disks whose containers move between tiers.
+    pub(crate) fn tiered(&self) -> impl Iterator<Item = VirtualDiskId> + '_ {
+        let disks = self.disks.iter();
+        disks.filter_map(|(disk, protection)| protection.rules.is_tiered().then_some(*disk))
     }
 
     /// Whether it has every change of a policy that `state` knows of.
@@ -112,7 +152,12 @@ impl Asked<'_> {
             // Whatever the outcome, the cache is the best that there is afterwards.
             service.env.timeout(ROOT_WAIT, refresh).await.ok();
         }
-        let known = service.policies.get().disks.get(&disk).cloned();
+        let policies = service.policies.get();
+        let known = policies.rules(disk, None).map(Cow::into_owned);
         known.unwrap_or_else(|| Rules::of_policy(requested))
     }
 }
+
+#[cfg(test)]
+#[path = "policies_tests.rs"]
+mod tests;

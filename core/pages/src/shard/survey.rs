@@ -49,6 +49,9 @@ pub(crate) fn step(
         let id = keys::container_of_key(&key)?;
         let is_own = shard.as_ref().is_none_or(|row| row.refusal(id).is_none());
         let row = ContainerRow::decode(&value)?;
+        if row.sharing.referenced_blocks > 0 && (is_own || counts_moved) {
+            walk.note_references(id.disk);
+        }
         let Some(placement) = row.placement.as_ref().filter(|_| is_own || counts_moved) else {
             continue;
         };

@@ -195,7 +195,7 @@ pub struct BucketStatus {
     pub holder: Option<String>,
     /// What is missing, and why.
     pub warnings: Vec<String>,
-    /// Later fields: [`crate::TAG_LOCK_STATUS`].
+    /// Later fields: [`crate::TAG_LOCK_STATUS`], [`crate::TAG_DISK_REPLICATION`].
     pub extensions: Extensions,
 }
 

@@ -292,10 +292,10 @@ impl World {
         };
         let mut policies = Policies::default();
         if !self.is_dropped {
-            policies.add(DISK, self.rules.clone(), Some(DOMAIN));
+            policies.add(DISK, &self.rules, Some(DOMAIN));
         }
         if let Some(rules) = &self.neighbour {
-            policies.add(VirtualDiskId(2), rules.clone(), Some(DOMAIN));
+            policies.add(VirtualDiskId(2), rules, Some(DOMAIN));
         }
         let mut walk = Walk::new(Arc::new(cluster), Arc::new(policies), is_exact);
         let tiers = self.state.settings.settings.tiers();

@@ -10,7 +10,7 @@ use hedgerow_protocol::{
 };
 
 use super::rows::{self, Summary};
-use super::{delete, keys, live_disk, live_snapshot, owned_snapshot, reclaim};
+use super::{delete, heirs, keys, live_disk, live_snapshot, owned_snapshot, reclaim};
 use crate::root::tables::{self, Stop, invalid};
 use crate::root::tenancy::quota;
 use crate::root::{buckets, disks, domains, shares, tenancy};
@@ -65,6 +65,7 @@ pub(super) fn create(
     });
     summary.write(state, &clone)?;
     rows::set(state, &keys::link(parent.disk, clone.disk), true)?;
+    heirs::announce(state, index, &clone, Some(parent.disk))?;
     snapshot.clones += 1;
     rows::write_snapshot(state, &snapshot)?;
     if source.is_consumed {

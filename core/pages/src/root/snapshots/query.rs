@@ -192,7 +192,8 @@ pub(in crate::root) fn flag_retained(
     Ok(())
 }
 
-/// Adds each disk's ancestry, unless a list longer than a page would then exceed its limit.
+/// Adds each disk's ancestry, or only its parent's id if a list longer than a page would then
+/// exceed its limit.
 pub(in crate::root) fn add_ancestries(
     view: &dyn View,
     list: &mut DiskEntries,
@@ -204,17 +205,21 @@ pub(in crate::root) fn add_ancestries(
     for entry in &list.entries {
         ancestries.push(ancestry(view, entry.record.disk)?);
     }
+    let mut has_room = true;
     if list.entries.len() > DISK_PAGE_MAX as usize {
         let sent = ancestries
             .iter()
             .filter(|one| **one != DiskAncestry::default());
         let bytes: usize = sent.map(|ancestry| encode(ancestry).len()).sum();
-        if listing::summary(view)?.unwrap_or_default().bytes + bytes as u64 > LIST_BYTES_MAX {
-            return Ok(());
-        }
+        let listed_bytes = listing::summary(view)?.unwrap_or_default().bytes;
+        has_room = listed_bytes + bytes as u64 <= LIST_BYTES_MAX;
     }
     for (entry, ancestry) in list.entries.iter_mut().zip(ancestries) {
-        ancestry.attach_to(&mut entry.extensions);
+        if has_room {
+            ancestry.attach_to(&mut entry.extensions);
+        } else if let Some(link) = ancestry.parent {
+            entry.set_parent_disk(link.id.disk);
+        }
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use hedgerow_protocol::{
 };
 
 use super::rows::{self, Prune, Summary};
-use super::{delete, keys};
+use super::{delete, heirs, keys};
 use crate::fields::after_prefix;
 use crate::root::keys::{Counter, counter, pending};
 use crate::root::tables::{self, Stop};
@@ -72,6 +72,7 @@ pub(super) fn advance(state: &mut dyn Update, index: u64, disk: VirtualDiskId) -
         && !rows::has(state, keys::DEPENDENT, disk)?;
     if let Some(link) = summary.ancestry.parent.take_if(|_| is_independent) {
         summary.write(state, &record)?;
+        heirs::announce(state, index, &record, Some(link.id.disk))?;
         unlink(state, index, disk, link.id)?;
     }
     Ok(())
@@ -191,6 +192,8 @@ pub(in crate::root) fn delete_disk(
 ) -> Result<bool, Stop> {
     let disk = record.disk;
     let mut summary = Summary::read(state, disk)?;
+    let parent = summary.ancestry.parent.as_ref().map(|link| link.id.disk);
+    heirs::announce(state, index, record, parent)?;
     for kind in [
         keys::REVERT,
         keys::PENDING_REVERT,

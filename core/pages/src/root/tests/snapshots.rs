@@ -3,6 +3,7 @@
 mod buckets;
 mod cloning;
 mod deleting;
+mod heirs;
 mod reverting;
 mod scale;
 mod schedules;
