@@ -34,6 +34,7 @@ use serde_json::json;
 pub(crate) use self::clone::{ExportFlags, export_snapshot};
 pub(crate) use self::list::all_pages;
 pub(crate) use self::policy::PolicyFlags;
+pub(crate) use self::text::{health, warn_of_unhealthy};
 use crate::client::Session;
 use crate::limit::QosFlags;
 use crate::out::say;

@@ -94,7 +94,10 @@ async fn list(session: &Session, tenant: Option<String>) -> anyhow::Result<()> {
     shares.retain(|details| details.share.is_some());
     match session.options.json {
         true => say!("{}", render::json(&json!({ "shares": shares }))),
-        false => say!("{}", table(&shares)),
+        false => {
+            say!("{}", table(&shares));
+            crate::disk::warn_of_unhealthy(&shares);
+        }
     }
     Ok(())
 }

@@ -50,6 +50,17 @@ export function diskStatus({ state, health, reverting, description }) {
 }
 
 /**
+ * The tone and the text of a notice on another disk's data that this one reads.
+ * @param {Api.FaultySource} source
+ */
+export function sourceFault({ disk, relation, ...lacking }) {
+  const data = `Data ${relation === "shared" ? "shared with" : "inherited from"} ${disk}`;
+  if (lacking.unavailable_bytes > 0) return ["bad", `${data} has no live copy.`];
+  const fault = lacking.under_replicated_bytes > 0 ? "lacks copies" : "cannot meet its policy";
+  return ["warn", `${data} ${fault}.`];
+}
+
+/**
  * @param {Api.Node} node
  * @returns {Status}
  */

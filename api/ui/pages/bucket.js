@@ -7,7 +7,7 @@ import { DeleteBucket, EditQuotas } from "../dialogs/bucket.js";
 import { hasCode, path } from "../lib/api.js";
 import { UNKNOWN, bytes, capitalise, count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { copiesSummary } from "../lib/labels.js";
+import { HEALTH, copiesSummary, sourceFault } from "../lib/labels.js";
 import { useResource } from "../lib/resource.js";
 import { link, route } from "../lib/router.js";
 import { may } from "../lib/session.js";
@@ -35,7 +35,9 @@ export function Bucket({ item: name }) {
       <${Card}><${Loaded} resource=${resource} /><//>
     <//>`;
   }
+  const health = bucket.health && bucket.health !== "ok" && HEALTH[bucket.health];
   const badges = [
+    health && html`<${Badge} tone=${health.tone}>${health.label}<//>`,
     bucket.tenant && html`<${Badge} icon="tenant">${bucket.tenant}<//>`,
     bucket.protected && html`<${Badge} icon="lock">Protected<//>`,
     bucket.object_lock && html`<${Badge} icon="lock">Object lock<//>`,
@@ -49,6 +51,7 @@ export function Bucket({ item: name }) {
   return html`<${Page} title=${name} parent=${PARENT} summary=${bucket.description} badges=${badges}
     actions=${actions(bucket)}>
     ${condition && html`<${Notice} tone=${tone}>${capitalise(condition.message)}<//>`}
+    ${bucket.faulty_sources.map(sourceFault).map(notice)}
     ${bucket.warnings.map((text) => html`<${Notice} tone="warn">${capitalise(text)}<//>`)}
     ${bucket.object_lock && html`<${Notice} tone="info">${lockText(bucket.object_lock)}<//>`}
     <${Loaded} resource=${resource}>${figures}<//>
@@ -61,6 +64,11 @@ function lockText({ default_mode: mode, default_days: days, default_years: years
   const length = days ? plural(days, "day") : plural(years ?? 0, "year");
   const rule = mode ? `New versions get ${mode} retention for ${length}.` : "No default retention.";
   return `${protects ? `Object lock protects ${protects}.` : "No version is locked."} ${rule}`;
+}
+
+/** @param {string[]} problem */
+function notice([tone, text]) {
+  return html`<${Notice} tone=${tone}>${text}<//>`;
 }
 
 /** @param {Api.BucketDetails} bucket */

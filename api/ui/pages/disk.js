@@ -21,7 +21,14 @@ import { TakeSnapshot } from "../dialogs/snapshot.js";
 import { hasCode, path, send } from "../lib/api.js";
 import { bytes, capitalise, count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { PLACEMENTS, RESIDENCES, diskStatus, qosSummary, serviceFacts } from "../lib/labels.js";
+import {
+  PLACEMENTS,
+  RESIDENCES,
+  diskStatus,
+  qosSummary,
+  serviceFacts,
+  sourceFault,
+} from "../lib/labels.js";
 import { SLOW_POLL_MS, useResource } from "../lib/resource.js";
 import { link, route } from "../lib/router.js";
 import { may } from "../lib/session.js";
@@ -153,7 +160,7 @@ function Overview({ disk }) {
 }
 
 /** @param {Api.DiskDetails} disk */
-function problemsOf({ replication: copies, condition, warnings }) {
+function problemsOf({ replication: copies, faulty_sources: sources, condition, warnings }) {
   const problems = warnings.map((text) => ["info", text]);
   const tone = condition?.health === "critical" ? "bad" : "warn";
   const blocked = condition ? [[tone, condition.message]] : [];
@@ -167,7 +174,8 @@ function problemsOf({ replication: copies, condition, warnings }) {
     !!copies.blocked_reason && ["warn", `The policy cannot be met: ${copies.blocked_reason}`],
     copies.misplaced_bytes > 0 && ["info", `${bytes(copies.misplaced_bytes)} is still to move.`],
   ];
-  return [...blocked, ...found.filter((problem) => problem !== false), ...problems];
+  const faults = found.filter((problem) => problem !== false);
+  return [...blocked, ...faults, ...sources.map(sourceFault), ...problems];
 }
 
 /**

@@ -57,6 +57,12 @@ pub(super) fn details(details: &BucketDetails) -> String {
     let if_known = |text: String| details.versioning.map_or("unknown".into(), |_| text);
     let lock = details.object_lock.as_ref();
     let (copies, quorum) = (policy.replication_factor, policy.write_quorum());
+    let health = crate::disk::health(
+        details.health,
+        details.condition.as_ref(),
+        details.replication.as_ref(),
+        &details.faulty_sources,
+    );
     let mut fields = vec![
         ("name", bucket.name.clone()),
         ("objects", bucket.totals.objects.to_string()),
@@ -75,6 +81,7 @@ pub(super) fn details(details: &BucketDetails) -> String {
         ("tenant", or_none(bucket.tenant.as_ref())),
         ("class", or_none(bucket.class.as_ref())),
         ("limits", qos_text(&bucket.qos)),
+        ("health", health),
         ("copies", format!("{copies} (write quorum {quorum})")),
         ("placement", word(policy.placement)),
         ("residence", word(policy.residence)),
@@ -89,10 +96,6 @@ pub(super) fn details(details: &BucketDetails) -> String {
         ("served by", or_none(details.holder.as_ref())),
         ("created", bucket.created_at.clone()),
     ];
-    if let Some(condition) = &details.condition {
-        let text = format!("{} ({})", word(condition.health), condition.message);
-        fields.push(("health", text));
-    }
     let optional = [
         (
             "locked",

@@ -61,11 +61,14 @@ pub(super) async fn run(session: &Session, options: ListDisks) -> anyhow::Result
     };
     if is_json {
         say!("{}", render::json(&json!({ "disks": disks })));
-    } else if options.long {
+        return Ok(());
+    }
+    if options.long {
         say!("{}", text::long_table(&disks));
     } else {
         say!("{}", text::table_with_buckets(&disks));
     }
+    text::warn_of_unhealthy(&disks);
     Ok(())
 }
 

@@ -2,7 +2,10 @@
 //!
 //! Invariant: the table's columns and their order stay as they are, since scripts parse them.
 
-use hedgerow_admin::{Disk, DiskAccess, DiskCopies, DiskDetails, DiskKind, DiskSpace, NodeCopies};
+use hedgerow_admin::{
+    Disk, DiskAccess, DiskCondition, DiskCopies, DiskDetails, DiskHealth, DiskKind, DiskSpace,
+    FaultySource, Health, NodeCopies,
+};
 use hedgerow_env::ByteCount;
 
 use crate::client::ClientOptions;
@@ -19,6 +22,9 @@ const HOST_FIELDS: [&str; 6] = [
     "CHAP user",
     "mutual CHAP user",
 ];
+
+/// Unhealthy disks that are named below a list; the others are counted.
+const UNHEALTHY_MAX: usize = 10;
 
 /// The lines that concern iSCSI, and so no share.
 const ISCSI_FIELDS: [&str; 3] = ["initiators", "CHAP user", "mutual CHAP user"];
@@ -193,10 +199,15 @@ fn listed_urls(disk: &Disk) -> Vec<String> {
 }
 
 /// The verdict, and what is behind it.
-fn health(details: &DiskDetails) -> String {
-    let blocked = details.condition.as_ref().map(|one| one.message.clone());
-    let verdict = details.health.map_or("unknown".into(), word);
-    let Some(copies) = &details.replication else {
+pub(crate) fn health(
+    verdict: Option<Health>,
+    condition: Option<&DiskCondition>,
+    copies: Option<&DiskHealth>,
+    sources: &[FaultySource],
+) -> String {
+    let blocked = condition.map(|one| one.message.clone());
+    let verdict = verdict.map_or("unknown".into(), word);
+    let Some(copies) = copies else {
         return blocked.map_or(verdict.clone(), |cause| format!("{verdict} ({cause})"));
     };
     let some = |bytes, what| (bytes > 0).then(|| format!("{} {what}", ByteCount(bytes)));
@@ -212,10 +223,30 @@ fn health(details: &DiskDetails) -> String {
         some(copies.misplaced_bytes, "misplaced"),
         copies.obstacle(),
     ];
-    let causes: Vec<String> = causes.into_iter().flatten().collect();
+    let sources = sources.iter().map(FaultySource::summary);
+    let causes: Vec<String> = causes.into_iter().flatten().chain(sources).collect();
     match causes.is_empty() {
         true => verdict,
         false => format!("{verdict} ({})", causes.join("; ")),
+    }
+}
+
+fn health_of(details: &DiskDetails) -> String {
+    let (condition, copies) = (details.condition.as_ref(), details.replication.as_ref());
+    health(details.health, condition, copies, &details.faulty_sources)
+}
+
+/// Names the listed disks that are not healthy, on standard error: tables keep their columns.
+pub(crate) fn warn_of_unhealthy(disks: &[DiskDetails]) {
+    let is_unhealthy = |details: &&DiskDetails| details.health.is_some_and(|one| one != Health::Ok);
+    let mut unhealthy = disks.iter().filter(is_unhealthy);
+    for details in unhealthy.by_ref().take(UNHEALTHY_MAX) {
+        let text = format!("{} is {}", details.disk.name, health_of(details));
+        eprintln!("warning: {}", printable(&text));
+    }
+    let more = unhealthy.count();
+    if more > 0 {
+        eprintln!("warning: likewise {more} more: see `health` in --json");
     }
 }
 
@@ -234,7 +265,7 @@ pub(super) fn details(
         ("size", shown_bytes(details).map_or("unknown".into(), exact)),
         ("used", size(details.used_bytes)),
         ("stored (one copy)", size(details.stored_bytes)),
-        ("health", health(details)),
+        ("health", health_of(details)),
         ("copies", format!("{copies} (write quorum {quorum})")),
         ("placement", word(policy.placement)),
         (

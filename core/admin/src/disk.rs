@@ -151,6 +151,8 @@ pub struct DiskDetails {
     pub condition: Option<crate::DiskCondition>,
     /// The state of its copies; `None` if some shard did not report it.
     pub replication: Option<crate::DiskHealth>,
+    /// The other disks whose faults `replication` includes; the worst four.
+    pub faulty_sources: Vec<crate::FaultySource>,
     /// The nodes that have it attached.
     pub attached_to: Vec<String>,
     /// The clients of the nodes that answered; `None` when the node that was asked cannot know.
@@ -167,7 +169,9 @@ pub struct DiskDetails {
 impl From<DiskReport> for DiskDetails {
     fn from(report: DiskReport) -> Self {
         let data_centres = report.data_centres();
-        let replication = report.replication().map(crate::DiskHealth::from);
+        let copies = report.replication();
+        let faulty_sources = crate::FaultySource::all_of(copies.as_ref());
+        let replication = copies.map(crate::DiskHealth::from);
         let (tenancy, ancestry) = (report.tenancy(), report.ancestry());
         let (bucket, share) = (report.bucket(), report.share());
         let mut access = DiskAccess::from(&tenancy);
@@ -212,6 +216,7 @@ impl From<DiskReport> for DiskDetails {
                 .max(blocked),
             condition,
             replication,
+            faulty_sources,
             attached_to: report.attached_to,
             clients: Some(clients.collect()),
             refused_clients: report.refused_clients,
@@ -254,6 +259,7 @@ impl DiskDetails {
             health: None,
             condition: None,
             replication: None,
+            faulty_sources: Vec::new(),
             attached_to,
             clients: None,
             refused_clients: Vec::new(),

@@ -7,16 +7,17 @@ use utoipa::ToSchema;
 
 use crate::Health;
 
-/// The state of one disk's copies. Bytes are stored bytes, and every copy counts.
+/// The state of the copies of all data that a disk reads, inherited and shared data included. Bytes
+/// are stored bytes, and every copy counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct DiskHealth {
     /// The verdict.
     pub health: Health,
     /// Bytes of copies that are missing, or lie on a store that is down or has failed.
     pub under_replicated_bytes: u64,
-    /// Of those, the last copies of recent writes. They are on their way, and no fault.
+    /// Of those, the last copies of its own recent writes. They are on their way, and no fault.
     pub in_flight_bytes: u64,
-    /// Bytes of copies that lie against the disk's policy, or are to move.
+    /// Bytes of its own copies that lie against the disk's policy, or are to move.
     pub misplaced_bytes: u64,
     /// Bytes that cannot be read, because no store that holds them is up.
     pub unavailable_bytes: u64,

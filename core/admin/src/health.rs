@@ -44,6 +44,7 @@ pub(crate) fn assess(
     let mut findings = metadata(report);
     findings.extend(nodes(report, &status.nodes));
     findings.extend(healing.and_then(replicas));
+    findings.extend(healing.into_iter().flat_map(crate::sources::findings));
     match &status.disk_health {
         Some(all) => findings.extend(disks(all)),
         None => findings.extend(quorums(report, &status.nodes)),

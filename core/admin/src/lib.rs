@@ -35,6 +35,7 @@ mod settings;
 mod shard;
 mod shares;
 mod snapshots;
+mod sources;
 mod status;
 mod tenancy;
 #[cfg(test)]
@@ -68,6 +69,7 @@ pub use settings::{ClusterSettings, SettingValues};
 pub use shard::{Shard, ShardSummary, Shards, Split, SplitStage};
 pub use shares::{DiskType, Export, ShareDetails, Squash, mount_command};
 pub use snapshots::*;
+pub use sources::{FaultySource, SourceRelation};
 pub use status::{ClusterStatus, Node, Pool, PoolState};
 pub use tenancy::*;
 pub use tiers::{DiskTiers, PoolFlash};

@@ -207,6 +207,7 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         "protected": true, "used_bytes": 8192, "stored_bytes": null, "attached_to": ["a"],
         "clients": [{"name": "iqn.host", "node": "a"}], "refused_clients": ["iqn.old"],
         "warnings": [], "data_centres": [], "health": null, "replication": null,
+        "faulty_sources": [],
         "tenant": null, "class": null, "qos": {"max_iops": null, "max_bytes_per_second": null},
         "share": null, "csv": false, "rdm": false, "space_threshold_percent": null,
         "access": {

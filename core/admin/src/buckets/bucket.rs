@@ -217,21 +217,34 @@ pub struct BucketDetails {
     pub holder: Option<String>,
     /// What makes its clients wait or fail, if anything does.
     pub condition: Option<crate::DiskCondition>,
+    /// The worse of the verdicts of `replication` and `condition`.
+    pub health: Option<crate::Health>,
+    /// The state of its copies; `null` if some shard did not report it.
+    pub replication: Option<crate::DiskHealth>,
+    /// The other disks whose faults `replication` includes; the worst four.
+    pub faulty_sources: Vec<crate::FaultySource>,
     /// What is missing from the fields above, and why.
     pub warnings: Vec<String>,
 }
 
 impl From<BucketStatus> for BucketDetails {
     fn from(status: BucketStatus) -> Self {
-        let settings = status.settings;
+        let (settings, copies) = (status.settings, status.replication());
+        let faulty_sources = crate::FaultySource::all_of(copies.as_ref());
+        let replication = copies.map(crate::DiskHealth::from);
+        let condition = crate::DiskCondition::attached_to(&status.extensions);
+        let blocked = condition.as_ref().map(|condition| condition.health);
         Self {
             object_lock: status.lock().map(Into::into),
+            health: (replication.as_ref().map(|copies| copies.health)).max(blocked),
+            replication,
+            faulty_sources,
             bucket: status.entry.into(),
             versioning: settings.map(|known| known.versioning.into()),
             quota_bytes: settings.and_then(|known| known.quota_bytes),
             quota_objects: settings.and_then(|known| known.quota_objects),
             holder: status.holder,
-            condition: crate::DiskCondition::attached_to(&status.extensions),
+            condition,
             warnings: status.warnings,
         }
     }

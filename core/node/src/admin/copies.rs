@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hedgerow_env::GroupId;
-use hedgerow_protocol::{ClusterView, ReplicationReport, RootAnswer, RootQuery};
+use hedgerow_protocol::{ClusterView, DiskEntry, ReplicationReport, RootAnswer, RootQuery};
 
 use crate::admin::AdminService;
+use crate::admin::sources::DataHealth;
 
 /// A leader walks its containers for a report. With the other requests of a status, this stays below
 /// the client's time-out of 20 s.
@@ -38,6 +39,18 @@ impl AdminService {
         new.retain(|group| !asked.contains(group));
         self.add_reports(&mut copies, &new, view).await;
         copies
+    }
+
+    /// The state of the data that each of `entries` reads; empty if a shard or the root is silent.
+    pub(super) async fn health_of(&self, entries: &[DiskEntry]) -> Vec<DataHealth> {
+        let view = self.view_for(entries).await;
+        let copies = self.copies(&view).await;
+        if !copies.unreported.is_empty() {
+            return Vec::new();
+        }
+        let health = self.data_health(entries, &view, &copies.sum);
+        let health = self.env.timeout(REPORT_TIMEOUT, health).await;
+        health.ok().and_then(Result::ok).unwrap_or_default()
     }
 
     async fn add_reports(&self, copies: &mut Copies, shards: &[GroupId], view: &ClusterView) {

@@ -4,16 +4,15 @@
 //! and applies it only on that view; the check has heard every shard, with no split under way.
 //! Does not: decide what is safe (`hedgerow_pages::root::absence` does).
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use hedgerow_env::{NodeId, StoreId};
 use hedgerow_pages::root::absence::{self, Holdings};
 use hedgerow_protocol::{
-    AdminReply, ClusterView, DiskReplication, GroupRecord, LEVEL_HEALING, Liveness, NodeRecord,
-    NodeReport, NodeState, ReplicationReport, RootAnswer, RootCommand, RootOutcome, RootQuery,
-    RootRefusal, ShardTable, SplitRecord, ViewIndex, check_maintenance,
+    AdminReply, ClusterView, GroupRecord, LEVEL_HEALING, Liveness, NodeRecord, NodeReport,
+    NodeState, ReplicationReport, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal,
+    ShardTable, SplitRecord, ViewIndex, check_maintenance,
 };
 
 use crate::admin::naming::{self, Named};
@@ -186,23 +185,14 @@ impl AdminService {
         let groups = absence::groups(&table, split.as_ref());
         absence::check_removal(view, &groups, record).map_err(AdminError::invalid)?;
         let reports = self.complete_reports(view, &table, split.as_ref()).await?;
-        let disks = reports.iter().flat_map(|report| &report.disks);
-        let lacking = disks.filter(|disk| disk.unavailable_bytes > 0);
-        let domains: BTreeSet<_> = lacking
-            .clone()
-            .filter_map(DiskReplication::lent_to)
-            .collect();
-        let mut lacking: BTreeSet<_> = lacking.map(|disk| disk.disk).collect();
-        if !domains.is_empty() {
-            let entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
-            let sharing = entries.iter().filter(|entry| {
-                (entry.options.dedup_domain()).is_some_and(|domain| domains.contains(&domain))
-            });
-            lacking.extend(sharing.map(|entry| entry.record.disk));
+        let mut sum = ReplicationReport::default();
+        for report in &reports {
+            sum.add(report.clone());
         }
+        self.add_inherited_faults(view, &mut sum).await?;
         let mut disks = self.disks().await?;
         self.add_retained(view, &mut disks).await?;
-        disks.retain(|disk| lacking.contains(&disk.disk));
+        disks.retain(|disk| sum.disk(disk.disk).unavailable_bytes > 0);
         let names: Vec<String> = disks.iter().map(|disk| disk.label()).collect();
         let holdings = Holdings::of(view, record, &reports);
         absence::check_removal_of_data(view, record, holdings, &names).map_err(AdminError::invalid)

@@ -34,6 +34,7 @@ mod scrub;
 mod settings;
 mod shares;
 pub(crate) mod snapshots;
+mod sources;
 pub(crate) mod split;
 pub(crate) mod status;
 mod tasks;

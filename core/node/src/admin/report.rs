@@ -143,11 +143,11 @@ impl AdminService {
         let (topology, entries) = (self.known_topology().await, listed.entries);
         let records = entries.iter().map(|entry| entry.record.clone()).collect();
         let cluster = self.groups.directory().view();
-        let (usages, (sessions, conditions), exports, copies, mapped) = join5(
+        let (usages, (sessions, conditions), exports, health, mapped) = join5(
             self.usages(records),
             join(self.sessions(&topology), self.conditions(&cluster)),
             self.ask_exports(&wanted),
-            self.copies(&cluster),
+            self.health_of(&entries).boxed(),
             self.mapped_bytes(&entries, measuring).boxed(),
         )
         .await;
@@ -186,11 +186,12 @@ impl AdminService {
         };
         let reports = entries.into_iter().zip(usages).map(report);
         let mut reports: Vec<DiskReport> = reports.collect();
+        for (report, health) in reports.iter_mut().zip(health) {
+            report.set_replication(health.copies);
+            report.warnings.extend(health.warning);
+        }
         for report in &mut reports {
             let disk = report.view.record.disk;
-            if copies.unreported.is_empty() {
-                report.set_replication(copies.sum.disk(disk));
-            }
             if let Some(condition) = conditions.of_disk(&report.view.record) {
                 condition.attach_to(&mut report.extensions);
             }

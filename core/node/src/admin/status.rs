@@ -13,6 +13,7 @@ use hedgerow_protocol::{
 };
 
 use crate::admin::copies::Copies;
+use crate::admin::sources::orphan_label;
 use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected_answer};
 use crate::control::Pending;
 
@@ -93,8 +94,9 @@ impl AdminService {
                 status,
                 mut disks,
                 cluster,
-                copies,
+                mut copies,
             } = self.status().await?;
+            self.add_inherited_faults(&cluster, &mut copies.sum).await?;
             self.add_retained(&cluster, &mut disks).await?;
             let nodes = &status.view.nodes;
             let replies = self.ask_unless_down(nodes, &NodeRequest::Pools);
@@ -214,9 +216,9 @@ fn labels(disks: &[DiskRecord], copies: &ReplicationReport) -> Vec<(VirtualDiskI
     let mut labels: Vec<_> = disks.iter().map(|one| (one.disk, one.label())).collect();
     if disks.iter().any(|one| one.policy.deduplication) {
         let known: BTreeSet<_> = disks.iter().map(|one| one.disk).collect();
-        let gone = copies.disks.iter().filter(|one| !known.contains(&one.disk));
-        let label = |disk: VirtualDiskId| (disk, format!("{} (deleted, shared)", disk.0));
-        labels.extend(gone.map(|one| label(one.disk)));
+        let placed = copies.disks.iter().filter(|one| one.containers > 0);
+        let gone = placed.filter(|one| !known.contains(&one.disk));
+        labels.extend(gone.map(|one| (one.disk, orphan_label(one.disk))));
     }
     labels
 }

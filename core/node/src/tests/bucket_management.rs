@@ -40,7 +40,7 @@ async fn create(client: &AdminClient, name: &str) -> Result<Bucket, AdminError> 
 }
 
 /// Stores an object of four bytes.
-async fn put(machine: &Machine, bucket: &str, key: &str) {
+pub(super) async fn put(machine: &Machine, bucket: &str, key: &str) {
     let bucket = machine.node.objects().bucket(bucket).await.unwrap();
     let mut staging = bucket.stage(None).unwrap();
     staging.write(b"data").await.unwrap();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::join;
 use hedgerow_protocol::{
     BucketEntry, BucketSettings, BucketStatus, BucketUsage, Edit, Extensions, LockStatus,
     ObjectError, Principal,
@@ -23,7 +24,8 @@ impl AdminService {
         mut entry: BucketEntry,
     ) -> BucketStatus {
         let asked = self.ask_bucket_holder(caller, &entry).boxed();
-        let answer = self.env.timeout(HOLDER_TIMEOUT, asked).await;
+        let health = self.health_of(std::slice::from_ref(&entry.disk)).boxed();
+        let (answer, mut health) = join(self.env.timeout(HOLDER_TIMEOUT, asked), health).await;
         let answer = answer.unwrap_or_else(|_| Err(AdminError::TryAgain("timed out".into())));
         let mut warnings = Vec::new();
         let (settings, lock) = match answer {
@@ -61,6 +63,10 @@ impl AdminService {
         };
         if let Some(lock) = &lock {
             status.set_lock(lock);
+        }
+        if let Some(health) = health.pop() {
+            status.set_replication(health.copies);
+            status.warnings.extend(health.warning);
         }
         status
     }

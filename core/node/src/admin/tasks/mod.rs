@@ -175,10 +175,13 @@ impl AdminService {
                 progress::shrink(size_bytes, self.disk_if_any(disk).await?.as_ref(), age_ms)
             }
             TaskWork::PolicyChange { disk } => match self.entry_if_any(disk).await? {
-                Some(entry) => {
-                    let domain = entry.options.dedup_domain();
-                    progress::policy_change(disk, domain, self.survey(survey).await?.1)
-                }
+                Some(entry) => match self.survey(survey).await? {
+                    (view, Some(report)) => {
+                        let copies = self.copies_to_settle(&entry, view, report).boxed().await?;
+                        progress::policy_change(Some(&copies))
+                    }
+                    (_, None) => progress::policy_change(None),
+                },
                 None => Observed::new(TaskPhase::Cancelled, "the disk was deleted"),
             },
             TaskWork::Flatten { disk } => self.observe_flatten(disk).boxed().await?,

@@ -2,11 +2,11 @@
 //!
 //! Invariant: a task succeeds only on a complete report. A silent node or shard keeps it running.
 
-use hedgerow_env::{ByteCount, GroupId, NodeId, VirtualDiskId, WallTime};
+use hedgerow_env::{ByteCount, GroupId, NodeId, WallTime};
 use hedgerow_pages::root::absence::{listed, stores_of};
 use hedgerow_protocol::{
-    ClusterView, DiskAncestry, DiskRecord, Flattening, NodeScrub, NodeState, ReplicationReport,
-    ScrubAnswer, SplitView, TaskPhase, TaskRecord,
+    ClusterView, DiskAncestry, DiskRecord, DiskReplication, Flattening, NodeScrub, NodeState,
+    ReplicationReport, ScrubAnswer, SplitView, TaskPhase, TaskRecord,
 };
 
 /// A node that clears a disk attaches it well within this time.
@@ -169,24 +169,14 @@ pub(super) fn cleared(size_bytes: u64) -> Observed {
     Observed::new(TaskPhase::Succeeded, message).with(Amount::DoneOf(2, 2))
 }
 
-/// `copies` is as for [`drain`]. A disk in a deduplication `domain` may depend on all that is
-/// shared there.
-pub(super) fn policy_change(
-    disk: VirtualDiskId,
-    domain: Option<u64>,
-    copies: Option<&ReplicationReport>,
-) -> Observed {
+/// `copies` is of all the data that the disk reads, if every shard gave a report.
+pub(super) fn policy_change(copies: Option<&DiskReplication>) -> Observed {
     let Some(copies) = copies else {
         return Observed::new(TaskPhase::Running, "a shard did not report its copies");
     };
-    let disks = copies.disks.iter();
-    let mut used =
-        disks.filter(|one| one.disk == disk || domain.is_some() && one.lent_to() == domain);
-    let left = used.clone().fold(0_u64, |left, one| {
-        let missing = (one.under_replicated_bytes).saturating_sub(one.in_flight_bytes);
-        (left.saturating_add(missing)).saturating_add(one.misplaced_bytes)
-    });
-    let observed = match used.find_map(|one| one.blocked_reason.as_ref()) {
+    let missing = (copies.under_replicated_bytes).saturating_sub(copies.in_flight_bytes);
+    let left = missing.saturating_add(copies.misplaced_bytes);
+    let observed = match &copies.blocked_reason {
         Some(reason) => Observed::new(TaskPhase::Running, format!("blocked: {reason}")),
         None if left > 0 => Observed::new(TaskPhase::Running, "moving copies"),
         None => Observed::new(TaskPhase::Succeeded, "the copies meet the policy"),
@@ -216,29 +206,13 @@ pub(super) fn revert(is_reverting: bool, shards_left: Option<u64>, shards: u64) 
 
 #[cfg(test)]
 mod tests {
-    use hedgerow_protocol::{DiskReplication, Extensions, PoolScrub, ScrubProgress, TaskWork};
+    use hedgerow_env::VirtualDiskId;
+    use hedgerow_protocol::{Extensions, PoolScrub, ScrubProgress, TaskWork};
 
     use super::TaskPhase::{Cancelled, Failed, Running, Succeeded};
     use super::*;
 
     const DISK: VirtualDiskId = VirtualDiskId(7);
-
-    #[test]
-    fn a_deduplicating_disk_waits_for_the_copies_of_what_its_domain_shares() {
-        let mut lender = DiskReplication {
-            disk: VirtualDiskId(3),
-            under_replicated_bytes: 4096,
-            ..DiskReplication::default()
-        };
-        lender.set_lent_to(3);
-        let report = ReplicationReport {
-            disks: vec![lender],
-            ..ReplicationReport::default()
-        };
-        let phase = |domain| policy_change(DISK, domain, Some(&report)).phase;
-        let phases = [Some(3), Some(4), None].map(phase);
-        assert_eq!(phases, [Running, Succeeded, Succeeded]);
-    }
 
     #[test]
     fn progress_is_measured_against_the_most_that_was_left_and_the_end_is_final() {
@@ -257,17 +231,14 @@ mod tests {
             extensions: Extensions::default(),
         };
         let mut see = |misplaced_bytes: Option<u64>| {
-            let report = misplaced_bytes.map(|misplaced_bytes| ReplicationReport {
-                disks: vec![DiskReplication {
-                    disk: DISK,
-                    misplaced_bytes,
-                    under_replicated_bytes: 5,
-                    in_flight_bytes: 5,
-                    ..DiskReplication::default()
-                }],
-                ..ReplicationReport::default()
+            let copies = misplaced_bytes.map(|misplaced_bytes| DiskReplication {
+                disk: DISK,
+                misplaced_bytes,
+                under_replicated_bytes: 5,
+                in_flight_bytes: 5,
+                ..DiskReplication::default()
             });
-            policy_change(DISK, None, report.as_ref()).apply(&mut task, WallTime(9));
+            policy_change(copies.as_ref()).apply(&mut task, WallTime(9));
             (task.phase, task.done, task.total, task.ended)
         };
         assert_eq!(see(Some(100)), (Running, 0, 100, None));

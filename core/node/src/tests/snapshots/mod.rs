@@ -4,6 +4,7 @@ mod access;
 mod clones;
 mod contents;
 mod flattening;
+mod protection;
 mod schedules;
 mod services;
 mod taking;
