@@ -13,8 +13,8 @@ use hedgerow_node::Node;
 use hedgerow_pages::shard::inspect::{self, Held, Placed};
 use hedgerow_pages::{GroupReplica, Leadership, View};
 use hedgerow_protocol::{
-    ClusterView, DiskEntry, DiskState, DomainId, Location, Policy, ROOT_GROUP, Residence, Roles,
-    RootAnswer, RootQuery, ShardTable,
+    ClusterView, DiskEntry, DiskState, DomainId, Location, PlacementRule, Policy, ROOT_GROUP,
+    Residence, Roles, RootAnswer, RootQuery, ShardTable,
 };
 
 use super::history;
@@ -48,6 +48,19 @@ impl Wanted {
     pub(crate) fn admits(&self, host: &Host) -> bool {
         host.roles.contains(Roles::HBLOCK) && self.sites.admit(&host.place.data_centre)
     }
+
+    /// Whether it has more copies than `other`, or spreads them more widely.
+    fn exceeds(&self, other: &Self) -> bool {
+        let spread = |Self { policy, sites }: &Self| {
+            let copies = usize::from(policy.replication_factor);
+            let is_named = (1..copies).contains(&sites.0.len());
+            let most = if is_named { sites.0.len() } else { copies };
+            let counts_sites = policy.placement == PlacementRule::DataCentreAware;
+            (policy.placement, counts_sites.then_some(most))
+        };
+        self.policy.replication_factor > other.policy.replication_factor
+            || spread(self) > spread(other)
+    }
 }
 
 /// The cluster at one moment.
@@ -60,8 +73,8 @@ pub(crate) struct Census {
     pub(crate) disks: BTreeMap<VirtualDiskId, Wanted>,
     /// The domains of those that deduplicate.
     pub(crate) domain_of: BTreeMap<VirtualDiskId, DomainId>,
-    /// The most that any disk of each domain asks for.
-    domains: BTreeMap<DomainId, Wanted>,
+    /// The live disks, each with its ancestors.
+    readers: BTreeMap<VirtualDiskId, Vec<VirtualDiskId>>,
     /// Their placed containers, and those of dropped disks that they refer to.
     pub(crate) containers: Vec<Placed>,
     pub(crate) blobs: Vec<Held>,
@@ -94,37 +107,75 @@ impl Census {
         Ok(census)
     }
 
-    /// What one of [`Census::containers`] is to have. With pins it serves its whole domain.
+    /// What one of [`Census::containers`] is to have: the most that any live disk asks for which
+    /// may read it. With pins it serves its whole domain, and the clones of those disks.
     pub(crate) fn wanted(&self, placed: &Placed) -> Wanted {
         self.try_wanted(placed).expect("others were left out")
     }
 
     fn try_wanted(&self, placed: &Placed) -> Option<Wanted> {
-        let own = self.disks.get(&placed.container.disk);
-        let shared = placed.pinned_domain.and_then(|one| self.domains.get(&one));
-        let mut wanted = shared.or(own)?.clone();
+        let own = self.wanted_of(|disk| *disk == placed.container.disk);
+        let shared = (placed.pinned_domain)
+            .and_then(|domain| self.wanted_of(|disk| self.domain_of.get(disk) == Some(&domain)));
+        let mut wanted = shared.or_else(|| own.clone())?;
         if let Some(own) = own.filter(|_| wanted.policy.residence != Residence::Flash) {
             wanted.policy.residence = own.policy.residence;
         }
         Some(wanted)
     }
 
-    /// Live disks come first: they decide a domain's rule and data centres.
-    fn add_disk(&mut self, entry: DiskEntry) {
-        let wanted = Wanted {
-            sites: Sites(entry.options.data_centres()),
-            policy: entry.record.policy,
+    /// What the readers ask of the data of the disks that `wrote` it.
+    fn wanted_of(&self, wrote: impl Fn(&VirtualDiskId) -> bool) -> Option<Wanted> {
+        let most = |all: &[&Wanted]| {
+            let mut most = (*all.first()?).clone();
+            let policies = || all.iter().map(|one| &one.policy);
+            most.policy.replication_factor = policies().map(|one| one.replication_factor).max()?;
+            most.policy.placement = policies().map(|one| one.placement).max()?;
+            let names: BTreeSet<_> = all.iter().flat_map(|one| one.sites.0.clone()).collect();
+            let is_any = all.iter().any(|one| one.sites.0.is_empty());
+            most.sites = Sites(names.into_iter().filter(|_| !is_any).collect());
+            Some(most)
         };
-        if let Some(domain) = entry.options.dedup_domain().map(DomainId) {
-            self.domain_of.insert(entry.record.disk, domain);
-            let most = &mut self.domains.entry(domain).or_insert(wanted.clone()).policy;
-            most.replication_factor =
-                (most.replication_factor).max(wanted.policy.replication_factor);
-            if wanted.policy.residence == Residence::Flash {
-                most.residence = Residence::Flash;
+        let has = |all: &[&Wanted], kind| all.iter().any(|one| one.policy.residence == kind);
+        let owners = self.readers.keys().filter(|disk| wrote(disk));
+        let owners: Vec<&Wanted> = owners.map(|disk| &self.disks[disk]).collect();
+        let owned = most(&owners);
+        let heirs = (self.readers.iter()).filter(|(_, ancestors)| ancestors.iter().any(&wrote));
+        let heirs = heirs.map(|(disk, _)| &self.disks[disk]);
+        let heirs = heirs.filter(|heir| owned.as_ref().is_none_or(|owned| heir.exceeds(owned)));
+        let all: Vec<&Wanted> = owners.iter().copied().chain(heirs).collect();
+        let mut wanted = most(&all)?;
+        if has(
+            if owners.is_empty() { &all } else { &owners },
+            Residence::Flash,
+        ) {
+            wanted.policy.residence = Residence::Flash;
+        } else if owners.is_empty() && has(&all, Residence::Auto) {
+            wanted.policy.residence = Residence::Auto;
+        }
+        Some(wanted)
+    }
+
+    fn add_disks(&mut self, entries: &[DiskEntry]) {
+        let parent_of = |disk: &VirtualDiskId| {
+            let entry = entries.iter().find(|entry| entry.record.disk == *disk)?;
+            entry.ancestry().parent.map(|link| link.id.disk)
+        };
+        for entry in entries {
+            let disk = entry.record.disk;
+            let wanted = Wanted {
+                sites: Sites(entry.options.data_centres()),
+                policy: entry.record.policy.clone(),
+            };
+            self.disks.insert(disk, wanted);
+            if let Some(domain) = entry.options.dedup_domain() {
+                self.domain_of.insert(disk, DomainId(domain));
+            }
+            if entry.record.state == DiskState::Ready {
+                let ancestors = std::iter::successors(parent_of(&disk), parent_of);
+                self.readers.insert(disk, ancestors.collect());
             }
         }
-        self.disks.insert(entry.record.disk, wanted);
     }
 
     async fn of_root(cluster: &Cluster, asked: &Node) -> Option<Self> {
@@ -152,12 +203,12 @@ impl Census {
             table,
             disks: BTreeMap::new(),
             domain_of: BTreeMap::new(),
-            domains: BTreeMap::new(),
+            readers: BTreeMap::new(),
             containers: Vec::new(),
             blobs: Vec::new(),
             groups: BTreeMap::new(),
         };
-        disks.for_each(|entry| census.add_disk(entry));
+        census.add_disks(&disks.collect::<Vec<_>>());
         Some(census)
     }
 
@@ -263,7 +314,7 @@ pub(super) async fn read_replica<T: Send + 'static>(
 #[cfg(test)]
 pub(crate) mod fixtures {
     use hedgerow_env::{ContainerId, Generation, PlacementEpoch};
-    use hedgerow_protocol::{Layout, MemberState, Placement, PlacementMember, PlacementRule};
+    use hedgerow_protocol::{Layout, MemberState, Placement, PlacementMember};
 
     use super::*;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use hedgerow_env::{BlobName, ContainerId, NodeId, StoreId};
 use hedgerow_protocol::{
-    BlobHeader, DiskRecord, MapView, MemberState, Placement, Roles, decode, digest,
+    BlobHeader, DiskRecord, DiskState, MapView, MemberState, Placement, Roles, decode, digest,
 };
 
 use super::losses::Losses;
@@ -120,14 +120,14 @@ async fn check_container(
         no_writable_member_lacks(cluster, view, losses)?;
     }
     for (container, placement) in &named.placements {
-        // A reverted clone refers to its ancestors' blobs, which follow the ancestors' policies.
+        // A reverted clone refers to its ancestors' blobs.
         // Shared blobs outlive their disk.
         let owner = disks.iter().find(|disk| disk.disk == container.disk);
         let Some(disk) = owner.or(reader.policy.deduplication.then_some(reader)) else {
             let text = format!("{container} is referred to, and its disk is gone");
             return Err(Failure::correctness(ORACLE, text));
         };
-        check_policy(cluster, (disk, disks), *container, placement).await?;
+        check_policy(cluster, ([disk, reader], disks), *container, placement).await?;
     }
     for (blob, units) in &named.blobs {
         let placement = named.placements.get(&blob.container).ok_or_else(|| {
@@ -139,11 +139,12 @@ async fn check_container(
     Ok(())
 }
 
-/// Replication factor, or every node where there are fewer; and one member a node. Shared data may
-/// have the copies of another deduplicating disk; the oracle `replication` knows which.
+/// The replication factors of its disk and of a reader, or every node where there are fewer; and
+/// one member a node. It may have the copies of a relative or of another deduplicating disk; the
+/// oracle `replication` knows which.
 async fn check_policy(
     cluster: &Cluster,
-    (disk, disks): (&DiskRecord, &[DiskRecord]),
+    (users, disks): ([&DiskRecord; 2], &[DiskRecord]),
     container: ContainerId,
     placement: &Placement,
 ) -> Result<(), Failure> {
@@ -154,18 +155,24 @@ async fn check_policy(
         Err(Failure::correctness(ORACLE, text))
     };
     let members: Vec<_> = placement.writable().collect();
-    let factor = usize::from(disk.policy.replication_factor);
-    let sharing =
-        (disks.iter()).filter(|one| one.policy.deduplication && disk.policy.deduplication);
-    let factors = sharing.map(|one| usize::from(one.policy.replication_factor));
-    // Of a dropped disk, `disk` is the reader: a clone may have more copies than it inherits.
-    let fewest = match disk.disk == container.disk {
-        true => factor,
-        false => factors.clone().fold(factor, usize::min),
+    let factor = |disk: &DiskRecord| usize::from(disk.policy.replication_factor);
+    for disk in users
+        .into_iter()
+        .filter(|one| one.state == DiskState::Ready)
+    {
+        if members.len() < factor(disk) && members.len() < hosts(cluster, disk).await {
+            let (members, copies, name) = (members.len(), factor(disk), &disk.name);
+            return wrong(format!(
+                "{members} members for the {copies} copies of {name}"
+            ));
+        }
+    }
+    let may_read = |one: &&DiskRecord| {
+        one.family == container.family || one.policy.deduplication && users[0].policy.deduplication
     };
-    let is_short = members.len() < fewest && members.len() < hosts(cluster, disk).await;
-    if is_short || members.len() > factors.fold(factor, usize::max) {
-        return wrong(format!("{} members for {factor} copies", members.len()));
+    let most = disks.iter().filter(may_read).chain(users).map(factor).max();
+    if most.is_some_and(|most| members.len() > most) {
+        return wrong(format!("{} members for {most:?} copies", members.len()));
     }
     let nodes: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
     if nodes.len() != members.len() {

@@ -1,4 +1,4 @@
-//! At rest every container has the copies that its disk's present policy asks for: on running
+//! At rest every container has the copies that its most demanding reader asks for: on running
 //! stores, one a node, within the named data centres, and where no single move would suit the
 //! residence or the placement rule better.
 //!

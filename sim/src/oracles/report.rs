@@ -90,10 +90,8 @@ fn compare_work(census: &Census, reports: &[ReplicationReport]) -> Result<(), St
         let own = (census.containers.iter()).filter(move |placed| placed.container.disk == disk);
         own.map(|placed| (placed, census.wanted(placed)))
     };
-    let lacks_nodes = |disk: VirtualDiskId| {
-        (census.disks.get(&disk)).is_some_and(|wanted| is_blocked(hosts, wanted))
-            || containers_of(disk).any(|(_, wanted)| is_blocked(hosts, &wanted))
-    };
+    let lacks_nodes =
+        |disk: VirtualDiskId| containers_of(disk).any(|(_, wanted)| is_blocked(hosts, &wanted));
     let is_ideal_disk = |disk: VirtualDiskId| {
         !lacks_nodes(disk)
             && containers_of(disk).all(|(placed, wanted)| is_ideal(hosts, &wanted, placed))

@@ -1,4 +1,5 @@
-//! Operators snapshot, clone, flatten, revert, resize and delete the workload's disks.
+//! Operators snapshot, clone, flatten, revert, resize and delete the workload's disks, and change
+//! their policies.
 //!
 //! Invariant: no clone has fewer copies than the first disk needs to survive the run's faults.
 
@@ -7,8 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::join;
 use hedgerow_env::{Random, WriterId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEdit, Extensions, NewClone, PlacementRule, Policy, RootCommand,
-    RootOutcome, SNAPSHOT_PAGE_MAX, Schedule, SnapshotReply, SnapshotRequest,
+    AdminReply, AdminRequest, DiskEdit, Extensions, NewClone, PlacementRule, Policy, PolicyChange,
+    RootCommand, RootOutcome, SNAPSHOT_PAGE_MAX, Schedule, SetPolicy, SnapshotReply,
+    SnapshotRequest,
 };
 
 use super::workload::{Disk, PREFIX, Snapshot, Workload};
@@ -44,7 +46,7 @@ async fn step(workload: &Workload, random: &mut Random) -> Option<()> {
     if disks < DISKS_MIN {
         return create_disk(workload, random).await;
     }
-    match random.below(32) {
+    match random.below(36) {
         0..12 if snapshots < SNAPSHOTS_MAX => {
             let chosen = (0..=random.below(3)).filter_map(|_| workload.any_disk(random));
             snapshot(workload, chosen.collect(), random).await
@@ -63,6 +65,7 @@ async fn step(workload: &Workload, random: &mut Random) -> Option<()> {
         24 | 25 => flatten(workload, random).await,
         26..29 => revert(workload, random).await,
         29 | 30 => resize(workload, random).await,
+        31..35 => change_policy(workload, random).await,
         _ => schedule(workload, random).await,
     }
 }
@@ -209,6 +212,25 @@ pub(super) async fn clone(workload: &Workload, random: &mut Random) -> Option<()
         state.add_disk(&report.view.record, key, true);
     });
     workload.count(["clone", "clone-of-clone"][usize::from(parent.is_clone)]);
+    Some(())
+}
+
+/// Raises or lowers a parent or a clone, so that the most demanding reader of its data changes.
+async fn change_policy(workload: &Workload, random: &mut Random) -> Option<()> {
+    let disk = workload.any_disk(random)?;
+    let policy = any_policy(workload.cluster.plan(), random);
+    let change = PolicyChange {
+        replication_factor: Some(policy.replication_factor),
+        placement: random.chance(1, 2).then_some(policy.placement),
+        ..PolicyChange::default()
+    };
+    let request = AdminRequest::SetPolicy(SetPolicy {
+        disk: disk.id,
+        revision: workload.show(&disk).await?.revision,
+        change,
+    });
+    workload.console.ask(&request).await.done()?;
+    workload.count("change-policy");
     Some(())
 }
 

@@ -33,7 +33,8 @@ fn without_faults_every_kind_of_step_succeeds() {
         .find(|text| text.contains("snapshot workload"))
         .unwrap();
     let steps = "snapshot snapshot-group snapshot-first-disk clone clone-of-clone write import \
-                 read read-snapshot diff flatten revert resize schedule delete-snapshot delete-disk";
+                 read read-snapshot diff flatten revert resize schedule delete-snapshot delete-disk \
+                 change-policy";
     for step in steps.split(' ') {
         assert!(counts.contains(&format!("{step:?}")), "{step}: {counts}");
     }
