@@ -17,6 +17,20 @@ impl Credentials {
         required.is_none() || required == self.proven.as_ref()
     }
 
+    /// Whether its session may go on. An unavailable secret is no sign that the secret has changed.
+    pub(crate) fn keep_session(
+        &self,
+        catalog: &dyn TargetCatalog,
+        target: &TargetDescription,
+    ) -> bool {
+        match (&target.chap, &self.proven) {
+            (Some(chap), Some(proven)) if chap.initiator.is_unavailable() => {
+                catalog.is_visible(&target.name, &self.peer) && chap.initiator.user == proven.user
+            }
+            _ => self.are_valid(catalog, target),
+        }
+    }
+
     /// Whether the same login would succeed now.
     pub(crate) fn are_valid(
         &self,

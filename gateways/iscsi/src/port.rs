@@ -47,6 +47,20 @@ pub struct ChapAccount {
     pub secret: Vec<u8>,
 }
 
+impl ChapAccount {
+    /// The account of `user` while its secret cannot be had. Logins to its target are told to
+    /// retry, and the sessions of that user stay.
+    #[must_use]
+    pub fn unavailable(user: String) -> Self {
+        let secret = Vec::new();
+        Self { user, secret }
+    }
+
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.secret.is_empty()
+    }
+}
+
 impl fmt::Debug for ChapAccount {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
@@ -80,6 +94,14 @@ pub struct TargetDescription {
 }
 
 impl TargetDescription {
+    /// Whether it asks for CHAP with a secret that cannot be had now.
+    pub(crate) fn lacks_secret(&self) -> bool {
+        self.chap.as_ref().is_some_and(|chap| {
+            let mut accounts = std::iter::once(&chap.initiator).chain(&chap.target);
+            accounts.any(ChapAccount::is_unavailable)
+        })
+    }
+
     /// The target's ports, which are those of its first unit.
     pub(crate) fn paths(&self) -> Option<Arc<hedgerow_ports::Paths>> {
         self.units.values().next()?.device.paths()

@@ -475,7 +475,7 @@ impl Target {
     /// Asks the sessions to end that `description` no longer allows.
     fn close_revoked(&self, catalog: &dyn TargetCatalog, description: &TargetDescription) {
         for entry in self.sessions().entries.values_mut() {
-            if !entry.credentials.are_valid(catalog, description) {
+            if !entry.credentials.keep_session(catalog, description) {
                 entry.closing.get_or_insert(CloseCause::Revoked);
                 entry.wake.notify_one();
             }

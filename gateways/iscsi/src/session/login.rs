@@ -57,6 +57,17 @@ impl From<OpenError> for Refused {
     }
 }
 
+/// Initiators retry after this status, but give up after an authentication failure.
+fn with_secrets(target: TargetDescription) -> Result<TargetDescription, Refused> {
+    match target.lacks_secret() {
+        true => Err(Refused(
+            SERVICE_UNAVAILABLE,
+            "the CHAP secret is not available",
+        )),
+        false => Ok(target),
+    }
+}
+
 /// Whether the phase goes on.
 pub(super) enum Outcome {
     /// More is to come, or the connection closes.
@@ -443,7 +454,9 @@ impl Login {
                 let name = find("TargetName")
                     .ok_or(Refused(MISSING_PARAMETER, "TargetName is missing"))?;
                 let found = self.seed.targets.describe_for(name, &peer);
-                Some(found.ok_or(Refused(NOT_FOUND, "no such target"))?)
+                Some(with_secrets(
+                    found.ok_or(Refused(NOT_FOUND, "no such target"))?,
+                )?)
             }
             Some(_) => return Err(Refused(UNSUPPORTED_SESSION_TYPE, "unknown SessionType")),
         };
@@ -546,7 +559,7 @@ impl Login {
             .seed
             .targets
             .describe_for(&described.name, &identity.peer);
-        let described = described.ok_or(OpenError::NotFound)?;
+        let described = with_secrets(described.ok_or(OpenError::NotFound)?)?;
         let proven = self.chap.as_ref().filter(|chap| chap.is_proven());
         let credentials = Credentials {
             peer: identity.peer.clone(),

@@ -168,6 +168,31 @@ fn a_session_ends_when_a_rule_no_longer_allows_it() {
 }
 
 #[test]
+fn while_a_secret_is_unavailable_logins_retry_and_only_sessions_of_its_user_stay() {
+    let unavailable = |user: &str| {
+        let (initiator, target) = (ChapAccount::unavailable(user.into()), None);
+        Some(ChapCredentials { initiator, target })
+    };
+    let portal = Portal::new(guarded());
+    let (mut session, mut halfway) = (portal.challenged(), portal.challenged());
+    prove(&mut session, INITIATOR_PROOF);
+    portal.set_chap(unavailable("alice"));
+    portal.recheck(&mut session, "");
+    prove(&mut halfway, INITIATOR_PROOF);
+    let mut new = portal.talk();
+    new.login(
+        0,
+        Some(1),
+        &[NAMES[0], NAMES[1], ("AuthMethod", "CHAP,None")],
+    );
+    for log in [halfway.log, new.log] {
+        assert!(log.contains("refused with status 0x0301"), "{log}");
+    }
+    portal.set_chap(unavailable("bob"));
+    portal.recheck(&mut session, REVOKED);
+}
+
+#[test]
 fn a_login_is_judged_by_the_rules_at_its_end() {
     let changes: [fn(&Portal); 2] = [Portal::mask, |portal| portal.set_chap(guarded())];
     for (change, status) in changes.into_iter().zip(["0x0203", "0x0201"]) {
