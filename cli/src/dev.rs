@@ -161,7 +161,8 @@ fn key_file(directory: &Path) -> PathBuf {
     directory.join("master.keys")
 }
 
-/// `env` with the key file, which is created if need be. Only encrypted disks fail without it.
+/// `env` with the key file, which is created if need be. Without a usable one there is no key
+/// service, so that the access key can still be stored.
 fn with_keys(env: &Env, directory: &Path, is_first_node: bool) -> Env {
     let file = KeyFile::new(key_file(directory));
     if is_first_node {
@@ -170,6 +171,9 @@ fn with_keys(env: &Env, directory: &Path, is_first_node: bool) -> Env {
             Ok(_) => format!("the master keys of encrypted disks are in {path}"),
             Err(error) => format!("encrypted disks cannot be used: {error}"),
         });
+    }
+    if file.names().is_err() {
+        return env.clone();
     }
     env.with_key_service(Provider::File(file).into_service(env))
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use clap::Subcommand;
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{KeyRotation, KmsNode, KmsNodeState, KmsStatus, RotationSpec};
+use hedgerow_admin::{KeyRotation, KmsNode, KmsNodeState, KmsSecrets, KmsStatus, RotationSpec};
 use hedgerow_env::{Env, KeyError, event};
 use hedgerow_kms::{KeyFile, Provider};
 use serde_json::json;
@@ -117,7 +117,7 @@ fn keygen(env: &Env, path: &Path, in_json: bool) -> anyhow::Result<()> {
     };
     say!(
         "{done} {} with the master key {key}.\nKeep a copy outside the cluster: without it, \
-         encrypted disks and their backups are lost.\nCopy it to every proxy node, and {next}.",
+         encrypted disks, their backups and stored secrets are lost.\nCopy it to every proxy node, and {next}.",
         printable(&path)
     );
     Ok(())
@@ -138,15 +138,43 @@ async fn status(session: &Session) -> anyhow::Result<()> {
             failing.join(", ")
         );
     }
+    if let Some(node) = status.nodes.iter().find(|node| node.problem.is_some()) {
+        bail!("secrets cannot be unwrapped at {}", node.name);
+    }
     Ok(())
 }
 
+fn secrets_text(secrets: &KmsSecrets) -> String {
+    match (secrets.wrapped, secrets.clear) {
+        (0, 0) => "none".into(),
+        (wrapped, 0) => format!("{wrapped} wrapped, none in the clear"),
+        (wrapped, clear) => format!(
+            "{wrapped} wrapped, {clear} in the clear; a proxy node with [kms] wraps them at \
+             feature level 11"
+        ),
+    }
+}
+
 fn status_text(status: &KmsStatus, options: &ClientOptions) -> String {
-    let none = || "none yet; the first encrypted disk gets one".to_owned();
+    let none = || "none yet; the first encrypted disk or secret gets one".to_owned();
     let mut fields = vec![("master key", status.master_key.clone().unwrap_or_else(none))];
     for key in &status.keys_in_use {
         let rings = render::count(key.key_rings, "key ring");
-        fields.push(("in use", format!("{}, for {rings}", key.name)));
+        let has_secrets = |secrets: &KmsSecrets| secrets.master_keys.contains(&key.name);
+        let users = match (
+            key.key_rings,
+            status.secrets.as_ref().is_some_and(has_secrets),
+        ) {
+            (_, false) => rings,
+            (0, true) => "secrets".into(),
+            (_, true) => format!("{rings} and secrets"),
+        };
+        fields.push(("in use", format!("{}, for {users}", key.name)));
+    }
+    if let Some(secrets) = &status.secrets {
+        fields.push(("secrets", secrets_text(secrets)));
+        let former = secrets.under_former_keys.iter();
+        fields.extend(former.map(|name| ("needs an old key", name.clone())));
     }
     if let Some(key) = &status.rotating_to {
         let command = options.command_line("kms rotate");
@@ -202,7 +230,7 @@ fn rotated_text(rotation: &KeyRotation) -> String {
     );
     let mut lines = vec![
         format!("The master key is {key}. Rewrapped {rings}."),
-        "Back the new key up now: encrypted disks cannot be read without it.".into(),
+        "Back the new key up now: encrypted disks and secrets cannot be read without it.".into(),
     ];
     let kept = |old| format!("Keep {old} too, as long as backups that were made under it exist.");
     lines.extend(rotation.previous_key.as_ref().map(kept));

@@ -46,6 +46,7 @@ macro_rules! for_each_kind {
             hedgerow_protocol::SavedMapPage, hedgerow_protocol::SavedMapList,
             hedgerow_protocol::Rotation,
             hedgerow_protocol::Condition, hedgerow_protocol::ClusterConditions,
+            hedgerow_protocol::SecretsKeyRecord, hedgerow_protocol::SecretsReport,
             hedgerow_protocol::ServicesEdit, hedgerow_protocol::Sharing,
             hedgerow_protocol::Manifest,
             hedgerow_protocol::SharedCopies, hedgerow_protocol::FaultySources,

@@ -13,17 +13,33 @@ use crate::{AdminClient, AdminError, ErrorCode};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct KmsStatus {
-    /// The current master key; `null` before the first encrypted disk or rotation.
+    /// The current master key; `null` before the first encrypted disk, secret or rotation.
     pub master_key: Option<String>,
     /// The master key that an unfinished rotation leads to.
     pub rotating_to: Option<String>,
-    /// The master keys that disks need. Backups may need others.
+    /// The master keys that disks or secrets need. Backups may need others.
     pub keys_in_use: Vec<MasterKeyUse>,
     /// Every node with the role proxy, by name.
     pub nodes: Vec<KmsNode>,
+    /// How secrets are stored; `null` if the node that was asked is too old to say.
+    pub secrets: Option<KmsSecrets>,
 }
 
-/// A master key that disks need.
+/// The secrets in the metadata: of access keys, CHAP, backup targets, Swift accounts and the webhook.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct KmsSecrets {
+    /// How many are wrapped.
+    pub wrapped: u64,
+    /// How many are in the clear. With a key service and feature level 11, this soon is 0.
+    pub clear: u64,
+    /// The master keys that they need.
+    pub master_keys: Vec<String>,
+    /// Up to 20 things whose secrets need a master key other than the current one.
+    pub under_former_keys: Vec<String>,
+}
+
+/// A master key that disks or secrets need.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct MasterKeyUse {
@@ -60,15 +76,20 @@ pub struct KmsNode {
     pub state: KmsNodeState,
     /// What and where its key service is.
     pub service: Option<String>,
-    /// Why it is failing.
+    /// Why it is failing; or, without a key service, why it cannot unwrap secrets.
     pub problem: Option<String>,
 }
 
 impl From<KmsReport> for KmsStatus {
     fn from(report: KmsReport) -> Self {
-        let node = |(name, keys)| {
+        let secrets = report.secrets();
+        let locked_out = |name: &str| {
+            let mut problems = secrets.as_ref()?.problems.iter();
+            Some(problems.find(|(node, _)| node == name)?.1.clone())
+        };
+        let node = |(name, keys): (String, NodeKeys)| {
             let (state, service, problem) = match keys {
-                NodeKeys::NotConfigured => (KmsNodeState::NotConfigured, None, None),
+                NodeKeys::NotConfigured => (KmsNodeState::NotConfigured, None, locked_out(&name)),
                 NodeKeys::Silent { .. } => (KmsNodeState::Unreachable, None, None),
                 NodeKeys::Checked { service, probe } => {
                     let state = match (&probe, &report.master) {
@@ -96,6 +117,12 @@ impl From<KmsReport> for KmsStatus {
             keys_in_use: report.rings.into_iter().map(key).collect(),
             rotating_to: report.rotation.map(|rotation| rotation.to),
             master_key: report.master,
+            secrets: secrets.map(|secrets| KmsSecrets {
+                wrapped: secrets.wrapped,
+                clear: secrets.clear,
+                master_keys: secrets.masters,
+                under_former_keys: secrets.under_former_masters,
+            }),
         }
     }
 }

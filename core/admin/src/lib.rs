@@ -55,7 +55,9 @@ pub use disk::{ConnectedClient, Disk, DiskDetails, NewDisk};
 pub use error::{AdminError, ErrorCode};
 pub use healing::{DiskHealth, NamedDiskHealth, Progress};
 pub use health::{Health, USED_PERCENT_WARNING};
-pub use kms::{KeyRotation, KmsNode, KmsNodeState, KmsStatus, MasterKeyUse, RotationSpec};
+pub use kms::{
+    KeyRotation, KmsNode, KmsNodeState, KmsSecrets, KmsStatus, MasterKeyUse, RotationSpec,
+};
 pub use lifecycle::NodeLifecycle;
 pub use metrics::*;
 pub use pairs::{Pair, PairRole, PairedProxy, find_pair};

@@ -523,6 +523,8 @@ catalogue! {
     KeysStoredUnwrapped = "keys-stored-unwrapped",
     /// Unwrapped keys are used without comparing their check value.
     KeyCheckSkipped = "key-check-skipped",
+    /// Secrets are stored in the clear although the cluster has a key service.
+    SecretsStoredInClear = "secrets-stored-in-clear",
     /// A key ring goes with the first of its disks that is deleted.
     RingDroppedEarly = "ring-dropped-early",
     /// The reply to a change of names is not stored with it, so a retry runs it again.

@@ -381,7 +381,9 @@ impl Node {
         inner.running.start_compaction();
         crate::conditions::start(&inner.env, &inner.groups, &inner.running);
         inner.running.start_pair();
-        inner.admin_state.open(Arc::new(admin));
+        let admin = Arc::new(admin);
+        inner.admin_state.open(Arc::clone(&admin));
+        inner.env.spawn("secrets-sweep", admin.sweep_secrets());
         event!(
             inner.env,
             Info,

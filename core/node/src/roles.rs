@@ -269,6 +269,8 @@ impl Running {
                 parts.proxy = Some(proxy.clone());
             });
             admin.proxy = Some(proxy.clone());
+            admin.secret_keys = proxy.secret_keys().clone();
+            (self.env).spawn("secrets-key", proxy.secret_keys().clone().follow());
             let volumes = Volumes::new(proxy.clone());
             let gateways = gateways::start_all(&self.client_env(), config, &volumes).await?;
             if !gateways.is_empty() {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub, ScrubAction, SecurityReport,
-    ShardTable, decode, encode,
+    NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub, ScrubAction, SecretsKeyReply,
+    SecretsKeyRequest, SecurityReport, ShardTable, decode, encode,
 };
 use tokio::sync::Notify;
 
@@ -79,6 +79,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::Holder(_)
             | NodeRequest::Kms(_)
             | NodeRequest::Keyed(_)
+            | NodeRequest::SecretsKey(_)
             | NodeRequest::Share(_)
             | NodeRequest::Path(_)
             | NodeRequest::Conditions
@@ -137,6 +138,7 @@ impl NodeService {
             NodeRequest::Share(call) => self.share(*call).await,
             NodeRequest::Path(call) => self.path(*call).await,
             NodeRequest::Keyed(request) => self.keyed(request).await,
+            NodeRequest::SecretsKey(request) => self.secrets_key(request).await,
             NodeRequest::Kms(call) => {
                 let answer = crate::admin::kms::answer_call(&self.env, self.running.proxy(), *call);
                 NodeReply::Kms(Box::pin(answer).await)
@@ -180,6 +182,14 @@ impl NodeService {
             Some(proxy) => NodeReply::Keyed(proxy.answer_keyed(request).await),
             None => NodeReply::Refused("the proxy is not running".into()),
         }
+    }
+
+    async fn secrets_key(&self, request: SecretsKeyRequest) -> NodeReply {
+        NodeReply::SecretsKey(match (self.running.proxy(), self.env.key_service().err()) {
+            (Some(proxy), _) => proxy.secret_keys().answer(request).await,
+            (None, Some(error)) => SecretsKeyReply::NoKey(error),
+            (None, None) => SecretsKeyReply::TryAgain("a node with [kms] is starting".into()),
+        })
     }
 
     async fn share(&self, call: hedgerow_protocol::ShareCall) -> NodeReply {

@@ -22,6 +22,7 @@ mod records;
 mod refusals;
 mod replicas;
 mod resizes;
+mod secrets;
 mod shares;
 mod snapshots;
 mod stage;

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::envelope;
 use crate::{
     CLIENT_NAME_BYTES_MAX, CodecError, DiskEntries, DiskEntry, Extensions, decode, encode,
+    is_wrapped_secret,
 };
 
 /// Most initiator names of one disk.
@@ -27,6 +28,8 @@ pub const INITIATORS_BYTES_MAX: usize = 2048;
 pub const IP_RANGES_MAX: usize = 32;
 /// Lengths of a CHAP secret in bytes. RFC 7143 9.2.1 asks for at least 96 bits.
 pub const DISK_CHAP_SECRET_BYTES: std::ops::RangeInclusive<usize> = 12..=255;
+/// The longest of those, wrapped: its seal in base64, after the number of a key.
+const WRAPPED_CHAP_SECRET_BYTES_MAX: usize = 412;
 /// Lowest limit on IOPS: below it, a host's queue would outlast its command time-out.
 pub const QOS_IOPS_MIN: u64 = 10;
 /// Lowest limit on bandwidth, for the same reason.
@@ -143,7 +146,7 @@ pub fn check_initiator_name(name: &str) -> Result<(), String> {
 pub struct DiskChap {
     /// The name that is sent as `CHAP_N`.
     pub user: String,
-    /// The secret.
+    /// The secret. The root may hold it [wrapped](crate::HasSecrets).
     pub secret: String,
 }
 
@@ -154,6 +157,9 @@ impl DiskChap {
             return Err(format!(
                 "a CHAP user has 1 to {CLIENT_NAME_BYTES_MAX} ASCII characters, without spaces"
             ));
+        }
+        if is_wrapped_secret(&self.secret) && self.secret.len() <= WRAPPED_CHAP_SECRET_BYTES_MAX {
+            return Ok(());
         }
         let has_control = self.secret.contains(char::is_control);
         if !DISK_CHAP_SECRET_BYTES.contains(&self.secret.len()) || has_control {

@@ -101,6 +101,8 @@ pub enum NodeRequest {
     Path(Box<crate::PathCall>),
     /// What makes hosts wait or fail there. Since protocol version 13.
     Conditions,
+    /// Get, draw or rewrap the key that wraps secrets. Since protocol version 13.
+    SecretsKey(crate::SecretsKeyRequest),
 }
 
 impl NodeRequest {
@@ -119,7 +121,7 @@ impl NodeRequest {
             Self::Keyed(_) => 10,
             Self::Share(_) => 11,
             Self::Path(_) => 12,
-            Self::Conditions => 13,
+            Self::Conditions | Self::SecretsKey(_) => 13,
             _ => 1,
         }
     }
@@ -219,6 +221,8 @@ pub enum NodeReply {
     Path(crate::PathUse),
     /// The answer to [`NodeRequest::Conditions`].
     Conditions(Box<crate::NodeConditions>),
+    /// To `SecretsKey`.
+    SecretsKey(crate::SecretsKeyReply),
 }
 
 envelope! {

@@ -42,7 +42,7 @@ impl RecordTable {
     pub const ACCESS_KEYS: Self = Self(9);
     /// Swift accounts. Level 6.
     pub const ACCOUNTS: Self = Self(10);
-    /// The rotation of the master key that has not finished. Level 8.
+    /// The rotation of the master key that has not finished (level 8), and the secrets keys (11).
     pub const KMS: Self = Self(11);
 }
 

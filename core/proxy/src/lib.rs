@@ -47,7 +47,7 @@ pub use attachment::disk::{IoError, VirtualDisk};
 pub use attachment::inflight::OperationTag;
 pub use attachment::lease::Lease;
 pub use cache::{CacheAudit, ClientCacheConfig};
-pub use cipher::{KeyRings, RingError, RowCipher, ask_proxies};
+pub use cipher::{KeyRings, RingError, RowCipher, SecretKeys, ask_proxies};
 pub use compaction::budget::SharedLimit;
 pub use compaction::compactor::{CompactError, Compacted, Compactor};
 pub use compaction::flattener::{FlattenProgress, Flattened};

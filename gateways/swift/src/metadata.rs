@@ -13,7 +13,7 @@ pub(crate) const ITEMS_MAX: usize = 90;
 pub(crate) const TOTAL_BYTES_MAX: usize = 4096;
 
 /// The items that sign temporary URLs. Whoever reads them can write.
-pub(crate) const TEMP_URL_KEYS: [&str; 2] = ["temp-url-key", "temp-url-key-2"];
+pub(crate) const TEMP_URL_KEYS: [&str; 2] = hedgerow_protocol::TEMP_URL_KEY_NAMES;
 
 /// Names in lower case, without their header's prefix.
 pub(crate) type Metadata = BTreeMap<String, String>;
@@ -63,7 +63,9 @@ pub(crate) fn apply(metadata: &mut Metadata, changes: &Metadata) -> Result<()> {
 
 pub(crate) fn show(response: &mut Response, kind: &str, metadata: &Metadata, with_keys: bool) {
     for (name, value) in metadata {
-        if with_keys || !TEMP_URL_KEYS.contains(&name.as_str()) {
+        if (with_keys && !hedgerow_protocol::is_wrapped_secret(value))
+            || !TEMP_URL_KEYS.contains(&name.as_str())
+        {
             response.set(&format!("x-{kind}-meta-{name}"), value);
         }
     }

@@ -24,11 +24,14 @@ impl AdminService {
             AlertsRequest::SetWebhook(url) => {
                 let checked = url.as_ref().map_or(Ok(()), WebhookUrl::check);
                 checked.map_err(AdminError::invalid)?;
-                let wanted = url.map(|url| WebhookRecord {
+                let mut wanted = url.map(|url| WebhookRecord {
                     url,
                     delivery: WebhookDelivery::default(),
                     extensions: Extensions::default(),
                 });
+                if let Some(wanted) = &mut wanted {
+                    self.wrap_given(wanted).await?;
+                }
                 self.update_record(TABLE, KEY, |_| Ok(wanted.clone()))
                     .await?
             }
@@ -37,8 +40,13 @@ impl AdminService {
                 return Err(AdminError::Refused(RefusalKind::FORBIDDEN, text));
             }
             AlertsRequest::NoteDelivery { url, delivery } => {
+                // The notifier has just been given the URL, so this node holds its key.
+                let has_url = |record: &WebhookRecord| {
+                    let mut record = record.clone();
+                    self.secret_keys.unwrap_held(&mut record) && record.url == url
+                };
                 let note = |mut record: Option<WebhookRecord>| {
-                    if let Some(record) = record.as_mut().filter(|record| record.url == url) {
+                    if let Some(record) = record.as_mut().filter(|record| has_url(record)) {
                         record.delivery = delivery.clone();
                     }
                     Ok(record)
@@ -46,6 +54,9 @@ impl AdminService {
                 self.update_record(TABLE, KEY, note).await?
             }
         };
+        if let Some(record) = &mut record {
+            self.unwrap_secrets(record).await?;
+        }
         if let Some(record) = record.as_mut().filter(|_| !is_notifier) {
             record.url = WebhookUrl(record.url.redacted());
         }

@@ -51,7 +51,9 @@ impl AdminService {
                 BackupReply::Targets(targets.map(|(_, one)| without_secrets(one)).collect())
             }
             BackupRequest::OpenTarget { name } => {
-                BackupReply::Targets(vec![self.backup_target(&name).await?])
+                let mut target = self.backup_target(&name).await?;
+                self.unwrap_secrets(&mut target).await?;
+                BackupReply::Targets(vec![target])
             }
             BackupRequest::AddTarget(target) => {
                 let added = self.add_backup_target(*target).await?;
@@ -99,6 +101,7 @@ impl AdminService {
         check_extensions(&target.extensions)?;
         check_label("backup target", &target.name, "").map_err(AdminError::invalid)?;
         target.created = self.env.wall();
+        self.wrap_given(&mut target).await?;
         if encode(&target).len() > RECORD_VALUE_BYTES_MAX {
             return Err(AdminError::invalid(format!(
                 "a backup target has at most {RECORD_VALUE_BYTES_MAX} bytes, with its keys and \

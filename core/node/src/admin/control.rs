@@ -40,8 +40,18 @@ impl ControlPlane for AdminService {
     fn account(&self, tenant: TenantId) -> Pending<'_, (Option<AccountRecord>, u64)> {
         Box::pin(async move {
             let key = tenant.0.to_be_bytes();
-            self.record(RecordTable::ACCOUNTS, &key).await
+            let found = self.record::<AccountRecord>(RecordTable::ACCOUNTS, &key);
+            let (mut record, revision) = found.await?;
+            if let Some(record) = &mut record {
+                // Most requests need no temp URL key, and one that is lost must be replaceable.
+                self.unwrap_secrets(record).await.ok();
+            }
+            Ok((record, revision))
         })
+    }
+
+    fn wrap_account<'a>(&'a self, record: &'a mut AccountRecord) -> Pending<'a, ()> {
+        Box::pin(self.wrap_secrets(record))
     }
 
     fn classes(&self) -> Pending<'_, Vec<ClassRecord>> {

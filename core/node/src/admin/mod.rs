@@ -31,6 +31,7 @@ pub(crate) mod resize;
 mod savings;
 mod scope;
 mod scrub;
+mod secrets;
 mod settings;
 mod shares;
 pub(crate) mod snapshots;
@@ -52,7 +53,7 @@ use hedgerow_protocol::{
     NodeRequest, NodeState, Principal, RefusalKind, Roles, RootAnswer, RootCommand, RootOutcome,
     RootQuery, RootRefusal, Topology, decode,
 };
-use hedgerow_proxy::{Proxy, Volumes};
+use hedgerow_proxy::{Proxy, SecretKeys, Volumes};
 
 use crate::admin::resize::Clearing;
 use crate::control::{AdminError, Pending};
@@ -75,6 +76,8 @@ pub(crate) struct AdminService {
     pub(crate) groups: GroupClient,
     /// This node's proxy, if it has one.
     pub(crate) proxy: Option<Proxy>,
+    /// Shared with its proxy, if it has one.
+    pub(crate) secret_keys: SecretKeys,
     /// What its gateways serve, if it has any.
     pub(crate) catalog: Option<Volumes>,
     /// The buckets, once the node serves.
@@ -120,6 +123,7 @@ impl AdminService {
     /// A service without a proxy or a signer.
     pub(crate) fn new(env: Env, rpc: Rpc, groups: GroupClient) -> Self {
         Self {
+            secret_keys: SecretKeys::new(env.clone(), groups.clone()),
             env,
             rpc,
             groups,

@@ -39,8 +39,12 @@ pub(crate) trait ControlPlane: Send + Sync {
     /// `None` if the key or its tenant does not exist.
     fn access_key<'a>(&'a self, id: &'a str) -> Pending<'a, Option<AccessKeyRecord>>;
 
-    /// A tenant's account record, and the revision to name in a change of it.
+    /// A tenant's account record, and the revision to name in a change of it. A temp URL key that
+    /// cannot be unwrapped stays wrapped.
     fn account(&self, tenant: TenantId) -> Pending<'_, (Option<AccountRecord>, u64)>;
+
+    /// Wraps the temp URL keys of a record that is to be stored.
+    fn wrap_account<'a>(&'a self, record: &'a mut AccountRecord) -> Pending<'a, ()>;
 
     /// The built-in classes, then the cluster's own.
     fn classes(&self) -> Pending<'_, Vec<ClassRecord>>;

@@ -13,8 +13,8 @@ use hedgerow_iscsi::{
     TargetCatalog, TargetDescription, target_name,
 };
 use hedgerow_ports::{OpenError, Peer};
-use hedgerow_protocol::{DiskChap, Export};
-use hedgerow_proxy::{VolumeCatalog, Volumes};
+use hedgerow_protocol::{DiskChap, Export, is_wrapped_secret};
+use hedgerow_proxy::{SecretKeys, VolumeCatalog, Volumes};
 
 use super::{Gateway, catalog, reachable};
 use crate::config::{Exports, IscsiConfig, NodeConfig};
@@ -39,6 +39,7 @@ pub(crate) async fn start(
     });
     let targets = Targets {
         catalog: catalog.clone(),
+        secret_keys: volumes.secret_keys().clone(),
         chap,
         portals: config.advertise.iter().cloned().collect(),
     };
@@ -102,6 +103,7 @@ impl Gateway for Portal {
 /// The exported disks as targets.
 struct Targets {
     catalog: VolumeCatalog,
+    secret_keys: SecretKeys,
     /// For the disks that have no CHAP account of their own.
     chap: Option<ChapCredentials>,
     /// What SendTargets shows; when empty, the address that the initiator connected to.
@@ -109,6 +111,9 @@ struct Targets {
 }
 
 fn account(chap: DiskChap) -> ChapAccount {
+    if is_wrapped_secret(&chap.secret) {
+        return ChapAccount::unavailable(chap.user);
+    }
     ChapAccount {
         user: chap.user,
         secret: chap.secret.into_bytes(),
@@ -124,7 +129,8 @@ impl TargetCatalog for Targets {
 
     fn find(&self, name: &str) -> Option<TargetDescription> {
         let listed = self.catalog.find(name.strip_prefix(TARGET_NAME_PREFIX)?)?;
-        let rules = self.catalog.rules(&listed.record.name)?;
+        let mut rules = self.catalog.rules(&listed.record.name)?;
+        self.secret_keys.unwrap_held(&mut rules);
         let own = rules.chap.map(|chap| ChapCredentials {
             initiator: account(chap),
             target: rules.mutual_chap.map(account),
@@ -154,7 +160,17 @@ impl TargetCatalog for Targets {
         match target.map(|target| target.strip_prefix(TARGET_NAME_PREFIX)) {
             // No list can hold a target of another naming authority.
             Some(None) => Box::pin(std::future::ready(Ok(()))),
-            disk => Box::pin(self.catalog.refresh_for(disk.flatten(), peer)),
+            disk => Box::pin(async move {
+                self.catalog.refresh_for(disk.flatten(), peer).await?;
+                let disk = disk
+                    .flatten()
+                    .filter(|disk| self.catalog.is_visible(disk, peer));
+                if let Some(mut rules) = disk.and_then(|disk| self.catalog.rules(disk)) {
+                    // This gets their key. Without it, `find` has the login told to retry.
+                    self.secret_keys.unwrap(&mut rules).await.ok();
+                }
+                Ok(())
+            }),
         }
     }
 

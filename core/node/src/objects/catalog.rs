@@ -213,10 +213,11 @@ impl Catalog {
         }))
     }
 
-    pub(super) async fn set_account(&self, account: Account) -> Result<(), ObjectError> {
+    pub(super) async fn set_account(&self, mut account: Account) -> Result<(), ObjectError> {
         let control = self.control().await?;
         // The root itself takes a record of any table.
         control.check_level(LEVEL_OBJECTS).await.map_err(failed)?;
+        (control.wrap_account(&mut account.record).await).map_err(failed)?;
         let value = encode(&account.record).to_vec();
         if value.len() > RECORD_VALUE_BYTES_MAX {
             let text = format!("an account's metadata has at most {RECORD_VALUE_BYTES_MAX} bytes");

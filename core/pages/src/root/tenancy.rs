@@ -12,8 +12,9 @@ mod tenants;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{FamilyId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AccessRules, DiskRecord, DiskTenancy, LEVEL_CLUSTERED, NewDisk, PolicyChange, RefusalKind,
-    RootOutcome, RootRefusal, SetPolicy, TAG_SCSI_OPTIONS, TenancyCommand, check_label, encode,
+    AccessRules, DiskRecord, DiskTenancy, LEVEL_CLUSTERED, LEVEL_GUARDS, NewDisk, PolicyChange,
+    RefusalKind, RootOutcome, RootRefusal, SetPolicy, TAG_SCSI_OPTIONS, TenancyCommand,
+    check_label, encode,
 };
 
 pub(super) use self::query::{answer, fill};
@@ -94,6 +95,13 @@ fn check(view: &dyn View, tenancy: &DiskTenancy, is_share: bool) -> Result<(), S
         }
         if is_share {
             return Err(invalid("a share has no SCSI options").into());
+        }
+    }
+    if tenancy.rules.has_wrapped_secret() {
+        // Older replicas refuse it too, for its control character.
+        let (needed, committed) = (LEVEL_GUARDS, tables::feature_level(view)?);
+        if committed < needed {
+            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
         }
     }
     if let Some(class) = &tenancy.class {

@@ -94,7 +94,8 @@ pub struct AccessKeyView {
 /// An access key as [`crate::RecordTable::ACCESS_KEYS`] stores it, under its id.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKeyRecord {
-    /// In the clear, since a signature can only be verified with it.
+    /// Not a hash, since a signature can only be verified with it. The root may hold it
+    /// [wrapped](crate::HasSecrets).
     pub secret: String,
     /// Everything else, with the extensions.
     pub view: AccessKeyView,

@@ -226,7 +226,16 @@ impl KeyRings {
         master: &str,
         secret: &Secret,
     ) -> Result<WrappedKeys, KeyError> {
-        let (service, context) = (self.env.key_service()?, context(ring));
+        self.wrap_for(&context(ring), master, secret).await
+    }
+
+    pub(super) async fn wrap_for(
+        &self,
+        context: &str,
+        master: &str,
+        secret: &Secret,
+    ) -> Result<WrappedKeys, KeyError> {
+        let service = self.env.key_service()?;
         let wrapping = service.wrap(master, context.as_bytes(), secret.expose());
         let mut keys = WrappedKeys {
             master: master.to_owned(),
@@ -237,15 +246,23 @@ impl KeyRings {
             keys.wrapped = secret.expose().to_vec();
         }
         // A service that cannot undo its own work would lose all data under these keys.
-        self.unwrap(ring, &keys).await?;
+        self.unwrap_for(context, &keys).await?;
         Ok(keys)
     }
 
     async fn unwrap(&self, ring: KeyRingId, keys: &WrappedKeys) -> Result<Secret, KeyError> {
+        self.unwrap_for(&context(ring), keys).await
+    }
+
+    pub(super) async fn unwrap_for(
+        &self,
+        context: &str,
+        keys: &WrappedKeys,
+    ) -> Result<Secret, KeyError> {
         if active(Mutant::KeysStoredUnwrapped) {
             return Ok(Secret::new(keys.wrapped.clone()));
         }
-        let (service, context) = (self.env.key_service()?, context(ring));
+        let service = self.env.key_service()?;
         let unwrapping = service.unwrap(&keys.master, context.as_bytes(), &keys.wrapped);
         let secret = self.call("unwrap", unwrapping).await?;
         if check_value(&secret) == keys.check || active(Mutant::KeyCheckSkipped) {
@@ -306,7 +323,7 @@ fn context(ring: KeyRingId) -> String {
     format!("hedgerow key ring {}", ring.0)
 }
 
-fn check_value(secret: &Secret) -> [u8; 16] {
+pub(super) fn check_value(secret: &Secret) -> [u8; 16] {
     let hash = blake3::derive_key("hedgerow key ring check value", secret.expose());
     *hash.first_chunk().expect("16 of 32 bytes")
 }

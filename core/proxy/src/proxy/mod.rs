@@ -29,7 +29,7 @@ use crate::attachment::lease::Lease;
 use crate::attachment::pause::Pauses;
 use crate::attachment::term::{Term, grant_of};
 use crate::cache::{ClientCache, ClientCacheConfig};
-use crate::cipher::{HeldKeys, Keys};
+use crate::cipher::{HeldKeys, Keys, SecretKeys};
 use crate::compaction::budget::Budget;
 use crate::compaction::compactor::Compactor;
 use crate::dedup::DedupPool;
@@ -111,6 +111,7 @@ struct Inner {
     gate: OnceLock<crate::Gate>,
     holds: Holds,
     held_keys: HeldKeys,
+    secret_keys: SecretKeys,
     pauses: Pauses,
     stalls: Arc<Stalls>,
     state: Mutex<State>,
@@ -154,6 +155,7 @@ impl Proxy {
             client_cache: OnceLock::new(),
             dedup_pool: OnceLock::new(),
             metrics: IoMetrics::new(env.clone(), node),
+            secret_keys: SecretKeys::new(env.clone(), groups.clone()),
             env: env.clone(),
             rpc,
             groups,
@@ -197,6 +199,12 @@ impl Proxy {
     #[must_use]
     pub fn groups(&self) -> &GroupClient {
         &self.0.groups
+    }
+
+    /// The keys with which its node unwraps the secrets in the root's metadata.
+    #[must_use]
+    pub fn secret_keys(&self) -> &SecretKeys {
+        &self.0.secret_keys
     }
 
     pub(crate) fn heat(&self) -> &UnreportedHeat {

@@ -131,6 +131,12 @@ impl Volumes {
         VolumeCatalog::new(self.clone(), Arc::new(is_exported))
     }
 
+    /// The keys that unwrap the CHAP secrets in [`VolumeCatalog::rules`].
+    #[must_use]
+    pub fn secret_keys(&self) -> &crate::SecretKeys {
+        self.0.proxy.secret_keys()
+    }
+
     /// Whether the disk list has been loaded at least once.
     #[must_use]
     pub fn is_loaded(&self) -> bool {

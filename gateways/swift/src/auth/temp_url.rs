@@ -4,7 +4,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use hedgerow_protocol::IpRange;
+use hedgerow_protocol::{IpRange, ObjectError, is_wrapped_secret};
 use hmac::Hmac;
 use hyper::Method;
 use hyper::header::HeaderName;
@@ -61,6 +61,10 @@ pub(super) async fn verify(
         let bucket = names.bucket(tenant.id, container).await?;
         let settings = Settings::of(bucket.ok_or_else(invalid)?.config());
         if !claim.is_signed_with(&settings.metadata) {
+            if (account.record.metadata.values()).any(|value| is_wrapped_secret(value)) {
+                let text = "the key service (KMS) is needed to verify this URL, and is unavailable";
+                return Err(ObjectError::Unavailable(text.into()).into());
+            }
             return Err(invalid());
         }
         Some(container.to_owned())
@@ -128,8 +132,8 @@ impl Claim {
             64 => hmac::<Hmac<Sha256>>,
             _ => hmac::<Hmac<Sha512>>,
         };
-        let mut keys = TEMP_URL_KEYS.iter().filter_map(|name| metadata.get(*name));
-        keys.any(|key| {
+        let keys = TEMP_URL_KEYS.iter().filter_map(|name| metadata.get(*name));
+        keys.filter(|key| !is_wrapped_secret(key)).any(|key| {
             self.messages.iter().any(|message| {
                 let expected = hex::encode(sign(key, message));
                 expected.as_bytes().ct_eq(self.signature.as_bytes()).into()

@@ -197,6 +197,24 @@ async fn a_temporary_url_opens_one_object_for_one_method() {
 }
 
 #[tokio::test]
+async fn a_key_that_is_still_wrapped_signs_nothing_is_not_shown_and_can_be_replaced() {
+    let (site, owner) = Site::new().await;
+    owner.put("/box/a", "private").await;
+    let (name, wrapped) = ("x-account-meta-temp-url-key", "\u{0}1:AAAA");
+    let mut account = site.cluster.account(Some("acme")).await.unwrap().unwrap();
+    (account.record.metadata).insert("temp-url-key".into(), wrapped.into());
+    site.cluster.set_account(account).await.unwrap();
+    let message = "GET\n9\n/v1/AUTH_acme/box/a";
+    let line = |key| format!("GET /box/a?{}", signature(key, message));
+    for key in [wrapped, "k"] {
+        site.user("").check(&line(key), &[], "", 503).await;
+    }
+    assert_eq!(owner.check("HEAD /", &[], "", 204).await.header(name), "");
+    owner.check("POST /", &[(name, "k")], "", 204).await;
+    site.user("").check(&line("k"), &[], "", 200).await;
+}
+
+#[tokio::test]
 async fn the_key_of_a_container_opens_no_segment_in_another() {
     let (site, owner) = Site::new().await;
     owner.put("/box/a", "private").await;

@@ -76,9 +76,31 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<()> {
         );
     }
     first.ask("disk delete db")?;
+    check_secret_is_wrapped(&first, &folder.join("first"))?;
     drop(first);
     check_nothing_readable(folder)?;
     restore(folder, &full)
+}
+
+/// The nodes' files have the id of the access key that rclone has used, but not its secret.
+fn check_secret_is_wrapped(site: &Site, own: &Path) -> anyhow::Result<()> {
+    for (field, code) in [("id", 0), ("secret", 1)] {
+        let text = site.access_key[field].as_str().context("no access key")?;
+        let found = Command::new("grep")
+            .args(["-rqaF", text])
+            .arg(own)
+            .status()?;
+        ensure!(
+            found.code() == Some(code),
+            "grep for the key's {field}: {found}"
+        );
+    }
+    let secrets = &site.ask("kms status")?["secrets"];
+    ensure!(
+        secrets["wrapped"] == 1 && secrets["clear"] == 0,
+        "{secrets}"
+    );
+    Ok(())
 }
 
 /// No file of the repository has the image's bytes, the hash of a chunk of it, an object's name or a

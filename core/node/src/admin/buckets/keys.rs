@@ -55,8 +55,19 @@ fn check_room(live: &[AccessKeyView], tenant: TenantId) -> Result<(), AdminError
 }
 
 impl AdminService {
-    /// The key with this id, unless it or its tenant was deleted. Linearizable.
+    /// The key with this id and its clear secret, unless it or its tenant was deleted. Linearizable.
     pub(crate) async fn access_key(&self, id: &str) -> Result<Option<AccessKeyRecord>, AdminError> {
+        let Some(mut record) = self.stored_key(id).await? else {
+            return Ok(None);
+        };
+        // The client is not authenticated yet, so it is not told where the key service is.
+        let text = "the key service (KMS) is needed to verify this access key, and is unavailable";
+        let unwrapped = self.unwrap_secrets(&mut record).await;
+        unwrapped.map_err(|_| AdminError::TryAgain(text.into()))?;
+        Ok(Some(record))
+    }
+
+    async fn stored_key(&self, id: &str) -> Result<Option<AccessKeyRecord>, AdminError> {
         if id.len() != ACCESS_KEY_ID_BYTES {
             return Ok(None);
         }
@@ -170,10 +181,11 @@ impl AdminService {
     }
 
     async fn store_key(&self, view: &AccessKeyView, new: &NewAccessKey) -> Result<(), AdminError> {
-        let record = AccessKeyRecord {
+        let mut record = AccessKeyRecord {
             secret: new.secret.clone(),
             view: view.clone(),
         };
+        self.wrap_given(&mut record).await?;
         let command = RootCommand::ChangeRecord(RecordChange {
             table: TABLE,
             key: view.id.clone().into_bytes(),
@@ -219,7 +231,7 @@ impl AdminService {
         id: &str,
         name: &str,
     ) -> Result<BucketReply, AdminError> {
-        let Some(AccessKeyRecord { view, .. }) = self.access_key(id).await? else {
+        let Some(AccessKeyRecord { view, .. }) = self.stored_key(id).await? else {
             return Ok(BucketReply::Done);
         };
         // The audit log records the name, so it must be that of the key which is deleted.

@@ -155,11 +155,14 @@ impl AdminService {
         }
         let survey = self.survey_keys(&census.check()).await?;
         let (node, is_ours) = (worker(&survey)?, |one: &Rotation| one.to == master);
-        let master = master.clone();
-        let progress = match self.call_kms(node, KmsCall::Rewrap { master }).await {
+        let call = KmsCall::Rewrap {
+            master: master.clone(),
+        };
+        let mut progress = match self.call_kms(node, call).await {
             Some(KmsAnswer::Rewrapped(progress)) => progress,
             other => return Err(failed(node, other)),
         };
+        Box::pin(self.rewrap_secrets_keys(node, &master, &mut progress)).await?;
         if progress.left == 0 {
             let finish = |present: Option<Rotation>| Ok(present.filter(|one| !is_ours(one)));
             self.update_record(RecordTable::KMS, RECORD, finish).await?;

@@ -34,11 +34,12 @@ impl AdminService {
         }
         let class = self.class_of(edit).await?;
         let rules = parent.access_rules().map_err(AdminError::invalid)?;
-        let tenancy = DiskTenancy {
+        let mut tenancy = DiskTenancy {
             tenant: self.tenant_of(edit, record.tenant, owner).await?,
             class: edit.class.applied_to(parent.labels().class),
             rules: settings::rules(edit, class.as_ref(), rules, owner.is_some())?,
         };
+        self.wrap_chap(edit, &mut tenancy.rules).await?;
         let policy = settings::clone_policy(edit, class.as_ref(), &record.policy)?;
         let data_centres = match &edit.data_centres {
             Some(names) => names.clone(),

@@ -67,11 +67,12 @@ impl AdminService {
         services::check_disk_fields(edit)?;
         let named = self.class_of(edit).await?;
         let (class, none) = (named.as_ref(), AccessRules::default());
-        let tenancy = DiskTenancy {
+        let mut tenancy = DiskTenancy {
             tenant: (self.tenant_of(edit, owner.unwrap_or_default(), owner)).await?,
             class: class.map(|class| class.name.clone()),
             rules: settings::rules(edit, class, none, owner.is_some())?,
         };
+        self.wrap_chap(edit, &mut tenancy.rules).await?;
         let policy = settings::new_policy(edit, class);
         if tenancy.rules.scsi().csv && policy.block_size > CSV_BLOCK_BYTES_MAX {
             let text = "Windows needs a block size of 512 or 4096 for a Cluster Shared Volume";
@@ -141,13 +142,14 @@ impl AdminService {
         }
         let present = entry.access_rules().map_err(AdminError::invalid)?;
         let former = (entry.labels().tenant, present.clone());
-        let tenancy = DiskTenancy {
+        let mut tenancy = DiskTenancy {
             tenant: self.tenant_of(edit, entry.record.tenant, owner).await?,
             class: edit.class.applied_to(entry.labels().class),
             rules: settings::rules(edit, class.as_ref(), present, owner.is_some())?,
         };
         let is_moved = tenancy.tenant != entry.record.tenant && !entry.options.is_bucket();
         let kept = kept_rules_warning(name, former, &tenancy.rules).filter(|_| is_moved);
+        self.wrap_chap(edit, &mut tenancy.rules).await?;
         let command = TenancyCommand::ChangeDisk {
             disk,
             revision,

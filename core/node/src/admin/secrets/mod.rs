@@ -1,0 +1,81 @@
+//! The secrets in the root's metadata: wraps them on their way in, and unwraps them for use.
+//!
+//! `sweep` wraps those that were stored in the clear, and `census` counts them.
+//!
+//! Invariants: a client cannot supply a secret in its wrapped form, so it cannot have another's
+//! unwrapped; deleting or replacing a secret never needs its key; a missing key is a retryable error.
+
+mod census;
+mod sweep;
+
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_protocol::{AccessRules, DiskEdit, Edit, HasSecrets, is_wrapped_secret};
+use hedgerow_proxy::RingError;
+
+use super::{AdminError, AdminService};
+
+fn unavailable(error: &RingError) -> AdminError {
+    AdminError::TryAgain(match error {
+        RingError::Group(error) => format!("{error}; is a majority of the nodes up?"),
+        _ => format!(
+            "secrets are stored wrapped, and their key is not available: {error}; see `hedgerow \
+             kms status`"
+        ),
+    })
+}
+
+fn check_clear(secret: &str) -> Result<(), AdminError> {
+    match is_wrapped_secret(secret) {
+        true => Err(AdminError::invalid("a secret has no control characters")),
+        false => Ok(()),
+    }
+}
+
+impl AdminService {
+    /// Wraps the secrets of `value`, all of which a client has given.
+    pub(super) async fn wrap_given(&self, value: &mut dyn HasSecrets) -> Result<(), AdminError> {
+        for secret in value.secrets_mut() {
+            check_clear(secret)?;
+        }
+        self.wrap_secrets(value).await
+    }
+
+    /// Wraps those secrets of `value` that are in the clear.
+    pub(super) async fn wrap_secrets(&self, value: &mut dyn HasSecrets) -> Result<(), AdminError> {
+        if active(Mutant::SecretsStoredInClear) {
+            return Ok(());
+        }
+        let wrapped = self.secret_keys.wrap(value).await;
+        wrapped.map_err(|error| unavailable(&error))
+    }
+
+    pub(super) async fn unwrap_secrets(
+        &self,
+        value: &mut dyn HasSecrets,
+    ) -> Result<(), AdminError> {
+        let unwrapped = self.secret_keys.unwrap(value).await;
+        unwrapped.map_err(|error| unavailable(&error))
+    }
+
+    /// Wraps the secrets of `rules`, which `edit` has led to. An edit that sets no secret needs no
+    /// key, and neither does a clone that inherits CHAP.
+    pub(super) async fn wrap_chap(
+        &self,
+        edit: &DiskEdit,
+        rules: &mut AccessRules,
+    ) -> Result<(), AdminError> {
+        let mut is_given = false;
+        for account in [&edit.chap, &edit.mutual_chap] {
+            if let Edit::Set(account) = account {
+                check_clear(&account.secret)?;
+                is_given = true;
+            }
+        }
+        if is_given {
+            self.wrap_secrets(rules).await?;
+            // Only now can a new secret be compared with a wrapped one that stays.
+            rules.check().map_err(AdminError::invalid)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,385 @@
+//! Wrapped secrets through whole nodes: on their drives, in an outage, a rotation and an upgrade.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hedgerow_admin::{AdminClient, AdminError, ErrorCode, KmsNodeState, KmsStatus, RotationSpec};
+use hedgerow_env::{BoxFuture, KeyError, KeyService, Secret};
+use hedgerow_iscsi::initiator::{ConnectError, InitiatorConfig, InitiatorSession, SessionError};
+use hedgerow_iscsi::{ChapAccount, ChapCredentials, target_name};
+use hedgerow_net::VersionRange;
+use hedgerow_protocol::{
+    LEVEL_CLUSTERED, LEVEL_GUARDS, ObjectError, Roles, S3Access, S3Secret, WebhookDelivery,
+    WebhookUrl, is_wrapped_secret,
+};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, from_value, json};
+
+use super::cluster::{A_WHILE, Cluster, Machine};
+
+const KEY: &str = "Access0Key0Secret0Of0Forty0Letters000000";
+const CHAP: &str = "the-initiators-secret";
+const MUTUAL: &str = "the-targets-own-secret";
+const TARGET: &str = "the-backup-targets-secret";
+const TOKEN: &str = "the-backup-session-token";
+const TEMP_URL: &str = "the-key-of-temporary-urls";
+const WEBHOOK: &str = "https://hooks.example.org/the-webhooks-key";
+const ALL: [&str; 7] = [KEY, CHAP, MUTUAL, TARGET, TOKEN, TEMP_URL, WEBHOOK];
+
+const AUTHENTICATION_FAILURE: u16 = 0x0201;
+const SERVICE_UNAVAILABLE: u16 = 0x0301;
+
+/// Wraps by XOR with the length of the master key's name, and authenticates nothing.
+#[derive(Default)]
+struct Service(Mutex<Behaviour>);
+
+#[derive(Default)]
+struct Behaviour {
+    is_down: bool,
+    has_wrong_keys: bool,
+    lost: Option<&'static str>,
+    calls: usize,
+}
+
+impl Service {
+    fn with<T>(&self, act: impl FnOnce(&mut Behaviour) -> T) -> T {
+        act(&mut self.0.lock().unwrap())
+    }
+
+    fn xor(&self, master: &str, bytes: &[u8]) -> Result<Vec<u8>, KeyError> {
+        self.with(|it| {
+            it.calls += 1;
+            if it.is_down {
+                return Err(KeyError::Unavailable("connection refused".into()));
+            }
+            if it.lost == Some(master) {
+                return Err(KeyError::UnknownKey(master.into()));
+            }
+            let key = u8::try_from(master.len()).unwrap() + u8::from(it.has_wrong_keys);
+            Ok(bytes.iter().map(|byte| byte ^ key).collect())
+        })
+    }
+}
+
+impl KeyService for Service {
+    fn describe(&self) -> String {
+        "the test's key service".into()
+    }
+
+    fn first_key(&self) -> BoxFuture<'_, Result<String, KeyError>> {
+        Box::pin(async { Ok("a".into()) })
+    }
+
+    fn next_key<'a>(&'a self, current: &'a str) -> BoxFuture<'a, Result<String, KeyError>> {
+        Box::pin(async move { Ok(format!("{current}x")) })
+    }
+
+    fn wrap<'a>(
+        &'a self,
+        master: &'a str,
+        _context: &'a [u8],
+        secret: &'a [u8],
+    ) -> BoxFuture<'a, Result<Vec<u8>, KeyError>> {
+        Box::pin(async move { self.xor(master, secret) })
+    }
+
+    fn unwrap<'a>(
+        &'a self,
+        master: &'a str,
+        _context: &'a [u8],
+        wrapped: &'a [u8],
+    ) -> BoxFuture<'a, Result<Secret, KeyError>> {
+        Box::pin(async move { self.xor(master, wrapped).map(Secret::new) })
+    }
+}
+
+fn form<T: DeserializeOwned>(json: Value) -> T {
+    from_value(json).unwrap()
+}
+
+/// Three nodes that store. Those that are added later have only a proxy, with a portal.
+async fn stores(mut cluster: Cluster) -> (Cluster, [Machine; 3]) {
+    cluster.roles = Roles::PAGES.with(Roles::HBLOCK);
+    let (mut cluster, stores) = cluster.with_three().await;
+    (cluster.roles, cluster.has_portals) = (Roles::PROXY, true);
+    (cluster, stores)
+}
+
+/// The stores, and `n4` with the key service.
+async fn stage() -> (Cluster, [Machine; 3], Machine, Arc<Service>) {
+    let (mut cluster, stores) = stores(Cluster::empty()).await;
+    let service = Arc::new(Service::default());
+    cluster.key_service = Some(service.clone());
+    let front = cluster.add(4).await;
+    (cluster, stores, front, service)
+}
+
+async fn put_key(admin: &AdminClient, secret: &str) -> Result<String, AdminError> {
+    let new = form(json!({"name": "app"}));
+    Ok(admin.put_access_key(&new, secret).await?.id)
+}
+
+async fn set_access(admin: &AdminClient, access: Value) -> Result<(), AdminError> {
+    let seen = admin.show_disk("db").await.unwrap();
+    let change = form(json!({"access": access}));
+    admin.change_disk(&seen, change).await.map(drop)
+}
+
+async fn set_temp_url_key(machine: &Machine, key: &str) {
+    let store = machine.node.objects();
+    let mut account = store.service().account(None).await.unwrap().unwrap();
+    (account.record.metadata).insert("temp-url-key".into(), key.into());
+    store.service().set_account(account).await.unwrap();
+}
+
+async fn temp_url_key(machine: &Machine) -> String {
+    let account = machine.node.objects().service().account(None).await;
+    account.unwrap().unwrap().record.metadata["temp-url-key"].clone()
+}
+
+/// Stores one secret of each kind through `machine`, and returns the access key's id.
+async fn store_all(machine: &Machine) -> String {
+    let admin = machine.admin();
+    let id = put_key(&admin, KEY).await.unwrap();
+    let access = json!({"chap": {"user": "host", "secret": CHAP}});
+    let spec = json!({"name": "db", "size_bytes": 1 << 20, "access": access});
+    admin.provision_disk(form(spec), None).await.unwrap();
+    let mutual = json!({"mutual_chap": {"user": "storage", "secret": MUTUAL}});
+    set_access(&admin, mutual).await.unwrap();
+    let access = S3Access {
+        secret_access_key: S3Secret(TARGET.into()),
+        session_token: Some(S3Secret(TOKEN.into())),
+        ..S3Access::default()
+    };
+    let added = admin.add_backup_target("far".into(), "s3://b".into(), Some(access), None);
+    added.await.unwrap();
+    set_temp_url_key(machine, TEMP_URL).await;
+    admin.set_webhook(Some(WEBHOOK.into())).await.unwrap();
+    id
+}
+
+/// A session with mutual CHAP at the node `number`, or the status that refused it.
+async fn log_in(
+    cluster: &Cluster,
+    (number, disk): (u64, &str),
+    secret: &str,
+) -> Result<InitiatorSession, u16> {
+    let account = |user: &str, secret: &str| ChapAccount {
+        user: user.into(),
+        secret: secret.into(),
+    };
+    let mut config = InitiatorConfig::new("iqn.x:host", &target_name(disk).unwrap());
+    config.chap = Some(ChapCredentials {
+        initiator: account("host", secret),
+        target: Some(account("storage", MUTUAL)),
+    });
+    match InitiatorSession::connect(&cluster.env, &format!("n{number}:3260"), config).await {
+        Ok(session) => Ok(session),
+        Err(ConnectError::Session(SessionError::Refused { status })) => Err(status),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+async fn key_secret(machine: &Machine, id: &str) -> Result<String, ObjectError> {
+    let key = machine.node.objects().service().access_key(id).await?;
+    Ok(key.unwrap().secret.clone())
+}
+
+/// The proxy node `number` has every secret of [`store_all`].
+async fn check_all(cluster: &Cluster, (number, machine): (u64, &Machine), id: &str) {
+    let admin = machine.admin();
+    assert_eq!(key_secret(machine, id).await.unwrap(), KEY);
+    assert_eq!(log_in(cluster, (number, "db"), CHAP).await.err(), None);
+    let wrong = log_in(cluster, (number, "db"), "another-secret").await;
+    assert_eq!(wrong.err(), Some(AUTHENTICATION_FAILURE));
+    let access = admin.open_backup_target("far").await.unwrap().s3.unwrap();
+    assert_eq!(access.secret_access_key.0, TARGET);
+    assert_eq!(access.session_token.unwrap().0, TOKEN);
+    assert_eq!(temp_url_key(machine).await, TEMP_URL);
+    let webhook = admin.webhook_record().await.unwrap().unwrap();
+    assert_eq!(webhook.url.0, WEBHOOK);
+}
+
+/// Those of `texts` that some file of `machine` has.
+fn on_drive<'a>(machine: &Machine, texts: &[&'a str]) -> Vec<&'a str> {
+    let mut all = String::new();
+    for path in machine.disk.paths("") {
+        let content = machine.disk.content(&path);
+        // Most of a journal is zeros.
+        let pages = content.chunks(4096).filter(|page| **page != [0; 4096]);
+        all += &String::from_utf8_lossy(&pages.collect::<Vec<_>>().concat());
+    }
+    (texts.iter().copied().filter(|text| all.contains(text))).collect()
+}
+
+async fn status(machine: &Machine) -> KmsStatus {
+    machine.admin().kms_status().await.unwrap()
+}
+
+/// How many secrets are wrapped, and how many in the clear.
+async fn counts(machine: &Machine) -> (u64, u64) {
+    let secrets = status(machine).await.secrets.unwrap();
+    (secrets.wrapped, secrets.clear)
+}
+
+async fn masters_in_use(machine: &Machine) -> Vec<String> {
+    let keys = status(machine).await.keys_in_use.into_iter();
+    keys.map(|key| key.name).collect()
+}
+
+async fn rotate(admin: &AdminClient) -> Result<(), AdminError> {
+    let begun = admin.begin_rotation(RotationSpec::default()).await?;
+    assert_eq!(admin.continue_rotation(begun).await?.left, Some(0));
+    Ok(())
+}
+
+fn problem(machine: &Machine) -> Option<KeyError> {
+    machine.node.proxy().unwrap().secret_keys().problem()
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_file_has_a_secret_and_nodes_without_a_key_service_use_them_all() {
+    let (mut cluster, stores, front, service) = stage().await;
+    cluster.key_service = None;
+    let plain = cluster.add(5).await;
+    let (id, admin) = (store_all(&stores[0]).await, stores[1].admin());
+    let clone = admin.clone_disk("db", form(json!({"name": "copy"})), None);
+    clone.await.unwrap();
+    let delivery = WebhookDelivery {
+        error: Some("refused".into()),
+        ..WebhookDelivery::default()
+    };
+    let url = WebhookUrl(WEBHOOK.into());
+    stores[0]
+        .admin()
+        .note_delivery(url, delivery)
+        .await
+        .unwrap();
+    assert_eq!(admin.webhook().await.unwrap().error.unwrap(), "refused");
+    assert_eq!(counts(&front).await, (9, 0));
+
+    let same = json!({"chap": {"user": "host", "secret": MUTUAL}});
+    let refusal = set_access(&admin, same).await.unwrap_err();
+    assert!(refusal.message.contains("must differ"), "{refusal}");
+    let as_if_wrapped = json!({"chap": {"user": "host", "secret": "\u{0}1:AAAAAAAAAAAAAAAA"}});
+    let refusal = set_access(&admin, as_if_wrapped).await.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::Invalid);
+
+    let calls = service.with(|it| it.calls);
+    check_all(&cluster, (4, &front), &id).await;
+    check_all(&cluster, (5, &plain), &id).await;
+    assert_eq!(log_in(&cluster, (5, "copy"), CHAP).await.err(), None);
+    assert_eq!(service.with(|it| it.calls), calls);
+    for machine in &stores {
+        assert_eq!(on_drive(machine, &[&ALL[..], &[&id]].concat()), [&id]);
+    }
+
+    // With a wrong key, a node is reported and still serves.
+    service.with(|it| it.has_wrong_keys = true);
+    cluster.key_service = Some(service);
+    let front = cluster.restart(4, front).await;
+    check_all(&cluster, (4, &front), &id).await;
+    assert_eq!(status(&front).await.nodes[0].state, KmsNodeState::Failing);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_the_key_service_a_node_goes_on_or_has_its_clients_retry() {
+    let (cluster, _stores, front, service) = stage().await;
+    service.with(|it| it.is_down = true);
+    let refusal = put_key(&front.admin(), KEY).await.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::Unavailable);
+    service.with(|it| it.is_down = false);
+    let id = store_all(&front).await;
+    service.with(|it| it.is_down = true);
+    check_all(&cluster, (4, &front), &id).await;
+    assert_eq!(problem(&front), None);
+
+    let front = cluster.restart(4, front).await;
+    let refusal = key_secret(&front, &id).await;
+    assert!(matches!(refusal, Err(ObjectError::Unavailable(_))));
+    for secret in [CHAP, ""] {
+        let login = log_in(&cluster, (4, "db"), secret).await;
+        assert_eq!(login.err(), Some(SERVICE_UNAVAILABLE));
+    }
+    assert!(matches!(problem(&front), Some(KeyError::Unavailable(_))));
+    let masking = json!({"initiators": ["iqn.x:host"]});
+    set_access(&front.admin(), masking).await.unwrap();
+
+    service.with(|it| it.is_down = false);
+    cluster.env.sleep(A_WHILE).await;
+    assert_eq!(problem(&front), None);
+    check_all(&cluster, (4, &front), &id).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rotation_frees_the_old_master_key_and_secrets_of_a_lost_one_can_be_replaced() {
+    let (cluster, _stores, front, service) = stage().await;
+    let id = store_all(&front).await;
+    let begun = front.admin().begin_rotation(RotationSpec::default()).await;
+    assert_eq!(begun.unwrap().master_key, "ax");
+    assert_eq!(masters_in_use(&front).await, ["a"]);
+    // The node still holds the secrets key.
+    service.with(|it| it.lost = Some("a"));
+    rotate(&front.admin()).await.unwrap();
+    assert_eq!(masters_in_use(&front).await, ["ax"]);
+    let front = cluster.restart(4, front).await;
+    check_all(&cluster, (4, &front), &id).await;
+
+    service.with(|it| it.lost = Some("ax"));
+    let front = cluster.restart(4, front).await;
+    let admin = front.admin();
+    let refusal = rotate(&admin).await.unwrap_err();
+    assert!(refusal.message.contains("delete or replace"), "{refusal}");
+    let stranded = status(&front).await.secrets.unwrap().under_former_keys;
+    assert_eq!(stranded.len(), 5, "{stranded:?}");
+    assert!(is_wrapped_secret(&temp_url_key(&front).await));
+
+    let key = admin.access_keys().await.unwrap().remove(0);
+    admin.delete_access_key(&key).await.unwrap();
+    admin.remove_backup_target("far").await.unwrap();
+    let disk = admin.show_disk("db").await.unwrap().disk;
+    set_access(&admin, json!({"chap": null})).await.unwrap();
+    admin.delete_disk(&disk).await.unwrap();
+    store_all(&front).await;
+    rotate(&admin).await.unwrap();
+    assert_eq!(masters_in_use(&front).await, ["axx"]);
+    assert_eq!(status(&front).await.nodes[0].state, KmsNodeState::Ok);
+    check_all(&cluster, (4, &front), &id).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn existing_secrets_are_wrapped_after_the_upgrade_and_sessions_stay() {
+    let mut cluster = Cluster::empty();
+    cluster.versions = VersionRange {
+        newest: 3,
+        ..VersionRange::SPOKEN
+    };
+    let (mut cluster, [n1, n2, n3]) = cluster.with_three().await;
+    (cluster.versions, cluster.has_portals) = (VersionRange::SPOKEN, true);
+    let (n1, n2) = (cluster.restart(1, n1).await, cluster.restart(2, n2).await);
+    cluster.key_service = Some(Arc::new(Service::default()));
+    let _n3 = cluster.restart(3, n3).await;
+    n1.admin().finalise(LEVEL_CLUSTERED, false).await.unwrap();
+    let id = store_all(&n1).await;
+    let session = log_in(&cluster, (2, "db"), CHAP).await.unwrap();
+    cluster.env.sleep(Duration::from_secs(10)).await;
+    assert_eq!(counts(&n1).await, (0, 7));
+    assert_eq!(on_drive(&n1, &ALL), ALL);
+
+    n1.admin().finalise(LEVEL_GUARDS, false).await.unwrap();
+    cluster.env.sleep(A_WHILE).await;
+    assert_eq!(counts(&n1).await, (7, 0));
+    session.geometry().await.unwrap();
+    check_all(&cluster, (2, &n2), &id).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn existing_secrets_are_wrapped_once_a_node_has_a_key_service() {
+    let (mut cluster, [n1, _n2, _n3]) = stores(Cluster::empty()).await;
+    let id = store_all(&n1).await;
+    assert_eq!(counts(&n1).await, (0, 7));
+    cluster.key_service = Some(Arc::new(Service::default()));
+    let front = cluster.add(4).await;
+    assert_eq!(counts(&n1).await, (7, 0));
+    check_all(&cluster, (4, &front), &id).await;
+}
