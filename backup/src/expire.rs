@@ -208,7 +208,10 @@ impl Repository {
         // Each further round follows one more backup that was found damaged.
         'plan: loop {
             let facts = (items.iter()).map(|item| (snapshot(item).1, item.good().is_some()));
-            let keeps = rule.keeps_by_id_or_time(&facts.collect::<Vec<_>>(), self.env.wall().0);
+            let keeps = rule.keeps_by_id_or_time(
+                &facts.collect::<Vec<_>>(),
+                self.env.cluster_time().earliest.0,
+            );
             let (kept, removed): (Vec<usize>, Vec<usize>) =
                 (0..items.len()).partition(|index| keeps[*index]);
             // The oldest shares most with those that go.

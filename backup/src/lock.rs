@@ -141,7 +141,7 @@ impl Repository {
             process: Process::own(),
         };
         loop {
-            file.refreshed_ms = self.env.wall().0;
+            file.refreshed_ms = self.env.cluster_time().estimate.0;
             let lock = Lock {
                 repository: self,
                 key: format!("{LOCKS}/{:016x}", random.bits()),
@@ -192,7 +192,7 @@ impl Repository {
 impl Lock<'_> {
     async fn write(&self) -> Result<()> {
         let mut file = self.file.clone();
-        file.refreshed_ms = self.repository.env.wall().0;
+        file.refreshed_ms = self.repository.env.cluster_time().estimate.0;
         let json = serde_json::to_vec(&file).expect("it has only string keys");
         self.repository.store.put(&self.key, json.into()).await
     }

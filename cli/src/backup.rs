@@ -266,8 +266,35 @@ impl Runner {
             disk: expire.disk,
             dry_run: expire.dry_run,
         };
-        self.print_removal(&self.wait(repository.expire(&rule, &self.progress)).await?);
+        let warning = match rule.keep_within_seconds {
+            Some(_) => self.consult_cluster_clock().await,
+            None => None,
+        };
+        let mut removal = self.wait(repository.expire(&rule, &self.progress)).await?;
+        removal.warnings.extend(warning);
+        self.print_removal(&removal);
         Ok(())
+    }
+
+    /// If a cluster is named, makes ages go by the earlier of its time and this machine's. Returns a
+    /// warning if it does not answer.
+    async fn consult_cluster_clock(&self) -> Option<String> {
+        self.options.connect.as_ref()?;
+        let reading = async { anyhow::Ok(self.client()?.read_clock().await?) };
+        let line = || String::from("reading the cluster's time");
+        match progress::shown(&self.env, line, Box::pin(reading)).await {
+            Ok(reading) => {
+                self.env.set_clock_readings(Some(Vec::from_iter(reading)));
+                None
+            }
+            Err(error) => {
+                self.env.set_clock_readings(None);
+                Some(format!(
+                    "no backup counts as old, since the cluster's time is unknown: {error:#}. To go \
+                     by this machine's clock, leave out --connect and HEDGEROW_CONNECT"
+                ))
+            }
+        }
     }
 
     fn print_removal(&self, removal: &Removal) {

@@ -203,6 +203,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: hedgerow_clock_offset_seconds{job="hedgerow",node="node-1"}
+        values: 0 0 -3600x5
+    alert_rule_test:
+      - { alertname: HedgerowClockSkew, eval_time: 2m }
+      - alertname: HedgerowClockSkew
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1" }
+            exp_annotations:
+              summary: "The clock of node-1 differs from the cluster's; synchronise it (NTP)."
+
+  - interval: 1m
+    input_series:
       - series: hedgerow_certificate_expiry_timestamp_seconds{job="hedgerow",node="node-1",certificate="node"}
         values: 1210170x40
     alert_rule_test:

@@ -114,6 +114,13 @@ groups:
         annotations:
           summary: "One in 100 writes at {{ $labels.node }} takes over 1 s; see `hedgerow why`."
 
+      - alert: HedgerowClockSkew
+        expr: abs(hedgerow_clock_offset_seconds) > 60
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.node }} differs from the cluster's; synchronise it (NTP)."
+
       - alert: HedgerowCertificateExpires
         expr: hedgerow_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 5m

@@ -48,7 +48,7 @@ macro_rules! for_each_kind {
             hedgerow_protocol::Condition, hedgerow_protocol::ClusterConditions,
             hedgerow_protocol::SecretsKeyRecord, hedgerow_protocol::SecretsReport,
             hedgerow_protocol::ServicesEdit, hedgerow_protocol::Sharing,
-            hedgerow_protocol::Manifest,
+            hedgerow_protocol::Manifest, hedgerow_protocol::ClockReport,
             hedgerow_protocol::SharedCopies, hedgerow_protocol::FaultySources,
             hedgerow_protocol::PairRecord, hedgerow_protocol::PairConnections,
             hedgerow_protocol::ShareShape, hedgerow_protocol::ShareTotals,

@@ -1,4 +1,4 @@
-//! Sets `tls.mode` in the text of a configuration file. Pure.
+//! Sets `tls.mode` or `seeds` in the text of a configuration file. Pure.
 //!
 //! Invariant: every other byte stays, comments and line endings included.
 
@@ -6,6 +6,8 @@ use anyhow::Context as _;
 use hedgerow_protocol::TlsMode;
 use serde::Deserialize;
 use toml::Spanned;
+
+use super::layout::quoted;
 
 #[derive(Deserialize)]
 struct File {
@@ -38,9 +40,30 @@ pub(super) fn with_mode(text: &str, mode: TlsMode) -> anyhow::Result<String> {
     Ok(text)
 }
 
+/// `text` with `seeds`.
+pub(super) fn with_seeds(text: &str, seeds: &[String]) -> anyhow::Result<String> {
+    #[derive(Deserialize)]
+    struct Seeded {
+        seeds: Spanned<Vec<String>>,
+    }
+    let file: Seeded = toml::from_str(text)?;
+    let seeds: Vec<String> = seeds.iter().map(|seed| quoted(seed)).collect();
+    let mut text = text.to_owned();
+    text.replace_range(file.seeds.span(), &format!("[{}]", seeds.join(", ")));
+    Ok(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_seeds_change() {
+        let before = "name = 'ö'\r\nseeds = [\r\n 'a:1',\r\n] # first\r\n[tls]\r\n";
+        let after = "name = 'ö'\r\nseeds = [\"b:1\", \"c:1\"] # first\r\n[tls]\r\n";
+        let seeds = ["b:1", "c:1"].map(String::from);
+        assert_eq!(with_seeds(before, &seeds).unwrap(), after);
+    }
 
     #[test]
     fn only_the_mode_changes() {

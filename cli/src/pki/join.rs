@@ -1,7 +1,8 @@
 //! `hedgerow cluster join`.
 //!
 //! Invariants: the token's secret goes only to a node whose authority has the token's fingerprint;
-//! the key is on disk before the token is used, so a retry after any failure can use it again.
+//! the key is on disk before the token is used, so a retry after any failure can use it again; a
+//! node gets its certificate only after it has lost the means to found a cluster.
 
 use std::fmt;
 use std::io::Read as _;
@@ -11,6 +12,7 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use hedgerow_admin::{AdminClient, ErrorCode, JoinTicket};
 use hedgerow_env::NodeId;
+use hedgerow_node::NodeConfig;
 use hedgerow_pki::{Certificate, MODE_SECRET, PrivateKey, create_file, read_pem, replace_file};
 use hedgerow_protocol::TlsMode;
 
@@ -18,8 +20,9 @@ use super::config_text::with_mode;
 use super::layout::Layout;
 use super::setup::Outcome;
 use super::site::{Site, mode_of, node_credential};
-use crate::production::Logging;
+use crate::production::{Logging, wall};
 use crate::progress;
+use crate::render::printable;
 
 /// Several times a token with three addresses of the greatest length.
 const TOKEN_BYTES_MAX: u64 = 8192;
@@ -97,6 +100,7 @@ pub(super) async fn run(
         site.node.advertise
     );
     site.mode = cluster_mode(&ticket, &site, logging).await?;
+    site.mark_as_joined()?;
     replace_file(&site.credential, &credential, MODE_SECRET)?;
     create_file(
         config,
@@ -112,7 +116,9 @@ async fn certify_existing(
     mut site: Site,
     logging: Logging,
 ) -> anyhow::Result<Outcome> {
-    let (credential, _) = obtain(ticket, &site, logging).await?;
+    let (credential, contacts) = obtain(ticket, &site, logging).await?;
+    site.mark_as_joined()?;
+    add_seeds(&mut site, &contacts)?;
     let mode = match site.mode {
         TlsMode::Off => cluster_mode(ticket, &site, logging).await?,
         mode => mode,
@@ -127,6 +133,38 @@ async fn certify_existing(
         (true, TlsMode::Permissive) => outcome.then_restart().then_require(),
         (true, _) => outcome.then_restart(),
     })
+}
+
+/// The seeds with which `node` finds the cluster at `contacts`; `None` if it has them all. It is no
+/// longer among them: only a first seed founds a cluster.
+fn seeds_with(node: &NodeConfig, contacts: &[String]) -> Option<Vec<String>> {
+    let mut seeds = Vec::new();
+    for address in node.seeds.iter().chain(contacts) {
+        if *address != node.advertise && !seeds.contains(address) {
+            seeds.push(address.clone());
+        }
+    }
+    let is_new = |seed| !node.seeds.contains(seed);
+    seeds.iter().any(is_new).then_some(seeds)
+}
+
+/// A node with an empty first pool has only its seeds to find the cluster by. The first node's name
+/// only itself, and another's may all have been removed.
+fn add_seeds(site: &mut Site, contacts: &[String]) -> anyhow::Result<()> {
+    let Some(seeds) = seeds_with(&site.node, contacts) else {
+        return Ok(());
+    };
+    let advice = format!("set seeds = {seeds:?} in {}", site.config.display());
+    match site.write_seeds(seeds) {
+        Err(error) if site.is_only_seed() => {
+            Err(error.context(format!("{advice}, and run this command again")))
+        }
+        Err(error) => {
+            eprintln!("warning: {}", printable(&format!("{advice}: {error:#}")));
+            Ok(())
+        }
+        Ok(()) => Ok(()),
+    }
 }
 
 /// Uses the token. Returns the node's credential, which is also in its pending file, and seeds.
@@ -145,7 +183,12 @@ async fn obtain(
             site.credential.display()
         );
     }
-    let node: NodeId = site.identify(logging).await?;
+    // An empty first pool is refused to a node that knows no other to rejoin through.
+    let mut seeded = site.clone();
+    if let Some(seeds) = seeds_with(&site.node, &ticket.addresses) {
+        seeded.node.seeds = seeds;
+    }
+    let node: NodeId = seeded.identify(logging).await?;
     let pending = site.pending_key();
     if !pending.exists() {
         create_file(&pending, &PrivateKey::generate()?.to_pem(), MODE_SECRET)?;
@@ -180,6 +223,7 @@ async fn obtain(
         &key,
         &Certificate::from_pem(&issued.certificate)?,
         &authority,
+        wall(),
     )?;
     replace_file(&pending, &credential, MODE_SECRET)?;
     Ok((credential, issued.seeds))

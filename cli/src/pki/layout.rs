@@ -97,7 +97,7 @@ fn with_port(address: &str, port: u16) -> String {
 }
 
 /// `text` as a TOML string. JSON's escapes are all valid there, but JSON leaves DEL as it is.
-fn quoted(text: &str) -> String {
+pub(super) fn quoted(text: &str) -> String {
     serde_json::Value::from(text)
         .to_string()
         .replace('\u{7f}', "\\u007f")

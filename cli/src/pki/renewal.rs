@@ -1,7 +1,7 @@
 //! A running node's part in the PKI: it signs, follows revocations, and renews its certificate.
 //!
-//! Invariants: each renewal makes a new key; a node that knows the authority's key to be in the
-//! root does not start in a mode that accepts plaintext.
+//! Invariants: each renewal makes a new key; a clock that is behind shortens no certificate; a node
+//! that knows the authority's key to be in the root does not start in a mode that accepts plaintext.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use hedgerow_admin::AdminClient;
 use hedgerow_env::{Backoff, WallTime, event};
 use hedgerow_node::Node;
 use hedgerow_pki::{Certificate, MODE_PUBLIC, MODE_SECRET, PrivateKey, replace_file};
-use hedgerow_protocol::TlsMode;
+use hedgerow_protocol::{TAG_VALID_UNTIL, TlsMode};
 
 use super::signer::NodeSigner;
 use super::site::{Site, node_credential};
@@ -29,7 +29,7 @@ const LIFETIME_MAX: Duration = DAY.saturating_mul(730);
 const POLL_PERIOD: Duration = Duration::from_secs(5);
 /// Between checks of whether the node serves yet.
 const START_PAUSE: Duration = Duration::from_millis(200);
-/// The longest pause between attempts to renew, and between looks at the clock, which may step.
+/// The longest pause between attempts to renew.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
 
 const MARKER_TEXT: &str = "The cluster's metadata holds the key of its certificate authority.\n\
@@ -129,19 +129,25 @@ impl Renewer {
         // Also after a success, so that clocks which disagree cause no flood of renewals.
         let pause = (site.lifetime / 30).min(PAUSE_MAX);
         let mut backoff = Backoff::new(Duration::from_secs(1), pause);
+        let mut paused_until = env.now();
         loop {
-            let own = site
-                .certificates()
-                .map(|(own, _)| own)
-                .filter(|own| own.hosts == site.hosts);
+            let (own, now) = (site.certificates(), env.cluster_time().estimate);
+            let own = own.map(|(own, _)| own);
+            // Browsers and older nodes refuse one from the future. Since this clock may be the wrong
+            // one, its successor must last as long.
+            let premature = own.as_ref().filter(|own| now < own.valid_from);
+            let valid_until = premature.map(|own| own.expires);
+            let own = own.filter(|own| own.hosts == site.hosts);
             let wait = own.map_or(Duration::ZERO, |own| {
-                until_due(own.issued(), own.expires, site.lifetime, env.wall())
+                until_due(own.issued(), own.expires, site.lifetime, now)
             });
-            if !wait.is_zero() {
-                env.sleep(wait.min(PAUSE_MAX)).await;
+            let wait = wait.max(paused_until.since(env.now()));
+            if valid_until.is_none() && !wait.is_zero() {
+                // The clock may step meanwhile.
+                env.sleep(wait.min(POLL_PERIOD)).await;
                 continue;
             }
-            match self.renew().await {
+            match self.renew(valid_until).await {
                 Ok(expires) => {
                     event!(
                         env,
@@ -150,7 +156,7 @@ impl Renewer {
                         "renewed the certificate; it expires at {expires}"
                     );
                     backoff.reset();
-                    env.sleep(pause).await;
+                    paused_until = env.now() + pause;
                 }
                 Err(error) => {
                     let expires = self.tls.certificate().expires;
@@ -166,7 +172,8 @@ impl Renewer {
         }
     }
 
-    async fn renew(&self) -> anyhow::Result<WallTime> {
+    /// Gets a certificate that is valid now, and at least until `valid_until`.
+    async fn renew(&self, valid_until: Option<WallTime>) -> anyhow::Result<WallTime> {
         let (node, site) = (&self.node, &self.site);
         // Any node can sign once the root has the key; until then one of them can.
         let topology = node.groups().directory().topology();
@@ -178,11 +185,18 @@ impl Renewer {
         addresses.extend(others.map(|other| other.address.clone()));
         let key = PrivateKey::generate()?;
         let client = AdminClient::new(node.env().clone(), addresses)?;
-        let issued = client
-            .renew_certificate(site.signing_request(node.id(), &key)?)
-            .await?;
+        let mut request = site.signing_request(node.id(), &key)?;
+        if let Some(time) = valid_until {
+            request.extensions.set_time(TAG_VALID_UNTIL, time);
+        }
+        let issued = client.renew_certificate(request).await?;
         let certificate = Certificate::from_pem(&issued.certificate)?;
-        let text = node_credential(node.id(), &key, &certificate, &self.trusted)?;
+        ensure!(
+            valid_until.is_none_or(|time| time <= certificate.expires),
+            "the node that signed runs an older release, and would shorten the certificate"
+        );
+        let now = node.env().cluster_time().estimate;
+        let text = node_credential(node.id(), &key, &certificate, &self.trusted, now)?;
         replace_file(&site.credential, &text, MODE_SECRET)?;
         self.tls.reload()?;
         Ok(certificate.expires)

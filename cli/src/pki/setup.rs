@@ -213,7 +213,7 @@ fn issue_to_node(authority: &Authority, site: &Site, node: NodeId) -> anyhow::Re
         &site.hosts,
         site.lifetime,
     )?;
-    node_credential(node, &key, &certificate, authority.certificate())
+    node_credential(node, &key, &certificate, authority.certificate(), wall())
 }
 
 fn founding_paths(site: &Site) -> [PathBuf; 4] {
@@ -278,10 +278,7 @@ pub(super) async fn init(
     check_absent([config.to_owned()])?;
     let (mut site, capacities) = Site::plan(config, layout, logging).await?;
     ensure!(
-        !site
-            .data_directory
-            .join(hedgerow_node::MARKER_FILE)
-            .exists(),
+        !site.has_joined(),
         "{} has been part of a cluster: empty it, or use `hedgerow cluster secure` or `join`",
         site.data_directory.display()
     );
@@ -400,6 +397,14 @@ pub(super) async fn reissue(
         );
     }
     let node = site.identify(logging).await?;
+    let subject = site.certificates().and_then(|(own, _)| own.info().ok());
+    let is_certified = subject.is_some_and(|info| info.subject == CertificateSubject::Node(node));
+    ensure!(
+        is_certified || site.has_joined() || !site.is_only_seed(),
+        "{} is in no cluster, and this node is its own only seed: with a certificate it would \
+         found a second cluster. Run `hedgerow cluster join` with a token from another node",
+        site.data_directory.display()
+    );
     replace_file(
         &site.credential,
         &issue_to_node(&authority, &site, node)?,

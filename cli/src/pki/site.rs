@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use hedgerow_admin::{AdminClient, ClusterStatus};
-use hedgerow_env::{CertificateSubject, DiskError, NodeId};
-use hedgerow_node::{Node, NodeConfig};
-use hedgerow_pki::{Certificate, MODE_PUBLIC, PrivateKey, is_host, read_pem, replace_file};
+use hedgerow_env::{CertificateSubject, DiskError, NodeId, WallTime};
+use hedgerow_node::{MARKER_FILE, MARKER_OF_JOINED, Node, NodeConfig};
+use hedgerow_pki::{
+    Certificate, MODE_PUBLIC, PrivateKey, create_file, is_host, read_pem, replace_file,
+};
 use hedgerow_protocol::{
     CERTIFICATE_HOSTS_MAX, Extensions, NodeSigningRequest, NodeState, TlsMode,
 };
@@ -20,7 +22,7 @@ use hedgerow_protocol::{
 use super::layout::{Layout, host_of};
 use super::{LIFETIME_DEFAULT, config_text};
 use crate::config_file::{self, NodeFile};
-use crate::production::{Logging, Performance, client_env, production_env, wall};
+use crate::production::{Logging, Performance, client_env, production_env};
 use crate::tls::NODE_CREDENTIAL;
 
 /// The share of its file system that a pool takes by default; the rest is the file system's reserve.
@@ -227,17 +229,49 @@ impl Site {
         })
     }
 
-    /// Sets `tls.mode` in the configuration file, which keeps its permissions.
+    /// Sets `tls.mode` in the configuration file.
     pub(super) fn write_mode(&mut self, mode: TlsMode) -> anyhow::Result<()> {
         if self.mode != mode {
             let text = config_text::with_mode(&std::fs::read_to_string(&self.config)?, mode)?;
-            let permissions = self
-                .config
-                .metadata()
-                .map_or(MODE_PUBLIC, |file| file.mode() & 0o777);
-            replace_file(&self.config, &text, permissions)
-                .context("the configuration and its directory must be writable")?;
+            self.write_config(&text)?;
             self.mode = mode;
+        }
+        Ok(())
+    }
+
+    /// Sets `seeds` in the configuration file.
+    pub(super) fn write_seeds(&mut self, seeds: Vec<String>) -> anyhow::Result<()> {
+        let text = config_text::with_seeds(&std::fs::read_to_string(&self.config)?, &seeds)?;
+        self.write_config(&text)?;
+        self.node.seeds = seeds;
+        Ok(())
+    }
+
+    /// Replaces the configuration file, which keeps its permissions.
+    fn write_config(&self, text: &str) -> anyhow::Result<()> {
+        let permissions = self
+            .config
+            .metadata()
+            .map_or(MODE_PUBLIC, |file| file.mode() & 0o777);
+        replace_file(&self.config, text, permissions)
+            .context("the configuration and its directory must be writable")
+    }
+
+    /// Whether it has no seed but itself, so that without a cluster it would found one.
+    pub(super) fn is_only_seed(&self) -> bool {
+        (self.node.seeds.iter()).all(|seed| *seed == self.node.advertise)
+    }
+
+    /// Whether its data directory has been in a cluster, or has joined one.
+    pub(super) fn has_joined(&self) -> bool {
+        self.data_directory.join(MARKER_FILE).exists()
+    }
+
+    /// Keeps the node from ever founding a cluster, whatever its seeds.
+    pub(super) fn mark_as_joined(&self) -> anyhow::Result<()> {
+        if !self.has_joined() {
+            let path = self.data_directory.join(MARKER_FILE);
+            create_file(&path, MARKER_OF_JOINED, MODE_PUBLIC)?;
         }
         Ok(())
     }
@@ -260,12 +294,13 @@ fn without_line(error: anyhow::Error) -> anyhow::Error {
     )
 }
 
-/// The text of a node's credential file, if `certificate` is fit for it.
+/// The text of a node's credential file, if `certificate` is fit for it at `now`.
 pub(super) fn node_credential(
     node: NodeId,
     key: &PrivateKey,
     certificate: &Certificate,
     authority: &Certificate,
+    now: WallTime,
 ) -> anyhow::Result<String> {
     let is_own = certificate.public_key == key.public_key()
         && certificate.info()?.subject == CertificateSubject::Node(node)
@@ -274,7 +309,7 @@ pub(super) fn node_credential(
         is_own,
         "the new certificate is not for this node, or not of this cluster's authority"
     );
-    let (from, to, now) = (certificate.valid_from, certificate.expires, wall());
+    let (from, to) = (certificate.valid_from, certificate.expires);
     ensure!(
         (from..to).contains(&now),
         "the new certificate is valid from {from} to {to}, and this server's clock says {now}: \

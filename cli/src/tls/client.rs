@@ -74,7 +74,7 @@ fn named(env: &Env, path: &Path) -> anyhow::Result<Env> {
 }
 
 fn secure(env: &Env, path: &Path, plaintext: Plaintext) -> anyhow::Result<Env> {
-    let (credential, _) = super::parse(&super::read(path)?)?;
+    let (credential, _) = super::parse(&super::read(path)?, env.wall())?;
     let tls = Tls::new(&credential, hedgerow_pki::identify, plaintext)?;
     secret_file::warn_if_readable(env, path);
     Ok(tls.secure(env))

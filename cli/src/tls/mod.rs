@@ -10,12 +10,11 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use hedgerow_env::{CertificateInfo, CertificateSubject};
+use hedgerow_env::{CertificateInfo, CertificateSubject, WallTime};
 use hedgerow_net::tls::Credential;
 
 pub(crate) use self::client::{credential_env, pinned_env, session_env};
 pub(crate) use self::node::{NODE_CREDENTIAL, NodeTls, TlsConfig, report};
-use crate::production::wall;
 
 /// A key and a few certificates take a few KiB.
 const CREDENTIAL_BYTES_MAX: u64 = 64 << 10;
@@ -33,18 +32,21 @@ fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(pem)
 }
 
-/// The credential in `pem`, and what its certificate states.
-fn parse(pem: &[u8]) -> anyhow::Result<(Credential, CertificateInfo)> {
+/// The credential in `pem`, and what its certificate states, unless it has expired by `now`.
+fn parse(pem: &[u8], now: WallTime) -> anyhow::Result<(Credential, CertificateInfo)> {
     let credential = Credential::from_pem(hedgerow_pki::normalize_pem(pem)?.as_bytes())?;
     let certificate = hedgerow_pki::identify(credential.certificate())
         .map_err(|problem| anyhow::anyhow!("its certificate: {problem}"))?;
-    if certificate.expires < wall() {
+    if certificate.expires < now {
         let commands = match certificate.subject {
             CertificateSubject::Node(_) => "`hedgerow cluster join` or `hedgerow cluster reissue`",
             CertificateSubject::Client { .. } => "`hedgerow cluster credential create`",
         };
         let expires = certificate.expires;
-        bail!("its certificate expired at {expires}: get a new one with {commands}");
+        bail!(
+            "its certificate expired at {expires}, and this machine's clock says {now}: correct \
+             the clock if it is wrong, or else get a new certificate with {commands}"
+        );
     }
     Ok((credential, certificate))
 }

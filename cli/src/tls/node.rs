@@ -55,8 +55,15 @@ struct Loaded {
 }
 
 impl Loaded {
-    fn read(path: &Path) -> anyhow::Result<Self> {
-        let (credential, certificate) = super::parse(&super::read(path)?)?;
+    fn read(env: &Env, path: &Path) -> anyhow::Result<Self> {
+        if matches!(path.try_exists(), Ok(false)) {
+            bail!(
+                "there is no such file. If the data directory is not mounted, mount it. If it is \
+                 lost, run `hedgerow cluster join` with a token from another node"
+            );
+        }
+        let now = env.cluster_time().estimate;
+        let (credential, certificate) = super::parse(&super::read(path)?, now)?;
         let CertificateSubject::Node(node) = certificate.subject else {
             bail!("it is a client's credential, not a node's");
         };
@@ -84,12 +91,12 @@ impl NodeTls {
     pub(crate) fn load(env: &Env, config: TlsConfig) -> anyhow::Result<Self> {
         let path = &config.credential;
         let context = || format!("tls.credential {}", path.display());
-        let loaded = Loaded::read(path).with_context(context)?;
+        let loaded = Loaded::read(env, path).with_context(context)?;
         let plaintext = match config.mode {
             TlsMode::Required => Plaintext::Refused,
             TlsMode::Permissive | TlsMode::Off => Plaintext::Allowed,
         };
-        let tls = Tls::new(&loaded.credential, hedgerow_pki::identify, plaintext);
+        let tls = Tls::for_node(env, &loaded.credential, hedgerow_pki::identify, plaintext);
         let tls = tls.with_context(context)?;
         secret_file::warn_if_readable(env, path);
         let deny_path = deny_path(&config);
@@ -130,7 +137,7 @@ impl NodeTls {
     /// Reads the credential file again, and uses it for new connections.
     pub(crate) fn reload(&self) -> anyhow::Result<()> {
         let context = || format!("tls.credential {}", self.path().display());
-        let new = Loaded::read(self.path()).with_context(context)?;
+        let new = Loaded::read(&self.0.env, self.path()).with_context(context)?;
         let mut loaded = locked(&self.0.loaded);
         if new.node != loaded.node {
             bail!("{}: it names {}, not {}", context(), new.node, loaded.node);

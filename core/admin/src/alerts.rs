@@ -46,6 +46,8 @@ pub enum AlertKind {
     IoBlocked,
     /// A metadata replica on a node that is up stays behind its leader.
     ReplicaLagging,
+    /// A node's clock differs from the cluster's time.
+    ClockSkew,
 }
 
 impl AlertKind {
@@ -56,6 +58,7 @@ impl AlertKind {
             Self::NoQuorum => "no_quorum",
             Self::DataUnavailable => "data_unavailable",
             Self::NodeDown => "node_down",
+            Self::ClockSkew => "clock_skew",
             Self::PoolFailed => "pool_failed",
             Self::NearlyFull => "nearly_full",
             Self::UnderReplicated => "under_replicated",
@@ -117,6 +120,9 @@ pub(crate) fn firing(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
         .iter()
         .filter_map(|node| node_down(status, node));
     let mut alerts: Vec<Alert> = nodes.chain(status.pools.iter().filter_map(space)).collect();
+    // Raised when the status was made, from reports that it does not keep.
+    let is_skew = |alert: &&Alert| alert.kind == AlertKind::ClockSkew;
+    alerts.extend(status.alerts.iter().filter(is_skew).cloned());
     alerts.extend(availability(status));
     alerts.extend(crate::conditions::alerts(status).cloned());
     alerts.extend(copies(status));

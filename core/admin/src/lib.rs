@@ -14,6 +14,7 @@ mod backup;
 mod buckets;
 mod client;
 mod client_cache;
+mod clocks;
 mod conditions;
 mod disk;
 mod error;

@@ -395,7 +395,7 @@ impl ClusterStatus {
             feature_level: report.feature_level,
             health: Health::Ok,
             warnings: Vec::new(),
-            alerts: Vec::new(),
+            alerts: crate::clocks::skewed(report),
             capacity_bytes: total(&pools, |pool| Some(pool.capacity_bytes)).unwrap_or(0),
             used_bytes,
             available_bytes,
@@ -439,7 +439,7 @@ impl AdminClient {
         };
         Ok(ClusterStatus {
             split: self.current_split().await?,
-            alerts: crate::alerts::firing(&status, self.env.wall()),
+            alerts: crate::alerts::firing(&status, self.env.cluster_time().estimate),
             ..status
         })
     }

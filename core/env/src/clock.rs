@@ -1,4 +1,4 @@
-//! Time. [`Instant`] is monotonic and never steps; [`WallTime`] is a label for people only.
+//! Time. [`Instant`] is monotonic and never steps; [`WallTime`] may step.
 //!
 //! The rate of each process's monotonic clock is within 10 % of true time.
 
@@ -62,7 +62,8 @@ impl Sub<Duration> for Instant {
     }
 }
 
-/// Milliseconds since the Unix epoch as the machine believes; may step. For labels, never for decisions.
+/// Milliseconds since the Unix epoch as the machine believes; may step. For labels:
+/// decisions take theirs from [`crate::Env::cluster_time`].
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]

@@ -9,9 +9,9 @@ use futures_util::future::{Either, select};
 use crate::clock::WithLooks;
 use crate::metrics::{Counter, Metrics, Unit};
 use crate::{
-    BoxFuture, ClientMemory, Clock, Disk, Events, HaltReason, InPhase, Instant, KeyError,
-    KeyService, MemoryShare, Network, Phase, Random, Seeds, TaskHandle, Tasks, Tuning, WallTime,
-    with_current_env,
+    BoxFuture, ClientMemory, Clock, ClockReading, ClusterTime, Disk, Events, HaltReason, InPhase,
+    Instant, KeyError, KeyService, MemoryShare, Network, Phase, Random, Seeds, TaskHandle, Tasks,
+    Tuning, WallTime, with_current_env,
 };
 
 /// The parts of an [`Env`].
@@ -34,9 +34,16 @@ pub struct EnvParts {
 #[derive(Clone)]
 pub struct Env(Arc<Inner>);
 
+/// What every [`Env`] of one node shares.
+struct Shared {
+    metrics: Metrics,
+    /// See [`Env::set_clock_readings`].
+    readings: Mutex<Option<Vec<ClockReading>>>,
+}
+
 struct Inner {
     parts: EnvParts,
-    metrics: Arc<Metrics>,
+    shared: Arc<Shared>,
     tuning: Tuning,
     client_memory: ClientMemory,
     key_service: Option<Arc<dyn KeyService>>,
@@ -53,36 +60,40 @@ impl Env {
     /// Joins the parts.
     #[must_use]
     pub fn new(parts: EnvParts) -> Self {
-        Self::tuned(parts, Arc::default(), Tuning::default(), None)
+        let shared = Shared {
+            metrics: Metrics::default(),
+            readings: Mutex::new(Some(Vec::new())),
+        };
+        Self::tuned(parts, Arc::new(shared), Tuning::default(), None)
     }
 
     fn with_parts(&self, parts: EnvParts) -> Self {
-        let (metrics, memory) = (Arc::clone(&self.0.metrics), self.0.client_memory.clone());
+        let (shared, memory) = (Arc::clone(&self.0.shared), self.0.client_memory.clone());
         let key_service = self.0.key_service.clone();
-        Self::assemble(parts, metrics, self.0.tuning, memory, key_service)
+        Self::assemble(parts, shared, self.0.tuning, memory, key_service)
     }
 
     fn tuned(
         parts: EnvParts,
-        metrics: Arc<Metrics>,
+        shared: Arc<Shared>,
         tuning: Tuning,
         key_service: Option<Arc<dyn KeyService>>,
     ) -> Self {
         let share = tuning.share(MemoryShare::Clients);
         let memory = ClientMemory::new(Arc::clone(&parts.clock), share);
-        Self::assemble(parts, metrics, tuning, memory, key_service)
+        Self::assemble(parts, shared, tuning, memory, key_service)
     }
 
     fn assemble(
         parts: EnvParts,
-        metrics: Arc<Metrics>,
+        shared: Arc<Shared>,
         tuning: Tuning,
         client_memory: ClientMemory,
         key_service: Option<Arc<dyn KeyService>>,
     ) -> Self {
         Self(Arc::new(Inner {
             parts,
-            metrics,
+            shared,
             tuning,
             client_memory,
             key_service,
@@ -125,15 +136,15 @@ impl Env {
     /// The same seams with other settings for speed and memory.
     #[must_use]
     pub fn with_tuning(&self, tuning: Tuning) -> Self {
-        let (metrics, key_service) = (Arc::clone(&self.0.metrics), self.0.key_service.clone());
-        Self::tuned(self.parts(), metrics, tuning, key_service)
+        let (shared, key_service) = (Arc::clone(&self.0.shared), self.0.key_service.clone());
+        Self::tuned(self.parts(), shared, tuning, key_service)
     }
 
     /// The same seams, and a key service.
     #[must_use]
     pub fn with_key_service(&self, service: Arc<dyn KeyService>) -> Self {
-        let (metrics, memory) = (Arc::clone(&self.0.metrics), self.0.client_memory.clone());
-        Self::assemble(self.parts(), metrics, self.0.tuning, memory, Some(service))
+        let (shared, memory) = (Arc::clone(&self.0.shared), self.0.client_memory.clone());
+        Self::assemble(self.parts(), shared, self.0.tuning, memory, Some(service))
     }
 
     /// The key service seam. Only a node with a proxy may use it.
@@ -187,6 +198,20 @@ impl Env {
     #[must_use]
     pub fn wall(&self) -> WallTime {
         self.0.parts.clock.wall()
+    }
+
+    /// The wall time for decisions: that of a majority of the own clock and the other ones that
+    /// were read. In a process that reads none, such as a command, it is the own clock's.
+    #[must_use]
+    pub fn cluster_time(&self) -> ClusterTime {
+        let readings = self.0.shared.readings.lock().expect(READINGS);
+        ClusterTime::of(self.wall(), self.now(), readings.as_deref())
+    }
+
+    /// Replaces the other clocks behind [`Env::cluster_time`], for every [`Env`] of this node.
+    /// `None`: there are some, but none could be read.
+    pub fn set_clock_readings(&self, readings: Option<Vec<ClockReading>>) {
+        *self.0.shared.readings.lock().expect(READINGS) = readings;
     }
 
     /// Completes `duration` from now.
@@ -371,7 +396,7 @@ impl Env {
     /// This node's counters and histograms, shared by every [`Env`] derived from this one.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
-        &self.0.metrics
+        &self.0.shared.metrics
     }
 
     /// The events seam.
@@ -381,4 +406,5 @@ impl Env {
     }
 }
 
+const READINGS: &str = "nobody panics while holding the clock readings";
 const MEETING: &str = "nobody panics while holding a task's answer";

@@ -319,6 +319,8 @@ catalogue! {
     QuietFollowerSleepsOn = "quiet-follower-sleeps-on",
     /// Handshakes show journal positions that are not durable yet.
     StampsShowUndurable = "stamps-show-undurable",
+    /// What expires by age goes by the node's own clock, whatever the others show.
+    OwnClockDecides = "own-clock-decides",
     /// A cluster is founded although a seed did not answer.
     FoundingWithSilentSeed = "founding-with-silent-seed",
     /// A node that belongs to a cluster accepts the claim of another.

@@ -33,7 +33,7 @@ mod watch;
 
 pub use admin::pki::signer::{CertificateOrder, LocalAuthority, Signer, TrustedAuthority};
 pub use bootstrap::decision::{Seed, Step, decide};
-pub use bootstrap::marker::MARKER_FILE;
+pub use bootstrap::marker::{MARKER_FILE, MARKER_OF_JOINED};
 pub use config::background_knobs::BackgroundKnobs;
 pub use config::check::{ConfigError, check_address};
 pub use config::flash::PoolFlash;

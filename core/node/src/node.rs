@@ -143,6 +143,7 @@ impl Node {
         config.check()?;
         options.nfs.iter().try_for_each(|nfs| nfs.check(&config))?;
         options.pair.iter().try_for_each(|it| it.check(&config))?;
+        env.set_clock_readings(None);
         let _phase = env.phase(Phase::Recovery);
         let (stores, recoveries) = Stores::open_with(&env, &config, &options.pool_flash).await?;
         check_certified(stores.node, options.certified)?;
@@ -372,6 +373,7 @@ impl Node {
             return Ok(());
         }
         self.spawn_store_reports();
+        watch::read_clocks(&inner.env, &inner.groups, inner.own.node).await;
         let mut admin = inner
             .running
             .start_data(&inner.config, &inner.stores, pools)

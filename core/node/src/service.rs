@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub, ScrubAction, SecretsKeyReply,
+    ClockReport, NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub, ScrubAction, SecretsKeyReply,
     SecretsKeyRequest, SecurityReport, ShardTable, decode, encode,
 };
 use tokio::sync::Notify;
@@ -144,9 +144,11 @@ impl NodeService {
                 NodeReply::Kms(Box::pin(answer).await)
             }
             NodeRequest::Heartbeat { .. } => NodeReply::Alive,
-            NodeRequest::Vitals => {
-                NodeReply::Vitals(crate::watch::vitals(&self.stores, &self.directory))
-            }
+            NodeRequest::Vitals => NodeReply::Vitals(crate::watch::vitals(
+                &self.env,
+                &self.stores,
+                &self.directory,
+            )),
             NodeRequest::Health => NodeReply::Healthy {
                 damaged: self.running.damaged(),
             },
@@ -169,6 +171,7 @@ impl NodeService {
         if let Some(cache) = self.running.proxy().and_then(|one| one.cache_report()) {
             cache.attach_to(&mut pools);
         }
+        ClockReport::new(self.env.wall(), self.env.cluster_time()).attach_to(&mut pools);
         NodeReply::Pools(pools)
     }
 

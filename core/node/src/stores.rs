@@ -162,10 +162,7 @@ impl Stores {
     /// has been in one.
     pub(crate) fn why_not_founding(&self) -> Option<String> {
         let marker = self.marker.as_ref().filter(|_| self.cluster().is_none())?;
-        Some(empty_pool::will_not_found(
-            self.system().directory(),
-            marker,
-        ))
+        Some(empty_pool::waits_for_member(marker))
     }
 
     pub(crate) fn system(&self) -> &Store {

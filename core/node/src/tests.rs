@@ -8,6 +8,7 @@ mod backup;
 mod bucket_locks;
 mod bucket_management;
 mod bucket_restore;
+mod clocks;
 mod cluster;
 mod clustered;
 mod conditions;

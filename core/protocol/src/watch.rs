@@ -23,7 +23,7 @@ pub struct Vitals {
     pub state: u64,
     /// The journal sync latency of each store that wrote recently, in microseconds.
     pub sync_us: Vec<(StoreId, u64)>,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_WALL_CLOCK`].
     pub extensions: Extensions,
 }
 

@@ -10,13 +10,15 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{Resumption, WantsClientCert, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, PeerIncompatible,
-    RootCertStore, ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, Error,
+    PeerIncompatible, RootCertStore, ServerConfig, SignatureScheme,
 };
 
+use super::validity::Validity;
 use super::{Credential, CredentialError};
 
 /// Recognises the authority's certificate (DER).
@@ -32,7 +34,10 @@ pub(super) struct Configs {
 
 impl Configs {
     /// Checks `credential` as a peer would, so that a bad one fails here with its cause.
-    pub(super) fn of(credential: &Credential) -> Result<Self, CredentialError> {
+    pub(super) fn of(
+        credential: &Credential,
+        validity: &Validity,
+    ) -> Result<Self, CredentialError> {
         let provider = provider();
         let invalid = |error: Error| CredentialError::Invalid(problem(&error));
         let unreadable = CredentialError::Malformed("the authority's certificate is unreadable");
@@ -47,17 +52,19 @@ impl Configs {
         let clients = clients.allow_unauthenticated().build();
         let clients = clients.map_err(|_| unreadable)?;
         let own = credential.certificate();
-        (clients.verify_client_cert(own, &[], UnixTime::now())).map_err(invalid)?;
+        let verify_own = |time| clients.verify_client_cert(own, &[], time);
+        let validity = validity.for_holder(verify_own);
+        validity.check(own, verify_own).map_err(invalid)?;
 
-        let servers = NodeVerifier::new(Anchor::Known(roots));
-        let is_server = servers.verify(own, &[], UnixTime::now()).is_ok();
+        let servers = NodeVerifier::new(Anchor::Known(roots), validity.clone());
+        let is_server = servers.verify(own, &[]).is_ok();
         let client = client_builder(servers)
             .with_client_auth_cert(vec![own.clone()], credential.key().clone_key())
             .map_err(invalid)?;
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .expect(HAS_TLS13)
-            .with_client_cert_verifier(clients)
+            .with_client_cert_verifier(Arc::new(CallerVerifier { clients, validity }))
             .with_single_cert(credential.chain(), credential.key().clone_key())
             .map_err(invalid)?;
         server.session_storage = Arc::new(NoServerSessionStorage {});
@@ -68,8 +75,8 @@ impl Configs {
         })
     }
 
-    pub(super) fn pinned(is_authority: Pin) -> Self {
-        let servers = NodeVerifier::new(Anchor::Pinned(is_authority));
+    pub(super) fn pinned(is_authority: Pin, validity: Validity) -> Self {
+        let servers = NodeVerifier::new(Anchor::Pinned(is_authority), validity);
         Self {
             client: finish(client_builder(servers).with_no_client_auth()),
             server: None,
@@ -142,20 +149,24 @@ enum Anchor {
 /// Accepts a server whose certificate the cluster's authority signed, under any host name.
 struct NodeVerifier {
     anchor: Anchor,
+    validity: Validity,
     provider: Arc<CryptoProvider>,
 }
 
 impl NodeVerifier {
-    fn new(anchor: Anchor) -> Self {
+    fn new(anchor: Anchor, validity: Validity) -> Self {
         let provider = provider();
-        Self { anchor, provider }
+        Self {
+            anchor,
+            validity,
+            provider,
+        }
     }
 
     fn verify(
         &self,
         certificate: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
-        now: UnixTime,
     ) -> Result<(), Error> {
         let roots = match &self.anchor {
             Anchor::Known(roots) => Arc::clone(roots),
@@ -168,7 +179,9 @@ impl NodeVerifier {
         };
         let parsed = ParsedCertificate::try_from(certificate)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)
+        self.validity.check(certificate, |time| {
+            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], time, algorithms)
+        })
     }
 }
 
@@ -185,9 +198,9 @@ impl ServerCertVerifier for NodeVerifier {
         chain: &[CertificateDer<'_>],
         _name: &ServerName<'_>,
         _ocsp_response: &[u8],
-        now: UnixTime,
+        _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify(certificate, chain, now)?;
+        self.verify(certificate, chain)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -212,5 +225,59 @@ impl ServerCertVerifier for NodeVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         (self.provider.signature_verification_algorithms).supported_schemes()
+    }
+}
+
+/// Checks callers as `clients` does, at the time that `validity` gives.
+struct CallerVerifier {
+    clients: Arc<dyn ClientCertVerifier>,
+    validity: Validity,
+}
+
+impl std::fmt::Debug for CallerVerifier {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("CallerVerifier")
+    }
+}
+
+impl ClientCertVerifier for CallerVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.clients.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.clients.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        _now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verify = |time| self.clients.verify_client_cert(certificate, chain, time);
+        self.validity.check(certificate, verify)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _message: &[u8],
+        _certificate: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(PeerIncompatible::Tls12NotOffered.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        (self.clients).verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.clients.supported_verify_schemes()
     }
 }

@@ -11,6 +11,7 @@ mod credential;
 mod handshake;
 mod listener;
 mod stream;
+mod validity;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, RwLock};
@@ -24,6 +25,7 @@ use self::config::Configs;
 pub use self::credential::{Credential, CredentialError};
 use self::handshake::Failure;
 use self::listener::TlsListener;
+use self::validity::Validity;
 
 /// The first byte that a TLS client sends (RFC 8446 5.1).
 pub(crate) const HANDSHAKE_RECORD: u8 = 22;
@@ -56,6 +58,7 @@ pub struct Tls(Arc<Shared>);
 struct Shared {
     identify: Identify,
     plaintext: Plaintext,
+    validity: Validity,
     configs: RwLock<Arc<Configs>>,
     denied: RwLock<DenyList>,
 }
@@ -72,7 +75,25 @@ impl Tls {
         identify: Identify,
         plaintext: Plaintext,
     ) -> Result<Self, CredentialError> {
-        Ok(Self::with(Configs::of(credential)?, identify, plaintext))
+        let validity = Validity::of_machine(identify);
+        let configs = Configs::of(credential, &validity)?;
+        Ok(Self::with(configs, identify, plaintext, validity))
+    }
+
+    /// As [`Tls::new`], for a node: certificates are checked against [`Env::cluster_time`], not the
+    /// machine's clock.
+    ///
+    /// # Errors
+    /// [`CredentialError`]: peers would not accept it.
+    pub fn for_node(
+        env: &Env,
+        credential: &Credential,
+        identify: Identify,
+        plaintext: Plaintext,
+    ) -> Result<Self, CredentialError> {
+        let validity = Validity::of_cluster(env.clone(), identify);
+        let configs = Configs::of(credential, &validity)?;
+        Ok(Self::with(configs, identify, plaintext, validity))
     }
 
     /// For a client without a certificate. It trusts the certificate (DER) in a server's chain for
@@ -82,14 +103,21 @@ impl Tls {
         is_authority: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
         identify: Identify,
     ) -> Self {
-        let configs = Configs::pinned(Box::new(is_authority));
-        Self::with(configs, identify, Plaintext::Refused)
+        let validity = Validity::of_machine(identify);
+        let configs = Configs::pinned(Box::new(is_authority), validity.clone());
+        Self::with(configs, identify, Plaintext::Refused, validity)
     }
 
-    fn with(configs: Configs, identify: Identify, plaintext: Plaintext) -> Self {
+    fn with(
+        configs: Configs,
+        identify: Identify,
+        plaintext: Plaintext,
+        validity: Validity,
+    ) -> Self {
         Self(Arc::new(Shared {
             identify,
             plaintext,
+            validity,
             configs: RwLock::new(Arc::new(configs)),
             denied: RwLock::default(),
         }))
@@ -109,7 +137,7 @@ impl Tls {
     /// # Errors
     /// [`CredentialError`]: the former credential stays in use.
     pub fn replace(&self, credential: &Credential) -> Result<(), CredentialError> {
-        let configs = Arc::new(Configs::of(credential)?);
+        let configs = Arc::new(Configs::of(credential, &self.0.validity)?);
         *self.0.configs.write().expect(NO_PANIC) = configs;
         Ok(())
     }

@@ -307,7 +307,7 @@ impl World {
         }
     }
 
-    /// Steps a node's wall clock, which only labels.
+    /// Steps a node's wall clock.
     pub fn step_wall(&self, node: NodeIndex, step_ms: i64) {
         self.struck(FaultKind::WallStep, node);
         self.node(node).clock.step_wall(step_ms);

@@ -102,7 +102,8 @@ impl Holder {
                 changed.await;
                 continue;
             };
-            let left = Duration::from_millis(due.0.saturating_sub(self.env.wall().0));
+            let left =
+                Duration::from_millis(due.0.saturating_sub(self.env.cluster_time().earliest.0));
             if left.is_zero() {
                 return true;
             }
@@ -114,7 +115,7 @@ impl Holder {
         let mut backoff = BACKOFF;
         while self.wait_for(Schedule::index_due).await {
             let expiring = async {
-                let now = self.env.wall();
+                let now = self.env.cluster_time().earliest;
                 let due: Vec<_> = self.schedule.with(|schedule| {
                     (schedule.indexed.extract_if(.., |_, due| *due <= now)).collect()
                 });
@@ -139,7 +140,10 @@ impl Holder {
         let page = (self.rows(partition, &prefix, Bytes::new(), INDEX_ROWS)).await?;
         for (row, value) in &page.rows {
             let due = WallTime(keys::number(row).unwrap_or(0));
-            if due > self.env.wall() || !self.is_serving() || !self.expire(read(value)?).await? {
+            if due > self.env.cluster_time().earliest
+                || !self.is_serving()
+                || !self.expire(read(value)?).await?
+            {
                 self.note_expiry(partition, due);
                 return Ok(());
             }
@@ -156,15 +160,15 @@ impl Holder {
         let head = self.head(&entry.key).await?;
         let choice = VersionChoice::Exactly(entry.version);
         let found = self.choose(&entry.key, &head, choice).await?;
-        let now = self.env.wall();
-        let Some(version) = found.filter(|version| version.has_expired(now)) else {
+        let now = self.env.cluster_time();
+        let Some(version) = found.filter(|version| version.has_expired(now.earliest)) else {
             return Ok(false);
         };
-        let mut edit = Edit::new(&entry.key, &head, now);
+        let mut edit = Edit::new(&entry.key, &head, now.latest);
         edit.remove(&version);
         // Without a marker an older version would come back.
         if version.superseded.is_none() && self.config().versioning != Versioning::Off {
-            edit.push(Version::marker(self.stamp(), false, now));
+            edit.push(Version::marker(self.stamp(), false, now.latest));
         }
         self.commit(&lock, edit.finish(&*self.disk)).await?;
         Ok(true)
@@ -180,7 +184,7 @@ impl Holder {
     }
 
     async fn scan_next_partition(&self) -> Result<(), ObjectError> {
-        let now = self.env.wall();
+        let now = self.env.cluster_time().earliest;
         let (rules, mut scan) = self.schedule.with(|schedule| {
             let begun = schedule.valid_scan().cloned();
             let begun = begun.filter(|scan| scan.partitions_done < self.geometry.partitions);
@@ -242,7 +246,8 @@ impl Holder {
         // The key that the scan is in, its noncurrent versions so far, and its marker if that is due.
         let (mut last_key, mut noncurrent, mut marker) = (String::new(), 0, None);
         while let Some(rows) = (self.next_page(partition, (&prefix, &mut next), rules)).await? {
-            let (now, mut deletions, mut markers) = (self.env.wall(), Vec::new(), Vec::new());
+            let (now, mut deletions, mut markers) =
+                (self.env.cluster_time().earliest, Vec::new(), Vec::new());
             for (row, value) in rows {
                 let (key, version): (_, Version) = (read_object_key(&row)?, read(&value)?);
                 if key != last_key {
@@ -310,7 +315,12 @@ impl Holder {
         while let Some(rows) = (self.next_page(partition, (&prefix, &mut next), rules)).await? {
             for (row, value) in rows {
                 let (key, upload): (_, UploadRecord) = (read_object_key(&row)?, read(&value)?);
-                let is_due = rules::is_upload_due(rules, &key, upload.begun, self.env.wall());
+                let is_due = rules::is_upload_due(
+                    rules,
+                    &key,
+                    upload.begun,
+                    self.env.cluster_time().earliest,
+                );
                 if is_due && self.are_in_force(rules) {
                     match self.abort(&key, upload.id).await {
                         Ok(()) | Err(ObjectError::NoSuchUpload) => {}

@@ -244,7 +244,9 @@ impl Holder {
     pub(super) fn is_idle(&self) -> bool {
         let has_work = self.has_transfers()
             || self.has_garbage()
-            || self.next_due().is_some_and(|due| due <= self.env.wall());
+            || self
+                .next_due()
+                .is_some_and(|due| due <= self.env.cluster_time().earliest);
         self.life.with(|life| {
             let has_begun = life.is_loaded || life.damage.is_some();
             life.is_stopped && life.busy == 0 || has_begun && life.busy == 0 && !has_work

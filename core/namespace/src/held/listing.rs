@@ -60,7 +60,7 @@ impl Holder {
         range: &ListRange,
         versions: bool,
     ) -> Result<Listing<ObjectHead>, ObjectError> {
-        let (now, mut skipped) = (self.env.wall(), 0);
+        let (now, mut skipped) = (self.env.cluster_time().earliest, 0);
         let entry = |key, value: &[u8]| {
             let mut version: Version = match versions {
                 true => read(value)?,

@@ -63,7 +63,7 @@ impl Holder {
         let lock = self.lock_key(&key).await?;
         let upload = UploadRecord {
             id: self.stamp(),
-            begun: self.env.wall(),
+            begun: self.env.cluster_time().latest,
             attributes,
             extensions: Extensions::default(),
         };
@@ -97,7 +97,7 @@ impl Holder {
                 number: request.number,
                 size: request.content.size,
                 etag: request.content.etag,
-                modified: self.env.wall(),
+                modified: self.env.cluster_time().latest,
                 note: request.note,
             },
             extents: written.extents(),

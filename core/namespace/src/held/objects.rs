@@ -111,7 +111,7 @@ impl Holder {
         choice: VersionChoice,
     ) -> Result<Version, ObjectError> {
         match self.find(key, choice).await? {
-            Some(version) if version.is_object(self.env.wall()) => Ok(version),
+            Some(version) if version.is_object(self.env.cluster_time().earliest) => Ok(version),
             Some(marker) if marker.is_marker() => Err(ObjectError::DeleteMarker {
                 stamp: marker.stamp,
                 is_null: marker.is_null,
@@ -172,13 +172,13 @@ impl Holder {
             let null = self.choose(key, head, VersionChoice::Null).await?;
             replaced = Some(null.ok_or_else(|| damaged("the null version has no row"))?);
         }
-        let now = self.env.wall();
-        let mut edit = Edit::new(key, head, now);
+        let now = self.env.cluster_time();
+        let mut edit = Edit::new(key, head, now.latest);
         if let Some(replaced) = &replaced {
-            check_unlocked(replaced, bypass_retention, now)?;
+            check_unlocked(replaced, bypass_retention, now.earliest)?;
             edit.replace(replaced);
         }
-        Ok((edit, Version::marker(self.stamp(), is_null, now)))
+        Ok((edit, Version::marker(self.stamp(), is_null, now.latest)))
     }
 
     /// Decides a precondition about the current version.
@@ -187,7 +187,7 @@ impl Holder {
         head: &Head,
         precondition: &Precondition,
     ) -> Result<(), ObjectError> {
-        let now = self.env.wall();
+        let now = self.env.cluster_time().earliest;
         let object = head.version().filter(|version| version.is_object(now));
         check_precondition(precondition, object)
     }
@@ -237,22 +237,26 @@ impl Holder {
         let head = self.head(&wanted.key).await?;
         let choice = VersionChoice::Exactly(wanted.stamp);
         let found = self.choose(&wanted.key, &head, choice).await?;
-        let now = self.env.wall();
+        let now = self.env.cluster_time();
         let is_as_read = |version: &Version| {
-            version.is_object(now)
+            version.is_object(now.earliest)
                 && version.revision == wanted.revision
                 && version.superseded.is_none() == wanted.is_current
         };
         let before = found.filter(is_as_read).ok_or(ObjectError::Conflict)?;
-        check_retention_kept(&before.attributes, &wanted.attributes, now)?;
-        check_locked_kept(&before.attributes, (&wanted.attributes, update.touch), now)?;
+        check_retention_kept(&before.attributes, &wanted.attributes, now.earliest)?;
+        check_locked_kept(&before.attributes, (&wanted.attributes, update.touch), now.earliest)?;
         let after = Version {
             revision: before.revision + 1,
-            modified: if update.touch { now } else { before.modified },
+            modified: if update.touch {
+                now.latest
+            } else {
+                before.modified
+            },
             attributes: wanted.attributes,
             ..before.clone()
         };
-        let mut edit = Edit::new(&wanted.key, &head, now);
+        let mut edit = Edit::new(&wanted.key, &head, now.latest);
         edit.rewrite(&before, &after);
         self.commit(&lock, edit.finish(&*self.disk)).await?;
         Ok(after.into_head(wanted.key.clone()))
@@ -272,8 +276,10 @@ impl Holder {
     ) -> Result<Deletion, ObjectError> {
         let key = lock.key();
         let chosen = self.choose(key, head, request.version).await?;
-        let now = self.env.wall();
-        let object = chosen.as_ref().filter(|version| version.is_object(now));
+        let now = self.env.cluster_time();
+        let object = chosen
+            .as_ref()
+            .filter(|version| version.is_object(now.earliest));
         let found = object.is_some();
         if found {
             check_precondition(&request.precondition, object)?;
@@ -292,8 +298,8 @@ impl Holder {
         let Some(version) = chosen else {
             return Ok(Deletion::default());
         };
-        check_unlocked(&version, request.bypass_retention, now)?;
-        let mut edit = Edit::new(key, head, now);
+        check_unlocked(&version, request.bypass_retention, now.earliest)?;
+        let mut edit = Edit::new(key, head, now.latest);
         edit.remove(&version);
         if version.superseded.is_none()
             && let Some(next) = self.older(lock, version.stamp).await?

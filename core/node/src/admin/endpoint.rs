@@ -187,7 +187,9 @@ impl AdminEndpoint {
                 return Err(Refusal::new(RefusalCode::Malformed, text));
             }
             let principal = match origin {
-                Some(origin) => principal(origin, &request, admin_state.env.wall())?,
+                Some(origin) => {
+                    principal(origin, &request, admin_state.env.cluster_time().estimate)?
+                }
                 None => Principal::local(),
             };
             let (answer, answered) = oneshot::channel();

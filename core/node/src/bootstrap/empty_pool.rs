@@ -60,7 +60,7 @@ impl EmptyPool<'_> {
             return Verdict::Refuse(format!(
                 "pool {pool} is empty, and {before:?}, which held it, is not mounted. Mount it (or \
                  its replacement) and start the node again. If the pool is meant to be on {now:?} \
-                 from now on, remove {MARKER_FILE} from the data directory"
+                 from now on, set its mount_point to null in {MARKER_FILE} in the data directory"
             ));
         }
         if let Some(sibling) = self.used_sibling {
@@ -85,13 +85,24 @@ impl EmptyPool<'_> {
     }
 }
 
-/// Why a node that has lost its first pool, `pool`, takes no part in founding a cluster.
-pub(crate) fn will_not_found(pool: &str, marker: &Marker) -> String {
+/// Why a node that has lost its first pool, `pool`, and is its own only seed does not start.
+fn will_not_found(pool: &str, marker: &Marker) -> String {
     format!(
         "pool {pool} is empty or missing, but this data directory has been in {}, so it will not \
-         found a new one. Mount the pool's file system and start the node again, or start a seed \
-         that still has its data. To give up the old data and start over, remove {MARKER_FILE} \
-         from the data directory",
+         found a new one. If the pool is not mounted, mount it and start the node again. If its \
+         device was replaced, rejoin: with TLS run `hedgerow cluster join` with a token from \
+         another node; without, list running nodes in `seeds`. Only if the whole cluster is given \
+         up, with all its data, remove {MARKER_FILE} from the data directory",
+        marker.cluster_name()
+    )
+}
+
+/// What a node without a cluster waits for, whose data directory has been in one or has joined one.
+pub(crate) fn waits_for_member(marker: &Marker) -> String {
+    format!(
+        "waiting for a seed that is a member of {0}. This node has joined {0} before, so it will \
+         not found a new one: start a seed that has its data, or list running nodes in `seeds`. If \
+         its first pool is only not mounted, stop the node and mount it",
         marker.cluster_name()
     )
 }

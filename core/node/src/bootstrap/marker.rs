@@ -15,13 +15,16 @@ use serde::{Deserialize, Serialize};
 
 /// Its name in the data directory. Not hidden, so that `rm -r DIRECTORY/*` starts over.
 pub const MARKER_FILE: &str = "membership.json";
+/// The marker of a node that was admitted to a cluster, and has not started since.
+pub const MARKER_OF_JOINED: &str = "{ \"cluster\": \"\", \"pools\": {} }\n";
 /// Holds the longest paths of all pools many times over.
 const MARKER_BYTES_MAX: usize = 256 << 10;
 
 /// What the data directory remembers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Marker {
-    /// The cluster's id as `status` prints it; empty when the file is damaged.
+    /// The cluster's id as `status` prints it; empty until the first start after a join, and when
+    /// the file is damaged.
     pub(crate) cluster: String,
     /// The pools that have held a store, by directory.
     pub(crate) pools: BTreeMap<String, PoolMark>,

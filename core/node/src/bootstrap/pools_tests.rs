@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hedgerow_disk::testing::{ProcessDisk, World};
 
 use super::*;
-use crate::bootstrap::marker::MARKER_FILE;
+use crate::bootstrap::marker::{MARKER_FILE, MARKER_OF_JOINED};
 use crate::stores::Stores;
 use crate::tests::config;
 
@@ -97,6 +97,21 @@ fn a_node_with_replaced_disks_may_rejoin_but_not_found_even_after_a_restart() {
         assert!(why_not.unwrap().contains("will not found"));
     }
     assert!(machine.log().contains("pool pool-0 is empty, but held"));
+    assert_eq!(machine.start(MOUNTED, true), Ok((2, None)));
+}
+
+#[test]
+fn a_node_that_has_joined_founds_nothing_even_as_its_own_only_seed() {
+    let machine = Machine {
+        world: World::new(1),
+        has_other_seeds: false,
+    };
+    assert_eq!(machine.start(MOUNTED, false), Ok((2, None)));
+    let (env, joined) = (machine.world.env(), serde_json::from_str(MARKER_OF_JOINED));
+    let joined: Marker = joined.unwrap();
+    (machine.world).run(async move { joined.write(&env).await.unwrap() });
+    let (_, why_not) = machine.start(MOUNTED, false).unwrap();
+    assert!(why_not.unwrap().contains("list running nodes in `seeds`"));
     assert_eq!(machine.start(MOUNTED, true), Ok((2, None)));
 }
 

@@ -1,8 +1,9 @@
 //! The series that a node knows without asking anybody: itself, its pools and its Raft replicas.
 
 use hedgerow_admin::Exposition;
+use hedgerow_env::Env;
 use hedgerow_pages::GroupReplica;
-use hedgerow_protocol::{FEATURE_LEVEL, NodeRecord, PoolReport, SecurityReport};
+use hedgerow_protocol::{ClockReport, FEATURE_LEVEL, NodeRecord, PoolReport, SecurityReport};
 
 pub(super) fn node(page: &mut Exposition, own: &NodeRecord, is_serving: bool, damaged: u64) {
     let node = ("node", own.name.as_str());
@@ -27,6 +28,14 @@ pub(super) fn node(page: &mut Exposition, own: &NodeRecord, is_serving: bool, da
     page.gauge("hedgerow_node_serving", help, &[node], u8::from(is_serving));
     let help = "Copies on this node that were found damaged and are not repaired yet.";
     page.gauge("hedgerow_node_damaged_copies", help, &[node], damaged);
+}
+
+pub(super) fn clock(page: &mut Exposition, node: &str, env: &Env) {
+    if let Some(offset_ms) = ClockReport::new(env.wall(), env.cluster_time()).offset_ms() {
+        let name = "hedgerow_clock_offset_seconds";
+        let help = "How far this node's clock is ahead of the cluster's time; negative if behind.";
+        page.gauge(name, help, &[("node", node)], offset_ms / 1000);
+    }
 }
 
 pub(super) fn certificates(page: &mut Exposition, node: &str, security: &SecurityReport) {

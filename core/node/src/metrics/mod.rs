@@ -59,6 +59,7 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
     let node = own.name.as_str();
     local::node(&mut page, own, sources.control.is_some(), running.damaged());
     memory::series(&mut page, node, env);
+    local::clock(&mut page, node, env);
     local::pools(&mut page, node, &pools);
     if let Some(security) = &sources.security {
         local::certificates(&mut page, node, security);
@@ -82,7 +83,7 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
         shares::held(&mut page, node, &own.counters());
     }
     page.registry(&env.metrics().snapshot(), &[("node", node)]);
-    cluster::status(&mut page, status.as_deref(), env.wall());
+    cluster::status(&mut page, status.as_deref(), env.cluster_time().estimate);
     if let Some(savings) = &savings {
         cluster::savings(&mut page, savings);
     }

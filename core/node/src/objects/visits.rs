@@ -87,7 +87,12 @@ impl Visits {
             let Some(replica) = (self.root)().filter(|one| one.leadership().is_leader) else {
                 continue;
             };
-            let mut due = read_due(&*replica, self.env.wall(), std::mem::take(&mut after)).await;
+            let mut due = read_due(
+                &*replica,
+                self.env.cluster_time().earliest,
+                std::mem::take(&mut after),
+            )
+            .await;
             let now = self.env.now();
             visited.retain(|_, began| now.since(*began) < REVISIT_PAUSE);
             due.retain(|bucket| !visited.contains_key(&bucket.disk.record.disk));

@@ -1,5 +1,6 @@
 //! Whole nodes in one process, on a network and disks in memory.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -113,8 +114,12 @@ impl LocalNode for InProcess {
     }
 }
 
-/// A clock whose wall time advances with virtual time, alike on every node.
-struct WithWallTime(Arc<dyn Clock>, Env);
+/// A clock whose wall time advances with virtual time, alike on every node but for the offset of
+/// the node with this number.
+struct WithWallTime(Arc<dyn Clock>, Env, ClockOffsets, u64);
+
+/// Milliseconds, by the node's number.
+type ClockOffsets = Arc<Mutex<BTreeMap<u64, i64>>>;
 
 impl Clock for WithWallTime {
     fn now(&self) -> Instant {
@@ -122,7 +127,8 @@ impl Clock for WithWallTime {
     }
 
     fn wall(&self) -> WallTime {
-        WallTime(self.1.now().as_nanoseconds() / 1_000_000)
+        let offset_ms = self.2.lock().unwrap().get(&self.3).copied().unwrap_or(0);
+        WallTime((self.1.now().as_nanoseconds() / 1_000_000).saturating_add_signed(offset_ms))
     }
 
     fn sleep_until(&self, deadline: Instant) -> BoxFuture<'static, ()> {
@@ -135,6 +141,7 @@ pub(super) struct Cluster {
     pub(super) env: Env,
     /// Shared, so that no two nodes draw the same id.
     seeds: Arc<dyn Seeds>,
+    clock_offsets: ClockOffsets,
     /// What the nodes speak that are started from now on.
     pub(super) versions: VersionRange,
     /// Their journals take the largest blob.
@@ -152,6 +159,7 @@ impl Cluster {
             env: network.env(),
             seeds: TestParts::with_network(Arc::new(network.clone())).seeds,
             network,
+            clock_offsets: Arc::default(),
             versions: VersionRange::SPOKEN,
             is_large: false,
             roles: hedgerow_protocol::Roles::ALL,
@@ -184,6 +192,11 @@ impl Cluster {
         (self, machines)
     }
 
+    /// Sets a node's wall clock this far from the true time, also for its later starts.
+    pub(super) fn set_clock(&self, number: u64, offset_ms: i64) {
+        self.clock_offsets.lock().unwrap().insert(number, offset_ms);
+    }
+
     pub(super) async fn add(&self, number: u64) -> Machine {
         self.start(number, Arc::new(FaultDisk::new(number))).await
     }
@@ -203,7 +216,12 @@ impl Cluster {
             halted: Mutex::default(),
         });
         let env = Env::new(EnvParts {
-            clock: Arc::new(WithWallTime(Arc::clone(&parts.clock), self.env.clone())),
+            clock: Arc::new(WithWallTime(
+                Arc::clone(&parts.clock),
+                self.env.clone(),
+                Arc::clone(&self.clock_offsets),
+                number,
+            )),
             disk: disk.clone(),
             tasks: process.clone(),
             seeds: Arc::clone(&self.seeds),

@@ -1,11 +1,13 @@
 //! This node as a watcher of its peers, and as the reporter of its own stores. Both begin at
 //! feature level 3 (`docs/protocol/watching.md`).
 //!
-//! `watcher` decides what to report of peers, `slowness` which of them are slow, and `stores` what
-//! to report of this node's stores. This file sends the heartbeats.
+//! `watcher` decides what to report of peers, `slowness` which of them are slow, `clocks` which
+//! of their clocks count, and `stores` what to report of this node's stores. This file sends the
+//! heartbeats.
 //!
 //! Invariant: a node that agrees with the recorded state sends nothing to the root.
 
+mod clocks;
 mod slowness;
 pub(crate) mod stores;
 mod watcher;
@@ -14,11 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_env::{Env, NodeId, event};
+use hedgerow_env::{ClockReading, Env, NodeId, event};
 use hedgerow_net::{Directory, GroupClient, Peer};
-use hedgerow_protocol::{Extensions, NodeRecord, NodeReply, NodeRequest, Vitals, WatchReport};
+use hedgerow_protocol::{
+    ClusterView, Extensions, NodeRecord, NodeReply, NodeRequest, TAG_WALL_CLOCK, Vitals,
+    WatchReport,
+};
 
 use crate::stores::Stores;
+use clocks::{Clocks, Heard};
 use watcher::{Answer, Watcher};
 
 /// From one round of heartbeats to the next.
@@ -29,7 +35,7 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(900);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This node's reply to a heartbeat.
-pub(crate) fn vitals(stores: &Stores, directory: &Directory) -> Vitals {
+pub(crate) fn vitals(env: &Env, stores: &Stores, directory: &Directory) -> Vitals {
     let view = directory.view();
     let running = stores.all.iter();
     let running = running.filter(|store| store.journal().is_stopped().is_none());
@@ -37,14 +43,46 @@ pub(crate) fn vitals(stores: &Stores, directory: &Directory) -> Vitals {
         let latency = store.sync_latency()?;
         Some((store.id(), u64::try_from(latency.as_micros()).ok()?))
     });
+    let mut extensions = Extensions::default();
+    extensions.set_time(TAG_WALL_CLOCK, env.wall());
     Vitals {
         node: stores.node,
         table: directory.epoch(),
         topology: view.topology.index,
         state: view.state.index,
         sync_us: latencies.collect(),
-        extensions: Extensions::default(),
+        extensions,
     }
+}
+
+/// Reads the peers' clocks once, so that the first request after a start finds the cluster's time.
+pub(crate) async fn read_clocks(env: &Env, groups: &GroupClient, own: NodeId) {
+    let view = groups.cluster_view(REPORT_TIMEOUT).await;
+    let view = view.unwrap_or_else(|_| groups.directory().view());
+    if view.state.can_heal() {
+        // Only its choice of peers is used, so its time-out does not matter.
+        let peers = Watcher::new(own, PERIOD).peers(&view);
+        round(env, groups, &view, &peers, &mut Clocks::new(own)).await;
+    }
+}
+
+/// Sends each of `peers` a heartbeat, and sets the cluster's time by their answers.
+async fn round(
+    env: &Env,
+    groups: &GroupClient,
+    view: &ClusterView,
+    peers: &[&NodeRecord],
+    clocks: &mut Clocks,
+) -> Vec<Answer> {
+    let heartbeats = peers.iter().map(|record| heartbeat(env, groups, record));
+    let (answers, heard): (Vec<_>, Vec<_>) =
+        join_all(heartbeats).await.into_iter().flatten().unzip();
+    let watched: Vec<_> = peers.iter().map(|record| record.node).collect();
+    let readings = clocks.observe((env.now(), env.wall()), view, &watched, heard.into_iter());
+    if readings.is_some() {
+        env.set_clock_readings(readings);
+    }
+    answers
 }
 
 /// Watches this node's peers for as long as it lives.
@@ -55,6 +93,7 @@ pub(crate) async fn watch_peers(
     down_after: Duration,
 ) {
     let mut watcher = Watcher::new(stores.node, down_after);
+    let mut clocks = Clocks::new(stores.node);
     let mut began = env.now();
     loop {
         env.sleep_until(began + PERIOD).await;
@@ -63,10 +102,9 @@ pub(crate) async fn watch_peers(
         if !view.state.can_heal() {
             continue;
         }
-        let peers = watcher.peers(&view).into_iter();
-        let heartbeats = peers.map(|record| heartbeat(&env, &groups, record));
-        let answers: Vec<Answer> = join_all(heartbeats).await.into_iter().flatten().collect();
-        let own = vitals(&stores, groups.directory());
+        let peers = watcher.peers(&view);
+        let answers = round(&env, &groups, &view, &peers, &mut clocks).await;
+        let own = vitals(&env, &stores, groups.directory());
         if let Some(ahead) = answers.iter().find(|one| knows_more(&one.vitals, &own)) {
             fetch_updates(&env, &groups, ahead.vitals.node);
         }
@@ -76,14 +114,20 @@ pub(crate) async fn watch_peers(
     }
 }
 
-async fn heartbeat(env: &Env, groups: &GroupClient, record: &NodeRecord) -> Option<Answer> {
+async fn heartbeat(
+    env: &Env,
+    groups: &GroupClient,
+    record: &NodeRecord,
+) -> Option<(Answer, Heard)> {
     let (peer, sent) = (Peer::new(record.address.clone(), record.node), env.now());
     let reply = groups.node_request(&peer, &NodeRequest::Vitals, HEARTBEAT_TIMEOUT);
     match reply.await? {
-        NodeReply::Vitals(vitals) if vitals.node == record.node => Some(Answer {
-            round_trip: env.now().since(sent),
-            vitals,
-        }),
+        NodeReply::Vitals(vitals) if vitals.node == record.node => {
+            let now = env.now();
+            let reading = vitals.wall().map(|wall| ClockReading::new(wall, now));
+            let round_trip = now.since(sent);
+            Some((Answer { round_trip, vitals }, (record.node, reading)))
+        }
         _ => None,
     }
 }

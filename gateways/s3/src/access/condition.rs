@@ -244,8 +244,8 @@ impl Fact {
         Some(match self {
             Self::SourceIp => call.client.address?.to_canonical().to_string(),
             Self::SecureTransport => call.client.is_secure.to_string(),
-            Self::CurrentTime => call.env().wall().to_string(),
-            Self::EpochTime => (call.env().wall().0 / 1000).to_string(),
+            Self::CurrentTime => call.env().cluster_time().estimate.to_string(),
+            Self::EpochTime => (call.env().cluster_time().estimate.0 / 1000).to_string(),
             Self::KeyName => call.caller()?.name.clone(),
             Self::Header(name) => request.header(name)?.into(),
             // Decoded, so that no other spelling of a source escapes a Deny.

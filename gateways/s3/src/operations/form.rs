@@ -109,7 +109,9 @@ fn check_policy(call: &Call, fields: &Fields) -> Result<RangeInclusive<u64>> {
     let json = BASE64_STANDARD.decode(&fields["policy"]).map_err(invalid)?;
     let policy: Policy = serde_json::from_slice(&json).map_err(invalid)?;
     let expiration = text::parse_rfc3339(&policy.expiration);
-    if expiration.ok_or_else(|| invalid("expiration is no date"))? <= call.env().wall() {
+    if expiration.ok_or_else(|| invalid("expiration is no date"))?
+        <= call.env().cluster_time().estimate
+    {
         refuse!(AccessDenied, "the form's policy has expired");
     }
     let mut sizes = 0..=u64::MAX;

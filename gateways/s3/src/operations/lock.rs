@@ -138,7 +138,7 @@ fn default_retention(
 }
 
 fn in_future(access: &Access<'_>, until: WallTime, is_compliance: bool) -> Result<ObjectRetention> {
-    if until <= access.call.env().wall() {
+    if until <= access.call.env().cluster_time().estimate {
         refuse!(InvalidArgument, "a retention must end in the future");
     }
     Ok(ObjectRetention {
@@ -166,7 +166,7 @@ pub(super) fn apply(access: &Access<'_>, subject: Subject<'_>, new: &mut Attribu
         };
         new.retention = Some(in_future(access, until, is_compliance)?);
     } else if let Some(document) = access.config().documents.get(LOCK) {
-        let now = access.call.env().wall();
+        let now = access.call.env().cluster_time().latest;
         new.retention = default_retention(&xml::parse(document.as_bytes())?, now)?;
     }
     if let Some(status) = request.header("x-amz-object-lock-legal-hold") {
@@ -233,7 +233,10 @@ pub(super) async fn put_retention(
         ),
     };
     let subject = Subject::of(access.request)?;
-    let (is_bypassing, now) = (is_bypassing(access, subject)?, access.call.env().wall());
+    let (is_bypassing, now) = (
+        is_bypassing(access, subject)?,
+        access.call.env().cluster_time().earliest,
+    );
     let changed = access.update(subject, |attributes| {
         check_enabled(access)?;
         if let Some(running) = attributes

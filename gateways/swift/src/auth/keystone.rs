@@ -79,7 +79,9 @@ impl Keystone {
     /// The holder of a token; `None` unless it is valid.
     pub(super) async fn user(&self, names: &Names, token: &str) -> Result<Option<User>> {
         let claims = self.claims(token).await?;
-        let Some(claims) = claims.filter(|claims| self.env.wall().0 / 1000 < claims.expires) else {
+        let Some(claims) =
+            claims.filter(|claims| self.env.cluster_time().estimate.0 / 1000 < claims.expires)
+        else {
             return Ok(None);
         };
         let tenant = match &claims.project {

@@ -49,7 +49,7 @@ pub(super) async fn verify(
     let invalid = || Error::unauthorized("the temporary URL is not valid, or has expired");
     let (container, key) = target.container.zip(target.object).ok_or_else(invalid)?;
     let claim = Claim::of(request, key).ok_or_else(invalid)?;
-    if claim.expires <= gateway.env().wall().0 / 1000 {
+    if claim.expires <= gateway.env().cluster_time().estimate.0 / 1000 {
         return Err(invalid());
     }
     let names = &gateway.names;

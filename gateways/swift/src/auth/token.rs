@@ -48,7 +48,10 @@ pub(crate) async fn login(gateway: &Gateway, request: &Request) -> Result<Respon
         "{}/v1/{ACCOUNT_PREFIX}{tenant}",
         base_url(gateway, request)?
     );
-    let token = sign(&key, gateway.env().wall().0 / 1000 + LIFETIME_SECONDS);
+    let token = sign(
+        &key,
+        gateway.env().cluster_time().estimate.0 / 1000 + LIFETIME_SECONDS,
+    );
     let mut response = response::empty(StatusCode::OK);
     response.set("x-storage-url", url);
     response.set("x-auth-token", &token);
@@ -64,7 +67,7 @@ pub(super) async fn user(gateway: &Gateway, token: &str) -> Result<Option<User>>
     let (Some(id), Some(expires)) = (fields.next(), fields.next().and_then(text::number)) else {
         return Ok(None);
     };
-    if expires <= gateway.env().wall().0 / 1000 {
+    if expires <= gateway.env().cluster_time().estimate.0 / 1000 {
         return Ok(None);
     }
     let key = find_key(gateway, id).await?;

@@ -47,7 +47,7 @@ pub(super) async fn put(session: &Session, place: Place<'_>, mut body: Body) -> 
 /// Replaces an object's metadata, stored headers and expiry.
 pub(super) async fn post(session: &Session, place: Place<'_>) -> Result<Response> {
     let bucket = place.open(session, Access::Write).await?;
-    let (request, now) = (&session.request, session.env().wall());
+    let (request, now) = (&session.request, session.env().cluster_time().latest);
     // Expiry removes a version for good, which a guest's DELETE cannot.
     let may_expire =
         bucket.config().versioning == Versioning::Off || session.level(place.tenant) == Level::Full;
@@ -93,7 +93,7 @@ impl<'a> Writer<'a> {
                 "the bucket has a default retention, so it is written through S3 only",
             ));
         }
-        let now = session.env().wall();
+        let now = session.env().cluster_time().latest;
         attributes::apply(&mut attributes, &session.request, place.key, now)?;
         Ok(Self {
             session,

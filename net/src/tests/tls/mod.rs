@@ -2,6 +2,7 @@
 
 mod peers;
 mod streams;
+mod validity;
 
 use hedgerow_env::{Authentication, CertificateInfo, CertificateSubject, ClientRole, WallTime};
 use rcgen::{
@@ -27,6 +28,11 @@ impl Authority {
 
     /// The PEM file of a node (`kind` is `N`) or a client (`C`). `number` is its id and serial.
     fn pem(&self, kind: char, number: u8, last_year: i32) -> String {
+        self.pem_from(kind, number, 1975, last_year)
+    }
+
+    /// As [`Authority::pem`], valid from `first_year` on.
+    fn pem_from(&self, kind: char, number: u8, first_year: i32, last_year: i32) -> String {
         let mut params = CertificateParams::default();
         let name = format!("holder={kind}{number:03}");
         params.distinguished_name.push(DnType::CommonName, name);
@@ -35,6 +41,7 @@ impl Authority {
             ExtendedKeyUsagePurpose::ClientAuth,
             ExtendedKeyUsagePurpose::ServerAuth,
         ];
+        params.not_before = date_time_ymd(first_year, 1, 1);
         params.not_after = date_time_ymd(last_year, 1, 1);
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.0).unwrap();

@@ -11,7 +11,7 @@ use hedgerow_protocol::{BucketEntry, LISTED_MAX, ObjectRange};
 
 use super::calls::Session;
 use super::workload::{Kind, Snapshot, Workload};
-use super::{clients, operator, versions};
+use super::{clients, clock_jump, operator, versions};
 use crate::oracles::keys::KEYS;
 use crate::oracles::ranges::{self, Survey};
 use crate::oracles::{blobs, history};
@@ -33,6 +33,7 @@ pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
     let stopped = async || demand(workload.is_idle(), "a request has not ended");
     console.until(SERVICE, stopped).await?;
     come_to_rest(workload).await?;
+    clock_jump::outlast(workload).await;
     // Only a clone shows what a snapshot holds.
     let mut random = workload.random("object ending", 0);
     let cloned = async || {

@@ -10,6 +10,7 @@
 mod bodies;
 mod calls;
 mod clients;
+mod clock_jump;
 mod ending;
 mod operator;
 mod uploads;

@@ -31,7 +31,7 @@ fn without_faults_every_kind_of_step_succeeds() {
     let steps = "put put-if precondition-failed get get-range slow-read list delete put-expiring \
                  replace-part complete-upload abort-upload abandon-upload get-version \
                  remove-versions list-versions snapshot clone flatten revert delete-snapshot \
-                 delete-bucket";
+                 delete-bucket clock-jump";
     for step in steps.split(' ') {
         assert!(counts.contains(&format!("{step:?}")), "{step}: {counts}");
     }

@@ -20,6 +20,7 @@ pub(super) const LIMIT: Duration = Duration::from_secs(90);
 pub(super) const SERVERS: [usize; 3] = [1, 2, 3];
 
 const MANUAL: &str = "docs/operations/install.md";
+const RUNBOOKS: &str = "docs/operations/nodes.md";
 const UNIT: &str = "packaging/hedgerow.service";
 /// RPC, iSCSI and the API, as the manual has them.
 const PORTS: [u16; 3] = [7100, 3260, 7480];
@@ -53,6 +54,7 @@ impl Servers {
                     .all(|port| TcpListener::bind((&host[..], *port)).is_ok())
             })
         };
+        let read = |page| std::fs::read_to_string(repository::root().join(page));
         // Two runs on one machine start their search at different addresses.
         let mut decades = (0..24).map(|step| 1 + (std::process::id() + step) % 24);
         for server in SERVERS {
@@ -60,7 +62,7 @@ impl Servers {
         }
         Ok(Self {
             folder: folder.to_owned(),
-            manual: std::fs::read_to_string(repository::root().join(MANUAL))?,
+            manual: read(MANUAL)? + &read(RUNBOOKS)?,
             decade: decades
                 .find(is_free)
                 .context("the manual's ports are in use on loopback")?,
@@ -144,7 +146,7 @@ impl Servers {
             .collect();
         ensure!(
             !blocks.is_empty(),
-            "{MANUAL} has no commands below {heading:?}"
+            "the manual has no commands below {heading:?}"
         );
         let mut printed = String::new();
         for mut block in blocks {
@@ -163,6 +165,9 @@ impl Servers {
     }
 
     fn follow_line(&mut self, server: usize, line: &str) -> anyhow::Result<String> {
+        if line.starts_with("sudo systemctl stop ") {
+            return self.stop(server).map(|()| String::new());
+        }
         if line.starts_with("sudo systemctl ") {
             return self.restart(server).map(|()| String::new());
         }

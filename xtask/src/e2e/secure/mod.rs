@@ -2,6 +2,7 @@
 //! plaintext one that is secured while it runs.
 
 mod manual;
+mod runbooks;
 
 use std::path::Path;
 
@@ -49,6 +50,14 @@ pub(super) fn tell_new(folder: &Path) -> anyhow::Result<String> {
         step("a credential has its role until it is revoked", || {
             credentials(servers)
         })?;
+        step(
+            "certificates from the future are accepted and replaced",
+            || runbooks::future_certificates(servers),
+        )?;
+        step(
+            "the first node rejoins after losing its pool, or everything",
+            || runbooks::first_node_replaced(servers),
+        )?;
         step("a certificate renews without the first node", || {
             renewal(servers)
         })?;

@@ -135,13 +135,13 @@ impl AdminService {
         request: &IdempotencyRequest,
     ) -> Result<IdempotencyAnswer, AdminError> {
         check(request)?;
-        let (key, now) = (record_key(principal, &request.key), self.env.wall());
+        let (key, now) = (record_key(principal, &request.key), self.env.cluster_time());
         if request.step != IdempotencyStep::Release {
-            self.prune_idempotency_keys(&key, now).await?;
+            self.prune_idempotency_keys(&key, now.earliest).await?;
         }
         let mut answer = IdempotencyAnswer::Released;
         let mut change = |mut record| {
-            answer = step(&mut record, request, now);
+            answer = step(&mut record, request, now.estimate);
             Ok(record)
         };
         match self.update_record(TABLE, &key, &mut change).await {

@@ -101,7 +101,7 @@ impl AdminService {
             }
             AccessRequest::ListTokens => AccessReply::Tokens {
                 tokens: self.list_tokens().await?,
-                now: self.env.wall(),
+                now: self.env.cluster_time().estimate,
             },
             AccessRequest::RevokeToken { name, id } => {
                 self.revoke_token(&name, id).await?;

@@ -54,7 +54,10 @@ impl AdminService {
                 "the token is unknown or was revoked".into(),
             ));
         };
-        if let Some(expires) = view.expires.filter(|time| *time <= self.env.wall()) {
+        if let Some(expires) = view
+            .expires
+            .filter(|time| *time <= self.env.cluster_time().estimate)
+        {
             return Err(unauthenticated(format!("the token expired at {expires}")));
         }
         if let Role::Tenant(tenant) = view.role
@@ -102,7 +105,7 @@ impl AdminService {
     ) -> Result<TokenView, AdminError> {
         check_extensions(&request.extensions)?;
         check_token_name(&request.name).map_err(AdminError::invalid)?;
-        let created = self.env.wall();
+        let created = self.env.cluster_time().estimate;
         let expires = expiry(created, request.lifetime_seconds)?;
         let (role, tenant) = self.granted(request.grant).await?;
         self.prune_bearer_tokens(&request.name).await?;

@@ -47,7 +47,10 @@ impl AdminService {
                 .key_digest(signing_request)
                 .map_err(AdminError::invalid)?,
         );
-        let (authority, now) = (self.signing_authority(signer).await?, self.env.wall());
+        let (authority, now) = (
+            self.signing_authority(signer).await?,
+            self.env.cluster_time().estimate,
+        );
         let order = CertificateOrder {
             subject,
             name,
@@ -72,7 +75,7 @@ impl AdminService {
         };
         let revoked = self.revocations().await?.certificates;
         let is_revoked = revoked.iter().any(|(one, _)| *one == serial);
-        self.make_room_for_credential(signer, now).await?;
+        self.make_room_for_credential(signer).await?;
         let create = |present: Option<CredentialRecord>| {
             let record = present.unwrap_or_else(|| new.clone());
             if is_revoked || record.expires <= now || record.name != name || record.role != role {
@@ -89,11 +92,8 @@ impl AdminService {
         })
     }
 
-    async fn make_room_for_credential(
-        &self,
-        signer: &dyn Signer,
-        now: WallTime,
-    ) -> Result<(), AdminError> {
+    async fn make_room_for_credential(&self, signer: &dyn Signer) -> Result<(), AdminError> {
+        let now = self.env.cluster_time().earliest;
         let all = self.credentials(signer).await?.into_iter();
         let (obsolete, kept): (Vec<_>, Vec<_>) =
             all.partition(|one| rules::is_obsolete(one.expires, now));
@@ -111,7 +111,7 @@ impl AdminService {
     /// The credential that was issued with the authority, while it is worth listing.
     fn first_credential<'a>(&self, signer: &'a dyn Signer) -> Option<&'a CredentialRecord> {
         let first = signer.local()?.first_credential.as_ref()?;
-        (!rules::is_obsolete(first.expires, self.env.wall())).then_some(first)
+        (!rules::is_obsolete(first.expires, self.env.cluster_time().earliest)).then_some(first)
     }
 
     pub(super) async fn record_first_credential(
@@ -176,7 +176,7 @@ impl AdminService {
         signer: &dyn Signer,
         entries: &[(u128, WallTime)],
     ) -> Result<(), AdminError> {
-        let now = self.env.wall();
+        let now = self.env.cluster_time().earliest;
         let revoke = |present: Option<RevocationList>| {
             let mut list = present.unwrap_or_default();
             list.certificates.extend(entries);

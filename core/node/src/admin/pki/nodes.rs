@@ -3,11 +3,13 @@
 //! Invariant: a joining node gets its certificate only after the root has marked its token as used,
 //! and a refused request does not use the token up.
 
+use std::time::Duration;
+
 use hedgerow_env::{CertificateSubject, WallTime};
 use hedgerow_protocol::{
     AuthorityRecord, Extensions, JOIN_TOKEN_SECONDS_MAX, JoinSecret, JoinTokenRecord,
     JoinTokenView, NodeSigningRequest, NodeState, PkiReply, Principal, RecordTable, RefusalKind,
-    Topology,
+    TAG_VALID_UNTIL, Topology,
 };
 
 use super::rules;
@@ -52,8 +54,8 @@ impl AdminService {
             Some(_) => contacts(&self.topology().await?),
             None => vec![signer.address()],
         };
-        let now = self.env.wall();
-        self.make_room_for_token(now).await?;
+        let now = self.env.cluster_time().estimate;
+        self.make_room_for_token().await?;
         let new = JoinTokenRecord {
             view: JoinTokenView {
                 id,
@@ -85,7 +87,8 @@ impl AdminService {
         })
     }
 
-    async fn make_room_for_token(&self, now: WallTime) -> Result<(), AdminError> {
+    async fn make_room_for_token(&self) -> Result<(), AdminError> {
+        let now = self.env.cluster_time().earliest;
         let all = self.records::<JoinTokenRecord>(TOKENS, &[]).await?;
         if all
             .iter()
@@ -131,7 +134,7 @@ impl AdminService {
             && !rules::is_member(&self.topology().await?, node)
         {
             let lifetime_ms = signer.node_lifetime().as_secs().saturating_mul(1000);
-            let expires = WallTime(self.env.wall().0.saturating_add(lifetime_ms));
+            let expires = WallTime(self.env.cluster_time().latest.0.saturating_add(lifetime_ms));
             let certificate = (rules::serial(&digest), expires);
             self.revoke_certificates(signer, &[certificate]).await?;
         }
@@ -151,7 +154,7 @@ impl AdminService {
         let hash = signer
             .hash(&authority, secret)
             .map_err(AdminError::invalid)?;
-        let (key, now) = (id.to_be_bytes(), self.env.wall());
+        let (key, now) = (id.to_be_bytes(), self.env.cluster_time().estimate);
         rules::authenticate(self.record(TOKENS, &key).await?.0, &hash, now)?;
         rules::check_signing_request(&request.signing_request)?;
         let digest = signer
@@ -160,7 +163,7 @@ impl AdminService {
         // From the key, so that the token's record is enough to revoke the certificate.
         let serial = rules::serial(&digest);
         let reply = self
-            .certify_node(signer, &authority, request, serial)
+            .certify_node(signer, &authority, request, serial, None)
             .await?;
         let redeem = |stored| {
             let token = rules::authenticate(stored, &hash, now)?;
@@ -188,7 +191,10 @@ impl AdminService {
         }
         let authority = self.signing_authority(signer).await?;
         let serial = rules::serial(&self.env.secret(16));
-        self.certify_node(signer, &authority, request, serial).await
+        // A member can read the authority's key, so the choice of an expiry gives it nothing.
+        let valid_until = request.extensions.time(TAG_VALID_UNTIL);
+        self.certify_node(signer, &authority, request, serial, valid_until)
+            .await
     }
 
     async fn certify_node(
@@ -197,18 +203,22 @@ impl AdminService {
         authority: &AuthorityRecord,
         request: &NodeSigningRequest,
         serial: u128,
+        valid_until: Option<WallTime>,
     ) -> Result<PkiReply, AdminError> {
         check_extensions(&request.extensions)?;
         let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         rules::check_node(&view, request)?;
+        let now = self.env.cluster_time().estimate;
+        // Certificates count whole seconds.
+        let left = valid_until.map_or(0, |until| (until.0 / 1000).saturating_sub(now.0 / 1000));
         let order = CertificateOrder {
             subject: CertificateSubject::Node(request.node),
             name: &request.name,
             hosts: &request.hosts,
             signing_request: &request.signing_request,
             serial,
-            now: self.env.wall(),
-            lifetime: signer.node_lifetime(),
+            now,
+            lifetime: signer.node_lifetime().max(Duration::from_secs(left)),
         };
         let (certificate, _) = signer
             .sign(authority, &order)

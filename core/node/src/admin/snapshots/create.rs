@@ -222,7 +222,10 @@ impl AdminService {
         let paused = join_all(holders.iter().map(|holder| self.pause(holder, nonce))).await;
         let paused: Result<Vec<_>, _> = paused.into_iter().collect();
         let outcome = match paused.and_then(|paused| agreed(disks, generations, paused)) {
-            Ok(disks) => self.command(wanted.command(disks, self.env.wall())).await,
+            Ok(disks) => {
+                self.command(wanted.command(disks, self.env.cluster_time().latest))
+                    .await
+            }
             Err(error) => Err(error),
         };
         let resume =

@@ -44,7 +44,7 @@ impl AdminService {
         (done, total): (u64, u64),
         message: String,
     ) -> Result<TaskRecord, AdminError> {
-        let now = self.env.wall();
+        let now = self.env.cluster_time().latest;
         let observed = Observed::new(phase, message).done_of(done, total);
         let report = |mut present: Option<TaskRecord>| {
             let is_job = |task: &&mut TaskRecord| matches!(task.work, TaskWork::Backup { .. });

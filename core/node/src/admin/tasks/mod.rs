@@ -110,7 +110,7 @@ impl AdminService {
         stored: &TaskRecord,
         observed: &Observed,
     ) -> Result<TaskRecord, AdminError> {
-        let now = self.env.wall();
+        let now = self.env.cluster_time().estimate;
         let applied = |mut task: TaskRecord| {
             observed.apply(&mut task, now);
             task
@@ -164,14 +164,19 @@ impl AdminService {
                     Err(error) => return Err(error),
                 }
             }
-            TaskWork::Backup { .. } => jobs::observe(task, self.env.wall()),
+            TaskWork::Backup { .. } => jobs::observe(task, self.env.cluster_time().earliest),
             TaskWork::Split { to, .. } => {
                 let under_way = self.split_under_way().await?;
                 let is_in_table = self.newest_table().await?.range_of(to).is_some();
                 progress::split(to, under_way.as_ref(), is_in_table)
             }
             TaskWork::Shrink { disk, size_bytes } => {
-                let age_ms = self.env.wall().0.saturating_sub(task.started.0);
+                let age_ms = self
+                    .env
+                    .cluster_time()
+                    .earliest
+                    .0
+                    .saturating_sub(task.started.0);
                 progress::shrink(size_bytes, self.disk_if_any(disk).await?.as_ref(), age_ms)
             }
             TaskWork::PolicyChange { disk } => match self.entry_if_any(disk).await? {
@@ -200,7 +205,7 @@ impl AdminService {
         if let Some(task) = (tasks.iter()).find(|task| is_running(task) && task.work == work) {
             return Ok(task.clone());
         }
-        let started = self.env.wall();
+        let started = self.env.cluster_time().latest;
         let after_newest = (tasks.first()).map_or(0, |task| (task.id >> ID_RANDOM_BITS) + 1);
         let random = self.env.random("task-id").bits() >> (u64::BITS - ID_RANDOM_BITS);
         let task = TaskRecord {

@@ -93,9 +93,14 @@ impl Scheduler {
         loop {
             let leader = (self.root)().filter(|replica| replica.leadership().is_leader);
             if let (Some(replica), Some(admin)) = (leader, self.admin.service()) {
-                let now = self.env.wall();
-                let due = read_due(&*replica, now).await.unwrap_or_default();
-                self.start_jobs(&admin, due, now);
+                // Schedules go by the time that a new snapshot is given.
+                let now = self.env.cluster_time();
+                let mut due = read_due(&*replica, now.latest).await.unwrap_or_default();
+                if due.1 && now.earliest != now.latest {
+                    let surely_due = read_due(&*replica, now.earliest).await;
+                    due.1 = surely_due.is_some_and(|(_, has_expired)| has_expired);
+                }
+                self.start_jobs(&admin, due, now.latest);
             }
             self.env.sleep(ROUND_PAUSE).await;
         }
@@ -156,7 +161,7 @@ impl AdminService {
 
     /// Returns whether the root has answered.
     async fn expire_snapshots(&self) -> bool {
-        let now = self.env.wall();
+        let now = self.env.cluster_time().earliest;
         let expired: Result<_, AdminError> =
             self.snapshot_command(SnapshotCommand::Expire { now }).await;
         for record in expired.iter().flatten() {

@@ -1,0 +1,65 @@
+//! A secured cluster's ways back: from certificates that a wrong clock signed, and from the loss of
+//! the first node's storage.
+
+use anyhow::ensure;
+use serde_json::Value;
+
+use super::manual::{LIMIT, SERVERS, Servers};
+use super::{NODE_CREDENTIAL, wait_for_key};
+use crate::e2e::cluster::wait_until;
+
+/// Signs the node's certificate again with the key in `$AUTHORITY`, for three months of 2099.
+const POSTDATE: &str = "mkdir postdate; cd postdate; : > index; openssl rand -hex 8 > serial
+printf '%s\\n' '[ca]' default_ca=own '[own]' database=index serial=serial new_certs_dir=. \
+    default_md=sha256 policy=any copy_extensions=copy '[any]' commonName=supplied > ca.cnf
+openssl x509 -x509toreq -in $NODE -key $NODE -copy_extensions copy -out request.pem
+openssl ca -batch -notext -config ca.cnf -cert $AUTHORITY -keyfile $AUTHORITY -in request.pem \
+    -startdate 20990101000000Z -enddate 20990401000000Z -out future.pem
+{ openssl pkey -in $NODE; cat future.pem; openssl x509 -in $AUTHORITY; } > node.pem
+cat node.pem > $NODE; cd ..";
+
+pub(super) fn future_certificates(servers: &mut Servers) -> anyhow::Result<()> {
+    wait_for_key(servers)?;
+    let authority = servers.local(1, "/var/lib/hedgerow/tls/authority.pem");
+    let trusted = servers.local(1, "/etc/hedgerow/ca.pem");
+    let verify = format!("openssl verify -CAfile '{trusted}' {NODE_CREDENTIAL}");
+    for server in SERVERS {
+        servers.stop(server)?;
+        let files = format!("NODE={NODE_CREDENTIAL} AUTHORITY='{authority}'");
+        servers.run(server, &format!("{files}\n{POSTDATE}"))?;
+        servers.refused(server, &verify, "not yet valid")?;
+    }
+    servers.start_all(&SERVERS)?;
+    for server in SERVERS {
+        let verified = || servers.run(server, &verify).map(|_| Value::Null);
+        wait_until(LIMIT, verified, |_| Some(()))?;
+    }
+    servers.wait_until_whole().map(drop)
+}
+
+pub(super) fn first_node_replaced(servers: &mut Servers) -> anyhow::Result<()> {
+    let cluster = servers.ask("status")?["cluster"].clone();
+    let start = "hedgerow node --config /etc/hedgerow/node.toml";
+    let authority = "cp /var/lib/hedgerow/tls/authority.pem /etc/hedgerow/node.toml .";
+    servers.run(1, authority)?;
+    for lost in ["/var/lib/hedgerow/pool-0/*", "/var/lib/hedgerow/*"] {
+        servers.stop(1)?;
+        // Each time with the configuration of `cluster init`, whose only seed is the node itself.
+        servers.run(1, &format!("rm -r {lost}; cp node.toml /etc/hedgerow/"))?;
+        servers.refused(1, start, "`hedgerow cluster join`")?;
+        let reissue = "hedgerow cluster reissue --config node.toml --authority authority.pem";
+        servers.refused(1, reissue, "`hedgerow cluster join`")?;
+        servers.follow("Rejoin with an empty first pool", 2)?;
+        let replaced = |status: &Value| {
+            let mut nodes = status["nodes"].as_array()?.iter();
+            let old = nodes.find(|node| node["replaced_by"].is_string())?;
+            Some(old["id"].as_str()?.to_owned())
+        };
+        let old = wait_until(LIMIT, || servers.ask("status"), replaced)?;
+        let remove = format!("cluster remove {old}");
+        wait_until(LIMIT, || servers.ask(&remove), |_| Some(()))?;
+        let status = servers.wait_until_whole()?;
+        ensure!(status["cluster"] == cluster, "a second cluster: {status}");
+    }
+    Ok(())
+}
