@@ -164,11 +164,11 @@ impl Repository {
                 progress.begin(total_bytes(&manifest.pages));
                 let filled = match manifest.has_inventory() {
                     true => Box::pin(bucket::fill(&reader, client, disk)).await,
-                    false => self.fill(&reader, client, disk).await,
+                    false => self.fill(&reader, client, disk).await.map(|()| Vec::new()),
                 };
                 match filled {
                     Err(BackupError::Damaged(problem)) => Err(not_restored(&item.id, &problem)),
-                    result => result.map(|()| (item.report(), notes)),
+                    result => result.map(|grants| (item.report(), [notes, grants].concat())),
                 }
             };
             let result = self.reading("a restore", progress, Box::pin(work)).await;

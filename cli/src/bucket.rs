@@ -226,15 +226,20 @@ async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
     let bucket = find(session, &options.name).await?;
     let change = options.disk_change();
     let changes_disk = change != DiskChange::default();
+    let mut warnings = Vec::new();
     if changes_disk {
         let disk = (session.wait("looking up the bucket", client.show_disk(&bucket.name))).await?;
         if disk.disk.id != bucket.id {
             let text = format!("bucket {} was deleted meanwhile", bucket.name);
             return Err(AdminError::new(ErrorCode::NotFound, text).into());
         }
-        (session.wait("changing the bucket", client.change_disk(&disk, change))).await?;
+        let changing = client.change_disk(&disk, change);
+        warnings = session
+            .wait("changing the bucket", changing)
+            .await?
+            .warnings;
     }
-    let details = match options.quotas.change() {
+    let mut details = match options.quotas.change() {
         None => show(session, &bucket.name).await?,
         Some(quotas) => {
             let setting = client.change_bucket(&bucket, quotas);
@@ -245,6 +250,7 @@ async fn set(session: &Session, options: SetBucket) -> anyhow::Result<()> {
             }
         }
     };
+    details.warnings.extend(warnings);
     print_details(session, &details);
     Ok(())
 }

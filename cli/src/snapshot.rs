@@ -219,8 +219,12 @@ async fn revert(session: &Session, name: &SnapshotName, yes: bool) -> anyhow::Re
     if begun.reverting {
         task::follow_newest(session, TaskKind::Revert, disk).await?;
     }
+    // Only the first answer says what the revert does to a bucket's grants.
+    let notes = begun.warnings.clone();
     let waiting = client.wait_for_disk(begun, |now| !now.reverting);
-    let details = session.wait("reverting", waiting).await?;
+    let mut details = session.wait("reverting", waiting).await?;
+    details.warnings.retain(|warning| !notes.contains(warning));
+    details.warnings.extend(notes);
     if session.options.json {
         let document = json!({ "disk": details, "snapshot": snapshot, "warnings": warnings });
         say!("{}", render::json(&document));

@@ -280,7 +280,13 @@ async fn revert_disk(
         let snapshot = client.find_snapshot(name, &path.snapshot).await?;
         let details = client.revert_to(&snapshot, Some(attempt.nonce)).await?;
         match details.reverting {
-            true => tasks::begun(client, TaskKind::Revert, name).await,
+            true => {
+                let mut begun = tasks::begun(client, TaskKind::Revert, name).await?;
+                if !details.warnings.is_empty() {
+                    begun.body["warnings"] = details.warnings.into();
+                }
+                Ok(begun)
+            }
             false => Ok(Located::at(StatusCode::OK, &["disks", name], &details)),
         }
     });

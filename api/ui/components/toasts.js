@@ -32,6 +32,14 @@ export function toast(text, tone = "ok") {
 }
 
 /**
+ * Shows the warnings of an answer until they are dismissed.
+ * @param {string[]} [warnings]
+ */
+export function warn(warnings = []) {
+  if (warnings.length > 0) toast(`Warning: ${warnings.join(". Also, ")}.`, "bad");
+}
+
+/**
  * Reports the outcome of a change that needs no dialog.
  * @param {Promise<unknown>} change
  * @param {string} success

@@ -3,6 +3,7 @@
 import { FormDialog } from "../components/dialog.js";
 import { NameField, useForm } from "../components/fields.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
+import { warn } from "../components/toasts.js";
 import { path, send } from "../lib/api.js";
 import { bytes } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -17,8 +18,9 @@ import { DiskFields, diskChange, diskValues } from "./disk-fields.js";
  * @param {Api.CloneSpec} spec
  */
 async function createClone(parent, spec) {
-  const { kind } = await send("POST", path`/disks/${parent}/clones`, spec);
+  const { kind, warnings } = await send("POST", path`/disks/${parent}/clones`, spec);
   navigate(link(kind === "bucket" ? "buckets" : "disks", spec.name));
+  if (kind === "bucket") warn(warnings);
   return `Created ${spec.name}.`;
 }
 

@@ -6,6 +6,7 @@ import { Checkbox, NameField, Segments, TextField, useForm } from "../components
 import { HoldWarnings, LockWarning } from "../components/guards.js";
 import { Notice } from "../components/layout.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
+import { warn } from "../components/toasts.js";
 import { hasCode, path, send, withQuery } from "../lib/api.js";
 import { changes, isUnchanged } from "../lib/changes.js";
 import { bytes, plural } from "../lib/format.js";
@@ -85,6 +86,7 @@ export function EditDisk({ disk }) {
       ...changes({ schedule: scheduleOf(before) }, { schedule: scheduleOf(values) }),
     };
     const answer = await send("PATCH", path`/disks/${disk.name}`, change);
+    if (disk.kind === "bucket") warn(answer.warnings);
     return `Saved ${disk.name}.${"progress" in answer ? " Its data moves in the background." : ""}`;
   };
   return html`<${FormDialog} title="Edit ${disk.name}" action="Save" wide onSubmit=${save}

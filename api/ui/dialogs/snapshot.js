@@ -14,6 +14,7 @@ import { LockWarning } from "../components/guards.js";
 import { Notice } from "../components/layout.js";
 import { QuantityField, TIME_UNITS, valueOf } from "../components/quantity.js";
 import { Loaded } from "../components/states.js";
+import { warn } from "../components/toasts.js";
 import { get, hasCode, path, send, withQuery } from "../lib/api.js";
 import { absoluteTime, bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -159,6 +160,7 @@ export function RevertDisk({ disk, snapshot }) {
       await send("POST", path`/disks/${disk.name}/snapshots`, undo);
     }
     const answer = await send("POST", `${snapshotPath(snapshot)}/revert`);
+    if (disk.kind === "bucket") warn(answer.warnings);
     return `${"progress" in answer ? "Reverting" : "Reverted"} ${disk.name} to ${snapshot.name}.`;
   };
   return html`<${FormDialog} title="Revert ${disk.name} to ${snapshot.name}?" action="Revert disk"

@@ -457,6 +457,8 @@ catalogue! {
     CloneHoleVanishes = "clone-hole-vanishes",
     /// An overwritten row is lost although a snapshot still sees it.
     RowKeepsNoHistory = "row-keeps-no-history",
+    /// A revert brings back the configuration that a bucket had at the snapshot.
+    RevertReopensBucket = "revert-reopens-bucket",
     /// An object is published although its precondition does not hold.
     PreconditionIgnored = "precondition-ignored",
     /// A holder stores a locked version while the root still records the bucket as unlocked.

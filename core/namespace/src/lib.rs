@@ -3,12 +3,14 @@
 //!
 //! [`ObjectStore`] is what gateways use. It sends requests through an [`ObjectService`], which gets
 //! each to the bucket's holder, where a [`HeldBucket`] serves it.
-//! Does not: speak HTTP, authenticate, or decide who may do what.
+//! Does not: speak HTTP, authenticate, or decide who may do what. [`grants`] only narrows what a
+//! bucket's copies inherit.
 
 mod bucket;
 mod download;
 pub mod files;
 mod format;
+pub mod grants;
 mod held;
 mod service;
 mod store;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, TenantId};
 use hedgerow_protocol::{
-    AccessKeyRecord, AccountRecord, BucketEntry, ClassRecord, NewBucket, ObjectAction, ObjectError,
-    ObjectReply, Principal,
+    AccessKeyRecord, AccessKeyView, AccountRecord, BucketEntry, ClassRecord, NewBucket,
+    ObjectAction, ObjectError, ObjectReply, Principal,
 };
 
 type Answer<T> = BoxFuture<'static, Result<T, ObjectError>>;
@@ -47,6 +47,11 @@ pub trait ObjectService: Send + Sync {
 
     /// The access key with this id. A new one works at once, a deleted one for 2 s at most.
     fn access_key(&self, id: &str) -> Answer<Option<Arc<AccessKeyRecord>>>;
+
+    /// Every access key, for binding a grant to the one that has a name now.
+    fn access_keys(&self) -> Answer<Vec<AccessKeyView>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
 
     /// The account of the tenant of this name, or of no tenant; `None` if there is no such tenant.
     fn account(&self, tenant: Option<&str>) -> Answer<Option<Account>>;

@@ -5,6 +5,7 @@ mod access_rules;
 mod admissions;
 mod attachments;
 mod backup;
+mod bucket_grants;
 mod bucket_locks;
 mod bucket_management;
 mod bucket_restore;

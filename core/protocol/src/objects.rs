@@ -4,6 +4,7 @@
 mod admin;
 mod bucket;
 mod error;
+mod grants;
 mod key;
 mod lock;
 mod object;
@@ -14,6 +15,7 @@ mod transfer;
 pub use self::admin::*;
 pub use self::bucket::*;
 pub use self::error::*;
+pub use self::grants::*;
 pub use self::key::*;
 pub use self::lock::*;
 pub use self::object::*;

@@ -1,7 +1,10 @@
 //! Requests on a container: its creation and deletion, listing, metadata, ACLs and quotas.
 
-use hedgerow_env::WallTime;
+use std::collections::BTreeSet;
+
+use hedgerow_env::{TenantId, WallTime};
 use hedgerow_namespace::Bucket;
+use hedgerow_namespace::grants::{TenantIds, tenant_of_item};
 use hedgerow_protocol::{BucketConfig, BucketEntry};
 use hyper::{Method, StatusCode};
 
@@ -9,15 +12,16 @@ use crate::auth::{Level, acl};
 use crate::error::{Error, Result};
 use crate::listing::{Format, Query};
 use crate::metadata::{self, Metadata};
-use crate::names::Tenant;
-use crate::request::Request;
+use crate::names::{Tenant, is_tenant_name};
 use crate::response::{self, Headers as _, Response};
 use crate::session::{Access, Session};
-use crate::settings::Settings;
+use crate::settings::{Settings, settings_of};
 use crate::text;
 
 /// The storage policy of a bucket without a class. No class has an upper-case letter.
 pub(crate) const DEFAULT_POLICY: &str = "Policy-0";
+/// Tenants that one ACL names, each of which is looked up. As many as an S3 ACL has grants.
+const ACL_TENANTS_MAX: usize = 100;
 
 pub(crate) fn policy_of(entry: &BucketEntry) -> String {
     let class = entry.disk.labels().class;
@@ -29,8 +33,9 @@ pub(crate) async fn serve(session: &Session, tenant: &Tenant, name: &str) -> Res
         Method::PUT => put(session, tenant, name).await,
         Method::POST => {
             let bucket = session.open(tenant, name, Access::Manage).await?;
-            Changes::of(&session.request)?.store(&bucket).await?;
-            Ok(response::empty(StatusCode::NO_CONTENT))
+            let changes = Changes::of(session).await?;
+            changes.store(&bucket).await?;
+            Ok(changes.response(StatusCode::NO_CONTENT))
         }
         Method::DELETE => {
             delete(session, tenant, name).await?;
@@ -56,7 +61,7 @@ async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
         format.listing("container", name, &query.objects(&bucket).await?)
     };
     let (config, created) = (bucket.config(), bucket.entry().shape.created);
-    let settings = Settings::of(config);
+    let settings = settings_of(&bucket);
     response.set("x-container-object-count", usage.objects);
     response.set("x-container-bytes-used", usage.bytes);
     response.set("x-storage-policy", policy_of(bucket.entry()));
@@ -83,13 +88,13 @@ async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
 async fn put(session: &Session, tenant: &Tenant, name: &str) -> Result<Response> {
     let user = session.require(tenant, Level::Full)?;
     let (request, names) = (&session.request, &session.gateway.names);
-    let changes = Changes::of(request)?;
+    let changes = Changes::of(session).await?;
     let policy = requested_policy(session).await?;
     let (bucket, is_new) = match names.bucket(tenant.id, name).await? {
         Some(bucket) => (bucket, false),
         None => {
             // A request that will be refused must not leave a container behind.
-            changes.apply(&mut BucketConfig::default())?;
+            changes.apply(&mut BucketConfig::default(), tenant.id)?;
             let class = policy.clone().or_else(|| user.class.clone());
             let class = class.filter(|class| class != DEFAULT_POLICY);
             let principal = user.principal(tenant, request.client);
@@ -111,7 +116,7 @@ async fn put(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
     } else {
         StatusCode::ACCEPTED
     };
-    Ok(response::empty(status))
+    Ok(changes.response(status))
 }
 
 /// The policy that `X-Storage-Policy` names, in any case.
@@ -136,19 +141,50 @@ async fn requested_policy(session: &Session) -> Result<Option<String>> {
     }
 }
 
+/// A new ACL, with the tenants that it names.
+#[derive(PartialEq, Eq)]
+struct BoundAcl {
+    list: String,
+    tenants: TenantIds,
+}
+
+impl BoundAcl {
+    /// The ACL of this `kind` that the request sets or removes.
+    async fn of(session: &Session, kind: &str) -> Result<Option<Self>> {
+        let headers = &session.request.headers;
+        let list = match headers.get(&format!("x-container-{kind}")) {
+            Some(list) => acl::normalize(list, kind == "read")?,
+            None if headers.contains_key(&format!("x-remove-container-{kind}")) => String::new(),
+            None => return Ok(None),
+        };
+        let named: BTreeSet<&str> = acl::items(&list).filter_map(tenant_of_item).collect();
+        if named.len() > ACL_TENANTS_MAX {
+            let text = format!("an ACL names at most {ACL_TENANTS_MAX} tenants or projects");
+            return Err(Error::bad_request(text));
+        }
+        let tenants = session.gateway.names.tenant_ids(named).await?;
+        Ok(Some(Self { list, tenants }))
+    }
+
+    fn unknown_tenants(&self) -> impl Iterator<Item = &str> {
+        let named = acl::items(&self.list).filter_map(tenant_of_item);
+        named.filter(|name| is_tenant_name(name) && !self.tenants.contains_key(*name))
+    }
+}
+
 /// What a PUT or a POST changes. `None` leaves a setting as it is.
 #[derive(Default, PartialEq, Eq)]
 struct Changes {
     metadata: Metadata,
-    read: Option<String>,
-    write: Option<String>,
+    read: Option<BoundAcl>,
+    write: Option<BoundAcl>,
     quota_bytes: Option<Option<u64>>,
     quota_objects: Option<Option<u64>>,
 }
 
 impl Changes {
-    fn of(request: &Request) -> Result<Self> {
-        let mut metadata = metadata::changes(request, "container")?;
+    async fn of(session: &Session) -> Result<Self> {
+        let mut metadata = metadata::changes(&session.request, "container")?;
         let mut quota = |name: &str| match metadata.remove(name) {
             None => Ok(None),
             Some(value) if value.is_empty() => Ok(Some(None)),
@@ -156,27 +192,35 @@ impl Changes {
                 .ok_or_else(|| Error::bad_request(format!("{name} is not a number"))),
         };
         let (quota_bytes, quota_objects) = (quota("quota-bytes")?, quota("quota-count")?);
-        let list = |kind: &str| {
-            let is_removed = (request.headers).contains_key(&format!("x-remove-container-{kind}"));
-            match request.headers.get(&format!("x-container-{kind}")) {
-                Some(list) => acl::normalize(list, kind == "read").map(Some),
-                None => Ok(is_removed.then(String::new)),
-            }
-        };
         Ok(Self {
             metadata,
-            read: list("read")?,
-            write: list("write")?,
+            read: BoundAcl::of(session, "read").await?,
+            write: BoundAcl::of(session, "write").await?,
             quota_bytes,
             quota_objects,
         })
     }
 
-    fn apply(&self, config: &mut BucketConfig) -> Result<()> {
-        let mut settings = Settings::of(config);
+    /// An unknown name is not refused, since it may be that of a Keystone project.
+    fn response(&self, status: StatusCode) -> Response {
+        let mut response = response::empty(status);
+        let acls = self.read.iter().chain(&self.write);
+        if let Some(name) = acls.flat_map(BoundAcl::unknown_tenants).next() {
+            let text = format!("no tenant is called {name}, so no access key gains by that name");
+            response.set("warning", format!("299 hedgerow \"{text}\""));
+        }
+        response
+    }
+
+    fn apply(&self, config: &mut BucketConfig, owner: TenantId) -> Result<()> {
+        let mut settings = Settings::under(config, owner);
         metadata::apply(&mut settings.metadata, &self.metadata)?;
-        settings.read = self.read.clone().unwrap_or(settings.read);
-        settings.write = self.write.clone().unwrap_or(settings.write);
+        if let Some(BoundAcl { list, tenants }) = &self.read {
+            (settings.read, settings.read_tenants) = (list.clone(), Some(tenants.clone()));
+        }
+        if let Some(BoundAcl { list, tenants }) = &self.write {
+            (settings.write, settings.write_tenants) = (list.clone(), Some(tenants.clone()));
+        }
         settings.store(config);
         config.quota_bytes = self.quota_bytes.unwrap_or(config.quota_bytes);
         config.quota_objects = self.quota_objects.unwrap_or(config.quota_objects);
@@ -191,7 +235,9 @@ impl Changes {
         {
             return Ok(());
         }
-        let edit = |config: &mut BucketConfig| self.apply(config).map(|()| touch(config, now));
+        let owner = bucket.entry().disk.record.tenant;
+        let edit =
+            |config: &mut BucketConfig| self.apply(config, owner).map(|()| touch(config, now));
         bucket.configure(edit).await
     }
 }

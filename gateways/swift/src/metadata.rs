@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+pub(crate) use hedgerow_namespace::grants::TEMP_URL_KEYS;
+
 use crate::error::{Error, Result};
 use crate::request::Request;
 use crate::response::{Headers as _, Response};
@@ -11,9 +13,6 @@ pub(crate) const VALUE_BYTES_MAX: usize = 256;
 pub(crate) const ITEMS_MAX: usize = 90;
 /// Of all names and values together.
 pub(crate) const TOTAL_BYTES_MAX: usize = 4096;
-
-/// The items that sign temporary URLs. Whoever reads them can write.
-pub(crate) const TEMP_URL_KEYS: [&str; 2] = hedgerow_protocol::TEMP_URL_KEY_NAMES;
 
 /// Names in lower case, without their header's prefix.
 pub(crate) type Metadata = BTreeMap<String, String>;

@@ -6,10 +6,11 @@
 //! container; a bucket of another tenant is never returned.
 //! Does not: authorize.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hedgerow_env::TenantId;
+use hedgerow_namespace::grants::TenantIds;
 use hedgerow_namespace::{Account, Bucket, ObjectStore};
 use hedgerow_protocol::{
     BucketEntry, DiskEdit, Edit, NewBucket, ObjectError, Principal, check_bucket_name, check_label,
@@ -77,6 +78,17 @@ impl Names {
         };
         self.tenants.insert(name.clone(), id, now + REUSED_FOR);
         Ok(Some(Tenant { id, name }))
+    }
+
+    /// The tenants that have these names now.
+    pub(crate) async fn tenant_ids(&self, names: BTreeSet<&str>) -> Result<TenantIds> {
+        let mut ids = TenantIds::new();
+        for name in names {
+            if let Some(account) = self.account_named(name).await? {
+                ids.insert(name.into(), account.tenant);
+            }
+        }
+        Ok(ids)
     }
 
     /// The tenant's account as it is now.

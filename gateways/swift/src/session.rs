@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::gateway::Gateway;
 use crate::names::Tenant;
 use crate::request::Request;
-use crate::settings::Settings;
+use crate::settings::settings_of;
 
 /// What a request does with a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl Session {
             return Err(self.denial());
         }
         let bucket = self.gateway.names.bucket(tenant.id, name).await?;
-        let is_listed = |bucket: &Bucket| self.is_listed(tenant, bucket.config(), access);
+        let is_listed = |bucket: &Bucket| self.is_listed(tenant, bucket, access);
         if !is_granted && !bucket.as_ref().is_some_and(is_listed) {
             return Err(self.denial());
         }
@@ -113,12 +113,17 @@ impl Session {
     }
 
     /// Whether a container's ACL gives the caller this access.
-    fn is_listed(&self, tenant: &Tenant, config: &BucketConfig, access: Access) -> bool {
-        let settings = Settings::of(config);
-        let may_be_public = !blocks_public_access(config);
+    fn is_listed(&self, tenant: &Tenant, bucket: &Bucket, access: Access) -> bool {
+        let settings = settings_of(bucket);
+        let may_be_public = !blocks_public_access(bucket.config());
+        let tenants = match access {
+            Access::Write => settings.write_tenants.as_ref(),
+            Access::Read | Access::List | Access::Manage => settings.read_tenants.as_ref(),
+        };
         let names_user = |list: &str, user: &User| {
-            acl::items(list)
-                .any(|item| (may_be_public || item != acl::ANY_USER) && user.is_named(item, tenant))
+            acl::items(list).any(|item| {
+                (may_be_public || item != acl::ANY_USER) && user.is_named(item, tenants, tenant)
+            })
         };
         match access {
             Access::Manage => false,

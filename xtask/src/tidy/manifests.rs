@@ -73,6 +73,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-env",
             "hedgerow-protocol",
             "hedgerow-admin",
+            "hedgerow-namespace",
             "hedgerow-http",
         ],
     ),

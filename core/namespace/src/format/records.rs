@@ -346,6 +346,7 @@ macro_rules! envelope {
 envelope! {
     Version = 140, Newest = 141, UploadRecord = 142, PartRecord = 143, Garbage = 144,
     Expiring = 145, Cursors = 146, RuleScan = 147,
+    super::revocations::Revocations = 260,
 }
 
 pub(crate) fn put<T: Envelope>(record: &T) -> RowChange {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, ContainerIndex, WriterId};
+use hedgerow_env::{BoxFuture, ContainerIndex, VirtualDiskId, WriterId};
 use hedgerow_protocol::{Digest, RowPage, RowScan, Transaction, digest, encode};
 use hedgerow_proxy::{Borrower, IoError, OperationTag, Transacted, VirtualDisk};
 
@@ -35,6 +35,7 @@ pub(super) trait BucketDisk: Send + Sync {
     fn is_lost(&self) -> bool;
     fn lost(&self) -> BoxFuture<'_, ()>;
     fn lose(&self, reason: &str);
+    fn set_read_only(&self) {}
     /// The digest of `row` as it is stored with this value, if that is sealed.
     fn sealed_digest(&self, _row: &[u8], _value: &Newest) -> Option<Digest> {
         None
@@ -51,6 +52,8 @@ pub(super) struct Geometry {
     pub(super) is_read_only: bool,
     /// Added to the writer id in the stamps of a bucket that comes from a backup.
     pub(super) stamp_base: Option<u64>,
+    /// Its id, if it is a clone that serves only once it has been given its access configuration.
+    pub(super) guarded_clone: Option<VirtualDiskId>,
 }
 
 impl Geometry {
@@ -147,5 +150,9 @@ impl BucketDisk for VirtualDisk {
 
     fn lose(&self, reason: &str) {
         self.lose(reason);
+    }
+
+    fn set_read_only(&self) {
+        self.set_read_only();
     }
 }

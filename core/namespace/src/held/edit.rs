@@ -129,6 +129,12 @@ impl<'a> Edit<'a> {
         }
     }
 
+    /// Whether the version that was the newest had an ACL, and the newest now has another or none.
+    pub(super) fn replaces_acl(&self) -> bool {
+        let former = self.before.version().and_then(Version::acl);
+        former.is_some() && former != self.newest.as_ref().and_then(Version::acl)
+    }
+
     fn store(&mut self, version: &Version) {
         let row = keys::version(self.key, version.stamp);
         self.changes.insert(row, put(version));

@@ -205,9 +205,12 @@ impl Holder {
     }
 
     pub(super) async fn load(&self) -> Result<(), ObjectError> {
-        if self.awaits_restore().await? {
+        if self.awaits_restore().await? || self.awaits_access().await? {
             (self.life).update(|life| (life.is_loaded, life.is_restoring) = (true, true));
             return Ok(());
+        }
+        if self.geometry.is_read_only {
+            self.disk.set_read_only();
         }
         let singles =
             [Table::Config, Table::Cursors, Table::RuleScan, Table::Lock].map(Table::prefix);
@@ -222,6 +225,7 @@ impl Holder {
         let config = config.as_deref().map(read).transpose()?;
         let cursors = cursors.as_deref().map(read).transpose()?;
         let scan = scan.as_deref().map(read).transpose()?;
+        self.load_revocations(totals.versions == 0).await?;
         let mut abandoned = Vec::new();
         for (row, value) in arenas?.rows {
             abandoned.push(Extent::of_row(&row, &value)?.range());

@@ -21,6 +21,7 @@ mod objects;
 mod pins;
 mod reading;
 mod restore;
+mod revoking;
 mod rules;
 mod shared;
 mod space;
@@ -55,6 +56,7 @@ use self::space::Space;
 use self::transfers::Transfers;
 use self::writing::{Batches, Source};
 use crate::format::keys;
+use crate::format::revocations::Revocations;
 
 /// What a held bucket needs of the root.
 pub trait Ledger: Send + Sync {
@@ -94,6 +96,7 @@ struct Holder {
     changed: Arc<Notify>,
     life: Shared<Life>,
     account: Shared<Account>,
+    revocations: Shared<Revocations>,
     heads: Shared<Heads>,
     space: Shared<Space>,
     batches: Shared<Batches>,
@@ -105,7 +108,7 @@ struct Holder {
     gate: RwLock<()>,
     /// Held while an arena is claimed.
     claiming: Mutex<()>,
-    /// Held while the configuration is replaced.
+    /// Held while the configuration or the log of changed ACLs is replaced.
     configuring: Mutex<()>,
 }
 
@@ -145,10 +148,8 @@ impl HeldBucket {
             size_bytes: record.size_bytes,
             is_read_only: entry.disk.options.is_read_only(),
             stamp_base: entry.shape.stamp_base(),
+            guarded_clone: entry.disk.options.awaits_access().then_some(record.disk),
         };
-        if geometry.is_read_only {
-            disk.set_read_only();
-        }
         Self::over(
             env,
             record.name.clone(),
@@ -177,6 +178,7 @@ impl HeldBucket {
             stamps: AtomicU64::new(1),
             life: Shared::new(Life::default(), &changed),
             account: Shared::new(Account::default(), &changed),
+            revocations: Shared::new(Revocations::default(), &changed),
             heads: Shared::new(Heads::new(caches), &changed),
             space: Shared::new(Space::new(geometry), &changed),
             batches: Shared::new(Batches::default(), &changed),
@@ -271,7 +273,12 @@ impl HeldBucket {
         if !action.is_change() && !is_staging {
             return holder.answer(action).await;
         }
-        if holder.geometry.is_read_only && !matches!(action, ObjectAction::DeleteBucket) {
+        let may_be_read_only = match action {
+            ObjectAction::DeleteBucket => true,
+            ObjectAction::Restore(_) => holder.geometry.guarded_clone.is_some(),
+            _ => false,
+        };
+        if holder.geometry.is_read_only && !may_be_read_only {
             let name = &holder.name;
             return Err(ObjectError::Denied(format!("bucket {name} is read-only")));
         }

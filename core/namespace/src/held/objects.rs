@@ -111,7 +111,9 @@ impl Holder {
         choice: VersionChoice,
     ) -> Result<Version, ObjectError> {
         match self.find(key, choice).await? {
-            Some(version) if version.is_object(self.env.cluster_time().earliest) => Ok(version),
+            Some(version) if version.is_object(self.env.cluster_time().earliest) => {
+                Ok(self.without_void_acl(key, version))
+            }
             Some(marker) if marker.is_marker() => Err(ObjectError::DeleteMarker {
                 stamp: marker.stamp,
                 is_null: marker.is_null,
@@ -198,9 +200,10 @@ impl Holder {
         lock: &KeyLock<'_>,
         edit: Edit<'_>,
     ) -> Result<(), ObjectError> {
+        let replaces_acl = edit.replaces_acl();
         let edited = edit.finish(&*self.disk);
         let _promise = self.promise_objects(edited.totals.usage().objects)?;
-        self.commit(lock, edited).await
+        self.commit_revoking(lock, edited, replaces_acl).await
     }
 
     pub(super) async fn put(
@@ -246,7 +249,7 @@ impl Holder {
         let before = found.filter(is_as_read).ok_or(ObjectError::Conflict)?;
         check_retention_kept(&before.attributes, &wanted.attributes, now.earliest)?;
         check_locked_kept(&before.attributes, (&wanted.attributes, update.touch), now.earliest)?;
-        let after = Version {
+        let mut after = Version {
             revision: before.revision + 1,
             modified: if update.touch {
                 now.latest
@@ -256,9 +259,11 @@ impl Holder {
             attributes: wanted.attributes,
             ..before.clone()
         };
+        after.set_acl_term(self.term());
+        let replaces_acl = before.acl().is_some() && before.acl() != after.acl();
         let mut edit = Edit::new(&wanted.key, &head, now.latest);
         edit.rewrite(&before, &after);
-        self.commit(&lock, edit.finish(&*self.disk)).await?;
+        (self.commit_revoking(&lock, edit.finish(&*self.disk), replaces_acl)).await?;
         Ok(after.into_head(wanted.key.clone()))
     }
 

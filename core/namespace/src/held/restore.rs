@@ -1,4 +1,5 @@
-//! Fills a bucket that was created for a restore with the ranges and the rows of a backup.
+//! Fills a bucket that was created for a restore with the ranges and the rows of a backup. The
+//! same steps give a clone its access configuration.
 //!
 //! Invariants: until the last step nothing is served, freed or expired, since the rows are not
 //! whole; afterwards no step changes anything, so a delayed one cannot undo a client's change.
@@ -29,8 +30,9 @@ impl Holder {
     }
 
     pub(super) fn not_restored(&self) -> ObjectError {
+        let work = self.geometry.guarded_clone.map_or("restore", |_| "cloning");
         ObjectError::Denied(format!(
-            "bucket {} is incomplete: its restore is running or was interrupted",
+            "bucket {} is incomplete: its {work} is running or was interrupted",
             self.name
         ))
     }
@@ -100,6 +102,9 @@ impl Holder {
         let _alone = self.gate.write().await;
         if !self.is_restoring() {
             return Ok(());
+        }
+        if self.geometry.guarded_clone.is_some() {
+            return self.load().await;
         }
         let total_bytes = self.read_totals().await?.usage().total_bytes;
         self.ledger.reserve(total_bytes).await?;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AccessKeyRecord, AccountRecord, AdminReply, AdminRequest, BucketPage, BucketQuery, ClassRecord,
-    HealthReport, Principal, RecordTable, RootCommand, RootOutcome, SavingsReport, ShareQuery,
-    ShareStatus,
+    AccessKeyRecord, AccessKeyView, AccountRecord, AdminReply, AdminRequest, BucketPage,
+    BucketQuery, ClassRecord, HealthReport, Principal, RecordTable, RootCommand, RootOutcome,
+    SavingsReport, ShareQuery, ShareStatus,
 };
 
 use super::AdminService;
@@ -35,6 +35,10 @@ impl ControlPlane for AdminService {
 
     fn access_key<'a>(&'a self, id: &'a str) -> Pending<'a, Option<AccessKeyRecord>> {
         Box::pin(Self::access_key(self, id))
+    }
+
+    fn access_keys(&self) -> Pending<'_, Vec<AccessKeyView>> {
+        Box::pin(Self::access_keys(self))
     }
 
     fn account(&self, tenant: TenantId) -> Pending<'_, (Option<AccountRecord>, u64)> {

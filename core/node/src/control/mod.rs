@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AccessKeyRecord, AccountRecord, AdminReply, AdminRequest, BucketPage, BucketQuery, ClassRecord,
-    HealthReport, Principal, RootCommand, RootOutcome, SavingsReport, ShareQuery, ShareStatus,
+    AccessKeyRecord, AccessKeyView, AccountRecord, AdminReply, AdminRequest, BucketPage,
+    BucketQuery, ClassRecord, HealthReport, Principal, RootCommand, RootOutcome, SavingsReport,
+    ShareQuery, ShareStatus,
 };
 
 pub(crate) use self::error::AdminError;
@@ -38,6 +39,9 @@ pub(crate) trait ControlPlane: Send + Sync {
 
     /// `None` if the key or its tenant does not exist.
     fn access_key<'a>(&'a self, id: &'a str) -> Pending<'a, Option<AccessKeyRecord>>;
+
+    /// The keys whose tenants exist.
+    fn access_keys(&self) -> Pending<'_, Vec<AccessKeyView>>;
 
     /// A tenant's account record, and the revision to name in a change of it. A temp URL key that
     /// cannot be unwrapped stays wrapped.

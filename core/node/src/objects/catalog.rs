@@ -10,11 +10,11 @@ use hedgerow_env::{Env, TenantId};
 use hedgerow_namespace::Account;
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    ACCESS_KEY_ID_BYTES, AccessKeyRecord, AdminReply, AdminRequest, BUCKET_PAGE_MAX, BucketEntry,
-    BucketPage, BucketQuery, BucketReply, BucketRequest, ClassRecord, LEVEL_OBJECTS, NewBucket,
-    ObjectError, Principal, RECORD_VALUE_BYTES_MAX, RecordChange, RecordTable, RefusalKind,
-    RootAnswer, RootCommand, RootOutcome, RootQuery, TenancyAnswer, TenancyQuery, TenantRecord,
-    check_bucket_name, check_label, encode,
+    ACCESS_KEY_ID_BYTES, AccessKeyRecord, AccessKeyView, AdminReply, AdminRequest, BUCKET_PAGE_MAX,
+    BucketEntry, BucketPage, BucketQuery, BucketReply, BucketRequest, ClassRecord, LEVEL_OBJECTS,
+    NewBucket, ObjectError, Principal, RECORD_VALUE_BYTES_MAX, RecordChange, RecordTable,
+    RefusalKind, RootAnswer, RootCommand, RootOutcome, RootQuery, TenancyAnswer, TenancyQuery,
+    TenantRecord, check_bucket_name, check_label, encode,
 };
 
 use super::cache::Cache;
@@ -176,6 +176,10 @@ impl Catalog {
             control.access_key(id).await.map_err(failed)
         };
         self.keys.get(id, ask).await
+    }
+
+    pub(super) async fn access_keys(&self) -> Result<Vec<AccessKeyView>, ObjectError> {
+        self.control().await?.access_keys().await.map_err(failed)
     }
 
     async fn tenant(&self, name: String) -> Result<Option<TenantRecord>, ObjectError> {

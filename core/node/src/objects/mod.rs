@@ -28,8 +28,8 @@ use hedgerow_env::{BoxFuture, Env, NodeId, TenantId, VirtualDiskId};
 use hedgerow_namespace::{Account, ObjectService, ObjectStore};
 use hedgerow_net::{GroupClient, GroupError, Rpc, RpcConfig, ServiceId};
 use hedgerow_protocol::{
-    AccessKeyRecord, BucketEntry, ClassRecord, NewBucket, ObjectAction, ObjectError, ObjectReply,
-    Principal, SERVICE_OBJECTS,
+    AccessKeyRecord, AccessKeyView, BucketEntry, ClassRecord, NewBucket, ObjectAction, ObjectError,
+    ObjectReply, Principal, SERVICE_OBJECTS,
 };
 use hedgerow_proxy::Gate;
 
@@ -190,6 +190,11 @@ impl ObjectService for Service {
     fn access_key(&self, id: &str) -> Answer<Option<Arc<AccessKeyRecord>>> {
         let (catalog, id) = (Arc::clone(&self.catalog), id.to_owned());
         Box::pin(async move { catalog.access_key(&id).await })
+    }
+
+    fn access_keys(&self) -> Answer<Vec<AccessKeyView>> {
+        let catalog = Arc::clone(&self.catalog);
+        Box::pin(async move { catalog.access_keys().await })
     }
 
     fn account(&self, tenant: Option<&str>) -> Answer<Option<Account>> {

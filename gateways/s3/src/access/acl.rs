@@ -1,6 +1,7 @@
 //! Access control lists, and who owns an object.
 //!
-//! Invariant: a grant is matched by its tenant's id, which is never reused; names are only shown.
+//! Invariant: a grant is matched by its tenant's id, which a cluster never reuses, and by its name,
+//! since an earlier release may have restored the grant from a cluster with other ids.
 //! The bucket's owner is stored by role, so a clone or another owner does not keep the former's.
 
 use std::collections::BTreeMap;
@@ -142,11 +143,11 @@ impl Grantee {
         matches!(self, Self::Everyone | Self::Authenticated)
     }
 
-    fn includes(&self, tenant: Option<TenantId>) -> bool {
+    fn includes(&self, tenant: Option<&Account>) -> bool {
         match self {
             // The owner's keys need no grant.
             Self::BucketOwner => false,
-            Self::Account(account) => Some(account.tenant) == tenant,
+            Self::Account(account) => Some(account) == tenant,
             Self::Everyone => true,
             Self::Authenticated => tenant.is_some(),
         }
@@ -317,7 +318,7 @@ impl Acl {
 
     pub(super) fn grants(
         &self,
-        tenant: Option<TenantId>,
+        tenant: Option<&Account>,
         wanted: Permission,
         groups: bool,
     ) -> bool {
@@ -330,7 +331,7 @@ impl Acl {
             })
     }
 
-    pub(super) fn is_owned_by(&self, tenant: Option<TenantId>) -> bool {
+    pub(super) fn is_owned_by(&self, tenant: Option<&Account>) -> bool {
         self.owner.includes(tenant)
     }
 

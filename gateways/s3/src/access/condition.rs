@@ -161,6 +161,11 @@ impl Condition {
         })
     }
 
+    /// Its result for a caller whose key has no name that it knows; `None` unless it tests that name.
+    pub(super) fn holds_for_another_name(&self) -> Option<bool> {
+        (self.names_keys() && self.test != Test::Null).then_some(self.is_negated)
+    }
+
     pub(super) fn values(&self) -> &[String] {
         &self.values
     }

@@ -132,8 +132,7 @@ impl<'a> Access<'a> {
         if caller.is_some_and(|key| key.read_only) && !action.is_read() {
             refuse!(AccessDenied, "the access key is read-only");
         }
-        let is_owner =
-            caller.is_some_and(|key| key.tenant == self.bucket.entry().disk.record.tenant);
+        let is_owner = self.is_owner();
         let policy = self.policy.as_ref();
         let is_allowed = match policy.map(|policy| policy.decide(self, action, subject)) {
             Some(Verdict::Deny { names_keys }) => {
@@ -150,13 +149,19 @@ impl<'a> Access<'a> {
         Ok(())
     }
 
+    fn is_owner(&self) -> bool {
+        let owner = self.bucket.entry().disk.record.tenant;
+        self.call.caller().is_some_and(|key| key.tenant == owner)
+    }
+
     fn is_policy_restricted(&self) -> bool {
         let is_restricted = self.block.restrict_public_buckets == Some(true);
         is_restricted && self.policy.as_ref().is_some_and(Policy::is_public)
     }
 
     fn is_granted(&self, action: Action, subject: Subject<'_>) -> Result<bool> {
-        let tenant = self.call.caller().map(|key| key.tenant);
+        let account = self.call.caller().map(Account::of);
+        let tenant = account.as_ref();
         let with_groups = self.block.ignore_public_acls != Some(true);
         let grants = |acl: Acl, permission| acl.grants(tenant, permission, with_groups);
         let object = subject

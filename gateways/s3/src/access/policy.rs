@@ -1,15 +1,16 @@
 //! Bucket policies.
 //!
 //! Invariant: a policy is stored only if all of it is understood, since a Deny that is ignored
-//! would grant access. Its tenants are resolved to ids then, so that a later tenant of the same name
-//! gains nothing.
+//! would grant access. Its tenants and keys are resolved to ids then, so that a later one of the same
+//! name gains nothing. A Deny holds by name, and also in a copy of the bucket under another name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::TenantId;
+use hedgerow_namespace::grants::{POLICY, POLICY_KEYS, POLICY_TENANTS};
 use hedgerow_protocol::{AccessKeyView, BucketConfig};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::acl::Account;
 use super::condition::{Condition, Conditions};
@@ -17,10 +18,6 @@ use super::{Access, Action, Subject};
 use crate::error::Result;
 use crate::text::is_like;
 
-/// The document that holds the policy as it was sent. The Swift gateway reads it too.
-pub(crate) const POLICY: &str = "s3.policy";
-/// The document that holds the ids of the policy's tenants, by name.
-pub(crate) const TENANTS: &str = "s3.principals";
 /// As in S3.
 pub(crate) const POLICY_BYTES_MAX: usize = 20 << 10;
 /// Bounds the work of a decision: the sum of [`comparisons`] over resources and conditions.
@@ -41,6 +38,8 @@ pub(super) enum Verdict {
 pub(crate) struct Policy {
     statements: Vec<Statement>,
     tenants: BTreeMap<String, TenantId>,
+    /// The ids of the keys that it admits, by `TENANT/KEY`; `None` if an earlier release stored it.
+    keys: Option<BTreeMap<String, String>>,
 }
 
 struct Statement {
@@ -126,7 +125,9 @@ impl Policy {
             return Ok(None);
         };
         let mut policy = Self::parse(text)?;
-        policy.tenants = from_json(config.documents.get(TENANTS).map_or("{}", String::as_str))?;
+        let document = |name: &str| config.documents.get(name).map(String::as_str);
+        policy.tenants = from_json(document(POLICY_TENANTS).unwrap_or("{}"))?;
+        policy.keys = document(POLICY_KEYS).map(from_json).transpose()?;
         Ok(Some(policy))
     }
 
@@ -148,11 +149,12 @@ impl Policy {
         Ok(Self {
             statements: (statements.into_iter().map(Statement::parse)).collect::<Result<_>>()?,
             tenants: BTreeMap::new(),
+            keys: None,
         })
     }
 
-    /// Checks that it is fit for the bucket, and returns the document [`TENANTS`].
-    pub(crate) async fn resolve(&self, access: &Access<'_>) -> Result<String> {
+    /// Checks that it is fit for the bucket, and returns the documents with the ids of its names.
+    pub(crate) async fn resolve(&self, access: &Access<'_>) -> Result<[(String, String); 2]> {
         let patterns = self.statements.iter().flat_map(|statement| {
             let values = statement.conditions.iter().flat_map(Condition::values);
             statement.resources.listed.iter().chain(values)
@@ -182,7 +184,42 @@ impl Policy {
             };
             tenants.insert(name, account.tenant);
         }
-        Ok(serde_json::to_string(&tenants).expect("plain data"))
+        let keys = self.resolve_keys(access).await?;
+        Ok([
+            (POLICY_TENANTS.into(), json!(tenants).to_string()),
+            (POLICY_KEYS.into(), json!(keys).to_string()),
+        ])
+    }
+
+    /// The ids of the keys that it admits or exempts. A Deny may name a key that does not exist yet.
+    async fn resolve_keys(&self, access: &Access<'_>) -> Result<BTreeMap<String, String>> {
+        let favouring = self
+            .statements
+            .iter()
+            .filter(|one| one.favours_principals());
+        let mut wanted = BTreeSet::new();
+        for principal in favouring.flat_map(|one| &one.principals.listed) {
+            if let Principal::Tenant {
+                name,
+                key: Some(key),
+            } = principal
+            {
+                wanted.insert(format!("{name}/{key}"));
+            }
+        }
+        let mut ids = BTreeMap::new();
+        if !wanted.is_empty() {
+            let keys = access.call.gateway.store.service().access_keys().await?;
+            ids.extend(keys.into_iter().map(|key| (path_of(&key), key.id)));
+            ids.retain(|path, _| wanted.contains(path));
+        }
+        if let Some(missing) = wanted.iter().find(|path| !ids.contains_key(*path)) {
+            refuse!(
+                MalformedPolicy,
+                "invalid principal: there is no access key {missing:?}"
+            );
+        }
+        Ok(ids)
     }
 
     /// Whether it allows anything to callers whom it names neither by account nor by address.
@@ -202,48 +239,81 @@ impl Policy {
         subject: Subject<'_>,
     ) -> Verdict {
         let name = action_name(action);
-        let resource = match subject.key {
-            "" => access.name().to_owned(),
-            key => format!("{}/{key}", access.name()),
-        };
         let applying = self.statements.iter().filter(|statement| {
-            let is_caller =
-                |principal: &_| self.is_caller(statement, principal, access.call.caller());
+            let is_caller = |principal: &_| self.is_caller(statement, principal, access);
+            // What cannot be tested counts against the caller.
+            let holds = |one| self.holds(statement, one, access, (action, subject));
             statement.principals.includes(is_caller)
-                && statement
-                    .actions
-                    .includes(|pattern| is_like(pattern, &name))
-                && statement
-                    .resources
-                    .includes(|pattern| is_like(pattern, &resource))
-                // What cannot be tested counts against the caller.
-&& statement.conditions.iter().all(|one| one.holds(access, action, subject).unwrap_or(statement.is_deny))
+                && (statement.actions).includes(|pattern| is_like(pattern, &name))
+                && statement.covers(access.name(), subject.key)
+                && (statement.conditions.iter()).all(|one| holds(one).unwrap_or(statement.is_deny))
         });
         applying.fold(Verdict::Silent, |verdict, statement| match verdict {
             Verdict::Deny { names_keys: true } => verdict,
             _ if statement.is_deny => Verdict::Deny {
-                names_keys: statement.names_keys(),
+                names_keys: statement.names_keys() && !statement.exempts_namesake_of(access),
             },
             Verdict::Deny { .. } => verdict,
             Verdict::Silent | Verdict::Allow => Verdict::Allow,
         })
     }
 
-    fn is_caller(
+    /// Any tenant can give a key any name, so `aws:username` cannot favour the key of a tenant that
+    /// is neither the owner nor named in the policy.
+    fn holds(
         &self,
         of: &Statement,
-        principal: &Principal,
-        key: Option<&AccessKeyView>,
-    ) -> bool {
-        let Principal::Tenant { name, key: wanted } = principal else {
+        condition: &Condition,
+        access: &Access<'_>,
+        (action, subject): (Action, Subject<'_>),
+    ) -> Option<bool> {
+        let holds = condition.holds(access, action, subject)?;
+        let is_stranger = |key: &AccessKeyView| !access.is_owner() && !self.binds_tenant_of(key);
+        Some(match condition.holds_for_another_name() {
+            Some(other) if other != holds && access.call.caller().is_some_and(is_stranger) => {
+                of.is_deny
+            }
+            _ => holds,
+        })
+    }
+
+    fn binds_tenant_of(&self, key: &AccessKeyView) -> bool {
+        self.tenants.get(&Account::of(key).name) == Some(&key.tenant)
+    }
+
+    fn is_caller(&self, of: &Statement, principal: &Principal, access: &Access<'_>) -> bool {
+        let Principal::Tenant { key: wanted, .. } = principal else {
             return true;
         };
-        let Some(key) = key else { return false };
-        // A Deny also holds against a tenant's successor.
-        let is_refused = of.is_deny && !of.principals.is_negated && Account::of(key).name == *name;
-        (is_refused || self.tenants.get(name) == Some(&key.tenant))
-            && wanted.as_ref().is_none_or(|wanted| *wanted == key.name)
+        let Some(key) = access.call.caller().filter(|key| principal.names(key)) else {
+            return false;
+        };
+        // A Deny also holds against a successor.
+        if !of.favours_principals() {
+            return true;
+        }
+        // An operator made that tenant the owner, for instance of a bucket from another cluster.
+        let is_tenant = access.is_owner() || self.binds_tenant_of(key);
+        is_tenant
+            && match (wanted, &self.keys) {
+                (None, _) => true,
+                (Some(_), Some(ids)) => ids.get(&path_of(key)) == Some(&key.id),
+                (Some(_), None) => !key.is_granted_by_id(),
+            }
     }
+}
+
+impl Principal {
+    /// Whether it has the names of this key or its tenant, whoever had them when it was set.
+    fn names(&self, caller: &AccessKeyView) -> bool {
+        matches!(self, Self::Tenant { name, key } if *name == Account::of(caller).name
+            && key.as_ref().is_none_or(|key| *key == caller.name))
+    }
+}
+
+/// `TENANT/KEY`.
+fn path_of(key: &AccessKeyView) -> String {
+    format!("{}/{}", Account::of(key).name, key.name)
 }
 
 /// How often a pattern may look at each character of a text.
@@ -318,6 +388,35 @@ impl Statement {
             }
         }
         Ok(())
+    }
+
+    /// Whether being among its principals is an advantage.
+    fn favours_principals(&self) -> bool {
+        !self.is_deny || self.principals.is_negated
+    }
+
+    /// Whether it exempts a former key of the caller's name. That key's successor can replace the
+    /// policy if it is the owner's, or deleting one key would lock the owner out for good.
+    fn exempts_namesake_of(&self, access: &Access<'_>) -> bool {
+        let is_named = |key| self.principals.listed.iter().any(|one| one.names(key));
+        self.principals.is_negated && access.call.caller().is_some_and(is_named)
+    }
+
+    /// Every pattern matched the bucket's name when it was set, so one that does not is from the
+    /// bucket that this is a copy of. It restricts the copy alike, but allows nothing in it.
+    fn covers(&self, bucket: &str, key: &str) -> bool {
+        let restricts = self.is_deny || self.resources.is_negated;
+        self.resources.includes(|pattern| {
+            let named = pattern.split('/').next().unwrap_or_default();
+            let mut resource = match restricts && !is_like(named, bucket) {
+                true => named.replace('*', ""),
+                false => bucket.to_owned(),
+            };
+            if !key.is_empty() {
+                resource.extend(["/", key]);
+            }
+            is_like(pattern, &resource)
+        })
     }
 
     fn names_keys(&self) -> bool {

@@ -21,9 +21,9 @@ mod tags;
 mod write;
 
 use hedgerow_http::Body;
+use hedgerow_namespace::grants::{POLICY, POLICY_KEYS, POLICY_TENANTS};
 
 use crate::access::acl::OWNERSHIP;
-use crate::access::policy::{POLICY, TENANTS};
 use crate::access::{Access, PUBLIC_ACCESS, Subject};
 use crate::body::{Payload, SETTING_BYTES_MAX};
 use crate::error::{Error, Result};
@@ -81,7 +81,7 @@ async fn dispatch(access: &Access<'_>, body: Payload) -> Result<Response> {
         O::PutObjectAcl => permissions::put_object_acl(access, body).await,
         O::GetBucketPolicy => permissions::policy(access),
         O::PutBucketPolicy => permissions::put_policy(access, body).await,
-        O::DeleteBucketPolicy => remove(access, &[POLICY, TENANTS]).await,
+        O::DeleteBucketPolicy => remove(access, &[POLICY, POLICY_TENANTS, POLICY_KEYS]).await,
         O::GetBucketPolicyStatus => permissions::policy_status(access),
         O::GetPublicAccessBlock => permissions::block(access),
         O::PutPublicAccessBlock => permissions::put_block(access, setting(body).await?).await,

@@ -1,11 +1,12 @@
 //! Reads and sets what decides access: ACLs, the policy, the public access block and ownership.
 
+use hedgerow_namespace::grants::POLICY;
 use hyper::StatusCode;
 use s3s::dto::{OwnershipControls, PublicAccessBlockConfiguration};
 
 use super::attributes::set_version;
 use crate::access::acl::{Account, Acl, Grantee, OWNERSHIP, Ownership};
-use crate::access::policy::{POLICY, POLICY_BYTES_MAX, Policy, TENANTS};
+use crate::access::policy::{POLICY_BYTES_MAX, Policy};
 use crate::access::{Access, Action, PUBLIC_ACCESS, Subject};
 use crate::body::{Payload, SETTING_BYTES_MAX};
 use crate::error::{Error, Result};
@@ -121,13 +122,13 @@ pub(super) async fn put_policy(access: &Access<'_>, body: Payload) -> Result<Res
     let text = String::from_utf8(body.read(POLICY_BYTES_MAX).await?);
     let text = text.map_err(|_| error!(MalformedPolicy, "the policy is not UTF-8"))?;
     let policy = Policy::parse(&text)?;
-    let tenants = policy.resolve(access).await?;
+    let ids = policy.resolve(access).await?;
     if access.block.block_public_policy == Some(true) && policy.is_public() {
         refuse!(AccessDenied, "the bucket blocks public policies");
     }
     let changed = access.bucket.configure(|config| {
         config.documents.insert(POLICY.into(), text.clone());
-        config.documents.insert(TENANTS.into(), tenants.clone());
+        config.documents.extend(ids.clone());
         Ok(())
     });
     changed.await.map(|()| response::no_content())

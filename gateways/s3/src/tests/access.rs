@@ -98,6 +98,90 @@ async fn a_tenants_successor_inherits_no_grant() {
 }
 
 #[tokio::test]
+async fn a_grant_from_another_cluster_does_not_admit_the_tenant_with_its_number() {
+    let s3 = with_object().await;
+    let grant = s3.by("OWNER", "PUT /box/k?acl");
+    (grant.header("x-amz-grant-read", "id=globex").gets("200")).await;
+    s3.store.state().tenants.insert("none", TenantId(2));
+    s3.by("PLAIN", "GET /box/k").gets(DENIED).await;
+}
+
+#[tokio::test]
+async fn a_keys_successor_inherits_a_deny_and_no_grant() {
+    let statements = json!([
+        statement("Allow", "arn:aws:iam::globex:user/OTHER", "s3:GetObject"),
+        statement("Deny", "arn:aws:iam::acme:user/INTERN", "s3:*"),
+    ]);
+    for is_of_an_earlier_release in [false, true] {
+        let s3 = with_object().await;
+        put_policy(&s3, statements.clone()).gets("204").await;
+        if is_of_an_earlier_release {
+            let mut state = s3.store.state();
+            let documents = &mut state.configs.get_mut("box").unwrap().documents;
+            documents.remove("s3.keys").unwrap();
+        }
+        s3.by("OTHER", "GET /box/k").gets("200").await;
+        s3.store.state().keys_are_replaced = true;
+        s3.by("OTHER", "GET /box/k").gets(DENIED).await;
+        s3.by("INTERN", "GET /box/k").gets(DENIED).await;
+        put_policy(&s3, statements.clone()).gets("204").await;
+        s3.by("OTHER", "GET /box/k").gets("200").await;
+    }
+    let (s3, future) = (Fixture::new(), "arn:aws:iam::globex:user/future");
+    let put = |effect| put_policy(&s3, statement(effect, future, "s3:*"));
+    put("Allow").gets("400 MalformedPolicy").await;
+    put("Deny").gets("204").await;
+}
+
+#[tokio::test]
+async fn the_successor_of_the_only_exempt_key_can_replace_the_policy_and_nothing_else() {
+    let s3 = with_object().await;
+    let exempt = json!({"AWS": "arn:aws:iam::acme:user/OWNER"});
+    let deny = json!({"Effect": "Deny", "NotPrincipal": exempt, "Action": "*", "Resource": "*"});
+    put_policy(&s3, deny).gets("204").await;
+    s3.by("OWNER", "GET /box/k").gets("200").await;
+    s3.store.state().keys_are_replaced = true;
+    s3.by("OWNER", "GET /box/k").gets(DENIED).await;
+    s3.by("INTERN", "DELETE /box?policy").gets(DENIED).await;
+    s3.by("OWNER", "DELETE /box?policy").gets("204").await;
+}
+
+#[tokio::test]
+async fn a_stranger_gains_nothing_by_the_name_of_its_key() {
+    let s3 = with_object().await;
+    for (principal, outcome) in [("*", DENIED), ("arn:aws:iam::globex:root", "200")] {
+        let mut allow = statement("Allow", principal, "s3:GetObject");
+        allow["Condition"] = json!({"StringEquals": {"aws:username": "OTHER"}});
+        put_policy(&s3, allow).gets("204").await;
+        s3.by("OTHER", "GET /box/k").gets(outcome).await;
+    }
+}
+
+#[tokio::test]
+async fn a_policy_restricts_a_copy_under_another_name_and_opens_nothing_in_it() {
+    for (effect, element, pattern, [secret, other]) in [
+        ("Deny", "Resource", "box/secret*", [DENIED, "200"]),
+        ("Deny", "Resource", "b?x*", [DENIED, DENIED]),
+        ("Deny", "NotResource", "box/other", [DENIED, "200"]),
+        ("Allow", "NotResource", "box/secret", [DENIED, "200"]),
+        ("Allow", "Resource", "box/*", [DENIED, DENIED]),
+    ] {
+        let s3 = Fixture::new();
+        for line in ["PUT /copy/secret", "PUT /copy/other"] {
+            s3.by("OWNER", line).gets("200").await;
+        }
+        let mut rule = json!({"Effect": effect, "Principal": "*", "Action": "s3:GetObject"});
+        rule[element] = format!("arn:aws:s3:::{pattern}").into();
+        put_policy(&s3, rule).gets("204").await;
+        let config = s3.store.state().configs["box"].clone();
+        s3.store.state().configs.insert("copy".into(), config);
+        let caller = if effect == "Deny" { "OWNER" } else { "OTHER" };
+        s3.by(caller, "GET /copy/secret").gets(secret).await;
+        s3.by(caller, "GET /copy/other").gets(other).await;
+    }
+}
+
+#[tokio::test]
 async fn a_deny_binds_the_owners_keys_but_locks_nobody_out_for_good() {
     let s3 = with_object().await;
     let statements = json!([

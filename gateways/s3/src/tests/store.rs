@@ -25,7 +25,9 @@ const KEYS: [(&str, &str); 5] = [
 pub(super) struct State {
     pub(super) tenants: BTreeMap<&'static str, TenantId>,
     pub(super) objects: BTreeMap<(String, String), (ObjectHead, Bytes)>,
-    configs: BTreeMap<String, BucketConfig>,
+    pub(super) configs: BTreeMap<String, BucketConfig>,
+    /// Every key has been replaced by one of the same name.
+    pub(super) keys_are_replaced: bool,
     upload: Upload,
     parts: BTreeMap<u32, ObjectPart>,
     /// Bytes that were written to stages.
@@ -53,6 +55,22 @@ impl Store {
 }
 
 impl State {
+    fn view(&self, (name, tenant): (&str, &str)) -> AccessKeyView {
+        let mut view = AccessKeyView {
+            id: name.into(),
+            name: name.into(),
+            tenant: self.tenants[tenant],
+            tenant_name: (tenant != "none").then(|| tenant.into()),
+            read_only: name == "READER",
+            ..AccessKeyView::default()
+        };
+        if self.keys_are_replaced {
+            view.id.push('2');
+            view.extensions.set(TAG_GRANTED_BY_ID, Vec::new());
+        }
+        view
+    }
+
     fn put(&mut self, bucket: &str, head: ObjectHead, data: Bytes) -> ObjectReply {
         let head = ObjectHead {
             is_null: true,
@@ -240,18 +258,16 @@ impl ObjectService for Store {
         let key = KEYS
             .iter()
             .find(|key| key.0 == id)
-            .map(|(_, tenant)| AccessKeyRecord {
+            .map(|key| AccessKeyRecord {
                 secret: id.to_lowercase(),
-                view: AccessKeyView {
-                    id: id.into(),
-                    name: id.into(),
-                    tenant: self.state().tenants[tenant],
-                    tenant_name: (*tenant != "none").then(|| (*tenant).into()),
-                    read_only: id == "READER",
-                    ..AccessKeyView::default()
-                },
+                view: self.state().view(*key),
             });
         Box::pin(ready(Ok(key.map(Arc::new))))
+    }
+
+    fn access_keys(&self) -> Answer<Vec<AccessKeyView>> {
+        let keys = KEYS.map(|key| self.state().view(key));
+        Box::pin(ready(Ok(keys.into())))
     }
 
     fn account(&self, tenant: Option<&str>) -> Answer<Option<Account>> {

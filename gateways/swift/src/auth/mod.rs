@@ -9,6 +9,7 @@ pub(crate) mod temp_url;
 pub(crate) mod token;
 
 use hedgerow_http::Client;
+use hedgerow_namespace::grants::{TenantIds, tenant_of_item};
 use hedgerow_protocol::{Principal, Role};
 use hmac::{KeyInit, Mac};
 
@@ -37,6 +38,8 @@ pub(crate) enum Level {
 pub(crate) enum Identity {
     Key {
         id: String,
+        /// Its tenant is younger than every ACL that names tenants without their ids.
+        is_tenant_granted_by_id: bool,
     },
     Keystone {
         user: String,
@@ -64,18 +67,26 @@ impl User {
         self.tenant.as_ref().is_some_and(|own| own.id == tenant.id)
     }
 
-    /// Whether an item of the ACL of one of `owner`'s containers means this user.
-    pub(crate) fn is_named(&self, item: &str, owner: &Tenant) -> bool {
-        let tenant = self.tenant.as_ref().map(|tenant| tenant.name.as_str());
+    /// Whether an item of an ACL of one of `owner`'s containers means this user. `tenants` are those
+    /// that the ACL named when it was set.
+    pub(crate) fn is_named(&self, item: &str, tenants: Option<&TenantIds>, owner: &Tenant) -> bool {
         match (&self.identity, item.split_once(':')) {
             (_, Some(("*", "*"))) => true,
             // A key's id is unique, whichever account it logs in to.
-            (Identity::Key { id }, Some((account, user))) => {
-                !account.starts_with('.') && (user == id || user == "*" && Some(account) == tenant)
+            (Identity::Key { id, .. }, Some((account, user))) if user != "*" => {
+                !account.starts_with('.') && user == id
             }
-            (Identity::Key { .. }, None) => {
-                tenant.is_some() && item.strip_prefix(ACCOUNT_PREFIX) == tenant
-            }
+            (
+                Identity::Key {
+                    is_tenant_granted_by_id,
+                    ..
+                },
+                _,
+            ) => self.tenant.as_ref().is_some_and(|own| {
+                let is_meant = |ids: &TenantIds| ids.get(&own.name) == Some(&own.id);
+                tenant_of_item(item) == Some(own.name.as_str())
+                    && tenants.map_or(!*is_tenant_granted_by_id, is_meant)
+            }),
             (Identity::Keystone { user, project, .. }, Some((its_project, its_user))) => {
                 (its_project == "*" || Some(its_project) == project.as_deref())
                     && (its_user == "*" || its_user == user)
@@ -90,7 +101,7 @@ impl User {
     pub(crate) fn principal(&self, tenant: &Tenant, client: Client) -> Principal {
         Principal {
             name: match &self.identity {
-                Identity::Key { id } => format!("key:{id}"),
+                Identity::Key { id, .. } => format!("key:{id}"),
                 Identity::Keystone { user, .. } => format!("keystone:{user}"),
             },
             role: if tenant.name == NO_TENANT {

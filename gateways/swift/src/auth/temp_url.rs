@@ -19,7 +19,7 @@ use crate::metadata::{Metadata, TEMP_URL_KEYS};
 use crate::names::Tenant;
 use crate::request::{Request, Target};
 use crate::response::{Headers as _, Response};
-use crate::settings::Settings;
+use crate::settings::settings_of;
 use crate::text;
 
 pub(crate) const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
@@ -59,7 +59,7 @@ pub(super) async fn verify(
         None
     } else {
         let bucket = names.bucket(tenant.id, container).await?;
-        let settings = Settings::of(bucket.ok_or_else(invalid)?.config());
+        let settings = settings_of(&bucket.ok_or_else(invalid)?);
         if !claim.is_signed_with(&settings.metadata) {
             if (account.record.metadata.values()).any(|value| is_wrapped_secret(value)) {
                 let text = "the key service (KMS) is needed to verify this URL, and is unavailable";

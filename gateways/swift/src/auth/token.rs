@@ -73,7 +73,10 @@ pub(super) async fn user(gateway: &Gateway, token: &str) -> Result<Option<User>>
     let key = find_key(gateway, id).await?;
     let key = key.filter(|key| sign(key, expires).as_bytes().ct_eq(token.as_bytes()).into());
     Ok(key.map(|key| User {
-        identity: Identity::Key { id: id.into() },
+        identity: Identity::Key {
+            id: id.into(),
+            is_tenant_granted_by_id: key.view.is_tenant_granted_by_id(),
+        },
         tenant: tenant_of(&key),
         level: if key.view.read_only {
             Level::Read

@@ -30,6 +30,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const START: WallTime = WallTime(20_000 * 86_400_000 + 43_200_000);
 const GEOMETRY: Geometry = Geometry {
     stamp_base: None,
+    guarded_clone: None,
     partitions: 4,
     block_bytes: 4096,
     container_bytes: 1 << 30,

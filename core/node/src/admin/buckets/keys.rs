@@ -9,8 +9,8 @@ use hedgerow_env::TenantId;
 use hedgerow_protocol::{
     ACCESS_KEY_ID_BYTES, ACCESS_KEYS_MAX, ACCESS_SECRET_BYTES, AccessKeyRecord, AccessKeyView,
     BucketReply, DiskEdit, Extensions, NewAccessKey, Principal, RecordChange, RecordTable,
-    RefusalKind, RootCommand, RootOutcome, TENANT_ACCESS_KEYS_MAX, access_key_id,
-    check_access_key_name, encode,
+    RefusalKind, RootCommand, RootOutcome, TAG_GRANTED_BY_ID, TAG_TENANT_GRANTED_BY_ID,
+    TENANT_ACCESS_KEYS_MAX, access_key_id, check_access_key_name, encode,
 };
 
 use crate::admin::{AdminError, AdminService, check_extensions, unexpected};
@@ -92,6 +92,24 @@ impl AdminService {
         }
         let views = records.into_iter().map(|(_, record)| record.view);
         Ok(views.partition(|view| tenants.contains(&view.tenant)))
+    }
+
+    /// The keys whose tenants exist.
+    pub(crate) async fn access_keys(&self) -> Result<Vec<AccessKeyView>, AdminError> {
+        Ok(self.live_and_orphaned_keys().await?.0)
+    }
+
+    /// The fields that keep a new key of `tenant` from inheriting grants by name.
+    async fn marks_of_new_key(&self, tenant: TenantId) -> Result<Extensions, AdminError> {
+        let mut marks = Extensions::default();
+        if self.binds_grants().await? {
+            marks.set(TAG_GRANTED_BY_ID, Vec::new());
+            let owner = self.tenant_by_id(tenant).await?;
+            if owner.is_some_and(|owner| owner.record.is_granted_by_id()) {
+                marks.set(TAG_TENANT_GRANTED_BY_ID, Vec::new());
+            }
+        }
+        Ok(marks)
     }
 
     pub(super) async fn list_keys(
@@ -176,7 +194,7 @@ impl AdminService {
             read_only: new.read_only,
             created: self.env.wall(),
             created_by: principal.name.clone(),
-            extensions: Extensions::default(),
+            extensions: self.marks_of_new_key(tenant).await?,
         })
     }
 

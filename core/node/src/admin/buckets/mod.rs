@@ -6,6 +6,7 @@
 
 mod create;
 mod disks;
+mod grants;
 mod keys;
 mod locks;
 mod objects;

@@ -23,11 +23,11 @@ impl AdminService {
         caller: &Principal,
         mut entry: BucketEntry,
     ) -> BucketStatus {
-        let asked = self.ask_bucket_holder(caller, &entry).boxed();
+        let mut warnings = Vec::new();
+        let asked = self.ask_bucket_holder(caller, &entry, &mut warnings).boxed();
         let health = self.health_of(std::slice::from_ref(&entry.disk)).boxed();
         let (answer, mut health) = join(self.env.timeout(HOLDER_TIMEOUT, asked), health).await;
         let answer = answer.unwrap_or_else(|_| Err(AdminError::TryAgain("timed out".into())));
-        let mut warnings = Vec::new();
         let (settings, lock) = match answer {
             Ok((usage, settings, lock)) => {
                 entry.usage = usage;
@@ -75,9 +75,11 @@ impl AdminService {
         &self,
         caller: &Principal,
         entry: &BucketEntry,
+        warnings: &mut Vec<String>,
     ) -> Result<(BucketUsage, BucketSettings, Option<LockStatus>), AdminError> {
         let bucket = self.objects()?.describe(Arc::new(entry.clone())).await?;
         let config = bucket.config();
+        warnings.extend(self.review_grants(config, &entry.disk.record.name).await);
         let settings = BucketSettings {
             versioning: config.versioning,
             quota_bytes: config.quota_bytes,

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use hedgerow_env::{ContainerId, ContainerIndex};
 use hedgerow_protocol::{
     BucketReply, BucketTransfer, CHANGES_PAGE_MAX, DiskRecord, LEVEL_SERVICES, ObjectAction,
-    PARTITIONS_MAX, RefusalKind, RowAnswer, RowPage, RowQuery, RowRead, RowScan, SCAN_ROWS_MAX,
-    STAMP_BASE_MAX, ShardReply, ShardRequest, SnapshotRef,
+    PARTITIONS_MAX, ReadSource, RefusalKind, RowAnswer, RowPage, RowQuery, RowRead, RowScan,
+    SCAN_ROWS_MAX, STAMP_BASE_MAX, ShardReply, ShardRequest, SnapshotRef,
 };
 use hedgerow_proxy::AttachError;
 
 use crate::admin::snapshots::Reading;
-use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT};
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, unexpected_answer};
 
 impl AdminService {
     /// Only for operators, who reach every bucket.
@@ -80,6 +80,27 @@ impl AdminService {
             )));
         }
         let source = self.snapshot_source(None, snapshot).await?;
+        let scan = RowRead::Scan(RowScan {
+            from,
+            limit: SCAN_ROWS_MAX,
+            ..RowScan::default()
+        });
+        let answer = self.ask_partition(&source, partition, scan).await;
+        self.snapshot_source(None, snapshot).await?;
+        let RowAnswer::Page(page) = answer? else {
+            return Err(unexpected_answer());
+        };
+        let is_share = source.snapshot.is_some_and(|one| one.share().is_some());
+        self.opened((&source.disk, is_share), page).await
+    }
+
+    /// Reads rows as they are stored, without an attachment.
+    pub(super) async fn ask_partition(
+        &self,
+        source: &ReadSource,
+        partition: u32,
+        read: RowRead,
+    ) -> Result<RowAnswer, AdminError> {
         let container = ContainerId {
             family: source.disk.family,
             disk: source.disk.disk,
@@ -87,23 +108,14 @@ impl AdminService {
         };
         let request = ShardRequest::Rows(Box::new(RowQuery {
             container,
-            chain: source.chain,
+            chain: source.chain.clone(),
             generation: None,
-            read: RowRead::Scan(RowScan {
-                from,
-                limit: SCAN_ROWS_MAX,
-                ..RowScan::default()
-            }),
+            read,
         }));
         let group = self.groups.directory().shard_of(container);
         let group = group.ok_or_else(|| AdminError::TryAgain("no shard is known".into()))?;
-        let reply = self.groups.shard(group, request, GROUP_TIMEOUT).await?;
-        self.snapshot_source(None, snapshot).await?;
-        let cause = match reply {
-            ShardReply::Rows(RowAnswer::Page(page)) => {
-                let is_share = source.snapshot.is_some_and(|one| one.share().is_some());
-                return self.opened((&source.disk, is_share), page).await;
-            }
+        let cause = match self.groups.shard(group, request, GROUP_TIMEOUT).await? {
+            ShardReply::Rows(answer) => return Ok(answer),
             ShardReply::Refused(refusal) => refusal.to_string(),
             _ => "unexpected answer".into(),
         };
@@ -113,7 +125,7 @@ impl AdminService {
     }
 
     /// A restored disk has other keys, so a backup gets the values of rows unsealed.
-    async fn opened(
+    pub(super) async fn opened(
         &self,
         (disk, is_share): (&DiskRecord, bool),
         mut page: RowPage,

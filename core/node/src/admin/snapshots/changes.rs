@@ -82,6 +82,7 @@ impl AdminService {
             Err(AdminError::Refused(..)) => return Err(no_such_snapshot(&snapshot.label)),
             other => other?,
         };
+        let grants = self.guard_revert(&entry, snapshot).boxed().await?;
         // Under another generation this is a retry or is refused, and the root knows which.
         let detached = generation_when_detached(&entry.record, seen);
         let command = |generation| {
@@ -114,7 +115,7 @@ impl AdminService {
         self.env.timeout(REVERT_TIMEOUT, reverted).await.ok();
         let mut reply = self.reply_changed(record, &entry).await;
         if let SnapshotReply::Disk(report) = &mut reply {
-            report.warnings.extend(warning);
+            report.warnings.extend(warning.into_iter().chain(grants));
         }
         Ok(reply)
     }

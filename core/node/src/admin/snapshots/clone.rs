@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use futures_util::future::try_join3;
 use hedgerow_env::{TenantId, WriterId, event};
 use hedgerow_protocol::{
     DiskEntry, DiskRecord, DiskTenancy, NewClone, NewDisk, RootCommand, RootRefusal, ShareShape,
-    SnapshotCommand, SnapshotId, SnapshotRecord, SnapshotReply, check_disk_name,
+    SnapshotCommand, SnapshotId, SnapshotRecord, SnapshotRef, SnapshotReply, check_disk_name,
 };
 
 use super::create::Wanted;
@@ -22,6 +23,14 @@ use crate::admin::{AdminError, AdminService, check_extensions, shares};
 const TEMPORARY_KEEP_MS: u64 = 3_600_000;
 /// Keeps the nonce of a temporary snapshot apart from that of the request.
 const TEMPORARY_NONCE_MASK: u64 = u64::from_be_bytes(*b"clone-of");
+
+/// A clone that the root has committed.
+struct Made {
+    record: DiskRecord,
+    /// It is a bucket that has yet to be given its access configuration.
+    awaits_access: bool,
+    warnings: Vec<String>,
+}
 
 /// The name and nonce of the snapshot that all attempts at cloning a live disk share.
 fn temporary(request: &NewClone) -> (String, u64) {
@@ -76,8 +85,12 @@ impl AdminService {
         )
         .await?;
         let parent = parent.filter(|parent| owns(owner, &parent.record));
-        let record = match (existing, parent, &request.snapshot) {
-            (Some(existing), ..) => self.repeat_clone(owner, request, existing.record).await?,
+        let made = match (existing, parent, &request.snapshot) {
+            (Some(existing), ..) => Made {
+                awaits_access: existing.options.awaits_access(),
+                record: self.repeat_clone(owner, request, existing.record).await?,
+                warnings: Vec::new(),
+            },
             (None, None, _) => return Err(no_such_disk(&request.disk)),
             (None, Some(parent), None) => self.clone_live(owner, request, &parent).await?,
             (None, Some(parent), Some(name)) => {
@@ -85,15 +98,28 @@ impl AdminService {
                 let label = format!("{}@{name}", request.disk);
                 let snapshot = snapshot.ok_or_else(|| no_such_snapshot(&label))?;
                 let size_bytes = size_of(request, shown_size(&snapshot))?;
-                let new = self.plan_clone(owner, request, &parent, size_bytes).await?;
-                self.disk_command(command(owner, snapshot.id, new, false))
-                    .await?
+                let mut new = self.plan_clone(owner, request, &parent, size_bytes).await?;
+                let source = SnapshotRef {
+                    id: snapshot.id,
+                    label,
+                };
+                let guarding = self.guard_clone(&parent, Some(&source), &mut new);
+                Made {
+                    warnings: guarding.boxed().await?,
+                    awaits_access: new.0.options.awaits_access(),
+                    record: (self.disk_command(command(owner, source.id, new, false))).await?,
+                }
             }
         };
+        if made.awaits_access {
+            self.complete_clone(&made.record).boxed().await?;
+        }
         let protected = request.edit.protected.unwrap_or(false);
         // Measuring what a large clone inherits takes far longer than making it.
-        let report = self.report_measuring(record, protected, Measuring::Skip);
-        Ok(SnapshotReply::Disk(Box::new(report.await)))
+        let report = self.report_measuring(made.record, protected, Measuring::Skip);
+        let mut report = report.await;
+        report.warnings.extend(made.warnings);
+        Ok(SnapshotReply::Disk(Box::new(report)))
     }
 
     /// Only the root knows whether `existing` was made with this nonce. It is asked for a clone of
@@ -136,9 +162,12 @@ impl AdminService {
         owner: Option<TenantId>,
         request: &NewClone,
         parent: &DiskEntry,
-    ) -> Result<DiskRecord, AdminError> {
+    ) -> Result<Made, AdminError> {
         let size_bytes = size_of(request, shares::size_of(parent))?;
-        let (mut disk, tenancy) = self.plan_clone(owner, request, parent, size_bytes).await?;
+        let mut new = self.plan_clone(owner, request, parent, size_bytes).await?;
+        let warnings = self.guard_clone(parent, None, &mut new).boxed().await?;
+        let (mut disk, tenancy) = new;
+        let awaits_access = disk.options.awaits_access();
         let snapshot = self.take_temporary(owner, request, &parent.record).await?;
         // The parent may have been resized meanwhile.
         let size_bytes = request.size_bytes.unwrap_or(snapshot.size_bytes);
@@ -154,7 +183,11 @@ impl AdminService {
         if let Err(AdminError::Refused(..)) = result {
             self.remove_temporary(owner, request).await;
         }
-        result
+        Ok(Made {
+            record: result?,
+            awaits_access,
+            warnings,
+        })
     }
 
     async fn take_temporary(

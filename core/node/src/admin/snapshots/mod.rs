@@ -162,7 +162,7 @@ impl AdminService {
     }
 
     /// The disk as it is now.
-    async fn disk_source(
+    pub(super) async fn disk_source(
         &self,
         owner: Option<TenantId>,
         name: &str,

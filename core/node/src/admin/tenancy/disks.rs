@@ -150,6 +150,7 @@ impl AdminService {
         let is_moved = tenancy.tenant != entry.record.tenant && !entry.options.is_bucket();
         let kept = kept_rules_warning(name, former, &tenancy.rules).filter(|_| is_moved);
         self.wrap_chap(edit, &mut tenancy.rules).await?;
+        let grants = self.guard_handover(&entry, tenancy.tenant).boxed().await?;
         let command = TenancyCommand::ChangeDisk {
             disk,
             revision,
@@ -160,7 +161,7 @@ impl AdminService {
         let protected = edit.protected.unwrap_or(entry.options.protected);
         let warning = class.and_then(|class| services::class_warning(&class, &record.policy));
         let mut report = self.report_of_changed(record, protected).await;
-        report.warnings.extend(warning.into_iter().chain(kept));
+        report.warnings.extend(warning.into_iter().chain(kept).chain(grants));
         Ok(report)
     }
 

@@ -3,8 +3,8 @@
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
     DEDICATED_PROXIES_MAX, DiskRecord, LABEL_BYTES_MAX, RefusalKind, RootCommand, RootOutcome,
-    RootRefusal, TenancyAnswer, TenancyCommand, TenancyQuery, TenantEdit, TenantRecord,
-    TenantReport, check_label,
+    RootRefusal, TAG_GRANTED_BY_ID, TenancyAnswer, TenancyCommand, TenancyQuery, TenantEdit,
+    TenantRecord, TenantReport, check_label,
 };
 
 use super::changed_meanwhile;
@@ -108,6 +108,9 @@ impl AdminService {
             ..TenantRecord::default()
         });
         check(&record)?;
+        if self.binds_grants().await? {
+            record.extensions.set(TAG_GRANTED_BY_ID, Vec::new());
+        }
         for _ in 0..CREATE_ATTEMPTS_MAX {
             let query = TenancyQuery::TenantByName(name.to_owned());
             let (mut found, newest) = self.ask_tenants(query).await?;

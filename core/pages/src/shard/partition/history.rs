@@ -2,8 +2,9 @@
 //!
 //! Invariant: each call does a bounded amount of work, makes progress, and may be repeated.
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, WriterId};
-use hedgerow_protocol::{LayerView, Revert};
+use hedgerow_protocol::{LEVEL_GUARDS, LayerView, Revert, UNREVERTED_ROWS};
 
 use super::merge::{Merge, Merged, read_work};
 use super::row::{self, Overwritten, Row, Writing};
@@ -12,7 +13,7 @@ use crate::fields::after_prefix;
 use crate::shard::apply::Apply;
 use crate::shard::history::steps::{Budget, CHANGE_WORK};
 use crate::shard::map::LayerAt;
-use crate::shard::{keys, tables};
+use crate::shard::{ShardMachine, keys, tables};
 
 pub(in crate::shard) use super::row::has_rows;
 
@@ -79,6 +80,7 @@ fn prune_page(
 
 /// Makes the layer's rows from the key `from` on what they were at the revert's snapshot. A key
 /// that the layer did not have then is removed, so that an ancestor's row shows again.
+/// The [`UNREVERTED_ROWS`] stay, so no instant or crash exposes an older access configuration.
 pub(in crate::shard) fn revert(
     apply: &mut Apply<'_>,
     revert: &Revert,
@@ -91,11 +93,15 @@ pub(in crate::shard) fn revert(
         watermark: None,
         ..source
     };
+    let keeps_guards = ShardMachine::feature_level(apply.view())? >= LEVEL_GUARDS
+        && !active(Mutant::RevertReopensBucket);
     let mut merge = Merge::new(apply.view(), container, &[live, source], (from, None));
     let (mut changes, mut change_work, mut next) = (Vec::new(), 0, None);
     while let Some(Merged { key, own, behind }) = merge.next()? {
         let stops = merge.work() + change_work >= budget.left();
-        if own.as_ref().map(|row| &row.content) != behind.as_ref().map(|row| &row.content) {
+        let stays = keeps_guards && UNREVERTED_ROWS.contains(&&key[..]);
+        if !stays && own.as_ref().map(|row| &row.content) != behind.as_ref().map(|row| &row.content)
+        {
             change_work += write_work(&key, own.as_ref()) + write_work(&key, behind.as_ref());
             changes.push((key.clone(), own, behind));
         }

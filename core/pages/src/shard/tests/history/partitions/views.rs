@@ -97,6 +97,19 @@ fn a_row_deleted_after_flattening_stays_deleted_when_reverts_bring_the_parent_ba
 }
 
 #[test]
+fn a_revert_keeps_a_buckets_configuration_from_level_11_on() {
+    let level = hedgerow_protocol::LEVEL_GUARDS;
+    for (feature_level, expected) in [(level - 1, "a=1 b=open"), (level, "a=1 b=closed k=log")] {
+        let mut shard = with_rows("a=1 b=open");
+        shard.accepted(vec![ShardCommand::Finalise { feature_level }]);
+        shard.changed(&[live(1)], (3, 2), &changes("a=2 b=closed bb=2 k=log"));
+        shard.reverted(&revert(4, 2, &[snapshot(1, 2)]));
+        assert_eq!(shard.rows(&[live(1)]), expected);
+        assert_eq!(shard.rows(&[snapshot(1, 2)]), "a=1 b=open");
+    }
+}
+
+#[test]
 fn flatten_revert_prune_and_drop_take_bounded_steps() {
     for (count, length) in [(1500, 1), (40, ROW_VALUE_BYTES_MAX)] {
         let (mut shard, rows) = (Shard::empty(), many(count, length));

@@ -1,0 +1,116 @@
+//! Gives a [`GrantRestorer`] what it must know of the cluster, and the rows of a restore.
+//!
+//! Invariant: a restore does not depend on the bucket that was backed up, which may be damaged.
+
+use bytes::Bytes;
+use hedgerow_admin::{AdminClient, AdminError, Disk, ErrorCode, Snapshot};
+use hedgerow_env::TenantId;
+use hedgerow_namespace::grants::{AccessRows, GrantRestorer, Identities};
+use hedgerow_protocol::ObjectError;
+
+use super::records::Record;
+use crate::manifest::{Manifest, SourceDisk};
+use crate::{BackupError, Result};
+
+async fn is_foreign(client: &AdminClient, source: &SourceDisk) -> Result<bool> {
+    Ok(client.with_retries(|| client.cluster_id()).await? != source.cluster)
+}
+
+/// `None` unless the backup is a bucket's.
+pub(super) async fn restorer(
+    client: &AdminClient,
+    manifest: &Manifest,
+    disk: &Disk,
+) -> Result<Option<GrantRestorer>> {
+    if manifest.bucket.is_none() {
+        return Ok(None);
+    }
+    let source = (
+        manifest.disk.name.as_str(),
+        is_foreign(client, &manifest.disk).await?,
+    );
+    let bucket = client
+        .with_retries(|| client.find_bucket(&disk.name))
+        .await?;
+    let tenants = client.with_retries(|| client.list_tenants()).await?;
+    let keys = client.with_retries(|| client.access_keys()).await?;
+    let owner = (tenants.iter()).find(|one| Some(&one.name) == bucket.tenant.as_ref());
+    let owner = TenantId(owner.map_or(0, |one| one.id));
+    let tenants = tenants.into_iter().map(|one| (one.name, TenantId(one.id)));
+    let known = Identities::new(tenants, keys.into_iter().map(|key| key.id));
+    Ok(Some(GrantRestorer::new((&disk.name, owner), source, known)))
+}
+
+pub(super) fn rewrite(
+    restorer: &mut GrantRestorer,
+    records: Vec<Record>,
+) -> std::result::Result<Vec<Record>, ObjectError> {
+    let mut rewritten = Vec::with_capacity(records.len());
+    for mut record in records {
+        if let Record::Row { key, value, .. } = &mut record {
+            let Some(new) = restorer.row(key, std::mem::take(value))? else {
+                continue;
+            };
+            *value = new;
+        }
+        rewritten.push(record);
+    }
+    Ok(rewritten)
+}
+
+/// The rows that decide who may use the new bucket.
+pub(super) async fn last_rows(
+    client: &AdminClient,
+    source: &SourceDisk,
+    restorer: GrantRestorer,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<(Bytes, Bytes)>> {
+    let mut present = None;
+    if !is_foreign(client, source).await? {
+        present = present_access(client, source)
+            .await
+            .unwrap_or_else(|error| {
+                warnings.push(format!(
+                "the new bucket may grant what {} has revoked since the backup, which could not \
+                 be read: {error}",
+                source.name
+            ));
+                None
+            });
+    }
+    let (rows, notes) = restorer.finish(present).map_err(damaged)?;
+    warnings.extend(notes);
+    Ok(rows)
+}
+
+fn damaged(error: ObjectError) -> BackupError {
+    BackupError::Damaged(format!("the bucket's configuration is {error}"))
+}
+
+/// `None` if the bucket that was backed up has been deleted. Only a snapshot's rows can be read.
+async fn present_access(client: &AdminClient, source: &SourceDisk) -> Result<Option<AccessRows>> {
+    match client.find_bucket(&source.name).await {
+        Ok(bucket) if bucket.id == source.id => {}
+        Ok(_)
+        | Err(AdminError {
+            code: ErrorCode::NotFound,
+            ..
+        }) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    }
+    let snapshot = client
+        .create_temporary_snapshot(&source.name, "restore")
+        .await?;
+    let rows = access_rows(client, &snapshot).await;
+    let _deleted_or_left_to_expire = client.delete_snapshot(&snapshot, false).await;
+    rows.map(Some)
+}
+
+async fn access_rows(client: &AdminClient, snapshot: &Snapshot) -> Result<AccessRows> {
+    let mut rows = Vec::new();
+    for key in AccessRows::keys() {
+        let page = client.read_bucket_rows(snapshot, 0, key.clone()).await?;
+        rows.extend(page.rows.into_iter().find(|(found, _)| *found == key));
+    }
+    AccessRows::read(&rows).map_err(damaged)
+}

@@ -1,0 +1,133 @@
+//! Reverts and clones of a bucket whose access was narrowed after the snapshot.
+
+use hedgerow_admin::{AdminClient, Snapshot};
+use hedgerow_namespace::Bucket;
+use hedgerow_protocol::{Attributes, ObjectError, VersionChoice, Versioning};
+use serde_json::{from_value, json};
+
+use super::cluster::{A_WHILE, Cluster, Machine};
+
+const ACL: &str = "s3.acl";
+const PUBLIC: &str = r#"{"owner":"BucketOwner","grants":[["Everyone","Read"]]}"#;
+const KEYS: [&str; 3] = ["tightened", "replaced", "untouched"];
+
+async fn open(machine: &Machine, name: &str) -> Bucket {
+    machine.node.objects().bucket(name).await.unwrap()
+}
+
+async fn put(bucket: &Bucket, key: &str, acl: Option<&str>) {
+    let mut attributes = Attributes::default();
+    (attributes.notes).extend(acl.map(|acl| (ACL.to_owned(), acl.to_owned())));
+    let body = bucket.stage(None).unwrap().finish().await.unwrap();
+    let putting = bucket.put(key, body, attributes, Default::default());
+    putting.await.unwrap();
+}
+
+async fn set_acl(bucket: &Bucket, key: &str, acl: Option<&str>) {
+    let updating = bucket.update(key, VersionChoice::Current, false, |head| {
+        let notes = &mut head.attributes.notes;
+        *notes = acl
+            .map(|acl| (ACL.into(), acl.into()))
+            .into_iter()
+            .collect();
+        Ok::<(), ObjectError>(())
+    });
+    updating.await.unwrap();
+}
+
+/// The public objects, and `/` if the bucket itself is public.
+async fn public(machine: &Machine, name: &str) -> Vec<&'static str> {
+    let bucket = open(machine, name).await;
+    let mut found = Vec::from_iter(bucket.config().documents.get(ACL).map(|_| "/"));
+    for key in KEYS {
+        let head = bucket.head(key, VersionChoice::Current).await.unwrap();
+        found.extend(head.attributes.notes.get(ACL).map(|_| key));
+    }
+    found
+}
+
+async fn take(admin: &AdminClient, name: &str) -> Snapshot {
+    let new = from_value(json!({ "name": name })).unwrap();
+    admin.create_snapshot("files", new, None).await.unwrap()
+}
+
+/// The snapshot has everything public. Since then all but one object have been closed.
+async fn closed_since_a_snapshot(machine: &Machine) -> Snapshot {
+    let (admin, spec) = (machine.admin(), json!({ "name": "files", "partitions": 2 }));
+    (admin.create_bucket(from_value(spec).unwrap(), None).await).unwrap();
+    let bucket = open(machine, "files").await;
+    let opening = bucket.configure(|config| {
+        config.documents.insert(ACL.into(), PUBLIC.into());
+        Ok::<(), ObjectError>(())
+    });
+    opening.await.unwrap();
+    for key in KEYS {
+        put(&bucket, key, Some(PUBLIC)).await;
+    }
+    let snapshot = take(&admin, "monday").await;
+    set_acl(&bucket, "tightened", None).await;
+    put(&bucket, "replaced", None).await;
+    let closing = bucket.configure(|config| {
+        config.documents = [("s3.lock".into(), "on".into())].into();
+        config.versioning = Versioning::Enabled;
+        Ok::<(), ObjectError>(())
+    });
+    closing.await.unwrap();
+    snapshot
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_brings_objects_back_and_no_older_access() {
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let (admin, snapshot) = (n1.admin(), closed_since_a_snapshot(&n1).await);
+    let warnings = admin.revert_to(&snapshot, None).await.unwrap().warnings;
+    assert!(warnings.concat().contains("2 in all"), "{warnings:?}");
+    // Whoever holds it next needs nothing from the node that was asked.
+    n1.kill();
+    cluster.env.sleep(2 * A_WHILE).await;
+    assert_eq!(public(&n2, "files").await, ["untouched"]);
+    let bucket = open(&n2, "files").await;
+    assert_eq!(bucket.config().versioning, Versioning::Enabled);
+    assert!(bucket.config().documents.contains_key("s3.lock"));
+
+    set_acl(&bucket, "tightened", Some(PUBLIC)).await;
+    let admin = n2.admin();
+    let later = take(&admin, "tuesday").await;
+    admin.revert_to(&later, None).await.unwrap();
+    assert_eq!(public(&n2, "files").await, ["tightened", "untouched"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clone_of_a_snapshot_is_as_closed_as_its_parent_and_stays_so_without_it() {
+    let (cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    closed_since_a_snapshot(&n1).await;
+    for (name, read_only) in [("writable", false), ("fixed", true)] {
+        let spec = json!({ "name": name, "snapshot": "monday", "read_only": read_only });
+        let clone = || {
+            admin.clone_disk(
+                "files",
+                from_value(spec.clone()).unwrap(),
+                Some(7 + u64::from(read_only)),
+            )
+        };
+        let warnings = clone().await.unwrap().warnings.concat();
+        assert!(warnings.contains("grants less"), "{warnings}");
+        clone().await.unwrap();
+        assert_eq!(public(&n1, name).await, ["untouched"]);
+    }
+    let parent = admin.find_bucket("files").await.unwrap();
+    admin.delete_bucket(&parent, true).await.unwrap();
+    cluster.env.sleep(2 * A_WHILE).await;
+    let spec = from_value(json!({ "name": "grandchild" })).unwrap();
+    admin.clone_disk("fixed", spec, None).await.unwrap();
+    for name in ["writable", "fixed", "grandchild"] {
+        assert_eq!(public(&n1, name).await, ["untouched"], "{name}");
+    }
+    let fixed = open(&n1, "fixed").await;
+    let refused = fixed.configure(|_| Ok::<(), ObjectError>(())).await;
+    assert!(
+        matches!(refused, Err(ObjectError::Denied(_))),
+        "{refused:?}"
+    );
+}

@@ -1,0 +1,106 @@
+"""No clone, revert, restore, change of owner or reused name widens access to a bucket."""
+
+import json
+import os
+
+import pytest
+import swiftclient
+from harness import HTTP, client, hedgerow, read, refused, send, wait_until
+from swiftclient.utils import generate_temp_url
+
+
+def tenant(name):
+    """Creates it, and returns its key `app`."""
+    hedgerow("tenant", "create", name)
+    return hedgerow("key", "create", "app", "--tenant", name)
+
+
+def policy(*statements):
+    return json.dumps({"Version": "2012-10-17", "Statement": list(statements)})
+
+
+def rule(effect, principal, path):
+    resource = f"arn:aws:s3:::{path}"
+    return {"Effect": effect, "Principal": principal, "Action": "s3:Get*", "Resource": resource}
+
+
+def public(bucket, *keys):
+    return [key for key in keys if send("GET", f"{HTTP}/{bucket}/{key}").status == 200]
+
+
+def warnings(answer):
+    return " ".join(answer["disk"]["warnings"])
+
+
+def swift(key, account):
+    url, user = os.environ["SWIFT_URL"] + "/auth/v1.0", f"{account}:{key['id']}"
+    return swiftclient.Connection(url, user, key["secret"], retries=0)
+
+
+def test_copies_and_reverts_are_as_closed_as_the_bucket(s3, bucket, tmp_path):
+    names = ("by-policy", "denied", "tightened", "denied-later", "open")
+    s3.put_object(Bucket=bucket, Key=names[0], Body=b"x")
+    for key in names[1:]:
+        s3.put_object(Bucket=bucket, Key=key, Body=b"x", ACL="public-read")
+    deny, later = (rule("Deny", "*", f"{bucket}/{key}") for key in ("denied", "denied-later"))
+    s3.put_bucket_policy(Bucket=bucket, Policy=policy(deny, rule("Allow", "*", "*/by-policy")))
+    assert public(bucket, *names) == ["by-policy", "tightened", "denied-later", "open"]
+    hedgerow("snapshot", "create", bucket, "monday")
+    hedgerow("backup", "create", bucket, str(tmp_path))
+    s3.put_bucket_policy(Bucket=bucket, Policy=policy(deny, later))
+    s3.put_object_acl(Bucket=bucket, Key="tightened", ACL="private")
+
+    for name, command in [
+        ("closed-clone", ("disk", "clone", f"{bucket}@monday", "closed-clone")),
+        ("closed-restore", ("backup", "restore", str(tmp_path), bucket, "closed-restore")),
+        (bucket, ("snapshot", "revert", bucket, "monday")),
+    ]:
+        assert "1 in all" in warnings(hedgerow(*command))
+        assert public(name, *names) == ["open"], name
+        assert read(s3, name, "tightened") == b"x"
+
+
+def test_successors_of_a_tenant_and_a_key_inherit_nothing(s3, bucket, tmp_path):
+    first = tenant("guest")
+    s3.put_object(Bucket=bucket, Key="by-acl", Body=b"x", GrantRead="id=guest")
+    s3.put_object(Bucket=bucket, Key="by-key", Body=b"x")
+    allow = rule("Allow", {"AWS": "arn:aws:iam::guest:user/app"}, f"{bucket}/by-key")
+    s3.put_bucket_policy(Bucket=bucket, Policy=policy(allow))
+    owner = swift(hedgerow("key", "create", "host"), "none")
+    owner.post_container(bucket, {"X-Container-Read": "guest:*"})
+    assert read(client(key=first), bucket, "by-key") == b"x"
+    assert swift(first, "none").get_object(bucket, "by-key")[1] == b"x"
+    hedgerow("backup", "create", bucket, str(tmp_path))
+
+    hedgerow("key", "delete", "app", "--tenant", "guest")
+    second = client(key=hedgerow("key", "create", "app", "--tenant", "guest"))
+    assert read(second, bucket, "by-acl") == b"x"
+    with refused("AccessDenied"):
+        read(second, bucket, "by-key")
+    assert "grants nothing to guest/app" in json.dumps(hedgerow("bucket", "show", bucket))
+
+    hedgerow("tenant", "delete", "guest")
+    third = tenant("guest")
+    restored = hedgerow("backup", "restore", str(tmp_path), bucket, "for-guest")
+    assert "lost their grants to guest" in warnings(restored)
+    for name in (bucket, "for-guest"):
+        with refused("AccessDenied"):
+            read(client(key=third), name, "by-acl")
+        with pytest.raises(swiftclient.ClientException, match="403"):
+            swift(third, "none").get_object(name, "by-acl")
+
+
+def test_a_former_owner_signs_no_temporary_url():
+    seller, buyer = (swift(tenant(name), name) for name in ("seller", "buyer"))
+    seller.put_container("sold", {"X-Container-Meta-Temp-URL-Key": "known"})
+    seller.put_object("sold", "k", b"x")
+
+    def status(account):
+        path = generate_temp_url(f"/v1/AUTH_{account}/sold/k", 600, "known", "GET")
+        return send("GET", os.environ["SWIFT_URL"] + path).status
+
+    assert status("seller") == 200
+    assert "temporary URLs" in warnings(hedgerow("disk", "set", "sold", "--tenant", "buyer"))
+    wait_until(lambda: status("seller") == 401)
+    assert "x-container-meta-temp-url-key" not in buyer.head_container("sold")
+    assert status("buyer") == 401
