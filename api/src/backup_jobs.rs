@@ -88,7 +88,9 @@ impl Job {
             Self::Restore(id, spec) => {
                 let restored = repository.restore(client, &id, *spec, progress).await?;
                 let (id, name) = (restored.backup.id, restored.disk.disk.name);
-                (format!("restored {id} as {name}"), restored.disk.warnings)
+                let notice = restored.disk.access_notice.map(|notice| notice.to_string());
+                let warnings = restored.disk.warnings.into_iter().chain(notice);
+                (format!("restored {id} as {name}"), warnings.collect())
             }
             Self::Delete(id) => {
                 let removal = repository.delete(&id, progress).await?;

@@ -245,6 +245,7 @@ impl Runner {
             &text::restored(&restored),
             &restored.disk.warnings,
         );
+        crate::disk::print_access_notice(&self.options, &restored.disk);
         Ok(())
     }
 

@@ -35,7 +35,7 @@ pub(crate) use self::clone::{ExportFlags, export_snapshot};
 pub(crate) use self::list::all_pages;
 pub(crate) use self::policy::PolicyFlags;
 pub(crate) use self::text::{health, warn_of_unhealthy};
-use crate::client::Session;
+use crate::client::{ClientOptions, Session};
 use crate::limit::QosFlags;
 use crate::out::say;
 use crate::{confirm, render};
@@ -120,7 +120,7 @@ pub(crate) enum DiskCommand {
     /// Change a disk's policy, owner, access rules, limits or schedule, also while it is in use. Data
     /// moves in the background
     Set(set::SetDisk),
-    /// Let clients of a deleted disk use the new disk of the same name
+    /// Let clients use a disk that were connected at its revert, or to a deleted disk of its name
     Admit {
         /// The disk's name
         name: String,
@@ -323,18 +323,31 @@ fn print_created(session: &Session, created: &DiskDetails) {
     print_notices(session, created);
 }
 
+/// Says on standard error if a new disk is open to every host or closed to all. JSON has a key.
+pub(crate) fn print_access_notice(options: &ClientOptions, created: &DiskDetails) {
+    if let Some(notice) = text::access_notice(created, options).filter(|_| !options.json) {
+        eprintln!("{notice}");
+    }
+}
+
+/// On standard error: the clients that a new or reverted disk refuses, and its warnings.
+pub(crate) fn print_refusals(options: &ClientOptions, details: &DiskDetails) {
+    if let Some(notice) = text::refusal_notice(details, options) {
+        eprintln!("{notice}");
+    }
+    if !details.warnings.is_empty() {
+        eprintln!("{}", render::warnings(&details.warnings).trim_start());
+    }
+}
+
 /// On standard error: scripts take the URL from the last line of standard output.
 fn print_notices(session: &Session, created: &DiskDetails) {
     if created.share.is_some() {
         let text = crate::share::mount_text(created);
         eprintln!("To mount it: {}", render::printable(&text));
     }
-    if let Some(notice) = text::refusal_notice(created, &session.options) {
-        eprintln!("{notice}");
-    }
-    if !created.warnings.is_empty() {
-        eprintln!("{}", render::warnings(&created.warnings).trim_start());
-    }
+    print_access_notice(&session.options, created);
+    print_refusals(&session.options, created);
 }
 
 async fn show_with_copies(session: &Session, name: &str) -> anyhow::Result<()> {

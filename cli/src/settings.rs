@@ -23,6 +23,7 @@ enum Key {
     TierHotRequests,
     TierColdAfter,
     TierFlashLimit,
+    NewDisks,
     LockOverride,
 }
 
@@ -36,6 +37,7 @@ impl Key {
         Self::TierHotRequests,
         Self::TierColdAfter,
         Self::TierFlashLimit,
+        Self::NewDisks,
         Self::LockOverride,
     ];
 
@@ -49,6 +51,7 @@ impl Key {
             Self::TierHotRequests => "tier-hot-requests",
             Self::TierColdAfter => "tier-cold-after",
             Self::TierFlashLimit => "tier-flash-limit",
+            Self::NewDisks => "new-disks",
             Self::LockOverride => "lock-override",
         }
     }
@@ -63,6 +66,7 @@ impl Key {
             Self::TierHotRequests => "the requests in a window that move a container to flash",
             Self::TierColdAfter => "how long a container is hardly used before it moves to hdd",
             Self::TierFlashLimit => "how far the residence auto fills a flash pool",
+            Self::NewDisks => "whether a new disk or share that names no hosts is open or closed",
             Self::LockOverride => "whether an operator can destroy locked versions; off is final",
         }
     }
@@ -94,6 +98,8 @@ impl Key {
             Self::TierHotRequests => values.tier_hot_requests.to_string(),
             Self::TierColdAfter => duration::text(values.tier_cold_after_ms),
             Self::TierFlashLimit => format!("{}%", values.tier_flash_limit_percent),
+            Self::NewDisks if values.new_disks_closed => "closed".into(),
+            Self::NewDisks => "open".into(),
             Self::LockOverride => if values.lock_override { "on" } else { "off" }.into(),
         }
     }
@@ -130,6 +136,8 @@ impl Key {
                 let wrong = |_| format!("{value:?} is not a percentage such as 80%");
                 tiers.flash_limit_percent = percent.map_err(wrong)?;
             }
+            (Self::NewDisks, "open" | "closed") => settings.set_closes_new_disks(word == "closed"),
+            (Self::NewDisks, _) => return Err(format!("{value:?} is neither `open` nor `closed`")),
         }
         tiers.check()?;
         settings.set_tiers(tiers);
@@ -150,6 +158,7 @@ impl Key {
             Self::TierHotRequests => tiers.hot_requests = wanted.hot_requests,
             Self::TierColdAfter => tiers.cold_after_ms = wanted.cold_after_ms,
             Self::TierFlashLimit => tiers.flash_limit_percent = wanted.flash_limit_percent,
+            Self::NewDisks => to.set_closes_new_disks(from.closes_new_disks()),
             Self::LockOverride => to.set_lock_override(from.lock_override()),
         }
         if tiers != to.tiers() {
@@ -310,6 +319,7 @@ mod tests {
             ("tier-hot-requests", "2k", "2000"),
             ("tier-cold-after", "2h", "2h"),
             ("tier-flash-limit", "60", "60%"),
+            ("new-disks", "Closed", "closed"),
             ("lock-override", "no", "off"),
         ] {
             assert_eq!(check(key, value).as_deref(), Ok(shown), "{key} {value}");

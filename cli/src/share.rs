@@ -119,6 +119,7 @@ fn table(shares: &[DiskDetails]) -> String {
             size(share.used_bytes),
             files(share.files),
             match details.access.exports.len() {
+                0 if details.closed => "closed".into(),
                 0 => "open".into(),
                 count => count.to_string(),
             },
@@ -159,6 +160,7 @@ fn exports_table(details: &DiskDetails) -> String {
 
 fn open_text(details: &DiskDetails) -> &'static str {
     match details.read_only {
+        _ if details.closed => "none: it is closed, so no address may mount it",
         true => "none: every address may read, also as root",
         false => OPEN,
     }

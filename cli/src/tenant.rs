@@ -4,7 +4,7 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{AdminError, NewTenant, Tenant, TenantChange};
+use hedgerow_admin::{AdminError, NewTenant, Tenant, TenantChange, TenantOptions};
 use hedgerow_env::ByteCount;
 use serde_json::json;
 
@@ -55,6 +55,9 @@ pub(crate) struct TenantFlags {
     /// Limit on the sizes of its disks together, such as 1TiB, or `none`
     #[arg(long, value_name = "SIZE", value_parser = Limit::bytes)]
     quota: Option<Limit>,
+    /// Count each snapshot against the quota, with the size that its disk had [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    quota_counts_snapshots: Option<bool>,
     /// Export its disks only at these nodes, separated by commas, which then serve only the tenants
     /// that name them. `any` returns it to the shared proxies
     #[arg(long, value_name = "NODES", value_delimiter = ',', alias = "proxy")]
@@ -65,7 +68,13 @@ pub(crate) struct TenantFlags {
 }
 
 impl TenantFlags {
-    const IDS: [&str; 3] = ["quota", "proxies", "description"];
+    const IDS: [&str; 4] = ["quota", "quota_counts_snapshots", "proxies", "description"];
+
+    fn options(&self) -> TenantOptions {
+        let mut options = TenantOptions::default();
+        options.quota_counts_snapshots = self.quota_counts_snapshots;
+        options
+    }
 
     fn into_change(self) -> TenantChange {
         let named = self.proxies.as_deref().map(crate::disk::trimmed);
@@ -87,14 +96,14 @@ pub(crate) fn run(
         let client = &session.client;
         match command {
             TenantCommand::Create { name, flags } => {
-                let change = flags.into_change();
+                let (options, change) = (flags.options(), flags.into_change());
                 let tenant = NewTenant {
                     name,
                     description: change.description.unwrap_or_default(),
                     quota_bytes: change.quota_bytes.flatten(),
                     proxies: change.proxies.unwrap_or_default(),
                 };
-                let creating = client.create_tenant(tenant, None);
+                let creating = client.create_tenant_with(tenant, options, None);
                 let created = session.wait("creating the tenant", creating).await?;
                 print(session, &created);
             }
@@ -108,7 +117,8 @@ pub(crate) fn run(
             TenantCommand::Show { name } => print(session, &show(session, &name).await?),
             TenantCommand::Set { name, flags } => {
                 let seen = show(session, &name).await?;
-                let changing = client.change_tenant(&seen, flags.into_change());
+                let (options, change) = (flags.options(), flags.into_change());
+                let changing = client.change_tenant_with(&seen, change, options);
                 let changed = session.wait("changing the tenant", changing).await?;
                 print(session, &changed);
             }
@@ -147,6 +157,13 @@ fn quota(tenant: &Tenant) -> String {
     (tenant.quota_bytes).map_or_else(|| "none".into(), |bytes| ByteCount(bytes).to_string())
 }
 
+fn snapshots(tenant: &Tenant) -> String {
+    match tenant.snapshot_bytes {
+        Some(bytes) => format!("{} of what is provisioned", ByteCount(bytes)),
+        None => "not counted".into(),
+    }
+}
+
 fn proxies(tenant: &Tenant) -> String {
     match tenant.proxies.is_empty() {
         true => "shared".into(),
@@ -181,6 +198,7 @@ fn details(tenant: &Tenant) -> String {
         ("disks", tenant.disks.to_string()),
         ("provisioned", ByteCount(used).to_string()),
         ("quota", quota(tenant)),
+        ("snapshots", snapshots(tenant)),
         ("proxies", proxies(tenant)),
     ];
     if !tenant.description.is_empty() {
@@ -190,6 +208,12 @@ fn details(tenant: &Tenant) -> String {
     if tenant.quota_bytes.is_some_and(|quota| used > quota) {
         let warning = "over its quota: its disks work, but none can be created or grown";
         text.push_str(&render::warnings(&[warning.into()]));
+    }
+    if !tenant.refused_schedules.is_empty() {
+        text.push_str(&render::warnings(&[format!(
+            "its quota has no room for the scheduled snapshots of {}: delete snapshots, or raise it",
+            tenant.refused_schedules.join(", ")
+        )]));
     }
     text
 }

@@ -221,6 +221,7 @@ def test_a_tenant_sees_its_own_disks_and_stays_within_its_quota():
     acme = bearer("acme", "tenant", tenant="acme")
     disk = acme.create("/disks", name="acme-1", size_bytes=GIB, **{"class": "small"})
     assert (disk["tenant"], disk["replication_factor"], disk["qos"]["max_iops"]) == ("acme", 2, 100)
+    assert disk["access_notice"]["command"] == "hedgerow disk set acme-1 --allow-ip RANGE"
 
     assert acme.names("/disks") == admin.names("/disks?tenant=acme") == ["acme-1"]
     assert acme.names("/tenants") == ["acme"]
@@ -238,6 +239,13 @@ def test_a_tenant_sees_its_own_disks_and_stays_within_its_quota():
     admin.expect(200, "PATCH", "/tenants/acme", {"quota_bytes": None})
     acme.expect(200, *grow)
     assert acme.get("/tenants/acme")["provisioned_bytes"] == 3 * GIB
+
+    counting = {"quota_bytes": 7 * GIB, "quota_counts_snapshots": True}
+    acme.refused(403, "forbidden", "PATCH", "/tenants/acme", counting)
+    admin.expect(200, "PATCH", "/tenants/acme", counting)
+    acme.create("/disks/acme-1/snapshots", name="first")
+    acme.refused(409, "quota_exceeded", "POST", "/disks/acme-1/snapshots", {"name": "second"})
+    assert acme.get("/tenants/acme")["snapshot_bytes"] == 3 * GIB
 
     admin.refused(409, "in_use", "DELETE", "/tenants/acme")
     acme.expect(204, "DELETE", "/disks/acme-1")

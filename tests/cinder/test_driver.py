@@ -70,6 +70,28 @@ def test_a_volume_is_written_snapshotted_cloned_extended_and_deleted(
     wait(lambda: names(admin) == before, "the disks to go")
 
 
+def test_a_revert_leaves_exactly_the_snapshot_also_after_an_extension_and_a_lost_response(
+    cloud: Cloud, admin: Client, relays: list[Relay]
+) -> None:
+    volume = cloud.create()
+    use(cloud, volume, "write -P 1 0 64k")
+    snapshot = cloud.snapshot(volume)
+    cloud.api.extend(cloud.context, settled(volume), 2)
+    assert settled(volume).size == 2
+    use(cloud, volume, "write -P 2 0 256k")
+    use(cloud, volume, f"write -P 2 {GIB} 64k")
+
+    relays[0].lose, relays[1].is_down = "POST", True
+    cloud.api.revert_to_snapshot(cloud.context, settled(volume), snapshot)
+    assert settled(volume).status == "available"
+    assert relays[0].lose is None
+    assert disk(admin, volume)["size_bytes"] == 2 * GIB
+    for command in ("read -P 1 0 64k", "read -P 0 64k 192k", f"read -P 0 {GIB} 64k"):
+        use(cloud, volume, command)
+    # Re-imaging from a snapshot copies into the volume, and must write its zeros too.
+    assert not cloud.manager.driver.get_volume_stats()["sparse_copy_volume"]
+
+
 def test_only_attached_hosts_with_the_secret_log_in(cloud: Cloud, admin: Client) -> None:
     volume = cloud.create(volume_type=cloud.volume_type(MULTIATTACH))
     first, second = cloud.attach(volume, HOST_A), cloud.attach(volume, HOST_A)

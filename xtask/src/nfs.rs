@@ -37,6 +37,7 @@ impl Status {
     pub(crate) const ACCESS: Self = Self(13);
     pub(crate) const NO_SPACE: Self = Self(28);
     pub(crate) const READ_ONLY: Self = Self(30);
+    pub(crate) const STALE: Self = Self(70);
 
     /// Whether `result` is a failure with this status.
     pub(crate) fn is_in<T>(self, result: &anyhow::Result<T>) -> bool {

@@ -69,6 +69,10 @@ struct SettingsChange {
     #[serde(default, deserialize_with = "present")]
     #[schema(minimum = 1, maximum = 85, nullable = false)]
     tier_flash_limit_percent: Option<u8>,
+    /// Whether a new disk or share is closed unless its request says who may use it.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(nullable = false)]
+    new_disks_closed: Option<bool>,
     /// Whether an operator may delete or revert a bucket that has locked versions. `false` cannot
     /// be undone, and needs `force`.
     #[serde(default, deserialize_with = "present")]
@@ -102,6 +106,9 @@ impl SettingsChange {
         set(&mut settings.split_after_blobs, self.split_after_blobs);
         if let Some(is_allowed) = self.lock_override {
             settings.set_lock_override(is_allowed);
+        }
+        if let Some(closes) = self.new_disks_closed {
+            settings.set_closes_new_disks(closes);
         }
         let mut tiers = settings.tiers();
         set(&mut tiers.window_ms, self.tier_window_ms);

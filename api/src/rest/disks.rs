@@ -108,7 +108,7 @@ async fn list_disks(
 /// Create a thin virtual disk or an NFS share
 ///
 /// Answers once hosts can log in to it. Without a class, it has three copies on HDD and blocks of
-/// 512 bytes.
+/// 512 bytes. `access_notice` in the answer says if every host may write it, or none may use it.
 #[utoipa::path(
     post, path = "/disks", tag = "disks", params(IdempotencyKey),
     request_body(
@@ -354,7 +354,7 @@ struct Admission {
     all: bool,
 }
 
-/// Let clients of a deleted disk use the new disk of the same name
+/// Let clients use a disk that were connected at its revert, or to a deleted disk of its name
 #[utoipa::path(
     post, path = "/disks/{name}/admit", tag = "disks", params(DiskPath),
     request_body(content = Admission, example = json!({ "all": true })),

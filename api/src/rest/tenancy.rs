@@ -3,13 +3,17 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
-use hedgerow_admin::{Class, ClassChange, NewClass, NewTenant, Tenant, TenantChange};
+use hedgerow_admin::{
+    Class, ClassChange, NewClass, NewTenant, Tenant, TenantChange, TenantOptions,
+};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::extract::{Body, Empty, Path, Query};
+use super::extract::{self, Body, Empty, Path, Query};
 use super::idempotency::{IdempotencyKey, Keyed};
 use super::may_retry;
 use super::page::{Paging, list_of};
@@ -34,6 +38,26 @@ struct TenantPath {
 }
 
 list_of!(TenantList, Tenant);
+
+/// The field of [`TenantOptions`], which bodies have beside those of their form.
+const COUNTS_SNAPSHOTS: &str = "quota_counts_snapshots";
+
+/// Serde's `flatten` would accept unknown fields, so the body is split here.
+fn with_options<T: DeserializeOwned>(mut body: Value) -> Result<(T, TenantOptions), Problem> {
+    let value = (body.as_object_mut()).and_then(|body| body.remove(COUNTS_SNAPSHOTS));
+    let options = extract::form(&json!({ COUNTS_SNAPSHOTS: value }))?;
+    Ok((extract::form(&body)?, options))
+}
+
+/// Adds that field to the OpenAPI document.
+pub(super) fn describe(document: &mut Value) {
+    for form in ["NewTenant", "TenantChange"] {
+        document["components"]["schemas"][form]["properties"][COUNTS_SNAPSHOTS] = json!({
+            "description": "Whether each snapshot counts against the quota, with its disk's size.",
+            "type": ["boolean", "null"],
+        });
+    }
+}
 
 /// List tenants
 ///
@@ -61,12 +85,11 @@ async fn list_tenants(
     ),
     responses((status = 201, description = "The tenant.", body = Tenant))
 )]
-async fn create_tenant(caller: Caller, request: Keyed<NewTenant>) -> Result<Response, Problem> {
+async fn create_tenant(caller: Caller, request: Keyed<Value>) -> Result<Response, Problem> {
+    let request = request.read(with_options::<NewTenant>)?;
     let creating = request.once(caller, |attempt| async move {
-        let tenant = attempt
-            .client
-            .create_tenant(attempt.body, Some(attempt.nonce))
-            .await?;
+        let ((new, options), nonce) = (attempt.body, Some(attempt.nonce));
+        let tenant = (attempt.client.create_tenant_with(new, options, nonce)).await?;
         Ok(Located::created("tenants", &tenant.name, &tenant))
     });
     creating.await
@@ -92,12 +115,16 @@ async fn get_tenant(caller: Caller, Path(path): Path<TenantPath>) -> Result<Json
 async fn change_tenant(
     caller: Caller,
     Path(path): Path<TenantPath>,
-    Body(change): Body<TenantChange>,
+    Body(body): Body<Value>,
 ) -> Result<Json<Tenant>, Problem> {
+    let (change, options) = with_options::<TenantChange>(body)?;
     let mut attempt = 1;
     loop {
         let seen = caller.client.show_tenant(&path.name).await?;
-        let result = caller.client.change_tenant(&seen, change.clone()).await;
+        let result = (caller
+            .client
+            .change_tenant_with(&seen, change.clone(), options))
+        .await;
         if !may_retry(&result, attempt) {
             return Ok(Json(result?));
         }

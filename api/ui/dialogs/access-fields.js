@@ -97,7 +97,8 @@ function AccessFields({ form: { values, bind }, stored }) {
       <${TextField} label="Allowed initiators" rows="2" placeholder="iqn.2026-01.org.example:vm1"
         hint="One a line; empty for any." ...${bind("initiators")} />
       <${TextField} label="Allowed IP ranges" rows="2" placeholder="10.0.0.0/24"
-        hint="One a line; empty for any." ...${bind("ranges")} />
+        hint="One a line; empty for any. Only the word any opens a closed disk to all."
+        ...${bind("ranges")} />
     </div>
     <${Segments} label="CHAP" options=${Object.entries(MODES)} ...${bind("chap")}
       hint="A disk with CHAP or a list of initiators is not served over NBD." />

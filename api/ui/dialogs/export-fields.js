@@ -72,7 +72,8 @@ export function ExportFields({ value: rows, onValue }) {
             addresses are refused. Squashed users act as the anonymous UID:GID.
           </p>`
         : html`<${Notice} tone="info">
-            Without exports, every address may read and write, also as root.
+            Without exports, every address may read and write, also as root, unless the cluster
+            ${" "}closes new shares.
           <//>`
     }
     <div class="row">

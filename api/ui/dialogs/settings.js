@@ -35,6 +35,7 @@ export function settingTexts({
     hot: `${count(rest.tier_hot_requests)} requests`,
     cold: duration(rest.tier_cold_after_ms / 1000),
     flash: `${rest.tier_flash_limit_percent} %`,
+    newDisks: rest.new_disks_closed ? "Closed" : "Open to every host",
   };
 }
 
@@ -44,6 +45,7 @@ export function EditSettings({ settings, defaults }) {
     rebuild: quantity(settings.rebuild_after_ms / 1000, TIME_UNITS),
     rate: quantity(settings.background_bytes_per_second, RATE_UNITS),
     rebalance: settings.rebalance,
+    isClosing: settings.new_disks_closed,
     split: String(settings.split_after_blobs ?? ""),
     window: quantity(settings.tier_window_ms / 1000, TIME_UNITS),
     hot: String(settings.tier_hot_requests),
@@ -52,10 +54,11 @@ export function EditSettings({ settings, defaults }) {
   };
   const { values, bind } = useForm(before);
   /** @type {(values: typeof before) => Partial<Api.SettingValues>} */
-  const body = ({ rebuild, rate, rebalance, split, ...tiers }) => ({
+  const body = ({ rebuild, rate, rebalance, isClosing, split, ...tiers }) => ({
     rebuild_after_ms: (valueOf(rebuild) ?? 0) * 1000,
     background_bytes_per_second: valueOf(rate),
     rebalance,
+    new_disks_closed: isClosing,
     split_after_blobs: split === "" ? null : Number(split),
     tier_window_ms: (valueOf(tiers.window) ?? 0) * 1000,
     tier_hot_requests: Number(tiers.hot),
@@ -79,6 +82,8 @@ export function EditSettings({ settings, defaults }) {
       placeholder="Never" hint="Default: ${usual.split}." ...${bind("split")} />
     <${Checkbox} label="Rebalance" hint="Moves data to even out the pools."
       ...${bind("rebalance")} />
+    <${Checkbox} label="Close new disks and shares" ...${bind("isClosing")}
+      hint="No host may use one until its access rules or exports say who may." />
     <${Disclosure} title="Residence Auto" summary="When data moves between flash and HDD">
       <${TextField} label="Move to flash after this many requests" inputmode="numeric" required
         pattern="[0-9]{1,15}" hint="Default: ${usual.hot}." ...${bind("hot")} />

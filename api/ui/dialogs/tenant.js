@@ -1,7 +1,7 @@
 // The dialog that creates or edits a tenant.
 
 import { FormDialog } from "../components/dialog.js";
-import { Checkboxes, NameField, TextField, useForm } from "../components/fields.js";
+import { Checkbox, Checkboxes, NameField, TextField, useForm } from "../components/fields.js";
 import { useList } from "../components/pager.js";
 import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { path, send } from "../lib/api.js";
@@ -16,6 +16,7 @@ export function EditTenant({ tenant }) {
     name: tenant?.name ?? "",
     description: tenant?.description ?? "",
     quota: quantity(tenant?.quota_bytes, SIZE_UNITS),
+    quota_counts_snapshots: tenant?.quota_counts_snapshots ?? false,
     proxies: tenant?.proxies ?? [],
   };
   const { values, bind } = useForm(before);
@@ -37,6 +38,8 @@ export function EditTenant({ tenant }) {
       ...${bind("description")} />
     <${QuantityField} label="Quota" placeholder="Unlimited" ...${bind("quota")}
       hint="The sizes of its disks together, whatever is written to them, and of its objects." />
+    <${Checkbox} label="Count snapshots" ...${bind("quota_counts_snapshots")}
+      hint="Each counts with the size that its disk had. One that does not fit is refused." />
     <${Checkboxes} label="Dedicated proxies" options=${proxies.map(({ name }) => name)}
       hint="These alone export its disks, and no others. Choose none for the shared proxies."
       ...${bind("proxies")} />

@@ -62,8 +62,9 @@ export function Exports({ disk }) {
     return [clients === "*" ? "Any address" : clients, twoLines(access, users[squash ?? "root"])];
   };
   const who = disk.access.ip_ranges.length > 0 ? "in its IP ranges" : "that reaches a proxy";
+  const effect = disk.closed ? "it stays closed" : `every host ${who} may use it, also as root`;
   const open = html`<${Notice} tone="info">
-    This share has no exports, so every host ${who} may use it, also as root.
+    This share has no exports, so ${effect}.
   <//>`;
   return html`<${Card} title="Exports" actions=${may("provision") && edit}>
     ${exports.length > 0 ? html`<${Facts} rows=${exports.map(row)} />` : open}

@@ -140,6 +140,7 @@ function Overview({ disk }) {
   const savings = useResource(path`/disks/${disk.name}/savings`, SLOW_POLL_MS);
   return html`
     ${problemsOf(disk).map(([tone, text]) => html`<${Notice} tone=${tone}>${capitalise(text)}<//>`)}
+    ${disk.access_notice && accessNotice(disk.access_notice, disk.closed)}
     ${disk.refused_clients.map((client) => refusedClient(disk, client))}
     ${figures(disk)}
     ${savingsFigures(savings.data, disk.kind === "bucket")}
@@ -157,6 +158,17 @@ function Overview({ disk }) {
       </div>
     </div>
   `;
+}
+
+/**
+ * @param {Api.AccessNotice} notice
+ * @param {boolean} isClosed
+ */
+function accessNotice({ message, command }, isClosed) {
+  return html`<${Notice} tone="info">
+    ${capitalise(message)}. To ${isClosed ? "name them" : "restrict it"}, edit it or run
+    ${" "}<code>${command}</code>.
+  <//>`;
 }
 
 /** @param {Api.DiskDetails} disk */
@@ -187,7 +199,7 @@ function refusedClient({ name }, client) {
     confirmAction({
       title: `Admit ${client}?`,
       action: "Admit",
-      text: "If it still has the deleted disk mounted, its cached writes will damage this one.",
+      text: "If it still has the former contents mounted, its cached writes will damage this disk.",
       onSubmit: async () => {
         await send("POST", path`/disks/${name}/admit`, { clients: [client] });
         return `Admitted ${client}.`;
@@ -195,7 +207,8 @@ function refusedClient({ name }, client) {
     });
   const action = may("operate") && html`<${Button} kind="small" onClick=${ask}>Admit<//>`;
   return html`<${Notice} key=${client} tone="warn" action=${action}>
-    <code>${client}</code> is refused, because it used a deleted disk of this name.
+    <code>${client}</code> is refused, because it used a disk of this name that was deleted or
+    reverted.
   <//>`;
 }
 
@@ -245,9 +258,10 @@ function settings({ policy, access, qos, clients, ...disk }) {
   const lines = (/** @type {string[]} */ list) => list.map((line) => html`<div>${line}</div>`);
   const chap = access.mutual_chap_user ? "Mutual" : "One-way";
   const isMasked = access.ip_ranges.length > 0;
-  const ranges = ["Allowed IP ranges", isMasked ? lines(access.ip_ranges) : "Any"];
+  const unnamed = disk.closed ? "None (closed)" : "Any";
+  const ranges = ["Allowed IP ranges", isMasked ? lines(access.ip_ranges) : unnamed];
   const rules = [
-    ["Allowed initiators", access.initiators.length > 0 ? lines(access.initiators) : "Any"],
+    ["Allowed initiators", access.initiators.length > 0 ? lines(access.initiators) : unnamed],
     ranges,
     ["CHAP", access.chap_user ? `${chap}, as ${access.chap_user}` : "Off"],
   ];

@@ -27,7 +27,7 @@ function Healing() {
   const edit =
     data && html`<${Button} icon="edit" onClick=${() => openDialog(EditSettings, data)}>Edit<//>`;
   const facts = (/** @type {Api.ClusterSettings} */ { settings }) => {
-    const { rebuild, rate, rebalance, split, ...tiers } = settingTexts(settings);
+    const { rebuild, rate, rebalance, split, newDisks, ...tiers } = settingTexts(settings);
     return html`<${Facts} rows=${[
       ["Rebuild a node after", rebuild],
       ["Rate on each node", rate],
@@ -36,6 +36,7 @@ function Healing() {
       ["Move to flash after", `${tiers.hot} in ${tiers.window}`],
       ["Move to HDD after", tiers.cold],
       ["Fill flash up to", tiers.flash],
+      ["New disks and shares", newDisks],
     ]} />`;
   };
   return html`<${Card} title="Background work" summary="How the cluster heals and spreads its data."

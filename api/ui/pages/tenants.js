@@ -23,6 +23,13 @@ function quota({ name, provisioned_bytes: used, quota_bytes: limit }) {
 }
 
 /** @param {Api.Tenant} tenant */
+function snapshots({ snapshot_bytes: counted, refused_schedules: refused }) {
+  if (counted == null) return html`<span class="muted">Not counted</span>`;
+  const problem = refused.length > 0 ? `No room for the schedule of ${refused.join(", ")}` : "";
+  return twoLines(bytes(counted), problem);
+}
+
+/** @param {Api.Tenant} tenant */
 function actions(tenant) {
   const { name } = tenant;
   const remove = () =>
@@ -66,6 +73,7 @@ export function Tenants() {
             cell: ({ proxies }) => proxies.join(", ") || "Shared",
           },
           { title: "Provisioned", kind: "wide", cell: quota },
+          { title: "Snapshots", cell: snapshots },
           may("administer") && { title: "Actions", kind: "actions", cell: actions },
         ]);
   return html`<${Page} title="Tenants" summary="A tenant owns disks, and sees only its own."

@@ -29,7 +29,7 @@ pub(super) struct AccessFlags {
     )]
     allow_initiator: Option<Vec<String>>,
     /// Only these addresses or ranges, such as 10.0.0.0/24, may see and use the disk, or `any`.
-    /// With --allow-initiator, a host must match both
+    /// With --allow-initiator, a host must match both. `any` also opens a closed disk or share
     #[arg(long, value_name = "RANGE", value_delimiter = ',', alias = "allow-ips")]
     allow_ip: Option<Vec<String>>,
     /// Initiators must log in with CHAP as this user. Such a disk is not served over NBD
@@ -47,7 +47,7 @@ pub(super) struct AccessFlags {
     mutual_chap_secret_file: Option<PathBuf>,
     /// For a share, who may mount it: an address, a range or `*`, with options after commas (ro,
     /// no-root-squash, all-squash, anon-uid=N, anon-gid=N). Repeat the flag; together they replace
-    /// all exports. A share without any is open to every address, also as root
+    /// all exports. A share without any is open to every address, also as root, unless it is closed
     #[arg(long, value_name = "EXPORT")]
     export: Option<Vec<Export>>,
 }
@@ -82,13 +82,12 @@ impl AccessFlags {
     }
 }
 
-/// `any` is the empty list. An empty item stays, and is refused: an unset shell variable must not
+/// `any` stands alone. An empty item stays, and is refused: an unset shell variable must not
 /// open a disk.
 fn list(items: &[String]) -> Result<Vec<String>, AdminError> {
     let items = trimmed(items);
-    match items.iter().any(|item| item.eq_ignore_ascii_case("any")) {
+    match items.len() > 1 && items.iter().any(|item| item.eq_ignore_ascii_case("any")) {
         false => Ok(items),
-        true if items.len() == 1 => Ok(Vec::new()),
         true => Err(AdminError::new(
             ErrorCode::Invalid,
             "`any` cannot be combined with other hosts",
@@ -127,8 +126,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_word_any_empties_a_list() {
-        assert_eq!(list(&["Any".into()]), Ok(Vec::new()));
+    fn the_word_any_stands_alone_and_an_empty_item_stays() {
+        assert_eq!(list(&["Any".into()]), Ok(vec!["Any".into()]));
         assert_eq!(list(&[String::new()]), Ok(vec![String::new()]));
         assert!(list(&["any".into(), "10.0.0.1".into()]).is_err());
     }

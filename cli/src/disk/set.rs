@@ -172,7 +172,8 @@ mod tests {
         assert_eq!(change(&["--max-iops", "none"]).qos.max_iops, Some(None));
         assert_eq!(change(&["--no-chap"]).access.chap, Some(None));
         let open = change(&["--allow-ip", "any"]).access;
-        assert_eq!((open.ip_ranges, open.initiators), (Some(Vec::new()), None));
+        let any = Some(vec!["any".to_owned()]);
+        assert_eq!((open.ip_ranges, open.initiators), (any, None));
         let without_secret = parse(&["--chap-user", "host"]).err();
         assert_eq!(without_secret, Some(ErrorKind::MissingRequiredArgument));
     }

@@ -109,6 +109,7 @@ pub(super) fn long_table(disks: &[DiskDetails]) -> String {
             or_none(details.class.as_ref()),
             match is_bucket(details) {
                 true => "(bucket)".into(),
+                false if details.closed => "closed".into(),
                 false => access_summary(&details.access),
             },
             qos_text(&details.qos),
@@ -140,6 +141,7 @@ fn access_summary(access: &DiskAccess) -> String {
 fn tenancy_fields(details: &DiskDetails) -> [(&'static str, String); 7] {
     let access = &details.access;
     let or_any = |items: &[String]| match items {
+        [] if details.closed => "none (closed)".into(),
         [] => "any".into(),
         _ => items.join(", "),
     };
@@ -360,6 +362,18 @@ fn clients(details: &DiskDetails) -> Option<Vec<String>> {
     )
 }
 
+/// That every host may write the disk or none may use it, and the command that names its hosts.
+pub(super) fn access_notice(details: &DiskDetails, options: &ClientOptions) -> Option<String> {
+    let notice = details.access_notice.as_ref()?;
+    let command = options.command_line(notice.command.trim_start_matches("hedgerow "));
+    let purpose = match details.closed {
+        true => "To name them (`--allow-ip any` admits every host)",
+        false => "To restrict it",
+    };
+    let message = &notice.message;
+    Some(printable(&format!("note: {message}. {purpose}: {command}")))
+}
+
 /// Which clients the disk refuses, and how to admit them.
 pub(super) fn refusal_notice(details: &DiskDetails, options: &ClientOptions) -> Option<String> {
     if details.refused_clients.is_empty() {
@@ -367,11 +381,12 @@ pub(super) fn refusal_notice(details: &DiskDetails, options: &ClientOptions) -> 
     }
     let name = &details.disk.name;
     let mut lines = vec![format!(
-        "These clients were using a deleted disk called {name}, and this disk refuses them:"
+        "These clients were connected when a disk called {name} was deleted or reverted, and are \
+         refused:"
     )];
     let clients = details.refused_clients.iter();
     lines.extend(clients.map(|client| format!("  {client}")));
-    lines.push("Once they have disconnected from the old disk, admit them by name, or all:".into());
+    lines.push("Once they have unmounted it and disconnected, admit them by name, or all:".into());
     let command = options.command_line(&format!("disk admit {name} --all"));
     lines.push(format!("  {command}"));
     let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();

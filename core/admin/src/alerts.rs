@@ -48,6 +48,8 @@ pub enum AlertKind {
     ReplicaLagging,
     /// A node's clock differs from the cluster's time.
     ClockSkew,
+    /// A tenant's quota has no room for its scheduled snapshots.
+    SnapshotsRefused,
 }
 
 impl AlertKind {
@@ -67,6 +69,7 @@ impl AlertKind {
             Self::KeyUnavailable => "key_unavailable",
             Self::IoBlocked => "io_blocked",
             Self::ReplicaLagging => "replica_lagging",
+            Self::SnapshotsRefused => "snapshots_refused",
         }
     }
 }
@@ -90,7 +93,7 @@ pub struct Alert {
     pub kind: AlertKind,
     /// How urgent it is.
     pub severity: Severity,
-    /// The node, pool, disk or certificate; empty for the whole cluster.
+    /// The node, pool, disk, certificate or tenant; empty for the whole cluster.
     pub subject: String,
     /// The condition, in a sentence.
     pub message: String,
@@ -127,8 +130,24 @@ pub(crate) fn firing(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
     alerts.extend(crate::conditions::alerts(status).cloned());
     alerts.extend(copies(status));
     alerts.extend(certificates(status, now));
+    let is_of_tenant = |alert: &&Alert| alert.kind == AlertKind::SnapshotsRefused;
+    alerts.extend(status.alerts.iter().filter(is_of_tenant).cloned());
     alerts.sort_by_key(|alert| (alert.severity, alert.kind));
     alerts
+}
+
+/// The alert for a tenant whose quota has no room for its scheduled snapshots.
+pub(crate) fn snapshots_refused(tenant: &str) -> Alert {
+    let message = format!(
+        "the quota of tenant {tenant} has no room for the scheduled snapshots of the disks that \
+         `hedgerow tenant show {tenant}` names: delete snapshots, or raise the quota"
+    );
+    Alert::new(
+        AlertKind::SnapshotsRefused,
+        Severity::Warning,
+        tenant,
+        message,
+    )
 }
 
 fn node_down(status: &ClusterStatus, node: &Node) -> Option<Alert> {

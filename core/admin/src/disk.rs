@@ -13,8 +13,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::{
-    AdminClient, AdminError, BucketTotals, DiskAccess, DiskKind, DiskParent, ErrorCode,
-    FlatteningState, Qos, ShareDetails, SnapshotSchedule, node_id,
+    AccessNotice, AdminClient, AdminError, BucketTotals, DiskAccess, DiskKind, DiskParent,
+    ErrorCode, FlatteningState, Qos, ShareDetails, SnapshotSchedule, node_id,
 };
 
 /// A node before protocol version 4 exports a new disk at its next refresh, once a second.
@@ -125,6 +125,10 @@ pub struct DiskDetails {
     pub class: Option<String>,
     /// Who may use it.
     pub access: DiskAccess,
+    /// Whether no host may use it, since it was created closed and `access` has named none yet.
+    pub closed: bool,
+    /// Set if every host may write it, or if it is closed.
+    pub access_notice: Option<AccessNotice>,
     /// How fast it may be used.
     pub qos: Qos,
     /// The number of its snapshots.
@@ -157,7 +161,8 @@ pub struct DiskDetails {
     pub attached_to: Vec<String>,
     /// The clients of the nodes that answered; `None` when the node that was asked cannot know.
     pub clients: Option<Vec<ConnectedClient>>,
-    /// Clients of a deleted disk of the same name, which are refused until they are admitted.
+    /// Clients that were connected when it was reverted, or when a disk of its name was deleted.
+    /// They are refused until they are admitted.
     pub refused_clients: Vec<String>,
     /// What is missing from the fields above and why, and advice.
     pub warnings: Vec<String>,
@@ -183,7 +188,7 @@ impl From<DiskReport> for DiskDetails {
         let tiers = crate::DiskTiers::of(&report);
         let clients = report.clients.into_iter();
         let clients = clients.map(|(node, name)| ConnectedClient { name, node });
-        Self {
+        let mut details = Self {
             kind: match (&bucket, &share) {
                 (Some(_), _) => DiskKind::Bucket,
                 (None, Some(_)) => DiskKind::Share,
@@ -198,6 +203,8 @@ impl From<DiskReport> for DiskDetails {
             space_threshold_percent: scsi.space_threshold_percent,
             data_centres,
             access,
+            closed: tenancy.is_closed(),
+            access_notice: None,
             qos: tenancy.qos.into(),
             tenant: tenancy.labels.tenant,
             class: tenancy.labels.class,
@@ -222,7 +229,9 @@ impl From<DiskReport> for DiskDetails {
             refused_clients: report.refused_clients,
             warnings: report.warnings,
             revision: report.revision,
-        }
+        };
+        details.access_notice = AccessNotice::of(&details);
+        details
     }
 }
 
@@ -246,6 +255,8 @@ impl DiskDetails {
             tenant: None,
             class: None,
             access: DiskAccess::default(),
+            closed: false,
+            access_notice: None,
             qos: Qos::default(),
             snapshots: 0,
             schedule: None,

@@ -34,6 +34,8 @@ pub struct SettingValues {
     /// Whether an operator may delete or revert a bucket that has locked versions. Once it is
     /// `false` it stays so.
     pub lock_override: bool,
+    /// Whether a new disk or share is closed unless its request says who may use it.
+    pub new_disks_closed: bool,
 }
 
 impl From<&Settings> for SettingValues {
@@ -47,6 +49,7 @@ impl From<&Settings> for SettingValues {
             rebuild_after_ms: settings.rebuild_after_ms,
             background_bytes_per_second: settings.background_bytes_per_second,
             rebalance: settings.rebalance,
+            new_disks_closed: settings.closes_new_disks(),
             split_after_blobs: settings.split_after_blobs,
             lock_override: settings.lock_override(),
         }

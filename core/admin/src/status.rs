@@ -344,6 +344,11 @@ impl From<HealthReport> for ClusterStatus {
                 pool.suspect.clone_from(&row.suspect);
             }
         }
+        for tenant in report.tenants_with_refused_schedules() {
+            status
+                .alerts
+                .push(crate::alerts::snapshots_refused(&tenant));
+        }
         let activities = report.replication.activities.iter();
         status.activities = activities.map(Into::into).collect();
         if report.unreported.is_empty() {

@@ -5,6 +5,7 @@
 
 mod class;
 mod disks;
+mod notice;
 mod rules;
 mod tenant;
 
@@ -13,8 +14,9 @@ use serde::{Deserialize, Deserializer};
 
 pub use self::class::{Class, ClassChange, NewClass};
 pub use self::disks::{DiskChange, DiskCopies, DiskFilter, DiskPage, DiskSpec, NodeCopies};
+pub use self::notice::AccessNotice;
 pub use self::rules::{ChapLogin, DiskAccess, DiskAccessChange, Qos, QosChange};
-pub use self::tenant::{NewTenant, Tenant, TenantChange};
+pub use self::tenant::{NewTenant, Tenant, TenantChange, TenantOptions};
 use crate::{AdminClient, AdminError, ErrorCode};
 
 /// Tells `null` (`Some(None)`) from an absent key, which `#[serde(default)]` makes `None`.

@@ -439,6 +439,10 @@ catalogue! {
     QuotaIgnoredOnResize = "quota-ignored-on-resize",
     /// A deleted disk still counts against its tenant's quota.
     QuotaNotReleased = "quota-not-released",
+    /// A snapshot is not checked against a quota that counts snapshots.
+    QuotaIgnoredOnSnapshot = "quota-ignored-on-snapshot",
+    /// File handles from before a share's revert stay valid.
+    RevertKeepsHandles = "revert-keeps-handles",
     /// A tenant's requests reach the disks of others.
     TenantNotConfined = "tenant-not-confined",
     /// A refused change leaves no entry in the audit log.

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    ClockReport, NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub, ScrubAction, SecretsKeyReply,
-    SecretsKeyRequest, SecurityReport, ShardTable, decode, encode,
+    ClockReport, NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub, ScrubAction,
+    SecretsKeyReply, SecretsKeyRequest, SecurityReport, ShardTable, decode, encode,
 };
 use tokio::sync::Notify;
 

@@ -10,6 +10,7 @@ mod bucket_locks;
 mod bucket_management;
 mod bucket_restore;
 mod clocks;
+mod closed_disks;
 mod cluster;
 mod clustered;
 mod conditions;

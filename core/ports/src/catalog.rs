@@ -75,7 +75,7 @@ pub enum OpenError {
     #[error("the list of disks is not available yet")]
     Unavailable,
     /// Ask the operator: the client was connected to a deleted disk of this name.
-    #[error("this client was connected to a deleted disk of this name and has not been admitted")]
+    #[error("this client was connected at a revert or a deletion and has not been admitted")]
     NotAdmitted,
     /// Ask the operator: the disk is encrypted, and its keys are not available.
     #[error(transparent)]

@@ -55,7 +55,7 @@ pub struct AccessRules {
     pub mutual_chap: Option<DiskChap>,
     /// How fast the disk may be used.
     pub qos: QosLimits,
-    /// Later fields: [`TAG_EXPORTS`](crate::TAG_EXPORTS).
+    /// Later fields: [`TAG_EXPORTS`](crate::TAG_EXPORTS), [`TAG_CLOSED`](crate::TAG_CLOSED).
     pub extensions: Extensions,
 }
 
@@ -69,7 +69,8 @@ impl AccessRules {
             Some(name) => names.is_empty() || names.iter().any(|n| n.eq_ignore_ascii_case(name)),
             None => !self.needs_iscsi(),
         };
-        is_named && (ranges.is_empty() || ranges.iter().any(|range| range.contains(address)))
+        let is_in_range = ranges.is_empty() || ranges.iter().any(|range| range.contains(address));
+        is_named && is_in_range && !self.is_closed()
     }
 
     /// Whether the rules demand an initiator name or CHAP, which only iSCSI has.

@@ -7,6 +7,7 @@
 mod class;
 mod disk;
 mod request;
+mod snapshot_quota;
 mod tenant;
 
 use hedgerow_env::{Generation, TenantId, VirtualDiskId};
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub use self::class::*;
 pub use self::disk::*;
 pub use self::request::*;
+pub use self::snapshot_quota::*;
 pub use self::tenant::*;
 use crate::{AccessRules, DiskEntries, DiskRecord, NewDisk, PolicyChange};
 

@@ -120,7 +120,7 @@ impl Server {
     ) -> Result<FileHandle, FileError> {
         let share = self.share_of(path).await?;
         let caller = admit(&share, peer.address, call.user.as_ref())?.caller;
-        let mut directory = FileHandle::root(share.id);
+        let mut directory = self.shares.root(share.id).await?;
         for name in components(path).into_iter().skip(1) {
             let files = self.shares.open(share.id).await?;
             let found = files.lookup(&caller, directory, name).await?.file;

@@ -19,6 +19,9 @@ pub(crate) struct Disk {
     pub(crate) parent: Option<Value>,
     pub(crate) used_bytes: Option<u64>,
     pub(crate) access: Rules,
+    /// No host may use it. Older clusters do not say.
+    #[serde(default)]
+    pub(crate) closed: bool,
     /// Only of the nodes that answered, in the same order each time.
     pub(crate) urls: Vec<String>,
     pub(crate) attached_to: Vec<String>,

@@ -128,7 +128,16 @@ impl Volumes {
     }
 
     /// The cluster sets a schedule in a second step, and for a clone not at all.
+    /// A share that it has closed could never be mounted, and is deleted again. A snapshot, which
+    /// is a read-only clone, is only ever cloned.
     async fn complete(&self, disk: Disk, options: &Options) -> Result<Disk> {
+        if disk.closed && !options.0.contains_key("read_only") {
+            self.delete(&disk.name).await?;
+            return Err(Kind::Invalid.because(
+                "the cluster closes new shares (new-disks): give the option allow-ip, with the \
+                 hosts' addresses or `any`",
+            ));
+        }
         if let (Some(schedule), None) = (options.0.get("schedule"), &disk.schedule) {
             self.change(&disk, json!({ "schedule": schedule })).await?;
         }

@@ -245,6 +245,7 @@ impl Operator {
         let text = expected(&mut self.command("disk create web 64M"))?;
         host.kill()?;
         ensure!(text.contains("hedgerow disk admit web --all"), "{text}");
+        ensure!(text.contains("disk set web --allow-ip RANGE"), "{text}");
         let shown = self.ask("disk show web")?;
         ensure!(
             shown["disk"]["refused_clients"] == json!([client]),

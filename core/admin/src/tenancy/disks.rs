@@ -66,7 +66,7 @@ with_policy_fields! {
         /// iSCSI hosts are warned when this share of its size is mapped.
         #[schema(minimum = 1, maximum = 100)]
         pub space_threshold_percent: Option<u8>,
-        /// Who may use it; everybody by default.
+        /// Who may use it. By default everybody, or nobody if the cluster closes new disks.
         #[serde(default)]
         pub access: DiskAccessChange,
         /// Its limits.
@@ -228,6 +228,7 @@ impl AdminClient {
         let (nonce, name, size_bytes) = (self.nonce_or_drawn(nonce), spec.name, spec.size_bytes);
         // A form that sends empty lists and `null` limits asks for nothing new.
         let has_rules = edit.applied_to(Default::default()) != Default::default();
+        let has_rules = has_rules || edit.opens_on_purpose();
         let has_labels = edit.tenant != Edit::Keep || edit.class != Edit::Keep;
         let has_services = edit.services() != ServicesEdit::default() || edit.scsi().is_some();
         if has_rules || has_labels || has_services || is_repeatable || edit.share().is_some() {

@@ -41,10 +41,11 @@ impl From<&TenancyReport> for DiskAccess {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DiskAccessChange {
-    /// The iSCSI initiator names that may use it; empty for any.
+    /// The iSCSI initiator names that may use it; empty or `["any"]` for any.
     #[schema(max_items = 64)]
     pub initiators: Option<Vec<String>>,
-    /// The addresses or ranges that may use it, such as `10.0.0.0/24`; empty for any.
+    /// The addresses or ranges that may use it, such as `10.0.0.0/24`; empty or `["any"]` for any.
+    /// Only `any` opens a closed disk, or a new one in a cluster that closes those.
     #[schema(max_items = 32)]
     pub ip_ranges: Option<Vec<String>>,
     /// What initiators must prove; `null` turns CHAP and mutual CHAP off.
@@ -62,7 +63,17 @@ pub struct DiskAccessChange {
 
 impl DiskAccessChange {
     /// An edit that sets these rules and nothing else.
-    pub(crate) fn into_edit(self) -> Result<DiskEdit, AdminError> {
+    pub(crate) fn into_edit(mut self) -> Result<DiskEdit, AdminError> {
+        let mut opens = false;
+        for list in [&mut self.initiators, &mut self.ip_ranges]
+            .into_iter()
+            .flatten()
+        {
+            if matches!(list.as_slice(), [only] if only.eq_ignore_ascii_case("any")) {
+                list.clear();
+                opens = true;
+            }
+        }
         let parse = |texts: Vec<String>| -> Result<Vec<IpRange>, String> {
             texts.iter().map(|text| text.parse()).collect()
         };
@@ -76,6 +87,7 @@ impl DiskAccessChange {
             mutual_chap: self.mutual_chap.map(chap).into(),
             ..DiskEdit::default()
         };
+        edit.set_opens_on_purpose(opens);
         if let Some(exports) = &self.exports {
             edit.set_share(&Export::edit(exports)?);
         }

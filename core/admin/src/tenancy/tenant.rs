@@ -19,8 +19,14 @@ pub struct Tenant {
     pub description: String,
     /// Limit on `provisioned_bytes`; `null` is no limit.
     pub quota_bytes: Option<u64>,
-    /// The sizes of its disks together, whatever has been written to them.
+    /// Whether each snapshot counts against the quota, with the size that its disk had.
+    pub quota_counts_snapshots: bool,
+    /// The sizes of its disks together, whatever has been written to them, and `snapshot_bytes`.
     pub provisioned_bytes: u64,
+    /// What its snapshots count; `null` if they do not.
+    pub snapshot_bytes: Option<u64>,
+    /// The first 24 disks whose next scheduled snapshot does not fit the quota.
+    pub refused_schedules: Vec<String>,
     /// How many disks it owns.
     pub disks: u64,
     /// The nodes that alone export its disks; empty for the shared ones.
@@ -33,6 +39,9 @@ pub struct Tenant {
 impl From<TenantReport> for Tenant {
     fn from(report: TenantReport) -> Self {
         Self {
+            quota_counts_snapshots: report.record.counts_snapshots(),
+            snapshot_bytes: report.snapshot_bytes(),
+            refused_schedules: report.refused_schedules(),
             name: report.record.name,
             id: report.record.tenant.0,
             description: report.record.description,
@@ -80,6 +89,24 @@ pub struct TenantChange {
     pub proxies: Option<Vec<String>>,
 }
 
+/// The settings of a tenant that need feature level 11; `None` keeps a setting.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct TenantOptions {
+    /// Whether each snapshot counts against the quota, with the size that its disk had.
+    pub quota_counts_snapshots: Option<bool>,
+}
+
+impl TenantOptions {
+    fn extensions(self) -> Extensions {
+        let mut edit = TenantEdit::default();
+        if let Some(counts) = self.quota_counts_snapshots {
+            edit.set_counts_snapshots(counts);
+        }
+        edit.extensions
+    }
+}
+
 impl AdminClient {
     /// Creates a tenant. A repeat with the same `nonce` returns the tenant made first.
     ///
@@ -90,11 +117,26 @@ impl AdminClient {
         tenant: NewTenant,
         nonce: Option<u64>,
     ) -> Result<Tenant, AdminError> {
+        (self.create_tenant_with(tenant, TenantOptions::default(), nonce)).await
+    }
+
+    /// As [`AdminClient::create_tenant`], with `options`.
+    ///
+    /// # Errors
+    /// As [`AdminClient::create_tenant`].
+    pub async fn create_tenant_with(
+        &self,
+        tenant: NewTenant,
+        mut options: TenantOptions,
+        nonce: Option<u64>,
+    ) -> Result<Tenant, AdminError> {
+        // The default is not sent, so that older nodes take the request.
+        options.quota_counts_snapshots.take_if(|counts| !*counts);
         let edit = TenantEdit {
             description: Some(tenant.description),
             quota_bytes: tenant.quota_bytes.map(Some).into(),
             proxies: Some(tenant.proxies).filter(|names| !names.is_empty()),
-            extensions: Extensions::default(),
+            extensions: options.extensions(),
         };
         let (nonce, name) = (self.nonce_or_drawn(nonce), tenant.name);
         let request = TenancyRequest::CreateTenant { nonce, name, edit };
@@ -130,6 +172,19 @@ impl AdminClient {
         seen: &Tenant,
         change: TenantChange,
     ) -> Result<Tenant, AdminError> {
+        (self.change_tenant_with(seen, change, TenantOptions::default())).await
+    }
+
+    /// As [`AdminClient::change_tenant`], with `options`.
+    ///
+    /// # Errors
+    /// As [`AdminClient::change_tenant`], or `NeedsUpgrade`.
+    pub async fn change_tenant_with(
+        &self,
+        seen: &Tenant,
+        change: TenantChange,
+        options: TenantOptions,
+    ) -> Result<Tenant, AdminError> {
         let request = TenancyRequest::SetTenant {
             name: seen.name.clone(),
             tenant: TenantId(seen.id),
@@ -138,7 +193,7 @@ impl AdminClient {
                 description: change.description,
                 quota_bytes: change.quota_bytes.into(),
                 proxies: change.proxies,
-                extensions: Extensions::default(),
+                extensions: options.extensions(),
             },
         };
         self.one_tenant(request).await

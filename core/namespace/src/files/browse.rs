@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hedgerow_env::mutants::{Mutant, active};
 
 use super::decide::attributes::{EXECUTE, READ};
 use super::decide::edit::{Decided, Edit};
@@ -27,14 +28,23 @@ const FIRST_COOKIE: u64 = 1 << SLOT_BITS;
 impl FileHandle {
     /// Whether it names `.snapshot`.
     pub(super) fn is_snapshots(self) -> bool {
-        (self.view, self.inode, self.generation) == (0, Self::SNAPSHOTS_INODE, 0)
+        (self.view, self.inode) == (0, Self::SNAPSHOTS_INODE) && self.has_generation(0)
     }
 }
 
 impl Holder {
     fn root_of(&self, view: u64) -> FileHandle {
-        let root = FileHandle::root(self.setup.share);
+        let epoch = if view == 0 { self.setup.epoch } else { 0 };
+        let root = FileHandle::root_in(self.setup.share, epoch);
         FileHandle { view, ..root }
+    }
+
+    /// Refuses a handle of another share, or from before a revert of this one.
+    pub(super) fn check_current(&self, handle: FileHandle) -> Result<(), FileError> {
+        let root = self.root_of(handle.view);
+        let is_of_epoch = handle.epoch() == root.epoch() || active(Mutant::RevertKeepsHandles);
+        let is_current = handle.share == root.share && is_of_epoch;
+        is_current.then_some(()).ok_or(FileError::Stale)
     }
 
     fn snapshots_handle(&self) -> FileHandle {
@@ -58,9 +68,7 @@ impl Holder {
     /// What `handle` is in.
     pub(super) async fn view(&self, handle: FileHandle) -> Result<View, FileError> {
         let id = handle.view;
-        if handle.share != self.setup.share {
-            return Err(FileError::Stale);
-        }
+        self.check_current(handle)?;
         if id == 0 {
             return Ok(View::default());
         }

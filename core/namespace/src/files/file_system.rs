@@ -54,6 +54,7 @@ impl FileSystem {
         let record = disk.record();
         let setup = Setup {
             share: record.disk,
+            epoch: host.epoch(),
             name: record.name.clone(),
             block_bytes: record.policy.block_size.into(),
             addresses: u64::from(PARTITIONS_MAX) * record.container_bytes..record.size_bytes,
@@ -74,7 +75,7 @@ impl FileSystem {
     /// The root directory.
     #[must_use]
     pub fn root(&self) -> FileHandle {
-        FileHandle::root(self.0.setup.share)
+        FileHandle::root_in(self.0.setup.share, self.0.setup.epoch)
     }
 
     /// Whether the share refuses every change, as a read-only clone does.
@@ -178,7 +179,7 @@ impl FileSystem {
         self.0.inode(file).await.map(|_| open)
     }
 
-    /// All records of this share, by key. A clone does not see those of its parent.
+    /// All records of this share, by key. A clone or a revert begins without any.
     pub async fn records(&self) -> Result<Vec<(Bytes, Bytes)>, FileError> {
         let _busy = self.0.admit().await?;
         let reading = self.0.decide(LIVE, |edit| {

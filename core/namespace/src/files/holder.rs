@@ -23,7 +23,7 @@ use super::disk::{ShareDisk, holder_gone};
 use super::format::keys::Key;
 use super::format::rows::Row;
 use super::life::Life;
-use super::{FileError, ShareHost, ShareReader};
+use super::{FileError, FileHandle, ShareHost, ShareReader};
 
 /// How long a request waits for background work or for the lease; well below Linux's 60 s time-out.
 const WAIT_MAX: Duration = Duration::from_secs(15);
@@ -33,12 +33,22 @@ const WAIT_STEP: Duration = Duration::from_millis(20);
 /// What is fixed about a share for the length of an attachment.
 pub(super) struct Setup {
     pub(super) share: VirtualDiskId,
+    /// The share's reverts.
+    pub(super) epoch: u64,
     pub(super) name: String,
     /// The disk's.
     pub(super) block_bytes: u64,
     /// Where chunks may be.
     pub(super) addresses: std::ops::Range<u64>,
     pub(super) is_read_only: bool,
+}
+
+impl Setup {
+    /// Marks replies and records, so that a clone or a reverted share ignores its snapshot's. It is
+    /// the disk's id until the first revert, and has the epoch in its high bits as a handle does.
+    pub(super) fn owner(&self) -> u64 {
+        self.share.0 | FileHandle::root_in(self.share, self.epoch).generation
+    }
 }
 
 /// What the driver files share.

@@ -17,6 +17,11 @@ pub trait ShareHost: Send + Sync {
     /// How much the share may hold now. It is asked for every change that takes space.
     fn capacity_bytes(&self) -> u64;
 
+    /// The number of the share's reverts, as the root had it after the attach.
+    fn epoch(&self) -> u64 {
+        0
+    }
+
     /// Counts one request that moves `bytes`, and waits until the share's QoS limits admit it.
     fn admit(&self, kind: IoKind, bytes: u64) -> Reply<'_, Box<dyn Admitted + '_>>;
 

@@ -75,7 +75,7 @@ impl Holder {
         caches: &FileCaches,
     ) -> Arc<Self> {
         let holder = Arc::new(Self {
-            state: Mutex::new(State::new(setup.share.0, setup.addresses.clone(), caches)),
+            state: Mutex::new(State::new(setup.owner(), setup.addresses.clone(), caches)),
             first_writer: disk.writer(),
             env,
             setup,
@@ -257,7 +257,7 @@ impl Holder {
         }
     }
 
-    /// Reads the tables that are kept in memory, and removes the records of other disks.
+    /// Reads the tables that are kept in memory, and removes the records of other disks and epochs.
     async fn read_tables(&self) -> Result<Vec<(Key, Row)>, FileError> {
         let mut scans = Vec::new();
         for table in [Key::OPEN, Key::ORPHANS, Key::REPLIES, Key::RECORDS] {
@@ -267,7 +267,7 @@ impl Holder {
         let rows: Vec<_> = try_join_all(scans).await?.into_iter().flatten().collect();
         let mut foreign = Vec::new();
         for (key, row) in rows.iter().filter(|_| !self.setup.is_read_only) {
-            if matches!(row, Row::Record(record) if record.share != self.setup.share.0) {
+            if matches!(row, Row::Record(record) if record.share != self.setup.owner()) {
                 foreign.push((*key, None));
             }
         }

@@ -359,9 +359,8 @@ impl FileSystem {
         if files.iter().any(|file| place(file) != place(&files[0])) {
             return Err(FileError::CrossDevice);
         }
-        if files[0].share != self.0.setup.share {
-            return Err(FileError::Stale);
-        }
+        // Before a stored reply is looked for: the revert may have undone what it tells of.
+        (files.iter()).try_for_each(|file| self.0.check_current(*file))?;
         let is_writable = files.iter().all(|file| self.is_writable(*file));
         is_writable.then_some(()).ok_or(FileError::ReadOnly)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hedgerow_env::{BoxFuture, VirtualDiskId};
 
-use super::{FileError, FileSystem};
+use super::{FileError, FileHandle, FileSystem};
 
 type Answer<T> = BoxFuture<'static, Result<T, FileError>>;
 
@@ -20,6 +20,18 @@ pub trait ShareService: Send + Sync {
 
     /// The share with this disk, or [`FileError::Stale`]. It attaches nothing.
     fn share(&self, id: VirtualDiskId) -> Answer<Arc<Share>>;
+
+    /// As [`ShareService::share`], for the share of `file`. It is also [`FileError::Stale`] if the
+    /// handle is known to predate a revert, so that such a client takes the share from no node.
+    fn share_of(&self, file: FileHandle) -> Answer<Arc<Share>> {
+        self.share(file.share)
+    }
+
+    /// The handle with which to mount a share that [`ShareService::find`] has just returned. It
+    /// attaches nothing.
+    fn root(&self, id: VirtualDiskId) -> Answer<FileHandle> {
+        Box::pin(std::future::ready(Ok(FileHandle::root(id))))
+    }
 
     /// The share's file system, which this node attaches if need be. [`FileError::Unavailable`]
     /// while another node holds it; [`FileError::Stale`] if there is no such share.

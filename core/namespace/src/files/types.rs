@@ -25,7 +25,11 @@ pub const RECORDS_MAX: usize = 4096;
 /// Most bytes of a record's key and value together.
 pub const RECORD_BYTES_MAX: usize = 2048;
 
-/// Names one file for ever: it depends on no node, and no other file ever has it.
+/// The low bits of a handle's generation, which hold a writer id: a thousand a second for 34 years.
+const WRITER_BITS: u32 = 40;
+const WRITER_MASK: u64 = (1 << WRITER_BITS) - 1;
+
+/// Names one file until its share is reverted: it depends on no node, and no other file ever has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileHandle {
     /// The share's disk.
@@ -34,7 +38,8 @@ pub struct FileHandle {
     pub view: u64,
     /// The file's number, which clients see as its inode number.
     pub inode: u64,
-    /// Tells apart the files that have had this number, before and after a revert.
+    /// The share's epoch in the high 24 bits, or 0 in a snapshot. The others tell apart the files
+    /// that have had this number.
     pub generation: u64,
 }
 
@@ -46,7 +51,7 @@ impl FileHandle {
     /// The number of [`SNAPSHOT_DIRECTORY`].
     pub const SNAPSHOTS_INODE: u64 = 2;
 
-    /// The root directory of `share`.
+    /// The root directory of `share` before its first revert; see [`super::ShareService::root`].
     #[must_use]
     pub const fn root(share: VirtualDiskId) -> Self {
         Self {
@@ -57,11 +62,35 @@ impl FileHandle {
         }
     }
 
-    /// The file with this number and generation in the same file system.
+    /// The root directory of `share` in `epoch`, which each revert raises.
+    #[must_use]
+    pub const fn root_in(share: VirtualDiskId, epoch: u64) -> Self {
+        Self {
+            generation: epoch << WRITER_BITS,
+            ..Self::root(share)
+        }
+    }
+
+    /// Whether it was given out before the revert that led to `root`. Snapshots outlast reverts.
+    #[must_use]
+    pub const fn predates(self, root: Self) -> bool {
+        self.view == 0 && self.epoch() < root.epoch()
+    }
+
+    pub(super) const fn epoch(self) -> u64 {
+        self.generation >> WRITER_BITS
+    }
+
+    /// Whether it names the file of its number whose inode has `generation`.
+    pub(super) const fn has_generation(self, generation: u64) -> bool {
+        self.generation & WRITER_MASK == generation & WRITER_MASK
+    }
+
+    /// The file with this number and generation in the same file system and epoch.
     pub(super) const fn sibling(self, (inode, generation): (u64, u64)) -> Self {
         Self {
             inode,
-            generation,
+            generation: self.generation & !WRITER_MASK | generation & WRITER_MASK,
             ..self
         }
     }
@@ -492,7 +521,7 @@ pub enum FileError {
     /// `EROFS`.
     #[error("read-only file system")]
     ReadOnly,
-    /// `ESTALE`: the file, its snapshot or its share is gone.
+    /// `ESTALE`: the file, its snapshot or its share is gone, or the share was reverted.
     #[error("stale file handle")]
     Stale,
     /// The guard of a change of attributes does not match.

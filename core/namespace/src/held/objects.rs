@@ -248,7 +248,11 @@ impl Holder {
         };
         let before = found.filter(is_as_read).ok_or(ObjectError::Conflict)?;
         check_retention_kept(&before.attributes, &wanted.attributes, now.earliest)?;
-        check_locked_kept(&before.attributes, (&wanted.attributes, update.touch), now.earliest)?;
+        check_locked_kept(
+            &before.attributes,
+            (&wanted.attributes, update.touch),
+            now.earliest,
+        )?;
         let mut after = Version {
             revision: before.revision + 1,
             modified: if update.touch {

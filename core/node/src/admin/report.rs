@@ -32,6 +32,9 @@ const UNREAD_WARNING: &str =
 const UNMEASURED_WARNING: &str =
     "usage is unknown: a disk with snapshots or a parent takes longer to measure";
 
+const SCHEDULE_WARNING: &str = "its scheduled snapshots are refused while its tenant's quota has no \
+    room for one more: delete snapshots, or have the quota raised";
+
 /// The open sessions of the cluster.
 #[derive(Default)]
 struct Sessions {
@@ -162,7 +165,9 @@ impl AdminService {
             let mut extensions = Extensions::default();
             entry.options.report_data_centres(&mut extensions);
             entry.report_tenancy(&mut extensions);
-            entry.ancestry().attach_to(&mut extensions);
+            let ancestry = entry.ancestry();
+            ancestry.attach_to(&mut extensions);
+            warnings.extend((ancestry.is_schedule_refused()).then(|| SCHEDULE_WARNING.into()));
             let mapped = mapped.get(&entry.record.disk).copied();
             if mapped == Some(None) && usage.is_ok() && measuring != Measuring::Skip {
                 warnings.push(UNMEASURED_WARNING.to_owned());

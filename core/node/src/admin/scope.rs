@@ -36,8 +36,8 @@ fn hide_refused_clients(report: &mut DiskReport) {
     let hosts = std::mem::take(&mut report.refused_clients).len();
     if hosts > 0 {
         report.warnings.push(format!(
-            "hosts that were using a deleted disk of this name ({hosts}) are refused until an \
-             operator admits them"
+            "hosts that were using a deleted disk of this name, or this one when it was reverted \
+             ({hosts}), are refused until an operator admits them"
         ));
     }
 }

@@ -24,7 +24,7 @@ impl AdminService {
     ) -> Result<AdminReply, AdminError> {
         settings.check().map_err(AdminError::invalid)?;
         settings.checked_tiers().map_err(AdminError::invalid)?;
-        if !settings.lock_override() {
+        if !settings.lock_override() || settings.closes_new_disks() {
             self.check_level(LEVEL_GUARDS).await?;
         }
         let feature_level = self.healing_view().await?.state.feature_level;

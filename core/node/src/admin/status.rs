@@ -117,7 +117,7 @@ impl AdminService {
                 extensions: Extensions::default(),
             };
             let root = self.groups.directory().table().root.members;
-            let mut report = HealthReport {
+            let mut health = HealthReport {
                 cluster: report,
                 state: (*cluster.state).clone(),
                 root_members: root.iter().map(|member| member.node).collect(),
@@ -126,8 +126,9 @@ impl AdminService {
                 unreported: copies.unreported,
                 extensions: Extensions::default(),
             };
-            report.set_conditions(&conditions.of_cluster(&disks));
-            Ok(report)
+            health.set_conditions(&conditions.of_cluster(&disks));
+            self.add_refused_schedules(&disks, &mut health).await?;
+            Ok(health)
         })
     }
 

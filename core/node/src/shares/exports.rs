@@ -9,11 +9,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use hedgerow_namespace::files::{Export, Squash};
 use hedgerow_protocol::{self as protocol, AccessRules, ExportRule, ExportRules, IpRange};
 
-/// The exports of a share with these rules; none if they cannot be read.
+/// The exports of a share with these rules; none if they are closed or cannot be read.
 pub(super) fn of(access: &AccessRules) -> Vec<Export> {
     let Ok(ExportRules(mut rules)) = access.exports() else {
         return Vec::new();
     };
+    if access.is_closed() {
+        return Vec::new();
+    }
     if rules.is_empty() {
         rules.push(ExportRule::OPEN);
     }

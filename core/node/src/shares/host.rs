@@ -35,6 +35,7 @@ struct Snapshots {
 pub(super) struct Host {
     proxy: Proxy,
     disk: VirtualDiskId,
+    epoch: u64,
     traffic: Arc<Traffic>,
     size_bytes: AtomicU64,
     /// Held while they are listed.
@@ -53,10 +54,16 @@ impl Admitted for Metered<'_> {
 
 impl Host {
     /// It has no room until [`Host::follow`].
-    pub(super) fn new(proxy: Proxy, disk: VirtualDiskId, traffic: Arc<Traffic>) -> Self {
+    pub(super) fn new(
+        proxy: Proxy,
+        disk: VirtualDiskId,
+        epoch: u64,
+        traffic: Arc<Traffic>,
+    ) -> Self {
         Self {
             proxy,
             disk,
+            epoch,
             traffic,
             size_bytes: AtomicU64::new(0),
             snapshots: tokio::sync::Mutex::default(),
@@ -136,6 +143,10 @@ fn unexpected() -> FileError {
 impl ShareHost for Host {
     fn capacity_bytes(&self) -> u64 {
         self.size_bytes.load(Ordering::SeqCst)
+    }
+
+    fn epoch(&self) -> u64 {
+        self.epoch
     }
 
     fn admit(&self, kind: IoKind, bytes: u64) -> Reply<'_, Box<dyn Admitted + '_>> {

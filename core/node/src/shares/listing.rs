@@ -10,7 +10,7 @@ use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use hedgerow_env::{Env, Instant, NodeId, VirtualDiskId};
-use hedgerow_namespace::files::{FileError, Share};
+use hedgerow_namespace::files::{FileError, FileHandle, Share};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{DedicatedProxies, DiskEntries, DiskEntry, DiskState, QosLimits};
 use hedgerow_proxy::Proxy;
@@ -32,6 +32,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Known {
     /// Without exports unless `is_exported`.
     pub(super) share: Arc<Share>,
+    pub(super) root: FileHandle,
     pub(super) size_bytes: u64,
     pub(super) qos: QosLimits,
     /// Its tenant's dedicated proxies let this node hold it.
@@ -114,6 +115,12 @@ impl Listing {
 
     pub(super) fn last(&self) -> Option<Arc<Listed>> {
         self.state().listed.clone()
+    }
+
+    /// Whether the newest request for the list went unanswered.
+    pub(super) fn is_cut_off(&self) -> bool {
+        let state = self.state();
+        state.answered < state.ended
     }
 
     /// The share with this disk.
@@ -226,6 +233,7 @@ impl Listing {
                 name: record.name.clone(),
                 exports: exports.unwrap_or_default(),
             }),
+            root: FileHandle::root_in(record.disk, shape.epoch()),
             size_bytes: shape.size_bytes,
             qos: rules.map(|rules| rules.qos).unwrap_or_default(),
             is_served,

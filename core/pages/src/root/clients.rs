@@ -2,21 +2,26 @@
 //!
 //! A host reconnects by name, so it would take a new disk for the deleted one of that name and write
 //! into it. Rows are therefore keyed by name and outlive their disk: the clients in a deleted disk's
-//! rows are *barred* from its successors until the operator admits them.
+//! rows are *barred* from its successors until the operator admits them. So are
+//! the clients that a disk still has when it is reverted, whose caches hold what the revert undoes.
 //!
 //! Invariants: a report never undoes a later one of its process, nor an admission.
 //! Does not: refuse logins; gateways do, by what the root lists.
 
 use std::collections::BTreeSet;
 
+use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
     CLIENT_NAME_BYTES_MAX, CLIENTS_MAX, ClientReport, ClientsRow, DiskEntry, DiskRecord,
-    Extensions, RootOutcome, RootRefusal, check_disk_name, encode,
+    Extensions, LEVEL_GUARDS, RootOutcome, RootRefusal, check_disk_name, encode,
 };
 
 use super::keys;
 use super::tables::{self, Stop, invalid};
 use crate::{StateError, Update, View};
+
+/// Stands for a disk as it was before its reverts. No disk has this id.
+const REVERTED: VirtualDiskId = VirtualDiskId(0);
 
 /// The rows of every disk that is or was called `name`.
 pub(super) fn rows_of(view: &dyn View, name: &str) -> Result<Vec<ClientsRow>, StateError> {
@@ -113,6 +118,28 @@ pub(super) fn admit(
         state.put(&key_of(&row.report), &encode(&row))?;
     }
     Ok(RootOutcome::Disk(record))
+}
+
+/// Bars the clients of a disk that is being reverted. Their node is down, cut off or has just
+/// restarted, so they have not logged out and will reconnect.
+pub(super) fn bar_at_revert(state: &mut dyn Update, record: &DiskRecord) -> Result<(), StateError> {
+    if tables::feature_level(state)? < LEVEL_GUARDS {
+        return Ok(());
+    }
+    for mut row in rows_of(state, &record.name)? {
+        if row.report.disk != record.disk || row.report.clients.is_empty() {
+            continue;
+        }
+        let mut barred = BTreeSet::from_iter(std::mem::take(&mut row.report.clients));
+        // Emptied, or the row of a node that never returns would bar them at every revert.
+        state.put(&key_of(&row.report), &encode(&row))?;
+        row.report.disk = REVERTED;
+        let earlier = tables::read::<ClientsRow>(state, &key_of(&row.report))?;
+        barred.extend(earlier.iter().flat_map(barred_by).cloned());
+        row.report.clients = barred.into_iter().collect();
+        state.put(&key_of(&row.report), &encode(&row))?;
+    }
+    Ok(())
 }
 
 /// Removes the rows of `record` and its predecessors that bar nobody, once it is dropped everywhere.

@@ -7,14 +7,14 @@
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{FamilyId, Generation, GroupId, LayerId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, DiskState, NewDisk, Policy, RootOutcome, RootRefusal, check_disk_name,
+    DiskRecord, DiskState, DiskTenancy, NewDisk, Policy, RootOutcome, RootRefusal, check_disk_name,
 };
 
 use super::keys::{self, Counter};
 use super::leases::floor_pending;
 use super::snapshots::{reclaim, revert};
 use super::tables::{self, Stop, invalid};
-use super::tenancy::quota;
+use super::tenancy::{self, quota};
 use super::{buckets, clients, domains, listing, options, policy, shares, status};
 use crate::{StateError, Update, View};
 
@@ -82,7 +82,7 @@ pub(super) fn create(
 ) -> Result<RootOutcome, Stop> {
     let record = match made_with(state, new.nonce)? {
         Some(record) => record,
-        None => create_for(state, index, new, TenantId(0), None)?,
+        None => tenancy::create_in(state, index, new, &DiskTenancy::default(), None)?,
     };
     Ok(RootOutcome::Disk(record))
 }

@@ -7,9 +7,9 @@
 
 use hedgerow_env::{ByteCount, Generation, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, LEVEL_FILES, NewDisk, RefusalKind, RootOutcome, RootRefusal, SHARE_ADDRESS_BYTES,
-    ShareCommand, ShareQuery, ShareReport, ShareShape, ShareStatus, ShareTotals, ShareUsage,
-    SnapshotRecord, check_share_size, encode,
+    DiskRecord, LEVEL_FILES, LEVEL_GUARDS, NewDisk, RefusalKind, RootOutcome, RootRefusal,
+    SHARE_ADDRESS_BYTES, ShareCommand, ShareQuery, ShareReport, ShareShape, ShareStatus,
+    ShareTotals, ShareUsage, SnapshotRecord, check_share_size, encode,
 };
 
 use super::snapshots::revert;
@@ -290,7 +290,8 @@ pub(super) fn start_from(
     row.write(state, record.disk)
 }
 
-/// Gives a reverted share the size and usage of `snapshot`. A refusal by the quota changes nothing.
+/// Gives a reverted share the size and usage of `snapshot`, and a new epoch, which makes its file
+/// handles stale. A refusal by the quota changes nothing.
 pub(super) fn revert_to(
     state: &mut dyn Update,
     record: &DiskRecord,
@@ -301,6 +302,9 @@ pub(super) fn revert_to(
     };
     quota::resize(state, record.tenant, shape.size_bytes, totals.size_bytes)?;
     shape.size_bytes = totals.size_bytes;
+    if tables::feature_level(state)? >= LEVEL_GUARDS {
+        shape.raise_epoch();
+    }
     write_shape(state, record, &shape)?;
     Ok(start_from(state, record, snapshot)?)
 }

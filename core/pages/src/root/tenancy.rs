@@ -5,6 +5,7 @@
 //! former owner fails.
 //! Does not: know classes beyond their names, or who is asking.
 
+mod closed;
 mod query;
 pub(super) mod quota;
 mod tenants;
@@ -19,7 +20,7 @@ use hedgerow_protocol::{
 
 pub(super) use self::query::{answer, fill};
 use super::tables::{self, Stop, invalid, refusal};
-use super::{buckets, disks, domains, keys, listing, options, policy, shares};
+use super::{buckets, disks, domains, keys, listing, options, policy, shares, snapshots};
 use crate::fields::Put;
 use crate::{StateError, Update, View};
 
@@ -86,6 +87,15 @@ pub(super) fn tenant_name(view: &dyn View, tenant: TenantId) -> Result<Option<St
     Ok(tenants::read(view, tenant)?.map(|record| record.name))
 }
 
+/// Refuses a field that older replicas refuse as one that they do not know.
+fn check_guards_level(view: &dyn View) -> Result<(), Stop> {
+    let (needed, committed) = (LEVEL_GUARDS, tables::feature_level(view)?);
+    match committed < needed {
+        true => Err(RootRefusal::FeatureLevel { needed, committed }.into()),
+        false => Ok(()),
+    }
+}
+
 fn check(view: &dyn View, tenancy: &DiskTenancy, is_share: bool) -> Result<(), Stop> {
     if tenancy.rules.extensions.get(TAG_SCSI_OPTIONS).is_some() {
         // Older replicas refuse the field too, as one that they do not know.
@@ -97,12 +107,9 @@ fn check(view: &dyn View, tenancy: &DiskTenancy, is_share: bool) -> Result<(), S
             return Err(invalid("a share has no SCSI options").into());
         }
     }
-    if tenancy.rules.has_wrapped_secret() {
-        // Older replicas refuse it too, for its control character.
-        let (needed, committed) = (LEVEL_GUARDS, tables::feature_level(view)?);
-        if committed < needed {
-            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
-        }
+    // Older replicas refuse a wrapped secret too, for its control character.
+    if tenancy.rules.is_closed() || tenancy.rules.has_wrapped_secret() {
+        check_guards_level(view)?;
     }
     if let Some(class) = &tenancy.class {
         check_label("class", class, "").map_err(invalid)?;
@@ -150,6 +157,7 @@ pub(super) fn create_in(
     tenancy: &DiskTenancy,
     family: Option<FamilyId>,
 ) -> Result<DiskRecord, Stop> {
+    let tenancy = &closed::tenancy_of_new(state, new, tenancy)?;
     check(state, tenancy, shares::is_wanted(state, new)?)?;
     quota::check_share(state, tenancy.tenant, 1)?;
     let record = disks::create_for(state, index, new, tenancy.tenant, family)?;
@@ -182,9 +190,12 @@ fn change(
         quota::check_share(state, wanted.tenant, 0)?;
     }
     let changes_owner = wanted.tenant != before.tenant;
+    let mut snapshot_bytes = 0;
     if changes_owner {
         domains::check_alone(state, &before, "tenant")?;
-        quota::check(state, wanted.tenant, quota::counted_bytes(state, &before)?)?;
+        snapshot_bytes = snapshots::quota::bytes_for(state, wanted.tenant, before.disk)?;
+        let bytes = quota::counted_bytes(state, &before)?.saturating_add(snapshot_bytes);
+        quota::check(state, wanted.tenant, bytes)?;
         quota::check_share(state, wanted.tenant, 1)?;
     }
     // The last step that can refuse, and the first that writes.
@@ -194,6 +205,7 @@ fn change(
         domains::hand_over(state, index, &record, wanted.tenant)?;
         record.tenant = wanted.tenant;
         quota::add_disk(state, &record)?;
+        snapshots::quota::hand_over(state, &record, snapshot_bytes)?;
         tables::write_disk(state, &record)?;
         buckets::note_owner(state, &record)?;
     }

@@ -77,6 +77,7 @@ impl AccessRules {
     pub fn has_unknown_fields(&self) -> bool {
         let mut known = Self::default();
         known.set_scsi(self.scsi());
+        known.set_closed(self.is_closed());
         self.extensions != known.extensions
     }
 

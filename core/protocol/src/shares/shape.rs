@@ -15,6 +15,8 @@ use crate::{
 pub const TAG_SHARE: u16 = CRITICAL_TAG | 70;
 /// The field of a share's [`SnapshotRecord`] that holds the envelope [`ShareTotals`].
 pub const TAG_SHARE_TOTALS: u16 = 74;
+/// The field of a [`ShareShape`] that holds its epoch, as 8 bytes in little-endian order.
+pub const TAG_SHARE_EPOCH: u16 = 140;
 /// The size of every share's disk: its addresses, which are never reused.
 pub const SHARE_ADDRESS_BYTES: u64 = BUCKET_ADDRESS_BYTES;
 /// The sizes of a share. The largest leaves addresses for many times its contents.
@@ -40,8 +42,24 @@ pub struct ShareShape {
     pub created: WallTime,
     /// It is being filled from a backup, and is not exported until that has finished.
     pub is_restoring: bool,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_SHARE_EPOCH`].
     pub extensions: Extensions,
+}
+
+impl ShareShape {
+    /// The number of its reverts from feature level 11 on. A file handle is valid in one epoch.
+    #[must_use]
+    pub fn epoch(&self) -> u64 {
+        let field = self.extensions.get(TAG_SHARE_EPOCH);
+        let bytes = field.and_then(|field| field.try_into().ok());
+        bytes.map_or(0, u64::from_le_bytes)
+    }
+
+    /// Begins the next [`ShareShape::epoch`].
+    pub fn raise_epoch(&mut self) {
+        let epoch = self.epoch() + 1;
+        (self.extensions).set(TAG_SHARE_EPOCH, epoch.to_le_bytes().to_vec());
+    }
 }
 
 impl DiskOptions {

@@ -86,6 +86,9 @@ impl DiskEdit {
         if let Some(edit) = self.scsi() {
             rules.set_scsi(edit.applied_to(rules.scsi()));
         }
+        if rules.names_hosts() || self.opens_on_purpose() {
+            rules.set_closed(false);
+        }
         rules
     }
 }
@@ -152,7 +155,7 @@ impl DiskEntry {
     /// Copies the owner, the class and the rules into the extensions of a [`DiskReport`].
     pub fn report_tenancy(&self, extensions: &mut Extensions) {
         let rules = self.access_rules().unwrap_or_default();
-        let scsi = rules.scsi();
+        let (scsi, is_closed) = (rules.scsi(), rules.is_closed());
         let mut report = TenancyReport {
             labels: self.labels(),
             initiators: rules.initiators,
@@ -163,6 +166,7 @@ impl DiskEntry {
             extensions: Extensions::default(),
         };
         report.set_scsi(scsi);
+        report.set_closed(is_closed);
         if report != TenancyReport::default() {
             extensions.set(TAG_DISK_TENANCY, encode(&report).to_vec());
         }

@@ -232,6 +232,7 @@ impl Parameters {
 
     fn tenant(self, edit: &TenantEdit) -> Self {
         self.edited("quota_bytes", &edit.quota_bytes, u64::to_string)
+            .given("quota_counts_snapshots", edit.counts_snapshots())
             .list("proxies", edit.proxies.as_deref())
             .given("description", edit.description.as_ref())
     }

@@ -28,7 +28,7 @@ pub struct TenantRecord {
     pub quota_bytes: Option<u64>,
     /// The names of the nodes that alone export its disks, sorted; empty for the shared ones.
     pub proxies: Vec<String>,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_COUNTS_SNAPSHOTS`].
     pub extensions: Extensions,
 }
 
@@ -39,9 +39,9 @@ pub struct TenantReport {
     pub record: TenantRecord,
     /// How many disks it owns.
     pub disks: u64,
-    /// Their sizes together.
+    /// Their sizes together, with those of their snapshots if the quota counts these.
     pub provisioned_bytes: u64,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_SNAPSHOT_BYTES`], [`crate::TAG_REFUSED_SCHEDULES`].
     pub extensions: Extensions,
 }
 
@@ -54,7 +54,7 @@ pub struct TenantEdit {
     pub quota_bytes: Edit<u64>,
     /// Its dedicated proxies.
     pub proxies: Option<Vec<String>>,
-    /// Later fields; none is defined.
+    /// Later fields: [`crate::TAG_COUNTS_SNAPSHOTS`].
     pub extensions: Extensions,
 }
 
@@ -70,6 +70,9 @@ impl TenantEdit {
             record.proxies.clone_from(proxies);
             record.proxies.sort();
             record.proxies.dedup();
+        }
+        if let Some(counts) = self.counts_snapshots() {
+            record.set_counts_snapshots(counts);
         }
         record
     }

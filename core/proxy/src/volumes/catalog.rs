@@ -200,8 +200,9 @@ impl VolumeCatalog {
                 self.volumes.env(),
                 Warn,
                 "volumes",
-                "{name}: refused {client:?}, which was connected to a deleted disk of this name; \
-                 once it has dropped that disk, run `hedgerow disk admit {name} CLIENT`"
+                "{name}: refused {client:?}, which was connected when a disk of this name was \
+                 deleted or reverted; once it has dropped that disk, run \
+                 `hedgerow disk admit {name} CLIENT`"
             );
         }
         let guard = entered?;
@@ -211,7 +212,7 @@ impl VolumeCatalog {
         let device = Device::new(Arc::clone(&volume), self.volumes.new_scope(), Some(guard));
         Ok(BlockSession {
             device: Arc::new(device),
-            withdrawn: async move { volume.withdrawn(peer).await }.boxed(),
+            withdrawn: async move { volume.withdrawn(&client, peer).await }.boxed(),
         })
     }
 

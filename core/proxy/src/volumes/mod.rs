@@ -15,6 +15,7 @@
 
 mod access;
 mod access_state;
+mod bars;
 mod catalog;
 mod clients;
 mod detachable;

@@ -9,13 +9,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, Instant, NodeId, VirtualDiskId, event};
+use hedgerow_env::{Env, Generation, Instant, NodeId, VirtualDiskId, event};
 use hedgerow_ports::{BlockError, Geometry, OpenError, Peer};
 use hedgerow_protocol::{AccessRules, ClientReport, DiskEntry, DiskRecord};
 use tokio::sync::{Notify, oneshot};
 
+use super::LIST_TIMEOUT;
 use super::access::{self, Access, Unserved};
 use super::access_state::Ports;
+use super::bars::Bars;
 use super::clients::Clients;
 use super::device::Tags;
 use super::reports::Reporter;
@@ -45,8 +47,7 @@ struct State {
     access: Access,
     attached: Option<VirtualDisk>,
     clients: Clients,
-    /// Clients of deleted disks of this name that have not been admitted.
-    barred: Vec<String>,
+    bars: Bars,
     idle_sweeps: u32,
     withdrawn: bool,
     warned_full: Option<Instant>,
@@ -83,7 +84,11 @@ pub(super) struct SessionGuard {
 
 impl Drop for SessionGuard {
     fn drop(&mut self) {
-        self.volume.with(|state| state.clients.leave(&self.client));
+        let now = self.volume.env().now();
+        self.volume.with(|state| {
+            state.clients.leave(&self.client);
+            state.bars.left(&self.client, &state.clients, now);
+        });
         self.volume.reporter.changed.notify_one();
     }
 }
@@ -114,7 +119,7 @@ impl Volume {
                 access: Err(Unserved::Unreadable),
                 attached: None,
                 clients,
-                barred: Vec::new(),
+                bars: Bars::new(entry.record.generation),
                 idle_sweeps: 0,
                 withdrawn: false,
                 warned_full: None,
@@ -201,7 +206,7 @@ impl Volume {
             if state.withdrawn {
                 return Err(OpenError::NotFound);
             }
-            if state.barred.iter().any(|barred| barred == client) {
+            if state.bars.is_barred(client) {
                 return Err(OpenError::NotAdmitted);
             }
             let is_first = state.clients.with_sessions().next().is_none();
@@ -244,8 +249,8 @@ impl Volume {
     /// Takes in the disk's entry from a list.
     pub(super) fn update(&self, DiskEntry { record, barred, .. }: DiskEntry) {
         let now = self.env().now();
+        self.update_bars(record.generation, barred);
         self.with(|state| {
-            state.barred = barred;
             state.clients.listed(now);
             // A list from before the attachment may still have the size from before a shrink.
             if record.generation < state.record.generation {
@@ -256,6 +261,28 @@ impl Volume {
             }
             state.record = record;
         });
+    }
+
+    fn update_bars(&self, generation: Generation, barred: Vec<String>) {
+        if self.with(|state| state.bars.update(generation, barred, &state.clients)) {
+            self.withdrawal.notify_waiters();
+        }
+    }
+
+    /// Reads the bars anew if the disk may have been reverted between the last list and the attach
+    /// of `disk`. False if the root does not answer.
+    async fn follow_reverts(&self, disk: &VirtualDisk) -> bool {
+        if !self.with(|state| state.bars.may_lack_revert(disk.generation())) {
+            return true;
+        }
+        let listing = (self.proxy.groups()).disk_entries(Some(&self.name), LIST_TIMEOUT);
+        let Ok(mut listed) = Box::pin(listing).await else {
+            return false;
+        };
+        if let Some(entry) = listed.entries.pop_if(|entry| entry.record.disk == self.id) {
+            self.update_bars(entry.record.generation, entry.barred);
+        }
+        true
     }
 
     /// The list still has the entry that [`Volume::update`] took in last.
@@ -280,12 +307,15 @@ impl Volume {
         report
     }
 
-    /// Resolves once the disk is withdrawn, no longer served here, or masked from `peer`.
-    pub(super) async fn withdrawn(&self, peer: Option<Peer>) {
+    /// Resolves once the disk is withdrawn, no longer served here, masked from `peer`, or reverted
+    /// under a session of `client`.
+    pub(super) async fn withdrawn(&self, client: &str, peer: Option<Peer>) {
         loop {
             let changed = self.withdrawal.notified();
             let is_masked = peer.as_ref().is_some_and(|peer| !self.allows(peer));
-            if is_masked || self.with(|state| state.withdrawn || state.access.is_err()) {
+            let is_ousted = self.with(|state| state.bars.is_ousted(client));
+            let is_unserved = self.with(|state| state.withdrawn || state.access.is_err());
+            if is_masked || is_ousted || is_unserved {
                 return;
             }
             changed.await;
@@ -342,8 +372,11 @@ impl Volume {
             }
             match attached {
                 Ok(disk) => {
-                    self.adopt(&disk);
-                    return Ok(disk);
+                    if self.follow_reverts(&disk).await {
+                        self.adopt(&disk);
+                        return Ok(disk);
+                    }
+                    self.proxy.release(disk);
                 }
                 Err(AttachError::NoSuchDisk(_)) => {
                     self.note_failure(&BlockError::Gone);
@@ -390,9 +423,14 @@ impl Volume {
     /// Whether a write under `disk` must be refused, so that only a host that still wants it sends
     /// it again. Unlike an ordinary disk, a clustered one is granted anew while others write to it.
     /// What counts is when the write `arrived`: a slow attach does not make it newer.
+    /// The same goes for a write that may be of a session from before a revert.
     pub(super) fn is_quarantined(&self, disk: &VirtualDisk, arrived: Instant) -> bool {
         let is_before = |until: Instant| arrived < until;
-        disk.0.is_clustered() && self.with(|state| state.quarantined_until.is_some_and(is_before))
+        let is_clustered = disk.0.is_clustered();
+        self.with(|state| {
+            state.bars.refuses_write(arrived)
+                || is_clustered && state.quarantined_until.is_some_and(is_before)
+        })
     }
 
     /// Makes `disk` the attachment that this volume uses and releases.

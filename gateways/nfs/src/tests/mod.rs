@@ -201,6 +201,14 @@ impl ShareService for SlowShares {
         self.shares.share(id)
     }
 
+    fn share_of(&self, file: FileHandle) -> Reply<'static, Arc<Share>> {
+        self.shares.share_of(file)
+    }
+
+    fn root(&self, id: VirtualDiskId) -> Reply<'static, FileHandle> {
+        self.shares.root(id)
+    }
+
     fn open(&self, id: VirtualDiskId) -> Reply<'static, FileSystem> {
         self.opens.fetch_add(1, Relaxed);
         let (env, shares) = (self.env.clone(), self.shares.clone());

@@ -138,3 +138,24 @@ async fn after_the_wait_a_change_loses_its_connection_and_other_calls_get_jukebo
     client.remove(stage.root, b"f").await.unwrap();
     assert_eq!(stage.count("closed", &["outcome_unknown"]), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn after_a_revert_a_mounted_host_gets_no_cached_reply_and_waits_for_no_holder() {
+    let stage = Stage::new().await;
+    let (file, mut client, share) = (stage.file("f").await, stage.client(), stage.root.share);
+    let snapshot = stage.shares.snapshot(share, "s");
+    let xid = client.rpc.next_xid;
+    client.write(file, 0, "new".into(), Unstable).await.unwrap();
+    stage.shares.revert(share, snapshot);
+    stage.shares.set_held_elsewhere(share, true);
+    client.rpc.next_xid = xid;
+    let repeated = client.write(file, 0, "new".into(), Unstable).await;
+    assert_eq!(status(repeated), Status::Stale);
+    assert_eq!(status(client.commit(file).await), Status::Stale);
+    assert_eq!(status(client.attributes(stage.root).await), Status::Stale);
+
+    let root = client.mount("/s").await.unwrap();
+    stage.shares.set_held_elsewhere(share, false);
+    let file = client.lookup(root, b"f").await.unwrap().handle;
+    assert_eq!(client.attributes(file).await.unwrap().size, 0);
+}

@@ -400,7 +400,7 @@ impl<'a> Compound<'a> {
     /// Checks `file` against the exports of its share.
     pub(super) async fn admit(&self, file: FileHandle) -> Outcome<Target> {
         let Server { env, shares, .. } = self.server;
-        let share = Wait::new(env).retry(|| shares.share(file.share)).await?;
+        let share = Wait::new(env).retry(|| shares.share_of(file)).await?;
         let Admitted {
             mut caller,
             is_read_only,

@@ -8,6 +8,7 @@ attachments of a volume use one portal, because one node serves a disk at a time
 import contextlib
 import hashlib
 import secrets
+import time
 from collections.abc import Iterator
 from typing import Any
 from urllib.parse import quote, urlsplit
@@ -18,7 +19,7 @@ from oslo_config import cfg
 from oslo_log import log
 
 from hedgerow_cinder import policy
-from hedgerow_cinder.client import ApiError, Client, Json
+from hedgerow_cinder.client import PAUSE_SECONDS, ApiError, Client, Json
 
 LOG = log.getLogger(__name__)
 
@@ -182,7 +183,8 @@ class HedgerowDriver(driver.ISCSIDriver):
             "max_over_subscription_ratio": options.max_over_subscription_ratio,
             "thin_provisioning_support": True,
             "thick_provisioning_support": False,
-            "sparse_copy_volume": True,
+            # Cinder would skip zeros also when it re-images a volume, and keep old data there.
+            "sparse_copy_volume": False,
             "shared_targets": False,
             "QoS_support": True,
             "multiattach": True,
@@ -269,6 +271,36 @@ class HedgerowDriver(driver.ISCSIDriver):
     def delete_snapshot(self, snapshot: objects.Snapshot) -> None:
         path = f"{_path(snapshot.volume)}/snapshots/{_snapshot_name(snapshot)}"
         self._api.request("DELETE", path)
+
+    def snapshot_revert_use_temp_snapshot(self) -> bool:
+        """The cluster finishes a revert that it has begun, so none leaves a mixture to repair."""
+        return False
+
+    @_reported()
+    def revert_to_snapshot(
+        self, context: Any, volume: objects.Volume, snapshot: objects.Snapshot
+    ) -> None:
+        """The volume keeps its size, and reads as zeros beyond that of the snapshot."""
+        path = _path(volume)
+        deadline = time.monotonic() + self.configuration.hedgerow_retry_seconds
+        while True:
+            try:
+                self._api.request("POST", f"{path}/snapshots/{_snapshot_name(snapshot)}/revert", {})
+                break
+            except ApiError as error:
+                # A host may still be logging out, or an attempt whose response was lost may run.
+                if error.code != "in_use":
+                    raise
+                if time.monotonic() >= deadline and not self._api.request("GET", path)["reverting"]:
+                    raise
+            time.sleep(PAUSE_SECONDS)
+        while (disk := self._api.request("GET", path))["reverting"]:
+            time.sleep(PAUSE_SECONDS)
+        if disk["size_bytes"] < volume.size * GIB:
+            self.extend_volume(volume, volume.size)
+        # A node that is down still lists its hosts, but Cinder reverts only a detached volume.
+        if disk["refused_clients"]:
+            self._api.request("POST", f"{path}/admit", {"all": True})
 
     def create_export(self, context: Any, volume: objects.Volume, connector: Json) -> None:
         """A disk is exported for as long as it exists."""

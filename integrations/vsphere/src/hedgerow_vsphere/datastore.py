@@ -45,7 +45,8 @@ def add(content: Any, node: Node, token: str, request: Request) -> None:
         raise Failure(f"ESXi needs 512-byte blocks, and {request.disk} has {disk['block_size']}")
     login = _login(disk, request.chap_secret)
     adapters = [_software_adapter(host) for host in hosts]
-    if admitted := disk["access"]["initiators"]:
+    admitted = disk["access"]["initiators"]
+    if admitted or disk.get("closed"):
         initiators = sorted({*admitted, *(adapter.iScsiName for adapter in adapters)})
         node.request("PATCH", path, token, {"access": {"initiators": initiators}})
     is_empty = node.request("GET", f"{path}/space", token)["mapped_bytes"] == 0

@@ -46,19 +46,6 @@ impl Call {
     pub(super) fn lookup(directory: FileHandle, name: &str) -> Self {
         Self::Lookup((directory, name.to_owned()))
     }
-
-    pub(super) fn is_change(&self) -> bool {
-        !matches!(
-            self,
-            Self::Mount(_)
-                | Self::Stat(_)
-                | Self::Lookup(_)
-                | Self::ReadLink(_)
-                | Self::Read(..)
-                | Self::List(..)
-                | Self::Commit(_)
-        )
-    }
 }
 
 /// Files appear as their inode numbers.

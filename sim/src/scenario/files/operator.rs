@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use hedgerow_env::{Random, VirtualDiskId};
 use hedgerow_namespace::files::{FileKind, NewFile};
+use hedgerow_nfs::client::Status;
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskRecord, Extensions, NewClone, ShareEdit, SnapshotRecord,
     SnapshotReply, SnapshotRequest, TenancyReply, TenancyRequest,
@@ -108,7 +109,6 @@ fn add(workload: &Workload, disk: &DiskRecord, trees: Vec<History>, is_clone: bo
         verifiers: BTreeMap::new(),
         is_clone,
         is_busy: true,
-        has_strays: false,
         sessions: Arc::default(),
     };
     workload.with(|state| state.shares.insert(disk.disk, share));
@@ -243,7 +243,7 @@ async fn flatten(workload: &Workload, view: &View) -> Option<()> {
 }
 
 async fn revert(workload: &Workload, snapshot: &View) -> Option<()> {
-    workload.share(snapshot, |share| share.is_busy = !share.has_strays);
+    workload.share(snapshot, |share| share.is_busy = true);
     let reverted = revert_when_unused(workload, snapshot).await;
     workload.share(snapshot, |share| share.is_busy = false);
     reverted
@@ -256,7 +256,7 @@ async fn revert_when_unused(workload: &Workload, snapshot: &View) -> Option<()> 
             workload.sleep_ms(REVERT_PAUSE_MS).await;
         }
     }
-    (!is_used()? && !workload.share(snapshot, |share| share.has_strays)?).then_some(())?;
+    (!is_used()?).then_some(())?;
     release(workload, snapshot).await;
     let show = || workload.console.show(&snapshot.name, snapshot.share);
     let request = SnapshotRequest::Revert {
@@ -270,10 +270,22 @@ async fn revert_when_unused(workload: &Workload, snapshot: &View) -> Option<()> 
         Answer::Unknown => return delete(workload, snapshot.share).await,
     }
     let trees = copies(workload, snapshot)?;
-    workload.share(snapshot, |share| share.trees = trees);
+    let undone = workload.share(snapshot, |share| std::mem::replace(&mut share.trees, trees))?;
     while show().await?.ancestry().is_reverting {
         workload.cluster.world().sleep(LOOK_PAUSE).await;
     }
     workload.count("revert");
-    Some(())
+    check_stale(workload, snapshot, &undone).await
+}
+
+/// A client that had the share mounted before its revert changes nothing in it.
+async fn check_stale(workload: &Workload, snapshot: &View, undone: &[History]) -> Option<()> {
+    let view = View {
+        snapshot: None,
+        ..snapshot.clone()
+    };
+    let file = undone.iter().find_map(History::present)?.handle(SHARED);
+    let mut session = Session::open(workload, &view, 0)?;
+    (session.expect_error(&Call::SetSize(file, 0), Status::Stale)).await?;
+    session.done("stale-after-revert")
 }

@@ -166,7 +166,9 @@ impl<'a> Session<'a> {
                     workload.move_on(&self.view, server);
                 }
                 Err(ClientError::Status(status)) => return Some(Err(status)),
-                Err(ClientError::Call(CallError::NoReply(_))) => self.note_stray(call),
+                Err(ClientError::Call(CallError::NoReply(_))) => {
+                    (self.is_retry, self.has_strays) = (true, true);
+                }
                 Err(error) => return self.fail(&format!("{call}: {error}")),
             }
             let waited = Duration::from_nanos(workload.cluster.world().now_ns() - began_ns);
@@ -175,11 +177,6 @@ impl<'a> Session<'a> {
             }
             workload.sleep_ms(RETRY_PAUSE_MS).await;
         }
-    }
-
-    fn note_stray(&mut self, call: &Call) {
-        (self.is_retry, self.has_strays) = (true, true);
-        (self.workload).share(&self.view, |share| share.has_strays |= call.is_change());
     }
 
     fn may_be_damaged(&self) -> bool {

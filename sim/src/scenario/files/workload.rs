@@ -36,8 +36,6 @@ pub(super) struct Share {
     pub(super) is_clone: bool,
     /// The operator is filling or reverting it, so clients begin no step.
     pub(super) is_busy: bool,
-    /// A change got no reply and may still run. After a revert it would run a second time.
-    pub(super) has_strays: bool,
     /// Every session has a clone.
     pub(super) sessions: Arc<()>,
 }

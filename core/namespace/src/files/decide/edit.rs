@@ -182,7 +182,8 @@ impl<'a> Edit<'a> {
     pub(crate) fn file(&mut self, handle: FileHandle) -> Decided<Inode> {
         let inode = self.find_inode(handle.inode)?;
         let is_kept = || self.view == 0 && self.orphan(handle.inode).is_kept;
-        let is_it = |it: &Inode| it.generation == handle.generation && (it.links > 0 || is_kept());
+        let is_it =
+            |it: &Inode| handle.has_generation(it.generation) && (it.links > 0 || is_kept());
         inode.filter(is_it).ok_or(FileError::Stale.into())
     }
 

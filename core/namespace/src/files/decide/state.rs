@@ -66,6 +66,7 @@ struct Batch {
 }
 
 pub(crate) struct State {
+    /// The disk and its epoch, as replies and records name them.
     pub(crate) share: u64,
     pub(crate) format: Format,
     /// Where chunks may be.

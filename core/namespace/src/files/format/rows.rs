@@ -274,7 +274,7 @@ pub(crate) struct Outcome {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredReply {
     pub(crate) sequence: u64,
-    /// The disk that answered. A clone ignores its parent's replies.
+    /// The disk that answered, and its epoch. The replies of any other are ignored.
     pub(crate) share: u64,
     pub(crate) request: [u8; 16],
     pub(crate) outcome: Outcome,
@@ -283,7 +283,7 @@ pub(crate) struct StoredReply {
 /// What a gateway has stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// The disk that stored it. A clone removes its parent's records.
+    /// The disk that stored it, and its epoch. The records of any other are removed.
     pub(crate) share: u64,
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,

@@ -31,6 +31,7 @@ pub(crate) struct World {
     pub(crate) capacity_bytes: u64,
     pub(crate) is_read_only: bool,
     pub(crate) writer: u64,
+    pub(crate) epoch: u64,
     /// With it, calls take up to 6 ms and pages end early.
     pub(crate) random: Option<Random>,
     /// The attachment is lost during the change after so many more, which may be made in part.

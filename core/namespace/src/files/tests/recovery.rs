@@ -76,6 +76,41 @@ async fn a_revert_reuses_no_handle() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_revert_makes_every_earlier_handle_reply_and_record_stale() {
+    let rig = Rig::new();
+    let (mut root, mut file) = (rig.root, rig.file("log").await);
+    rig.write(file, 0, b"one").await.unwrap();
+    let rename = async |root| (rig.fs().rename(&request(0), (root, b"log"), (root, b"f"))).await;
+    rename(root).await.unwrap();
+    (rig.fs().put_record(b"client", Some("1".into())).await).unwrap();
+    let snapshot = rig.shares.snapshot(rig.id, "s");
+    let snapshots = rig.find(root, ".snapshot").await.unwrap();
+    let kept = rig.find(snapshots, "s").await.unwrap();
+
+    for _ in 0..2 {
+        rig.write(file, 3, b"two").await.unwrap();
+        rig.shares.revert(rig.id, snapshot);
+        let (fs, stale) = (rig.fs(), Some(FileError::Stale));
+        assert_eq!(rig.write(file, 6, b"six").await.err(), stale);
+        assert_eq!(fs.read(ROOT, file, 0, 9).await.err(), stale);
+        assert_eq!(fs.commit(file).await.err(), stale);
+        assert_eq!(rig.find(root, "f").await.err(), stale);
+        assert_eq!(fs.attributes(snapshots).await.err(), stale);
+        assert_eq!(rename(root).await.err(), stale);
+        assert_eq!(fs.link(ROOT, file, fs.root(), b"l").await.err(), stale);
+        assert_eq!(fs.records().await, Ok(vec![]));
+
+        root = fs.root();
+        assert_eq!(rename(root).await.err(), Some(FileError::NotFound));
+        file = rig.find(root, "f").await.unwrap();
+        rig.crash();
+        assert_eq!(rig.read(file, 0).await, "one");
+        assert_eq!(rig.find(root, "..").await, Ok(root));
+        assert_eq!(rig.read(rig.find(kept, "f").await.unwrap(), 0).await, "one");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn records_last_but_a_clone_has_none_and_may_be_read_only() {
     let rig = Rig::new();
     let file = rig.file("f").await;

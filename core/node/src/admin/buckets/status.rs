@@ -24,7 +24,9 @@ impl AdminService {
         mut entry: BucketEntry,
     ) -> BucketStatus {
         let mut warnings = Vec::new();
-        let asked = self.ask_bucket_holder(caller, &entry, &mut warnings).boxed();
+        let asked = self
+            .ask_bucket_holder(caller, &entry, &mut warnings)
+            .boxed();
         let health = self.health_of(std::slice::from_ref(&entry.disk)).boxed();
         let (answer, mut health) = join(self.env.timeout(HOLDER_TIMEOUT, asked), health).await;
         let answer = answer.unwrap_or_else(|_| Err(AdminError::TryAgain("timed out".into())));

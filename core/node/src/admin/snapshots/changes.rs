@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use hedgerow_env::{Generation, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    BucketCommand, DiskEntry, DiskRecord, Principal, RefusalKind, RootCommand, Schedule,
-    SnapshotCommand, SnapshotId, SnapshotRef, SnapshotReply, check_snapshot_name,
+    BucketCommand, DiskEntry, DiskRecord, LEVEL_GUARDS, Principal, RefusalKind, RootCommand,
+    Schedule, SnapshotCommand, SnapshotId, SnapshotRef, SnapshotReply, check_snapshot_name,
 };
 
 use super::{Measuring, no_such_snapshot, report};
@@ -25,6 +25,9 @@ const REVERT_TIMEOUT: Duration = Duration::from_secs(5);
 const REVERT_PAUSE: Duration = Duration::from_millis(50);
 /// Attempts to revert a bucket or a share between its release and the next request for it.
 const REVERTS_MAX: usize = 4;
+
+const UNGUARDED_WARNING: &str = "below feature level 11, a host that still has the disk mounted can \
+    write into the reverted data: unmount it everywhere, and run `hedgerow cluster upgrade`";
 
 fn in_use(name: &str, how: &str) -> AdminError {
     let text = format!("disk {name} is {how}: disconnect its hosts before it is reverted");
@@ -106,6 +109,7 @@ impl AdminService {
             }
             Some(generation) => {
                 self.await_release(&entry.record).await?;
+                self.await_logouts(&entry).await?;
                 self.disk_command(command(generation)).await?
             }
             None => self.disk_command(command(seen)).await?,
@@ -113,6 +117,11 @@ impl AdminService {
         // The revert has begun, so a failure to see its end is not one of the request.
         let reverted = self.await_reverted(record.disk);
         self.env.timeout(REVERT_TIMEOUT, reverted).await.ok();
+        if !entry.options.is_bucket()
+            && let Err(AdminError::Refused(..)) = self.check_level(LEVEL_GUARDS).await
+        {
+            warning = Some(UNGUARDED_WARNING.into());
+        }
         let mut reply = self.reply_changed(record, &entry).await;
         if let SnapshotReply::Disk(report) = &mut reply {
             report.warnings.extend(warning.into_iter().chain(grants));
@@ -208,6 +217,18 @@ impl AdminService {
                 return Err(in_use(&disk.name, "attached"));
             }
             self.env.sleep(RELEASE_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// The revert bars the clients that the root knows of, so this waits for the reports of those
+    /// that have just logged out.
+    async fn await_logouts(&self, seen: &DiskEntry) -> Result<(), AdminError> {
+        let give_up = self.env.now() + RELEASE_TIMEOUT;
+        let mut has_clients = !seen.clients.is_empty();
+        while has_clients && self.env.now() < give_up {
+            self.env.sleep(RELEASE_PAUSE).await;
+            has_clients = !self.entry(seen.record.disk).await?.clients.is_empty();
         }
         Ok(())
     }

@@ -72,6 +72,7 @@ impl AdminService {
         if request.is_read_only {
             new.options.extensions.set(TAG_READ_ONLY, Vec::new());
         }
+        self.pass_on_opening(edit, &mut tenancy).await?;
         self.check_new_disk(&new, AdminError::invalid).await?;
         Ok((new, tenancy))
     }

@@ -10,9 +10,9 @@ use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
     AccessRules, BucketRef, ClassRecord, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit, DiskEntries,
-    DiskRange, DiskReport, DiskTenancy, Edit, LEVEL_MANAGEMENT, NewDisk, PolicyChange, RefusalKind,
-    RootCommand, RootOutcome, RootRefusal, TenancyAnswer, TenancyCommand, TenancyQuery,
-    TenancyReply,
+    DiskRange, DiskReport, DiskTenancy, Edit, LEVEL_GUARDS, LEVEL_MANAGEMENT, NewDisk,
+    PolicyChange, RefusalKind, RootCommand, RootOutcome, RootRefusal, TAG_OPEN_ON_PURPOSE,
+    TenancyAnswer, TenancyCommand, TenancyQuery, TenancyReply,
 };
 
 use super::{changed_meanwhile, no_such_tenant, services, settings};
@@ -73,6 +73,7 @@ impl AdminService {
             rules: settings::rules(edit, class, none, owner.is_some())?,
         };
         self.wrap_chap(edit, &mut tenancy.rules).await?;
+        self.pass_on_opening(edit, &mut tenancy).await?;
         let policy = settings::new_policy(edit, class);
         if tenancy.rules.scsi().csv && policy.block_size > CSV_BLOCK_BYTES_MAX {
             let text = "Windows needs a block size of 512 or 4096 for a Cluster Shared Volume";
@@ -86,6 +87,23 @@ impl AdminService {
             new.options.set_data_centres(names);
         }
         Ok((new, tenancy, named))
+    }
+
+    /// Tells the root that a new disk is to be open even if the cluster closes new disks.
+    pub(super) async fn pass_on_opening(
+        &self,
+        edit: &DiskEdit,
+        tenancy: &mut DiskTenancy,
+    ) -> Result<(), AdminError> {
+        if edit.opens_on_purpose() {
+            match self.check_level(LEVEL_GUARDS).await {
+                Ok(()) => (tenancy.rules.extensions).set(TAG_OPEN_ON_PURPOSE, Vec::new()),
+                // Such a root closes no disk.
+                Err(AdminError::Refused(..)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn provision(
@@ -161,7 +179,9 @@ impl AdminService {
         let protected = edit.protected.unwrap_or(entry.options.protected);
         let warning = class.and_then(|class| services::class_warning(&class, &record.policy));
         let mut report = self.report_of_changed(record, protected).await;
-        report.warnings.extend(warning.into_iter().chain(kept).chain(grants));
+        report
+            .warnings
+            .extend(warning.into_iter().chain(kept).chain(grants));
         Ok(report)
     }
 

@@ -2,9 +2,9 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    DEDICATED_PROXIES_MAX, DiskRecord, LABEL_BYTES_MAX, RefusalKind, RootCommand, RootOutcome,
-    RootRefusal, TAG_GRANTED_BY_ID, TenancyAnswer, TenancyCommand, TenancyQuery, TenantEdit,
-    TenantRecord, TenantReport, check_label,
+    DEDICATED_PROXIES_MAX, DiskRecord, HealthReport, LABEL_BYTES_MAX, LEVEL_GUARDS, RefusalKind,
+    RootCommand, RootOutcome, RootRefusal, TAG_COUNTS_SNAPSHOTS, TAG_GRANTED_BY_ID, TenancyAnswer,
+    TenancyCommand, TenancyQuery, TenantEdit, TenantRecord, TenantReport, check_label,
 };
 
 use super::changed_meanwhile;
@@ -101,7 +101,7 @@ impl AdminService {
         name: &str,
         edit: &TenantEdit,
     ) -> Result<TenantReport, AdminError> {
-        check_extensions(&edit.extensions)?;
+        self.check_tenant_fields(edit).await?;
         let mut record = edit.applied_to(TenantRecord {
             nonce,
             name: name.to_owned(),
@@ -119,10 +119,14 @@ impl AdminService {
             }
             record.tenant = TenantId(newest.0.saturating_add(1));
             if self.put_tenant(&record).await? {
-                return Ok(TenantReport {
+                let mut made = TenantReport {
                     record,
                     ..TenantReport::default()
-                });
+                };
+                if made.record.counts_snapshots() {
+                    made.set_snapshot_bytes(0);
+                }
+                return Ok(made);
             }
         }
         let text = "other requests keep creating tenants";
@@ -135,7 +139,7 @@ impl AdminService {
         revision: u64,
         edit: &TenantEdit,
     ) -> Result<TenantReport, AdminError> {
-        check_extensions(&edit.extensions)?;
+        self.check_tenant_fields(edit).await?;
         let present = self.tenant_named(name).await?;
         if present.record.tenant != tenant {
             return Err(changed_meanwhile("tenant"));
@@ -147,7 +151,37 @@ impl AdminService {
         if revision > present.record.revision || !self.put_tenant(&record).await? {
             return Err(changed_meanwhile("tenant"));
         }
+        if record.counts_snapshots() || present.record.counts_snapshots() {
+            // What counts, or fits, has changed with it.
+            let now = self.tenant_named(name).await;
+            return now.map_err(|error| AdminError::Unknown(error.text().to_owned()));
+        }
         Ok(TenantReport { record, ..present })
+    }
+
+    async fn check_tenant_fields(&self, edit: &TenantEdit) -> Result<(), AdminError> {
+        let mut others = edit.extensions.clone();
+        others.remove(TAG_COUNTS_SNAPSHOTS);
+        check_extensions(&others)?;
+        if edit.counts_snapshots() == Some(true) {
+            self.check_level(LEVEL_GUARDS).await?;
+        }
+        Ok(())
+    }
+
+    /// Names the tenants whose quotas have no room for their scheduled snapshots.
+    pub(in crate::admin) async fn add_refused_schedules(
+        &self,
+        disks: &[DiskRecord],
+        health: &mut HealthReport,
+    ) -> Result<(), AdminError> {
+        if disks.iter().any(|disk| disk.tenant != TenantId(0)) {
+            let tenants = self.tenants().await?.into_iter();
+            let refused = tenants.filter(|one| !one.refused_schedules().is_empty());
+            let names: Vec<String> = refused.map(|one| one.record.name).collect();
+            health.set_tenants_with_refused_schedules(&names);
+        }
+        Ok(())
     }
 
     pub(super) async fn delete_tenant(&self, name: &str, id: TenantId) -> Result<(), AdminError> {

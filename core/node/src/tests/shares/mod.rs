@@ -77,7 +77,8 @@ struct Mount {
 impl Mount {
     async fn of(machine: &Machine, name: &str) -> Self {
         let service = service(machine);
-        let root = FileHandle::root(service.find(name).await.unwrap().id);
+        let share = service.find(name).await.unwrap();
+        let root = service.root(share.id).await.unwrap();
         Self { service, root }
     }
 

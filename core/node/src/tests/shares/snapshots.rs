@@ -98,9 +98,40 @@ async fn a_revert_brings_back_files_and_size_once_the_share_is_not_in_use() {
     let later = mount.find("b").await.unwrap();
     let reverted = admin.revert_to(&taken, None).await.unwrap();
     assert_eq!(reverted.disk.size_bytes, 64 * MIB);
+    assert_eq!(mount.try_read("a").await, Err(FileError::Stale));
+    let mount = Mount::of(&n2, "home").await;
     assert_eq!(mount.read("a").await, "old");
     assert_eq!(mount.total_bytes().await, 64 * MIB);
     mount.write("c", "newer").await;
     let files = mount.files().await.unwrap();
     assert_eq!(files.attributes(later).await, Err(FileError::Stale));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_revert_makes_handles_stale_at_every_node_also_after_a_restart() {
+    let (cluster, [n1, n2, n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    create(&admin, "home").await;
+    let mut mount = Mount::of(&n2, "home").await;
+    assert_eq!(mount.root, FileHandle::root(mount.root.share));
+    mount.write("log", "one").await;
+    let (taken, mut handles) = (snapshot(&admin, "home", "s").await, Vec::new());
+    for _ in 0..2 {
+        mount.write("log", "two").await;
+        handles.extend([mount.root, mount.find("log").await.unwrap()]);
+        admin.revert_to(&taken, None).await.unwrap();
+        mount = Mount::of(&n2, "home").await;
+        assert_eq!(mount.read("log").await, "one");
+    }
+    let n3 = cluster.restart(3, n3).await;
+    for node in [&n2, &n3] {
+        let (service, caller) = (service(node), Caller::default());
+        let files = service.open(mount.root.share).await.unwrap();
+        for &handle in &handles {
+            assert_eq!(service.share_of(handle).await, Err(FileError::Stale));
+            let write = files.write(&caller, handle, 0, "six".into(), Stability::Unstable);
+            assert_eq!(write.await, Err(FileError::Stale));
+        }
+    }
+    assert_eq!(mount.read("log").await, "one");
 }

@@ -160,3 +160,35 @@ async fn the_largest_transfer_passes_through_the_endpoint_and_another_nodes_prox
         assert_eq!(code(read.await), ErrorCode::Invalid, "{offset}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_bars_the_host_of_a_node_that_does_not_answer_and_ends_its_session() {
+    use hedgerow_ports::{BlockCatalog as _, OpenError, OperationTag};
+
+    let (cluster, [n1, n2, n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    let disk = create(&admin, "a").await;
+    write(&admin, &disk, 0, &[1]).await;
+    let taken = snapshot(&admin, "a", "s").await;
+    // The node does not know of these volumes, so only the root can tell of their sessions.
+    let (cut_off, other) = (volumes(&n2), volumes(&n3));
+    let (cut_off, other) = (cut_off.catalog(|_| true), other.catalog(|_| true));
+    let quiet = cut_off.open("a", "quiet").await.unwrap();
+    let leaving = other.open("a", "leaving").await.unwrap();
+    cluster.env.sleep(std::time::Duration::from_secs(2)).await;
+    drop(leaving);
+
+    let reverted = admin.revert_to(&taken, None).await.unwrap();
+    assert_eq!(reverted.refused_clients, ["quiet"]);
+    let late = quiet.device.write(0, super::blocks(&[2]), OperationTag(1));
+    assert!(late.await.is_err());
+    quiet.withdrawn.await;
+    drop(quiet.device);
+    let refused = cut_off.open("a", "quiet").await.err();
+    assert_eq!(refused, Some(OpenError::NotAdmitted));
+
+    admin.admit_clients(&disk, None).await.unwrap();
+    let host = Host(cut_off.open("a", "quiet").await.unwrap().device);
+    host.write(1, &[3]).await;
+    assert_eq!(host.read(0, 2).await, [1, 3]);
+}

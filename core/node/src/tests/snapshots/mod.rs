@@ -5,6 +5,7 @@ mod clones;
 mod contents;
 mod flattening;
 mod protection;
+mod quota;
 mod schedules;
 mod services;
 mod taking;

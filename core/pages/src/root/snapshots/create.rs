@@ -12,7 +12,7 @@ use hedgerow_protocol::{
 };
 
 use super::rows::{self, Summary};
-use super::{clones, keys, live_disk, schedule, snapshots_outcome};
+use super::{clones, keys, live_disk, quota, schedule, snapshots_outcome};
 use crate::root::keys::{Counter, PENDING_FLOOR, cut};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::{buckets, disks, shares, tenancy};
@@ -44,6 +44,7 @@ pub(super) fn create(state: &mut dyn Update, new: &NewSnapshots) -> Result<RootO
             return Err(refusal(RefusalKind::EXISTS, message));
         }
     }
+    quota::check_room(state, &records)?;
     for (record, (_, generation)) in records.iter().zip(&new.disks) {
         if !is_quiescent(state, record, *generation, new.nonce)? {
             return Ok(NOT_QUIESCENT);
@@ -136,6 +137,7 @@ fn add(
     };
     buckets::note_totals(state, record, &mut snapshot)?;
     shares::note_totals(state, record, &mut snapshot)?;
+    quota::add(state, record, &snapshot)?;
     let mut summary = Summary::read(state, disk)?;
     if new.is_scheduled {
         let superseded = rows::newest(state, keys::SCHEDULED, disk)?;

@@ -20,8 +20,10 @@
 //! | 75 flatten | disk | nothing: it is being flattened |
 //! | 76 retained | disk | nothing: it is deleted, and kept for its clones |
 //! | 77 sweep | disk | the watermark from which a deleted disk's snapshots are to be removed |
+//! | 165 counted | disk | its tenant, and the bytes that its snapshots count; never 0 |
+//! | 166 counted total | tenant | the sum of those; for each tenant whose quota counts snapshots |
 
-use hedgerow_env::{FamilyId, VirtualDiskId, WallTime, WriterId};
+use hedgerow_env::{FamilyId, TenantId, VirtualDiskId, WallTime, WriterId};
 use hedgerow_protocol::SnapshotId;
 
 use crate::StateError;
@@ -42,6 +44,7 @@ pub(super) const SCHEDULE: u8 = 74;
 pub(super) const FLATTEN: u8 = 75;
 pub(super) const RETAINED: u8 = 76;
 pub(super) const SWEEP: u8 = 77;
+pub(super) const COUNTED: u8 = 165;
 
 /// A disk's row in the table `kind`, or the prefix of its rows there.
 pub(super) fn of_disk(kind: u8, disk: VirtualDiskId) -> Vec<u8> {
@@ -79,6 +82,10 @@ pub(super) fn member(family: FamilyId, disk: VirtualDiskId) -> Vec<u8> {
 
 pub(super) fn link(parent: VirtualDiskId, clone: VirtualDiskId) -> Vec<u8> {
     Put::new(LINK).u64(parent.0).u64(clone.0).done()
+}
+
+pub(super) fn counted_total(tenant: TenantId) -> Vec<u8> {
+    Put::new(166).u32(tenant.0).done()
 }
 
 /// The last `bytes` of a key.

@@ -1,8 +1,8 @@
 //! Snapshots, clones and schedules. Feature level 5; docs/protocol/snapshots.md has the protocol.
 //!
 //! `create`, `clones`, `revert`, `schedule` and `delete` hold the commands; `reclaim` turns deleted
-//! snapshots into prunes and drops; `query` and `work` answer; `keys` and `rows` are the tables;
-//! `heirs` tells the shards when a disk's readers change.
+//! snapshots into prunes and drops; `quota` counts them for tenants; `query` and `work` answer;
+//! `keys` and `rows` are the tables; `heirs` tells the shards when a disk's readers change.
 //!
 //! Invariants: no command reads more than a bounded number of snapshots; a disk without a
 //! [`rows::Summary`] behaves as at level 4; a snapshot's chain of views never changes; nothing that
@@ -15,6 +15,7 @@ mod delete;
 mod heirs;
 mod keys;
 mod query;
+pub(super) mod quota;
 pub(super) mod reclaim;
 pub(super) mod revert;
 mod rows;

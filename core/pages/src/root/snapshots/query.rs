@@ -10,7 +10,7 @@ use hedgerow_protocol::{
 };
 
 use super::rows::{self, Summary};
-use super::{clones, keys, live_disk, live_snapshot, reclaim, schedule, work};
+use super::{clones, keys, live_disk, live_snapshot, quota, reclaim, schedule, work};
 use crate::root::listing::{self, LIST_BYTES_MAX};
 use crate::root::{options, query, tables};
 use crate::{StateError, View};
@@ -143,9 +143,12 @@ fn family(view: &dyn View, disk: VirtualDiskId) -> Result<SnapshotAnswer, StateE
 fn ancestry(view: &dyn View, disk: VirtualDiskId) -> Result<DiskAncestry, StateError> {
     let Summary {
         retention,
-        ancestry,
+        mut ancestry,
         ..
     } = Summary::read(view, disk)?;
+    if ancestry.schedule.is_some() && quota::refused_schedule(view, disk)?.is_some() {
+        ancestry.set_schedule_refused();
+    }
     let has_history = retention.keep_below > WriterId(0)
         || retention.revision > 0 && rows::has(view, keys::PRUNE, disk)?;
     Ok(DiskAncestry {

@@ -11,7 +11,7 @@ use hedgerow_protocol::{
 };
 
 use super::rows::{self, Prune, Summary};
-use super::{delete, heirs, keys};
+use super::{delete, heirs, keys, quota};
 use crate::fields::after_prefix;
 use crate::root::keys::{Counter, counter, pending};
 use crate::root::tables::{self, Stop};
@@ -40,6 +40,7 @@ pub(super) fn release(
 
 /// Removes the rows that [`delete::hide`] leaves.
 fn erase(state: &mut dyn Update, snapshot: &SnapshotRecord) -> Result<(), StateError> {
+    quota::remove(state, snapshot)?;
     state.delete(&keys::nonce(snapshot.id.disk, snapshot.nonce))?;
     state.delete(&keys::of_snapshot(keys::DEPENDENT, snapshot.id))?;
     state.delete(&keys::of_snapshot(keys::SNAPSHOT, snapshot.id))

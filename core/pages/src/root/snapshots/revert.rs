@@ -13,7 +13,7 @@ use super::{clones, keys, owned_snapshot, reclaim};
 use crate::root::keys::{Counter, PENDING_FLOOR, cut, pending};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::tenancy::{check_owner, quota};
-use crate::root::{buckets, disks, options, shares};
+use crate::root::{buckets, clients, disks, options, shares};
 use crate::{Update, View};
 
 /// A proxy repeats a write of unknown outcome if the generation rose by at most three between its
@@ -45,6 +45,7 @@ pub(super) fn begin(
     record.size_bytes = snapshot.size_bytes;
     record.generation.0 += REVERT_RISES;
     tables::write_disk(state, &record)?;
+    clients::bar_at_revert(state, &record)?;
 
     let brings_parent_back = clones::parent_of(state, id)?.is_some();
     if brings_parent_back && summary.ancestry.flattening == Flattening::Done {

@@ -13,7 +13,7 @@ use hedgerow_protocol::{
 
 use super::{quota, tenants};
 use crate::fields::after_prefix;
-use crate::root::{keys, listing, query, tables};
+use crate::root::{keys, listing, query, snapshots, tables};
 use crate::{Pair, StateError, View};
 
 pub(in crate::root) fn answer(
@@ -21,9 +21,10 @@ pub(in crate::root) fn answer(
     question: &TenancyQuery,
 ) -> Result<TenancyAnswer, StateError> {
     match question {
-        TenancyQuery::Tenants => reports(view, tenants::listed(view, keys::TENANT_NAME)?),
-        TenancyQuery::TenantByName(name) => reports(view, tenants::named(view, name)?),
-        TenancyQuery::TenantById(tenant) => reports(view, tenants::read(view, *tenant)?),
+        TenancyQuery::Tenants => reports(view, tenants::listed(view, keys::TENANT_NAME)?, true),
+        TenancyQuery::TenantByName(name) => reports(view, tenants::named(view, name)?, true),
+        // Every request of a tenant asks this, so it walks no disks.
+        TenancyQuery::TenantById(tenant) => reports(view, tenants::read(view, *tenant)?, false),
         TenancyQuery::DiskById(disk) => {
             let record = tables::disk(view, *disk)?;
             let ready = record.filter(|record| record.state == DiskState::Ready);
@@ -51,16 +52,25 @@ pub(in crate::root) fn answer(
 fn reports(
     view: &dyn View,
     records: impl IntoIterator<Item = TenantRecord>,
+    with_schedules: bool,
 ) -> Result<TenancyAnswer, StateError> {
     let mut reports = Vec::new();
     for record in records {
-        let usage = quota::usage(view, record.tenant)?;
-        reports.push(TenantReport {
+        let tenant = record.tenant;
+        let usage = quota::usage(view, tenant)?;
+        let mut report = TenantReport {
             record,
             disks: usage.disks,
             provisioned_bytes: usage.bytes,
             extensions: Extensions::default(),
-        });
+        };
+        if let Some(bytes) = snapshots::quota::total_bytes(view, tenant)? {
+            report.set_snapshot_bytes(bytes);
+            if with_schedules {
+                report.set_refused_schedules(&snapshots::quota::refused_schedules(view, tenant)?);
+            }
+        }
+        reports.push(report);
     }
     Ok(TenancyAnswer::Tenants {
         tenants: reports,

@@ -1,7 +1,8 @@
 //! What each tenant owns, and its quota.
 //!
 //! Invariants: a tenant's usage is the sum of the sizes of its disks and shares and the reservations
-//! of its buckets, without those that are being deleted; only [`recount`] raises it above the quota.
+//! of its buckets, without those that are being deleted, and of its snapshots if it counts them; only
+//! [`recount`] raises it above the quota.
 //! Tenant 0 has neither usage nor quota.
 
 use hedgerow_env::mutants::{Mutant, active};
@@ -12,7 +13,7 @@ use super::tenants;
 use crate::fields::{Put, Take};
 use crate::root::listing::{DISKS_MAX, LIST_BYTES_MAX};
 use crate::root::tables::{self, Stop, refusal};
-use crate::root::{buckets, keys, shares};
+use crate::root::{buckets, keys, shares, snapshots};
 use crate::{StateError, Update, View};
 
 const NO_TENANT: TenantId = TenantId(0);
@@ -74,9 +75,13 @@ pub(in crate::root) fn check(
     if used.checked_add(more_bytes).is_some_and(|sum| sum <= quota) {
         return Ok(());
     }
+    let snapshots = snapshots::quota::total_bytes(view, tenant)?
+        .map_or_else(String::new, |bytes| {
+            format!("delete snapshots, which count {}, ", ByteCount(bytes))
+        });
     let message = format!(
-        "quota exceeded: tenant {} has provisioned {} of {}, and this needs {} more; delete or \
-         shrink its disks, or have the quota raised",
+        "quota exceeded: tenant {} has provisioned {} of {}, and this needs {} more; {snapshots}\
+         delete or shrink its disks, or have the quota raised",
         record.name,
         ByteCount(used),
         ByteCount(quota),
@@ -130,7 +135,10 @@ pub(in crate::root) fn count_rows(
 }
 
 /// What a disk counts against its tenant's quota.
-pub(super) fn counted_bytes(view: &dyn View, record: &DiskRecord) -> Result<u64, StateError> {
+pub(in crate::root) fn counted_bytes(
+    view: &dyn View,
+    record: &DiskRecord,
+) -> Result<u64, StateError> {
     match shares::size_of(view, record)? {
         Some(size_bytes) => Ok(size_bytes),
         None => buckets::counted_bytes(view, record),
@@ -192,6 +200,18 @@ pub(in crate::root) fn resize(
     Ok(update(state, tenant, |usage| {
         usage.bytes = usage.bytes - from_bytes + size_bytes;
     })?)
+}
+
+/// Counts a change of a tenant's snapshots from `from_bytes` to `to_bytes`, after [`check`].
+pub(in crate::root) fn count_snapshots(
+    state: &mut dyn Update,
+    tenant: TenantId,
+    from_bytes: u64,
+    to_bytes: u64,
+) -> Result<(), StateError> {
+    update(state, tenant, |usage| {
+        usage.bytes = usage.bytes - from_bytes + to_bytes;
+    })
 }
 
 /// As [`resize`], for bytes that are stored already: they count even beyond the quota.

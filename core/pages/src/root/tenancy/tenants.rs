@@ -5,13 +5,13 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    DEDICATED_PROXIES_MAX, DedicatedProxies, RefusalKind, Roles, RootOutcome, TENANTS_MAX,
-    TenantRecord, check_label, encode,
+    DEDICATED_PROXIES_MAX, DedicatedProxies, RefusalKind, Roles, RootOutcome, TAG_COUNTS_SNAPSHOTS,
+    TENANTS_MAX, TenantRecord, check_label, encode,
 };
 
-use super::quota;
-use crate::root::keys;
+use super::{check_guards_level, quota};
 use crate::root::tables::{self, Stop, invalid, refusal};
+use crate::root::{keys, snapshots};
 use crate::{StateError, Update, View};
 
 pub(super) fn read(view: &dyn View, tenant: TenantId) -> Result<Option<TenantRecord>, StateError> {
@@ -72,8 +72,11 @@ pub(super) fn put(state: &mut dyn Update, record: &TenantRecord) -> Result<RootO
         return Ok(RootOutcome::Done);
     }
     check_label("tenant", &record.name, &record.description).map_err(invalid)?;
-    // The tags of level 4, not those of this build: every replica must decide alike.
-    let checked = record.extensions.check(&[]);
+    if record.extensions.get(TAG_COUNTS_SNAPSHOTS).is_some() {
+        check_guards_level(state)?;
+    }
+    // The tags of the committed level, not those of this build: every replica must decide alike.
+    let checked = record.extensions.check(&[TAG_COUNTS_SNAPSHOTS]);
     checked.map_err(|error| invalid(format!("tenant: {error}")))?;
     let is_next = match &present {
         Some(present) => present.revision + 1 == record.revision && present.name == record.name,
@@ -92,6 +95,8 @@ pub(super) fn put(state: &mut dyn Update, record: &TenantRecord) -> Result<RootO
         tables::write_number(state, &keys::tenant_name(&record.name), id)?;
         tables::write_number(state, &keys::kind(keys::NEWEST_TENANT), id)?;
     }
+    // It refuses only a tenant that has disks, for which nothing has been written yet.
+    snapshots::quota::set_counted(state, tenant, record.counts_snapshots())?;
     match record.proxies.is_empty() {
         true => state.delete(&keys::dedicated(tenant))?,
         false => tables::write_number(state, &keys::dedicated(tenant), id)?,
@@ -147,6 +152,7 @@ pub(super) fn delete(state: &mut dyn Update, tenant: TenantId) -> Result<RootOut
         );
         return Err(refusal(RefusalKind::IN_USE, message));
     }
+    snapshots::quota::set_counted(state, tenant, false)?;
     state.delete(&keys::tenant_name(&name))?;
     state.delete(&keys::tenant_usage(tenant))?;
     state.delete(&keys::dedicated(tenant))?;

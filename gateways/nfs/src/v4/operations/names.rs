@@ -38,10 +38,10 @@ impl Compound<'_> {
 
     pub(super) async fn find_share(&self, name: &[u8]) -> Outcome<FileHandle> {
         let name = str::from_utf8(name).map_err(|_| Status::NOENT)?;
-        let share = Wait::new(&self.server.env)
-            .retry(|| self.server.shares.find(name))
-            .await?;
-        Ok(self.admit(FileHandle::root(share.id)).await?.file)
+        let shares = &self.server.shares;
+        let find_root = || async move { shares.root(shares.find(name).await?.id).await };
+        let root = Wait::new(&self.server.env).retry(find_root).await?;
+        Ok(self.admit(root).await?.file)
     }
 
     async fn find_file(&self, name: &[u8]) -> Outcome<FileHandle> {

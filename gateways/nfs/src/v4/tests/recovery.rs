@@ -228,3 +228,23 @@ async fn a_removal_that_was_given_up_does_not_swallow_a_later_one() {
     a.check(&remove, Status::OK).await;
     assert_eq!(a.lookup(&root, "x").await, Err(Status::NOENT));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_ends_open_files_for_good_and_a_new_mount_has_no_grace_period() {
+    let mut world = World::new();
+    let (mut a, root) = (world.mount("a").await, world.root);
+    let (file, id) = a.create(&root, "file", BOTH).await;
+    let snapshot = world.shares.snapshot(world.share, "s");
+    world.shares.revert(world.share, snapshot);
+    (a.check(&[put(&file), write(id, 0, b"x")], Status::STALE)).await;
+
+    world.restart([&mut a]);
+    reconnect(&mut a).await;
+    assert_eq!(reclaim(&mut a, &file).await, Err(Status::STALE));
+    a.check(&new_open(&root), Status::STALE).await;
+
+    let mut b = world.mount("b").await;
+    let root = b.lookup(crate::v4::pseudo_root::HANDLE, "home").await;
+    let (file, id) = b.create(&root.unwrap(), "file", BOTH).await;
+    assert_eq!(b.read(&file, id).await.unwrap(), "");
+}
