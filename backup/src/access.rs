@@ -14,6 +14,8 @@ use crate::manifest::SourceDisk;
 
 /// Of the CHAP secret that nobody is told.
 const SECRET_BYTES: usize = 24;
+/// No host connects from this address. Any cluster takes it, whether or not it closes new disks.
+const NO_HOST: &str = "0.0.0.0/32";
 
 /// Who could use a disk, and who owned it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +26,7 @@ pub(crate) struct SourceAccess {
     ip_ranges: Vec<String>,
     chap_user: Option<String>,
     exports: Vec<Export>,
+    closed: bool,
 }
 
 impl SourceAccess {
@@ -35,6 +38,7 @@ impl SourceAccess {
             ip_ranges: access.ip_ranges,
             chap_user: access.chap_user,
             exports: access.exports,
+            closed: disk.closed,
         }
     }
 
@@ -51,6 +55,14 @@ impl SourceAccess {
             ));
         }
         if spec.access != DiskAccessChange::default() {
+            return warnings;
+        }
+        if self.closed {
+            warnings.push(format!(
+                "the original is closed, so no host can use {name} until you run `hedgerow disk \
+                 set {name} --allow-ip RANGE`"
+            ));
+            spec.access.ip_ranges = Some(vec![NO_HOST.into()]);
             return warnings;
         }
         if let Some(user) = self.chap_user {

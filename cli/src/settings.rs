@@ -28,7 +28,7 @@ enum Key {
 }
 
 impl Key {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::RebuildAfter,
         Self::BackgroundRate,
         Self::Rebalance,

@@ -233,7 +233,9 @@ async fn revert(session: &Session, name: &SnapshotName, yes: bool) -> anyhow::Re
             "{}",
             render::printable(&format!("reverted {disk} to {}", snapshot.label()))
         );
-        details.warnings.retain(|warning| !warnings.contains(warning));
+        details
+            .warnings
+            .retain(|warning| !warnings.contains(warning));
         confirm::warn(&warnings);
         disk::print_refusals(&session.options, &details);
     }

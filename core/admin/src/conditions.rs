@@ -99,6 +99,7 @@ fn message(condition: &Condition) -> String {
     let mut text = String::from(what);
     match (condition.node.as_str(), condition.seconds) {
         ("", _) => {}
+        (node, 0) => text.push_str(&format!(", on node {node}")),
         (node, seconds) => text.push_str(&format!(", on node {node} for {seconds} s")),
     }
     if !condition.detail.is_empty() {

@@ -127,14 +127,8 @@ impl NodeService {
                     .start_replica(group, member, members, initialise)
                     .await
             }
-            NodeRequest::Metrics(query) => match self.running.proxy() {
-                Some(proxy) => NodeReply::Metrics(Box::new(proxy.metrics().answer(&query))),
-                None => NodeReply::Refused("the proxy is not running".into()),
-            },
-            NodeRequest::Holder(request) => match self.running.proxy() {
-                Some(proxy) => NodeReply::Holder(proxy.hold(request).await),
-                None => NodeReply::Refused("the proxy is not running".into()),
-            },
+            NodeRequest::Metrics(query) => self.metrics(&query),
+            NodeRequest::Holder(request) => self.hold(request).await,
             NodeRequest::Share(call) => self.share(*call).await,
             NodeRequest::Path(call) => self.path(*call).await,
             NodeRequest::Keyed(request) => self.keyed(request).await,
@@ -173,6 +167,20 @@ impl NodeService {
         }
         ClockReport::new(self.env.wall(), self.env.cluster_time()).attach_to(&mut pools);
         NodeReply::Pools(pools)
+    }
+
+    fn metrics(&self, query: &hedgerow_protocol::MetricsQuery) -> NodeReply {
+        match self.running.proxy() {
+            Some(proxy) => NodeReply::Metrics(Box::new(proxy.metrics().answer(query))),
+            None => NodeReply::Refused("the proxy is not running".into()),
+        }
+    }
+
+    async fn hold(&self, request: hedgerow_protocol::HolderRequest) -> NodeReply {
+        match self.running.proxy() {
+            Some(proxy) => NodeReply::Holder(proxy.hold(request).await),
+            None => NodeReply::Refused("the proxy is not running".into()),
+        }
     }
 
     fn conditions(&self) -> NodeReply {

@@ -131,7 +131,9 @@ impl Holder {
         while let Some(from) = next {
             let page = self.rows(partition, &prefix, from, LOOK_UP_ROWS).await?;
             for (row, value) in page.rows {
-                let Some(until) = keys::lock_end(&row).filter(|end| *end > self.env.wall()) else {
+                let Some(until) =
+                    keys::lock_end(&row).filter(|end| *end > self.env.cluster_time().earliest)
+                else {
                     return Ok(None);
                 };
                 let entry: Expiring = read(&value)?;

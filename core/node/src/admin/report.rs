@@ -194,8 +194,6 @@ impl AdminService {
         for (report, health) in reports.iter_mut().zip(health) {
             report.set_replication(health.copies);
             report.warnings.extend(health.warning);
-        }
-        for report in &mut reports {
             let disk = report.view.record.disk;
             if let Some(condition) = conditions.of_disk(&report.view.record) {
                 condition.attach_to(&mut report.extensions);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use hedgerow_env::{Env, Instant, KeyError, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{Condition, ConditionCause, KeyPage, KeyRingId, LEVEL_SERVICES};
-use hedgerow_proxy::KeyRings;
+use hedgerow_proxy::{KeyRings, SecretKeys};
 
 use super::locked;
 use crate::roles::Running;
@@ -68,6 +68,14 @@ impl KeyWatch {
         condition.is_critical = failure.is_current;
         Some(condition)
     }
+}
+
+/// A proxy that lacks the secrets key fails access keys and CHAP logins, with or without `[kms]`.
+pub(super) fn of_secrets(keys: &SecretKeys, node: &str) -> Option<Condition> {
+    let detail = format!("access keys and CHAP logins wait: {}", keys.problem()?);
+    let mut condition = Condition::new(ConditionCause::KEY, node, 0, &detail);
+    condition.is_critical = true;
+    Some(condition)
 }
 
 pub(super) async fn watch(env: Env, groups: GroupClient, running: Arc<Running>) {

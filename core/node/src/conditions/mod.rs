@@ -59,7 +59,9 @@ async fn sample(env: Env, groups: GroupClient, running: Arc<Running>) {
 /// The present conditions of the node called `name`, worst first.
 pub(crate) fn report(env: &Env, running: &Running, name: &str) -> NodeConditions {
     let own = &running.conditions;
-    let mut all = Vec::from_iter(locked(&own.keys).condition(name));
+    let of_keys = locked(&own.keys).condition(name);
+    let of_secrets = || keys::of_secrets(running.proxy()?.secret_keys(), name);
+    let mut all = Vec::from_iter(of_keys.or_else(of_secrets));
     all.extend(locked(&own.lag).conditions());
     let mut of_disks = (running.proxy()).map_or_else(Vec::new, |proxy| proxy.conditions(name));
     if let Some(recoveries) = own.recoveries.get() {

@@ -83,7 +83,7 @@ async fn a_revert_brings_objects_back_and_no_older_access() {
     let warnings = admin.revert_to(&snapshot, None).await.unwrap().warnings;
     assert!(warnings.concat().contains("2 in all"), "{warnings:?}");
     // Whoever holds it next needs nothing from the node that was asked.
-    n1.kill();
+    n1.process.kill();
     cluster.env.sleep(2 * A_WHILE).await;
     assert_eq!(public(&n2, "files").await, ["untouched"]);
     let bucket = open(&n2, "files").await;

@@ -78,7 +78,7 @@ async fn overrides(admin: &AdminClient) -> Vec<String> {
     let entries = admin.audit(&AuditFilter::default()).await.unwrap().entries;
     let entries = entries.into_iter();
     let found = entries.filter(|entry| entry.action == "bucket.override-lock");
-    found.map(|entry| entry.target).collect()
+    found.filter_map(|entry| entry.target).collect()
 }
 
 #[tokio::test(start_paused = true)]

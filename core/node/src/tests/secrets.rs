@@ -3,7 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hedgerow_admin::{AdminClient, AdminError, ErrorCode, KmsNodeState, KmsStatus, RotationSpec};
+use hedgerow_admin::{
+    AdminClient, AdminError, Alert, AlertKind, ErrorCode, KmsNodeState, KmsStatus, RotationSpec,
+};
 use hedgerow_env::{BoxFuture, KeyError, KeyService, Secret};
 use hedgerow_iscsi::initiator::{ConnectError, InitiatorConfig, InitiatorSession, SessionError};
 use hedgerow_iscsi::{ChapAccount, ChapCredentials, target_name};
@@ -302,6 +304,9 @@ async fn without_the_key_service_a_node_goes_on_or_has_its_clients_retry() {
         assert_eq!(login.err(), Some(SERVICE_UNAVAILABLE));
     }
     assert!(matches!(problem(&front), Some(KeyError::Unavailable(_))));
+    let alerts = front.admin().status().await.unwrap().alerts;
+    let is_about_keys = |alert: &Alert| alert.kind == AlertKind::KeyUnavailable;
+    assert!(alerts.iter().any(is_about_keys), "{alerts:?}");
     let masking = json!({"initiators": ["iqn.x:host"]});
     set_access(&front.admin(), masking).await.unwrap();
 

@@ -141,10 +141,8 @@ impl Attachment {
             }
             distrust_cache = true;
             if self.env.now() >= give_up {
-                return Err(IoError::Unavailable(format!(
-                    "{}: no usable copy",
-                    container.id
-                )));
+                let cause = format!("{}: no usable copy", container.id);
+                return Err(IoError::Unavailable(cause));
             }
             let _wait = trace.backoff();
             self.pause(&mut backoff, None).await;

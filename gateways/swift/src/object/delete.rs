@@ -132,7 +132,7 @@ async fn segments_of(session: &Session, place: Place<'_>) -> Result<Option<Vec<S
         return Ok(None);
     }
     // Its segments are its contents.
-    if (download.head().attributes).is_locked(session.env().wall()) {
+    if (download.head().attributes).is_locked(session.env().cluster_time().earliest) {
         return Err(ObjectError::Locked.into());
     }
     manifest::load(download).await.map(Some)
