@@ -60,6 +60,21 @@ def test_copies_and_reverts_are_as_closed_as_the_bucket(s3, bucket, tmp_path):
         assert read(s3, name, "tightened") == b"x"
 
 
+def test_a_restore_that_cannot_read_the_original_grants_nothing(tmp_path):
+    s3 = client(key=tenant("crowded"))
+    s3.create_bucket(Bucket="crowded")
+    s3.put_object(Bucket="crowded", Key="by-acl", Body=b"x", ACL="public-read")
+    s3.put_object(Bucket="crowded", Key="by-policy", Body=b"x")
+    s3.put_bucket_policy(Bucket="crowded", Policy=policy(rule("Allow", "*", "*/by-policy")))
+    hedgerow("backup", "create", "crowded", str(tmp_path))
+    # The restore reads the original through a snapshot, for which the quota has no room.
+    hedgerow("tenant", "set", "crowded", "--quota-counts-snapshots", "true", "--quota", "1")
+    restored = hedgerow("backup", "restore", str(tmp_path), "crowded", "uncertain")
+    assert "grants nothing" in warnings(restored)
+    assert public("crowded", "by-acl", "by-policy") == ["by-acl", "by-policy"]
+    assert public("uncertain", "by-acl", "by-policy") == []
+
+
 def test_successors_of_a_tenant_and_a_key_inherit_nothing(s3, bucket, tmp_path):
     first = tenant("guest")
     s3.put_object(Bucket=bucket, Key="by-acl", Body=b"x", GrantRead="id=guest")

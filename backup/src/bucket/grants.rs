@@ -65,20 +65,23 @@ pub(super) async fn last_rows(
     restorer: GrantRestorer,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<(Bytes, Bytes)>> {
-    let mut present = None;
-    if !is_foreign(client, source).await? {
-        present = present_access(client, source)
-            .await
-            .unwrap_or_else(|error| {
-                warnings.push(format!(
-                "the new bucket may grant what {} has revoked since the backup, which could not \
-                 be read: {error}",
-                source.name
+    let present = match is_foreign(client, source).await? {
+        true => Ok(None),
+        false => present_access(client, source).await,
+    };
+    let finished = match present {
+        Ok(present) => restorer.finish(present),
+        Err(error) => {
+            let name = &source.name;
+            warnings.push(format!(
+                "the new bucket grants nothing, because what {name} has revoked since the backup \
+                 could not be read ({error}); set its grants, or restore again once {name} can be \
+                 read or has been deleted"
             ));
-                None
-            });
-    }
-    let (rows, notes) = restorer.finish(present).map_err(damaged)?;
+            restorer.finish_closed()
+        }
+    };
+    let (rows, notes) = finished.map_err(damaged)?;
     warnings.extend(notes);
     Ok(rows)
 }
@@ -89,7 +92,10 @@ fn damaged(error: ObjectError) -> BackupError {
 
 /// `None` if the bucket that was backed up has been deleted. Only a snapshot's rows can be read.
 async fn present_access(client: &AdminClient, source: &SourceDisk) -> Result<Option<AccessRows>> {
-    match client.find_bucket(&source.name).await {
+    match client
+        .with_retries(|| client.find_bucket(&source.name))
+        .await
+    {
         Ok(bucket) if bucket.id == source.id => {}
         Ok(_)
         | Err(AdminError {
@@ -98,9 +104,8 @@ async fn present_access(client: &AdminClient, source: &SourceDisk) -> Result<Opt
         }) => return Ok(None),
         Err(error) => return Err(error.into()),
     }
-    let snapshot = client
-        .create_temporary_snapshot(&source.name, "restore")
-        .await?;
+    let take = || client.create_temporary_snapshot(&source.name, "restore");
+    let snapshot = client.with_retries(take).await?;
     let rows = access_rows(client, &snapshot).await;
     let _deleted_or_left_to_expire = client.delete_snapshot(&snapshot, false).await;
     rows.map(Some)

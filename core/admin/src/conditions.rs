@@ -128,7 +128,9 @@ fn alert(condition: &Condition) -> Alert {
 
 /// Gives `status` the alerts of `conditions`, and lowers the health of the disks that they affect.
 pub(crate) fn apply(conditions: &ClusterConditions, status: &mut ClusterStatus) {
-    status.alerts = conditions.conditions.iter().map(alert).collect();
+    status
+        .alerts
+        .extend(conditions.conditions.iter().map(alert));
     let affected = conditions.disks.iter();
     let affected: BTreeMap<u64, bool> = affected.map(|(disk, is)| (disk.0, *is)).collect();
     for disk in status.disk_health.iter_mut().flatten() {

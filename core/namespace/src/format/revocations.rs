@@ -21,6 +21,8 @@ pub(crate) const REVOCATIONS_MAX: usize = 1024;
 /// The field of a [`Version`] with the term in which its ACL was last written, if that is not the
 /// term of its stamp. 8 bytes, little-endian.
 const TAG_ACL_TERM: u16 = 93;
+/// The field of the log, without a value, that says that it was last loaded below feature level 11.
+const TAG_PROVISIONAL: u16 = 94;
 
 /// Keys are hashes, so a collision voids one ACL too many. Times are terms: a snapshot ends one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +66,24 @@ impl Revocations {
             forgotten: term,
             ..Self::default()
         }
+    }
+
+    /// Whether the next holder may be of a release that keeps no log.
+    pub(crate) fn is_provisional(&self) -> bool {
+        self.extensions.get(TAG_PROVISIONAL).is_some()
+    }
+
+    /// For a holder that loads it in `term`. Returns whether it has changed.
+    pub(crate) fn take_over(&mut self, term: u64, is_provisional: bool) -> bool {
+        let may_have_gap = self.is_provisional();
+        if may_have_gap {
+            self.forgotten = self.forgotten.max(term);
+        }
+        match is_provisional {
+            true => self.extensions.set(TAG_PROVISIONAL, Vec::new()),
+            false => self.extensions.remove(TAG_PROVISIONAL),
+        }
+        may_have_gap || is_provisional
     }
 
     /// The term of the newest change.
@@ -193,6 +213,18 @@ mod tests {
         assert_eq!(log.rewind(first - 1, now), Voided::All);
         assert!(!keeps_acl(&log, "other", 1) && keeps_acl(&log, "other", now));
         assert_eq!(Revocations::starting_after(3).rewind(0, 4), Voided::All);
+    }
+
+    #[test]
+    fn a_log_that_an_earlier_release_may_have_ignored_vouches_for_no_snapshot_before() {
+        let mut log = Revocations::default();
+        assert!(log.take_over(1, true));
+        let before = log.position();
+        assert!(log.take_over(5, false));
+        let after = log.position();
+        assert!(!log.take_over(7, false));
+        assert_eq!(log.rewind(after, 8), Voided::Nothing);
+        assert_eq!(log.rewind(before, 8), Voided::All);
     }
 
     #[test]

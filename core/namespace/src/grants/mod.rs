@@ -111,10 +111,10 @@ impl AccessRows {
         &self.config
     }
 
-    /// Whether a holder has begun to log changes of object ACLs.
+    /// Whether every holder logs changes of object ACLs.
     #[must_use]
     pub fn has_log(&self) -> bool {
-        self.log.is_some()
+        self.log.as_ref().is_some_and(|log| !log.is_provisional())
     }
 
     /// Whether they are those of [`AccessRows::rows_of_clone`] for this clone.

@@ -76,25 +76,44 @@ impl GrantRestorer {
     /// # Errors
     /// [`ObjectError::Damaged`].
     pub fn finish(
+        self,
+        mut source: Option<AccessRows>,
+    ) -> Result<(Rows, Vec<String>), ObjectError> {
+        if let Some(log) = source.as_mut().and_then(|now| now.log.as_mut()) {
+            // A backup may be older than any log, and would then never have an ACL.
+            log.assume_complete();
+        }
+        self.finish_within(source)
+    }
+
+    /// As [`GrantRestorer::finish`], if that bucket exists but cannot be read: it may have revoked
+    /// anything, so the new one grants nothing.
+    ///
+    /// # Errors
+    /// [`ObjectError::Damaged`].
+    pub fn finish_closed(self) -> Result<(Rows, Vec<String>), ObjectError> {
+        let closed = AccessRows::closed_after(&AccessRows::read(&self.access_rows)?);
+        self.finish_within(Some(closed))
+    }
+
+    fn finish_within(
         mut self,
         source: Option<AccessRows>,
     ) -> Result<(Rows, Vec<String>), ObjectError> {
         let then = AccessRows::read(&self.access_rows)?;
         let (mut config, mut warnings) = (then.config.clone(), Vec::new());
         let mut rows = BTreeMap::from_iter(std::mem::take(&mut self.access_rows));
-        if let Some(mut now) = source {
+        if let Some(now) = source {
             let name = &self.name;
             config =
                 now.config_of_clone(&then, CloneTarget::new(name, self.owner, Some(self.owner)));
             if config != then.config {
                 warnings.push(format!(
-                    "{name} grants less than its backup did: only what the original still grants"
+                    "{name} grants less than its backup did: only what the original is known to grant"
                 ));
             }
-            if let Some(log) = &mut now.log {
-                // A backup may be older than any log, and would then never have an ACL.
-                log.assume_complete();
-                rows.insert(Table::Revocations.prefix(), encode(&*log));
+            if let Some(log) = &now.log {
+                rows.insert(Table::Revocations.prefix(), encode(log));
             }
             warnings.extend(now.voided_acls_warning(&then, name));
         }

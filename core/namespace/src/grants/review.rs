@@ -164,11 +164,15 @@ fn grantees(config: &BucketConfig) -> BTreeSet<String> {
 /// For a bucket `name` that has the grants of another owner or another time, if there are any.
 #[must_use]
 pub fn kept_grants_warning(config: &BucketConfig, name: &str) -> Option<String> {
-    let names = grantees(config);
-    (!names.is_empty()).then(|| {
-        format!(
-            "{name} comes with grants to {}: check its policy and its ACLs",
-            listed(&names)
-        )
-    })
+    let statements = policy::statements(&config.documents);
+    let denies = statements.iter().filter(|one| !policy::is_allow(one));
+    let exempt = denies.flat_map(policy::favoured).collect();
+    let parts = [
+        ("grants to", grantees(config)),
+        ("a Deny for all but", exempt),
+    ];
+    let parts = parts.iter().filter(|(_, names)| !names.is_empty());
+    let parts = Vec::from_iter(parts.map(|(what, names)| format!("{what} {}", listed(names))));
+    let parts = parts.join(", and ");
+    (!parts.is_empty()).then(|| format!("{name} comes with {parts}: check its policy and its ACLs"))
 }

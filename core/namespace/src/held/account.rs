@@ -192,7 +192,7 @@ impl Holder {
         let mut changes = vec![(Table::Config.prefix(), RowChange::Put(value))];
         // No version had a lock until now, so there is nothing to scan for.
         let is_indexed =
-            config.has_object_lock() && !before.has_object_lock() && self.ledger.keeps_lock_index();
+            config.has_object_lock() && !before.has_object_lock() && self.ledger.keeps_guards();
         changes.extend(is_indexed.then(|| self.lock_index_row(self.geometry.partitions)));
         let stored = self.change_rows(FIRST_PARTITION, changes).await;
         if stored.is_ok() {

@@ -66,7 +66,7 @@ impl Holder {
     pub(super) fn has_locks_to_index(&self) -> bool {
         self.is_lock_index_partial()
             && !self.geometry.is_read_only
-            && (self.lock_index.with(|index| index.is_wanted) || self.ledger.keeps_lock_index())
+            && (self.lock_index.with(|index| index.is_wanted) || self.ledger.keeps_guards())
     }
 
     /// Tells the root of the locks that `transaction` is about to store.

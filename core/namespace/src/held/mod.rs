@@ -75,8 +75,9 @@ pub trait Ledger: Send + Sync {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Whether every later holder is known to keep the index of locks: feature level 11.
-    fn keeps_lock_index(&self) -> bool {
+    /// Whether every later holder is known to keep the index of locks and the log of changed ACLs:
+    /// feature level 11.
+    fn keeps_guards(&self) -> bool {
         false
     }
 }

@@ -104,6 +104,10 @@ impl Holder {
             return Ok(());
         }
         if self.geometry.guarded_clone.is_some() {
+            // While it was incomplete it may have been recorded as unlocked.
+            if !self.geometry.is_read_only {
+                self.ledger.set_unlocked(false).await?;
+            }
             return self.load().await;
         }
         let total_bytes = self.read_totals().await?.usage().total_bytes;

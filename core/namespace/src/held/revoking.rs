@@ -25,7 +25,7 @@ impl Holder {
     pub(super) async fn load_revocations(&self, is_empty: bool) -> Result<(), ObjectError> {
         let rows = [Table::Revocations, Table::RevocationsSeen].map(Table::prefix);
         let [log, position] = self.values(FIRST_PARTITION, rows).await?;
-        let (log, is_changed) = match log.as_deref().map(read::<Revocations>).transpose()? {
+        let (mut log, mut is_changed) = match log.as_deref().map(read::<Revocations>).transpose()? {
             Some(mut log) => {
                 let voided = log.rewind(read_position(position.as_deref())?, self.term());
                 (log, voided != Voided::Nothing)
@@ -34,6 +34,7 @@ impl Holder {
             // An earlier release may have changed any ACL since any snapshot.
             None => (Revocations::starting_after(self.term()), true),
         };
+        is_changed |= log.take_over(self.term(), !self.ledger.keeps_guards());
         if is_changed && !self.geometry.is_read_only {
             let stored = self.change_rows(FIRST_PARTITION, log.rows()).await;
             stored.map_err(without_effect)?;

@@ -33,6 +33,8 @@ struct Lane {
     free: Range<u64>,
     /// Its allocations.
     users: usize,
+    /// The bodies that wait for an arena of it.
+    waiting: usize,
 }
 
 /// What a dropped allocation may have written.
@@ -82,7 +84,8 @@ impl Space {
 
     /// The least used lane for large bodies.
     pub(super) fn large_lane(&self) -> usize {
-        let lane = (SMALL_LANE + 1..LANES).min_by_key(|lane| self.lanes[*lane].users);
+        let load = |lane: &usize| self.lanes[*lane].users + self.lanes[*lane].waiting;
+        let lane = (SMALL_LANE + 1..LANES).min_by_key(load);
         lane.expect("there are some")
     }
 
@@ -174,6 +177,22 @@ impl Space {
 
     pub(super) fn has_work(&self) -> bool {
         !self.discarded.is_empty() || !self.abandoned.is_empty() || self.finished().next().is_some()
+    }
+}
+
+/// Counts a body in its lane while it waits for an arena, so that the next takes another lane.
+pub(super) struct Waiting<'a>(&'a Shared<Space>, usize);
+
+impl<'a> Waiting<'a> {
+    pub(super) fn new(space: &'a Shared<Space>, lane: usize) -> Self {
+        space.with(|space| space.lanes[lane].waiting += 1);
+        Self(space, lane)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.with(|space| space.lanes[self.1].waiting -= 1);
     }
 }
 

@@ -16,7 +16,7 @@ use super::account::Promise;
 use super::disk::Io;
 use super::io::holder_gone;
 use super::lending::Loans;
-use super::space::{Allocation, SMALL_LANE, Space};
+use super::space::{Allocation, SMALL_LANE, Space, Waiting};
 use super::transfers::Transfer;
 use crate::format::keys::{FIRST_PARTITION, Table};
 use crate::format::records::{Extent, put};
@@ -211,6 +211,7 @@ impl Holder {
         if let Some(taken) = self.space.with(take) {
             return Ok(own(taken));
         }
+        let _waiting = Waiting::new(&self.space, lane);
         let _turn = self.claiming.lock().await;
         if let Some(taken) = self.space.with(take) {
             return Ok(own(taken));

@@ -158,8 +158,7 @@ impl AdminService {
         let shares = self.share_summaries(&entries).boxed().await;
         let report = |(entry, usage): (DiskEntry, Result<DiskUsage, GroupError>)| {
             let attachments = entry.record.attachments.iter();
-            let open = sessions.open.iter();
-            let open = open.filter(|(disk, ..)| *disk == entry.record.disk);
+            let open = (sessions.open.iter()).filter(|(disk, ..)| *disk == entry.record.disk);
             let mut warnings = warnings(usage.as_ref().err().cloned(), &sessions.silent);
             warnings.extend(super::policy::warning(&entry, &topology));
             let mut extensions = Extensions::default();
@@ -189,11 +188,13 @@ impl AdminService {
                 extensions,
             }
         };
-        let reports = entries.into_iter().zip(usages).map(report);
-        let mut reports: Vec<DiskReport> = reports.collect();
+        let mut reports = Vec::from_iter(entries.into_iter().zip(usages).map(report));
         for (report, health) in reports.iter_mut().zip(health) {
             report.set_replication(health.copies);
             report.warnings.extend(health.warning);
+        }
+        // `health` is empty while a shard is silent.
+        for report in &mut reports {
             let disk = report.view.record.disk;
             if let Some(condition) = conditions.of_disk(&report.view.record) {
                 condition.attach_to(&mut report.extensions);

@@ -317,7 +317,7 @@ impl Ledger for RootLedger {
         Box::pin(async move { this.report_unlocked(is_unlocked).await })
     }
 
-    fn keeps_lock_index(&self) -> bool {
+    fn keeps_guards(&self) -> bool {
         self.0.groups.directory().view().state.feature_level >= LEVEL_GUARDS
     }
 }

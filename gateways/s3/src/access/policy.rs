@@ -251,7 +251,7 @@ impl Policy {
         applying.fold(Verdict::Silent, |verdict, statement| match verdict {
             Verdict::Deny { names_keys: true } => verdict,
             _ if statement.is_deny => Verdict::Deny {
-                names_keys: statement.names_keys() && !statement.exempts_namesake_of(access),
+                names_keys: statement.names_keys() && !statement.would_lock_out(access),
             },
             Verdict::Deny { .. } => verdict,
             Verdict::Silent | Verdict::Allow => Verdict::Allow,
@@ -395,11 +395,17 @@ impl Statement {
         !self.is_deny || self.principals.is_negated
     }
 
-    /// Whether it exempts a former key of the caller's name. That key's successor can replace the
-    /// policy if it is the owner's, or deleting one key would lock the owner out for good.
-    fn exempts_namesake_of(&self, access: &Access<'_>) -> bool {
-        let is_named = |key| self.principals.listed.iter().any(|one| one.names(key));
-        self.principals.is_negated && access.call.caller().is_some_and(is_named)
+    /// Whether it exempts a former key of the caller's name, or no key of the caller's tenant. Such a
+    /// key of the owner can replace the policy. Otherwise deleting one key, or giving the bucket to
+    /// another tenant, would lock the owner out for good.
+    fn would_lock_out(&self, access: &Access<'_>) -> bool {
+        let (Some(key), true) = (access.call.caller(), self.principals.is_negated) else {
+            return false;
+        };
+        let (listed, tenant) = (&self.principals.listed, Account::of(key).name);
+        let is_of_tenant =
+            |one: &_| matches!(one, Principal::Tenant { name, .. } if *name == tenant);
+        listed.iter().any(|one| one.names(key)) || !listed.iter().any(is_of_tenant)
     }
 
     /// Every pattern matched the bucket's name when it was set, so one that does not is from the

@@ -122,10 +122,12 @@ async fn a_keys_successor_inherits_a_deny_and_no_grant() {
         }
         s3.by("OTHER", "GET /box/k").gets("200").await;
         s3.store.state().keys_are_replaced = true;
-        s3.by("OTHER", "GET /box/k").gets(DENIED).await;
-        s3.by("INTERN", "GET /box/k").gets(DENIED).await;
-        put_policy(&s3, statements.clone()).gets("204").await;
-        s3.by("OTHER", "GET /box/k").gets("200").await;
+        s3.by("OTHER2", "GET /box/k").gets(DENIED).await;
+        s3.by("INTERN2", "GET /box/k").gets(DENIED).await;
+        let policy = json!({"Version": "2012-10-17", "Statement": statements});
+        let again = s3.by("OWNER2", "PUT /box?policy");
+        again.body(&policy.to_string()).gets("204").await;
+        s3.by("OTHER2", "GET /box/k").gets("200").await;
     }
     let (s3, future) = (Fixture::new(), "arn:aws:iam::globex:user/future");
     let put = |effect| put_policy(&s3, statement(effect, future, "s3:*"));
@@ -141,8 +143,20 @@ async fn the_successor_of_the_only_exempt_key_can_replace_the_policy_and_nothing
     put_policy(&s3, deny).gets("204").await;
     s3.by("OWNER", "GET /box/k").gets("200").await;
     s3.store.state().keys_are_replaced = true;
+    s3.by("OWNER2", "GET /box/k").gets(DENIED).await;
+    s3.by("INTERN2", "DELETE /box?policy").gets(DENIED).await;
+    s3.by("OWNER2", "DELETE /box?policy").gets("204").await;
+}
+
+/// As in a copy that was given to another tenant.
+#[tokio::test]
+async fn an_owner_none_of_whose_keys_is_exempt_can_replace_the_policy_and_nothing_else() {
+    let s3 = with_object().await;
+    let exempt = json!({"AWS": "arn:aws:iam::globex:user/OTHER"});
+    let deny = json!({"Effect": "Deny", "NotPrincipal": exempt, "Action": "*", "Resource": "*"});
+    put_policy(&s3, deny).gets("204").await;
     s3.by("OWNER", "GET /box/k").gets(DENIED).await;
-    s3.by("INTERN", "DELETE /box?policy").gets(DENIED).await;
+    s3.by("PLAIN", "DELETE /box?policy").gets(DENIED).await;
     s3.by("OWNER", "DELETE /box?policy").gets("204").await;
 }
 

@@ -26,7 +26,7 @@ pub(super) struct State {
     pub(super) tenants: BTreeMap<&'static str, TenantId>,
     pub(super) objects: BTreeMap<(String, String), (ObjectHead, Bytes)>,
     pub(super) configs: BTreeMap<String, BucketConfig>,
-    /// Every key has been replaced by one of the same name.
+    /// Every key has been replaced by one of the same name, whose id ends in 2.
     pub(super) keys_are_replaced: bool,
     upload: Upload,
     parts: BTreeMap<u32, ObjectPart>,
@@ -255,12 +255,12 @@ impl ObjectService for Store {
     }
 
     fn access_key(&self, id: &str) -> Answer<Option<Arc<AccessKeyRecord>>> {
-        let key = KEYS
-            .iter()
-            .find(|key| key.0 == id)
-            .map(|key| AccessKeyRecord {
+        let mut views = KEYS.map(|key| self.state().view(key)).into_iter();
+        let key = views
+            .find(|view| view.id == id)
+            .map(|view| AccessKeyRecord {
                 secret: id.to_lowercase(),
-                view: self.state().view(*key),
+                view,
             });
         Box::pin(ready(Ok(key.map(Arc::new))))
     }

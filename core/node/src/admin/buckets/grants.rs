@@ -7,15 +7,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use hedgerow_env::TenantId;
 use hedgerow_namespace::Bucket;
 use hedgerow_namespace::grants::{
     self, AccessRows, CloneTarget, ContainerSettings, Identities, POLICY,
 };
 use hedgerow_protocol::{
-    BucketConfig, BucketRef, DiskEntry, DiskRecord, DiskTenancy, LEVEL_GUARDS, NewDisk,
-    ObjectAction, ObjectError, ReadSource, RefusalKind, RestoreStep, RootRefusal, RowAnswer,
-    RowPage, RowRead, SnapshotId, SnapshotRef, TAG_AWAITS_ACCESS, Versioning,
+    BucketConfig, BucketRef, DiskEntry, DiskRecord, DiskTenancy, LEVEL_GUARDS, NewDisk, NodeReply,
+    NodeRequest, ObjectAction, ObjectError, ReadSource, RefusalKind, RestoreStep, Roles,
+    RootRefusal, RowAnswer, RowPage, RowRead, SnapshotId, SnapshotRef, TAG_AWAITS_ACCESS,
+    Versioning,
 };
 
 use crate::admin::disks::no_such_disk;
@@ -131,6 +133,7 @@ impl AdminService {
         let config = now.config_of_clone(&then, target);
         let is_narrowed = config != *then.config();
         if is_narrowed || now.void_more_than(&then) {
+            self.check_proxies_await_access(name).await?;
             (new.options.extensions).set(TAG_AWAITS_ACCESS, Vec::new());
         }
         let mut warnings = self.review_grants(&config, name).await;
@@ -148,6 +151,33 @@ impl AdminService {
             warnings.extend(grants::kept_grants_warning(&config, name));
         }
         Ok(warnings)
+    }
+
+    /// A proxy of an earlier release would serve a marked clone with its snapshot's grants.
+    async fn check_proxies_await_access(&self, clone: &str) -> Result<(), AdminError> {
+        if self.binds_grants().await? {
+            return Ok(());
+        }
+        let mut proxies = self
+            .groups
+            .cluster_view(GROUP_TIMEOUT)
+            .await?
+            .topology
+            .nodes
+            .clone();
+        proxies.retain(|node| node.roles.contains(Roles::PROXY));
+        let ask = |node| self.ask_node(node, &NodeRequest::FeatureLevel);
+        for (node, reply) in proxies.iter().zip(join_all(proxies.iter().map(ask)).await) {
+            if !matches!(reply, Some(NodeReply::FeatureLevel(level)) if level >= LEVEL_GUARDS) {
+                let text = format!(
+                    "{clone} must grant less than its snapshot, which needs every proxy to be up \
+                     and upgraded, or `hedgerow cluster upgrade`; {} is not",
+                    node.name
+                );
+                return Err(AdminError::Refused(RefusalKind::NEEDS_UPGRADE, text));
+            }
+        }
+        Ok(())
     }
 
     /// Gives a clone that [`Self::guard_clone`] has marked its access rows. Idempotent.

@@ -66,7 +66,7 @@ fn a_deleted_parent_refuses_no_drain_that_its_clones_allow() {
 fn a_list_too_long_for_ancestries_still_names_each_parent() {
     let (mut root, a) = cluster();
     let id = root.snapshot(&a, &"s".repeat(128));
-    for number in 0..3300 {
+    for number in 0..3500 {
         root.disk(clone_with(id, "c", |new, _, _| {
             (new.nonce, new.name) = (1000 + number, format!("c{number}"));
             new.description = "x".repeat(1024);
