@@ -170,6 +170,9 @@ impl AccessRows {
         if documents.get(CORS) != present.get(CORS) {
             documents.remove(CORS);
         }
+        let lower = |first: Option<u64>, second| first.into_iter().chain(second).min();
+        config.quota_bytes = lower(config.quota_bytes, self.config.quota_bytes);
+        config.quota_objects = lower(config.quota_objects, self.config.quota_objects);
         let then = ContainerSettings::of(&config);
         let mut settings = then.intersected(&ContainerSettings::of(&self.config));
         if clone.changes_owner && settings.depends_on_owner() {

@@ -139,8 +139,8 @@ impl AdminService {
         let mut warnings = self.review_grants(&config, name).await;
         if is_narrowed {
             warnings.push(format!(
-                "{name} grants less than its snapshot did: only what {} still grants, and no other \
-                 owner's keys of temporary URLs or Keystone roles",
+                "{name} grants less than its snapshot did: only what {} still grants, within its \
+                 quotas, and no other owner's keys of temporary URLs or Keystone roles",
                 source.name
             ));
         }
