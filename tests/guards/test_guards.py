@@ -3,10 +3,11 @@
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-import guards as g
 import pytest
 from cluster import Refused, eventually, refused
 from subjects import PATHS, new_subject
+
+import guards as g
 
 # What a path does to a guard:
 HOLDS = "holds"  # it holds on the result
