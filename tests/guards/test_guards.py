@@ -103,8 +103,9 @@ def run_row(row):
 
 @pytest.fixture(scope="module")
 def rows():
+    # All end here: between tests pytest changes the environment, over which clients iterate.
     with ThreadPoolExecutor(ROWS_AT_ONCE) as pool:
-        yield {row: pool.submit(run_row, row) for row in ROWS}
+        return {row: pool.submit(run_row, row) for row in ROWS}
 
 
 @pytest.mark.parametrize("path", PATHS, ids=lambda path: path.__name__)

@@ -53,7 +53,8 @@ pub(super) fn first_node_replaced(servers: &mut Servers) -> anyhow::Result<()> {
         let replaced = |status: &Value| {
             let mut nodes = status["nodes"].as_array()?.iter();
             let old = nodes.find(|node| node["replaced_by"].is_string())?;
-            Some(old["id"].as_str()?.to_owned())
+            // Until then some group still counts the old node, and the next loss costs its quorum.
+            (status["health"] == "ok").then_some(old["id"].as_str()?.to_owned())
         };
         let old = wait_until(LIMIT, || servers.ask("status"), replaced)?;
         let remove = format!("cluster remove {old}");

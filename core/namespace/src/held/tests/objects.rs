@@ -113,6 +113,8 @@ async fn of_racing_conditional_puts_one_wins() {
 async fn a_put_that_loses_its_attachment_is_unknown_unless_it_had_no_effect() {
     for seed in 0..12 {
         let bed = Bed::with(GEOMETRY, seed);
+        // The holder's first load is a change too.
+        assert_eq!(bed.keys().await, [""; 0]);
         bed.world().changes_until_loss = Some(seed % 3);
         match bed.try_put("k", b"data").await {
             Err(ObjectError::Unknown(_)) => assert_eq!(seed % 3, 2, "only the last step shows"),
