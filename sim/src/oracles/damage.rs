@@ -32,10 +32,14 @@ pub(super) fn check_incarnation(
     node: NodeIndex,
     incarnation: &Incarnation,
 ) -> Result<(), Failure> {
-    if incarnation.damage() == 0 || cluster.may_look_damaged(node) {
+    let store = incarnation.store();
+    // Until its journal fails too, a store scrubs a dead disk, and finds every sector unreadable.
+    if incarnation.damage() == 0
+        || cluster.may_look_damaged(node)
+        || cluster.lost_stores().contains(&store)
+    {
         return Ok(());
     }
-    let store = incarnation.store();
     let text = format!("node {node}, whose disk is sound: {store} found damage");
     Err(Failure::correctness(ORACLE, text))
 }
