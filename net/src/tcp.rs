@@ -152,8 +152,13 @@ fn refused(address: &str, error: &io::Error) -> NetworkError {
 }
 
 fn closed(error: &io::Error) -> NetworkError {
-    NetworkError::Closed {
-        reason: error.to_string(),
+    use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
+    match error.kind() {
+        // Linux reports a time-out as the last ICMP error, if there was one.
+        TimedOut | HostUnreachable | NetworkUnreachable => NetworkError::peer_silent(),
+        _ => NetworkError::Closed {
+            reason: error.to_string(),
+        },
     }
 }
 

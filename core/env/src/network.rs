@@ -52,6 +52,23 @@ pub enum NetworkError {
     },
 }
 
+impl NetworkError {
+    const PEER_SILENT: &str = "the peer no longer answers";
+
+    /// The stream timed out. Its peer has not closed it, and may not know.
+    #[must_use]
+    pub fn peer_silent() -> Self {
+        let reason = Self::PEER_SILENT.to_owned();
+        Self::Closed { reason }
+    }
+
+    /// Whether this is [`NetworkError::peer_silent`].
+    #[must_use]
+    pub fn is_peer_silent(&self) -> bool {
+        matches!(self, Self::Closed { reason } if reason == Self::PEER_SILENT)
+    }
+}
+
 /// What a stream is for; it selects the promises that the simulator keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StreamKind {

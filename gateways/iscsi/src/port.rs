@@ -160,6 +160,7 @@ pub trait TargetCatalog: Send + Sync {
 #[derive(Default)]
 pub struct Admission {
     _guard: Option<Box<dyn Send + Sync>>,
+    device: Option<Arc<dyn BlockDevice>>,
 }
 
 impl Admission {
@@ -168,6 +169,23 @@ impl Admission {
     pub fn holding(guard: impl Send + Sync + 'static) -> Self {
         Self {
             _guard: Some(Box::new(guard)),
+            device: None,
+        }
+    }
+
+    /// A permission that drops `device` when the session ends, and tells it if the initiator
+    /// [was lost](BlockDevice::client_lost).
+    #[must_use]
+    pub fn of_device(device: Arc<dyn BlockDevice>) -> Self {
+        Self {
+            _guard: None,
+            device: Some(device),
+        }
+    }
+
+    pub(crate) fn initiator_lost(&self) {
+        if let Some(device) = &self.device {
+            device.client_lost();
         }
     }
 }

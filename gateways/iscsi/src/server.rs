@@ -481,6 +481,7 @@ impl Connection {
                 let (label, peer) = (self.session.label(), &self.peer);
                 let reason = "the initiator stalled while it held memory that others waited for";
                 event!(self.env, Warn, "iscsi", "{label} ({peer}) ends: {reason}");
+                self.session.lose_initiator();
                 self.disconnect();
             }
             Happening::Tick => {
@@ -523,6 +524,9 @@ impl Connection {
 
     fn broken(&mut self, error: &NetworkError) {
         if self.closing.is_none() {
+            if error.is_peer_silent() {
+                self.session.lose_initiator();
+            }
             event!(
                 self.env,
                 Info,

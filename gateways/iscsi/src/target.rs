@@ -276,7 +276,7 @@ struct SessionEntry {
     closing: Option<CloseCause>,
     wake: Arc<Notify>,
     credentials: Credentials,
-    _admission: Admission,
+    admission: Admission,
 }
 
 /// Why a target asks a session to end.
@@ -428,7 +428,7 @@ impl Target {
             closing: None,
             wake,
             credentials,
-            _admission: admission,
+            admission,
         };
         sessions.entries.insert(session, entry);
         drop(sessions);
@@ -448,6 +448,13 @@ impl Target {
             .entries
             .values()
             .any(|entry| entry.tsih == tsih && entry.port == *port)
+    }
+
+    /// The initiator of a session no longer answers.
+    pub(crate) fn lose_initiator(&self, session: SessionId) {
+        if let Some(entry) = self.sessions().entries.get(&session) {
+            entry.admission.initiator_lost();
+        }
     }
 
     /// A session and all of its operations ended.

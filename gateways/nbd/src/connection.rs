@@ -83,6 +83,9 @@ impl Connection {
         };
         let closing = pin!(async {
             let (Ok(ending) | Err(ending)) = self.closed.unless_set(serving).await;
+            if ending.loses_client() {
+                self.executor.device().client_lost();
+            }
             self.closed.set(ending.clone());
             self.idle().await;
             ending

@@ -29,6 +29,14 @@ pub(crate) enum Ending {
 }
 
 impl Ending {
+    /// Whether the client stopped answering, and so may not know of the end.
+    pub(crate) fn loses_client(&self) -> bool {
+        match self {
+            Self::Network(error) => error.is_peer_silent(),
+            ending => *ending == Self::Evicted,
+        }
+    }
+
     /// Whether a healthy client and server come to this.
     pub(crate) fn is_routine(&self) -> bool {
         matches!(self, Self::Disconnected | Self::Network(_) | Self::Stopping)

@@ -97,6 +97,23 @@ async fn a_logout_is_reported_and_the_end_of_a_session_by_a_shutdown_is_not() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_that_stopped_answering_is_reported_until_it_logs_out_or_an_hour_has_passed() {
+    let stage = Stage::set().await;
+    let (_volumes, catalog, session) = connected(&stage).await;
+    let other = catalog.open("demo", "other").await.unwrap();
+    for lost in [session, other] {
+        lost.device.client_lost();
+    }
+    stage.env.sleep(std::time::Duration::from_secs(3_500)).await;
+    assert_eq!(reported(&stage), ["host", "other"]);
+    drop(catalog.open("demo", "other").await.unwrap());
+    stage.second().await;
+    assert_eq!(reported(&stage), ["host"]);
+    stage.env.sleep(std::time::Duration::from_secs(110)).await;
+    assert!(reported(&stage).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn at_feature_level_1_nobody_is_reported_or_barred() {
     let stage = Stage::set().await;
     stage.with(|state| state.is_old = true);

@@ -43,6 +43,11 @@ impl Bars {
         self.ousted.contains(client)
     }
 
+    /// Whether no later entry is known than one of `generation`.
+    pub(super) fn is_current(&self, generation: Generation) -> bool {
+        generation >= self.generation
+    }
+
     /// Whether a revert fits between the last entry and an attach that led to `granted`.
     pub(super) fn may_lack_revert(&self, granted: Generation) -> bool {
         granted.0 > self.generation.0 + REVERT_RISES
@@ -60,7 +65,7 @@ impl Bars {
             let connected = clients.with_sessions().filter(|one| barred.contains(one));
             self.ousted.extend(connected.cloned());
         }
-        if generation >= self.generation {
+        if self.is_current(generation) {
             (self.generation, self.barred) = (generation, barred);
         }
         !self.ousted.is_empty()

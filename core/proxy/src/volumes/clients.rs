@@ -1,9 +1,9 @@
 //! [`Clients`]: who uses one disk at this node, and what the root has been told about it.
 //!
 //! Hosts reconnect by name, so whoever is connected when a disk is deleted is barred from later
-//! disks of that name. *Connected* includes two kinds of client that have no session right now but
-//! are about to reconnect: those whose session a failure may have ended, and those from before a
-//! restart.
+//! disks of that name. *Connected* includes three kinds of client that have no session right now
+//! but may reconnect: those whose session a failure may have ended, those from before a restart,
+//! and those that stopped answering.
 //! Pure: time is an argument.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +15,8 @@ use hedgerow_protocol::CLIENTS_MAX;
 
 /// Clients from before a restart count as connected for this long; hosts retry every few seconds.
 const RECONNECT_GRACE: Duration = Duration::from_secs(60);
+/// A client that stopped answering counts as connected for this long. It may be dead, so not for ever.
+const LOST_GRACE: Duration = Duration::from_secs(3_600);
 /// Clients that were cut off count as connected until so many lists have shown the disk since. The
 /// first may have been requested before they were cut off; the second was not.
 const CUT_OFF_LISTS: u32 = 2;
@@ -26,8 +28,8 @@ pub(super) struct Clients {
     sessions: BTreeMap<String, usize>,
     cut_off: BTreeSet<String>,
     lists_since_cut_off: u32,
-    inherited: BTreeSet<String>,
-    inherited_until: Instant,
+    /// Those from before a restart and the lost ones, and until when each counts.
+    expected: BTreeMap<String, Instant>,
     /// What the root has for this node; none while a report's outcome is unknown.
     reported: Option<Vec<String>>,
 }
@@ -40,13 +42,14 @@ impl Clients {
             cut_off: BTreeSet::new(),
             lists_since_cut_off: 0,
             reported: Some(inherited.iter().cloned().collect()),
-            inherited,
-            inherited_until: now + RECONNECT_GRACE,
+            expected: (inherited.into_iter())
+                .map(|client| (client, now + RECONNECT_GRACE))
+                .collect(),
         }
     }
 
     pub(super) fn enter(&mut self, client: &str) {
-        self.inherited.remove(client);
+        self.expected.remove(client);
         *self.sessions.entry(client.to_owned()).or_default() += 1;
     }
 
@@ -57,6 +60,18 @@ impl Clients {
         if *count == 0 {
             self.sessions.remove(client);
         }
+    }
+
+    /// A session that `client` has [left](Self::leave) ended because it no longer answered.
+    pub(super) fn lost(&mut self, client: &str, now: Instant) {
+        if !self.sessions.contains_key(client) && self.expected.len() < CLIENTS_MAX {
+            self.expected.insert(client.to_owned(), now + LOST_GRACE);
+        }
+    }
+
+    /// These clients cannot reconnect before an operator has seen to them.
+    pub(super) fn barred(&mut self, barred: &[String]) {
+        self.expected.retain(|client, _| !barred.contains(client));
     }
 
     /// The clients that have a session.
@@ -80,9 +95,7 @@ impl Clients {
         if self.lists_since_cut_off >= CUT_OFF_LISTS {
             self.cut_off.clear();
         }
-        if now >= self.inherited_until {
-            self.inherited.clear();
-        }
+        self.expected.retain(|_, until| now < *until);
     }
 
     /// Whether the root may have other clients than are connected.
@@ -114,7 +127,7 @@ impl Clients {
 
     fn connected(&self) -> Vec<String> {
         let all = self.sessions.keys().chain(&self.cut_off);
-        let all: BTreeSet<&String> = all.chain(&self.inherited).collect();
+        let all: BTreeSet<&String> = all.chain(self.expected.keys()).collect();
         all.into_iter().take(CLIENTS_MAX).cloned().collect()
     }
 }

@@ -278,7 +278,7 @@ pub(super) struct Device {
     /// It belongs to a SCSI target port, which may be standby.
     is_port: bool,
     gate: Option<ReservationGate>,
-    _session: Option<SessionGuard>,
+    session: Option<SessionGuard>,
 }
 
 impl Device {
@@ -289,7 +289,7 @@ impl Device {
             queued: Arc::default(),
             is_port: false,
             gate: None,
-            _session: session,
+            session,
         }
     }
 
@@ -428,6 +428,12 @@ impl Device {
 }
 
 impl BlockDevice for Device {
+    fn client_lost(&self) {
+        if let Some(session) = &self.session {
+            session.lose();
+        }
+    }
+
     fn geometry(&self) -> Geometry {
         self.volume.geometry()
     }
@@ -600,7 +606,7 @@ impl BlockDevice for Device {
             queued: Arc::clone(&self.queued),
             is_port: self.is_port,
             gate: Some(ReservationGate { volume, guard }),
-            _session: None,
+            session: None,
         }))
     }
 

@@ -5,6 +5,7 @@
 //! sessions is released, so that another node gets it without waiting for a lease to expire.
 //! Invariant: a volume never touches another disk that has taken its name.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -80,6 +81,14 @@ pub(super) struct Volume {
 pub(super) struct SessionGuard {
     volume: Arc<Volume>,
     client: String,
+    is_lost: AtomicBool,
+}
+
+impl SessionGuard {
+    /// The client no longer answers, so it stays a client after this session.
+    pub(super) fn lose(&self) {
+        self.is_lost.store(true, Ordering::Relaxed);
+    }
 }
 
 impl Drop for SessionGuard {
@@ -87,6 +96,9 @@ impl Drop for SessionGuard {
         let now = self.volume.env().now();
         self.volume.with(|state| {
             state.clients.leave(&self.client);
+            if *self.is_lost.get_mut() {
+                state.clients.lost(&self.client, now);
+            }
             state.bars.left(&self.client, &state.clients, now);
         });
         self.volume.reporter.changed.notify_one();
@@ -220,6 +232,7 @@ impl Volume {
         Ok(SessionGuard {
             volume: Arc::clone(self),
             client: client.to_owned(),
+            is_lost: AtomicBool::new(false),
         })
     }
 
@@ -264,7 +277,13 @@ impl Volume {
     }
 
     fn update_bars(&self, generation: Generation, barred: Vec<String>) {
-        if self.with(|state| state.bars.update(generation, barred, &state.clients)) {
+        let has_ousted = self.with(|state| {
+            if state.bars.is_current(generation) {
+                state.clients.barred(&barred);
+            }
+            state.bars.update(generation, barred, &state.clients)
+        });
+        if has_ousted {
             self.withdrawal.notify_waiters();
         }
     }

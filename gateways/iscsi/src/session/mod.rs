@@ -345,6 +345,13 @@ impl Session {
         }
     }
 
+    /// The connection is given up because the initiator no longer answers.
+    pub(crate) fn lose_initiator(&self) {
+        if let Phase::Full(full) = &self.phase {
+            full.lose_initiator();
+        }
+    }
+
     /// The memory of the task that `operation` belongs to.
     pub(crate) fn memory_of(&self, operation: OperationId) -> Option<Arc<Grant>> {
         match &self.phase {
