@@ -148,8 +148,8 @@ pub trait BlockDevice: Send + Sync {
     /// nobody uses may be given up, so that another access path can have it.
     fn sessions_changed(&self, _count: usize) {}
 
-    /// The session of this handle ends because its client no longer answers. That client has not
-    /// left: it may reconnect, and go on with what it has cached.
+    /// The session of this handle ends because its client no longer answers, or must send a write
+    /// again. That client has not left: it may reconnect, with what it has cached.
     fn client_lost(&self) {}
 
     /// The present shape. Called for every command, so it is cheap and does not block.

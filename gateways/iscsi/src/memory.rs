@@ -30,6 +30,8 @@ struct Content {
 #[derive(Debug)]
 pub struct MemoryDisk {
     content: Mutex<Content>,
+    #[cfg(test)]
+    pub(crate) lost_clients: std::sync::atomic::AtomicUsize,
 }
 
 impl MemoryDisk {
@@ -41,6 +43,8 @@ impl MemoryDisk {
                 geometry,
                 pages: BTreeMap::new(),
             }),
+            #[cfg(test)]
+            lost_clients: 0.into(),
         }
     }
 
@@ -149,6 +153,11 @@ impl Content {
 }
 
 impl BlockDevice for MemoryDisk {
+    #[cfg(test)]
+    fn client_lost(&self) {
+        (self.lost_clients).fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    }
+
     fn geometry(&self) -> Geometry {
         self.lock().geometry
     }

@@ -450,7 +450,7 @@ impl Target {
             .any(|entry| entry.tsih == tsih && entry.port == *port)
     }
 
-    /// The initiator of a session no longer answers.
+    /// A session ends although its initiator has not left.
     pub(crate) fn lose_initiator(&self, session: SessionId) {
         if let Some(entry) = self.sessions().entries.get(&session) {
             entry.admission.initiator_lost();

@@ -29,11 +29,11 @@ pub(crate) enum Ending {
 }
 
 impl Ending {
-    /// Whether the client stopped answering, and so may not know of the end.
+    /// Whether the client has not left: it stopped answering, or has a write to send again.
     pub(crate) fn loses_client(&self) -> bool {
         match self {
             Self::Network(error) => error.is_peer_silent(),
-            ending => *ending == Self::Evicted,
+            ending => matches!(ending, Self::Evicted | Self::OutcomeUnknown),
         }
     }
 

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hedgerow_env::Instant;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{Instant, NodeId};
 use hedgerow_protocol::CLIENTS_MAX;
 
 /// Clients from before a restart count as connected for this long; hosts retry every few seconds.
@@ -30,6 +30,8 @@ pub(super) struct Clients {
     lists_since_cut_off: u32,
     /// Those from before a restart and the lost ones, and until when each counts.
     expected: BTreeMap<String, Instant>,
+    /// The clients of other nodes in the last list.
+    elsewhere: Option<BTreeSet<(NodeId, String)>>,
     /// What the root has for this node; none while a report's outcome is unknown.
     reported: Option<Vec<String>>,
 }
@@ -41,6 +43,7 @@ impl Clients {
             sessions: BTreeMap::new(),
             cut_off: BTreeSet::new(),
             lists_since_cut_off: 0,
+            elsewhere: None,
             reported: Some(inherited.iter().cloned().collect()),
             expected: (inherited.into_iter())
                 .map(|client| (client, now + RECONNECT_GRACE))
@@ -62,11 +65,19 @@ impl Clients {
         }
     }
 
-    /// A session that `client` has [left](Self::leave) ended because it no longer answered.
+    /// A session that `client` has [left](Self::leave) ended against its will.
     pub(super) fn lost(&mut self, client: &str, now: Instant) {
-        if !self.sessions.contains_key(client) && self.expected.len() < CLIENTS_MAX {
+        if self.expected.len() < CLIENTS_MAX {
             self.expected.insert(client.to_owned(), now + LOST_GRACE);
         }
+    }
+
+    /// Takes in the clients of other nodes. One that is new there has reconnected, and counts there.
+    pub(super) fn seen_elsewhere(&mut self, clients: BTreeSet<(NodeId, String)>) {
+        for (_, client) in clients.difference(self.elsewhere.as_ref().unwrap_or(&clients)) {
+            self.expected.remove(client);
+        }
+        self.elsewhere = Some(clients);
     }
 
     /// These clients cannot reconnect before an operator has seen to them.
@@ -167,6 +178,19 @@ mod tests {
         clients.listed(now);
         assert_eq!(clients.last_report(), names(&["a"]));
         clients.listed(now);
+        assert_eq!(clients.last_report(), None);
+    }
+
+    #[test]
+    fn a_lost_client_counts_until_it_logs_in_elsewhere_and_an_older_path_is_no_such_login() {
+        let now = Instant::default();
+        let at = |nodes: &[u64]| nodes.iter().map(|id| (NodeId(*id), "a".into())).collect();
+        let mut clients = Clients::new(BTreeSet::new(), now);
+        clients.seen_elsewhere(at(&[2]));
+        clients.lost("a", now);
+        clients.seen_elsewhere(at(&[2]));
+        assert_eq!(clients.last_report(), names(&["a"]));
+        clients.seen_elsewhere(at(&[2, 3]));
         assert_eq!(clients.last_report(), None);
     }
 

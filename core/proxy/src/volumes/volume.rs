@@ -85,7 +85,7 @@ pub(super) struct SessionGuard {
 }
 
 impl SessionGuard {
-    /// The client no longer answers, so it stays a client after this session.
+    /// The client has not left, so it stays a client after this session.
     pub(super) fn lose(&self) {
         self.is_lost.store(true, Ordering::Relaxed);
     }
@@ -260,10 +260,12 @@ impl Volume {
     }
 
     /// Takes in the disk's entry from a list.
-    pub(super) fn update(&self, DiskEntry { record, barred, .. }: DiskEntry) {
-        let now = self.env().now();
-        self.update_bars(record.generation, barred);
+    pub(super) fn update(&self, entry: DiskEntry) {
+        let (now, record) = (self.env().now(), entry.record);
+        let elsewhere = (entry.clients.into_iter()).filter(|(node, _)| *node != self.node());
+        self.update_bars(record.generation, entry.barred);
         self.with(|state| {
+            state.clients.seen_elsewhere(elsewhere.collect());
             state.clients.listed(now);
             // A list from before the attachment may still have the size from before a shrink.
             if record.generation < state.record.generation {

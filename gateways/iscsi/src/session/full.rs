@@ -189,12 +189,6 @@ impl FullFeature {
         self.end_if_drained(effects);
     }
 
-    pub(super) fn lose_initiator(&self) {
-        if let Some((target, session)) = &self.start.session {
-            target.lose_initiator(*session);
-        }
-    }
-
     fn end_if_drained(&mut self, effects: &mut Vec<Effect>) {
         if self.gone && self.orphans.is_empty() {
             if let Some((target, session)) = &self.start.session {
@@ -238,7 +232,6 @@ impl FullFeature {
             return self.woken(now, effects);
         }
         if self.ping.is_some() {
-            self.lose_initiator();
             effects.push(Effect::Close(CloseReason::PeerSilent));
             return;
         }

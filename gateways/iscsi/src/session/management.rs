@@ -194,6 +194,12 @@ impl FullFeature {
         self.wait(settlement, Pending::Command(addressed, reply), effects);
     }
 
+    pub(super) fn lose_initiator(&self) {
+        if let Some((target, session)) = &self.start.session {
+            target.lose_initiator(*session);
+        }
+    }
+
     pub(super) fn logout(&mut self, request: request::Logout, effects: &mut Vec<Effect>) {
         let own = request.connection == self.start.connection;
         let refusal = match request.reason {

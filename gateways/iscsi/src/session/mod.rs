@@ -345,7 +345,7 @@ impl Session {
         }
     }
 
-    /// The connection is given up because the initiator no longer answers.
+    /// The session ends although its initiator has not left.
     pub(crate) fn lose_initiator(&self) {
         if let Phase::Full(full) = &self.phase {
             full.lose_initiator();
@@ -433,6 +433,13 @@ impl Session {
             keep
         });
         self.closing |= closing;
+        let loses_initiator = |effect: &Effect| {
+            use CloseReason::{OutcomeUnknown, PeerSilent};
+            matches!(effect, Effect::Close(PeerSilent | OutcomeUnknown))
+        };
+        if effects[first..].iter().any(loses_initiator) {
+            self.lose_initiator();
+        }
         if effects[first..]
             .iter()
             .any(|effect| matches!(effect, Effect::Ended))

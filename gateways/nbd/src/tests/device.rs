@@ -33,6 +33,7 @@ pub(super) struct State {
     pub(super) throttled: bool,
     pub(super) writes: usize,
     pub(super) cancels: usize,
+    pub(super) lost_clients: usize,
     /// Open sessions, by client.
     pub(super) sessions: BTreeMap<String, usize>,
 }
@@ -51,6 +52,7 @@ impl Disk {
                 throttled: false,
                 writes: 0,
                 cancels: 0,
+                lost_clients: 0,
                 sessions: BTreeMap::new(),
             }),
         })
@@ -87,6 +89,10 @@ impl Session {
 }
 
 impl BlockDevice for Session {
+    fn client_lost(&self) {
+        self.0.state().lost_clients += 1;
+    }
+
     fn geometry(&self) -> Geometry {
         self.0.state().geometry
     }

@@ -88,6 +88,9 @@ async fn a_client_that_sends_half_a_write_is_cut_off_too() {
     stage.sleep_ms(1000).await;
     assert_eq!(read(&mut stage.client().await, 0, MIB).await[0], 0);
     assert_eq!(stage.env.client_memory().usage().evictions, 1);
+    // The other client has closed its connection, and so has left.
+    stage.sleep_ms(1000).await;
+    assert_eq!(stage.disk.state().lost_clients, 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,9 +1,10 @@
 //! Transcripts of access control: LUN masking, SHA-256 and mutual CHAP, and the limit on failures.
 
 use std::sync::Mutex;
+use std::sync::atomic::Ordering;
 
 use super::*;
-use crate::port::TargetDescription;
+use crate::port::{Admission, OpenError, TargetDescription};
 
 const NAMES: [(&str, &str); 2] = [("InitiatorName", "IQN.x:me"), ("TargetName", TARGET)];
 /// `printf '\x09correct-horse-battery'`, then 16 bytes 0x09, through `openssl dgst -sha256`.
@@ -28,6 +29,10 @@ impl TargetCatalog for Masked {
 
     fn is_visible(&self, _name: &str, peer: &Peer) -> bool {
         *self.allowed.lock().unwrap() == *peer
+    }
+
+    fn admit(&self, target: &TargetDescription, _initiator: &str) -> Result<Admission, OpenError> {
+        Ok(Admission::of_device(Arc::clone(&target.units[&0].device)))
     }
 }
 
@@ -257,4 +262,21 @@ fn after_many_failures_no_secret_is_tried_for_a_while() {
     late.now = late.now + Duration::from_secs(3);
     prove(&mut late, INITIATOR_PROOF);
     assert!(late.log.contains("login 0x0000 stage 3"), "{}", late.log);
+}
+
+#[test]
+fn an_initiator_that_answers_no_ping_is_lost_and_one_that_hangs_up_is_not() {
+    let portal = Portal::new(None);
+    let lost = || portal.disk.lost_clients.load(Ordering::Relaxed);
+    let mut gone = portal.talk();
+    gone.log_in(&[]);
+    gone.event(Event::Disconnected);
+    assert_eq!(lost(), 0);
+    let mut silent = portal.talk();
+    silent.log_in(&[]);
+    for _ping_and_its_time_out in 0..2 {
+        silent.now = silent.session.deadline().unwrap();
+        silent.event(Event::Tick);
+    }
+    assert_eq!(lost(), 1, "{}", silent.log);
 }
