@@ -211,6 +211,7 @@ impl Node {
         let service = Arc::new(NodeService {
             env: inner.env.clone(),
             record: inner.own.clone(),
+            version: inner.config.versions.newest,
             stores: Arc::clone(&inner.stores),
             pools: inner.config.pools.clone(),
             directory: Arc::clone(inner.groups.directory()),

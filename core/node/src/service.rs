@@ -6,8 +6,9 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    ClockReport, NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub, ScrubAction,
-    SecretsKeyReply, SecretsKeyRequest, SecurityReport, ShardTable, decode, encode,
+    ClockReport, FEATURE_LEVEL, NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub,
+    ScrubAction, SecretsKeyReply, SecretsKeyRequest, SecurityReport, ShardTable, decode, encode,
+    protocol_version_of,
 };
 use tokio::sync::Notify;
 
@@ -22,6 +23,8 @@ use crate::stores::Stores;
 pub(crate) struct NodeService {
     pub(crate) env: Env,
     pub(crate) record: NodeRecord,
+    /// The newest protocol version that the node speaks.
+    pub(crate) version: u16,
     pub(crate) stores: Arc<Stores>,
     /// The configured pools, including any that could not be opened.
     pub(crate) pools: Vec<PoolConfig>,
@@ -87,6 +90,12 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
 }
 
 impl NodeService {
+    /// The highest level that the node's protocol version can carry.
+    fn feature_level(&self) -> u16 {
+        let is_spoken = |level: &u16| protocol_version_of(*level) <= self.version;
+        (1..=FEATURE_LEVEL).rfind(is_spoken).unwrap_or(1)
+    }
+
     async fn answer(&self, request: NodeRequest) -> NodeReply {
         match request {
             // Not described as blank, or the first seed would found a new cluster with it.
@@ -146,7 +155,7 @@ impl NodeService {
             NodeRequest::Health => NodeReply::Healthy {
                 damaged: self.running.damaged(),
             },
-            NodeRequest::FeatureLevel => NodeReply::FeatureLevel(hedgerow_protocol::FEATURE_LEVEL),
+            NodeRequest::FeatureLevel => NodeReply::FeatureLevel(self.feature_level()),
             NodeRequest::Exports => self.exports(None).await,
             NodeRequest::ExportsOf(names) => self.exports(Some(&names)).await,
             NodeRequest::Conditions => self.conditions(),
