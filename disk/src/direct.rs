@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{AbortOnDrop, BlobName, DiskError, Phase, event};
+use hedgerow_env::{AbortOnDrop, BlobName, DiskError, Knob, Phase, event};
 use tokio::sync::{Notify, oneshot};
 
 use crate::blob_record::PROGRESS;
@@ -90,7 +90,7 @@ impl Direct {
         let fitting = queue.iter().take_while(|(outgoing, _)| {
             let is_first = bytes == 0;
             bytes += wide(outgoing.payload.len());
-            is_first || bytes <= BATCH_BYTES_MAX
+            is_first || bytes <= Knob::DirectBatchBytes.of(BATCH_BYTES_MAX)
         });
         let count = fitting.count();
         queue.drain(..count).unzip()

@@ -653,6 +653,12 @@ impl Store {
         }
     }
 
+    /// The room that no blob takes: for the flush, compaction, and what [`Others`] need next.
+    #[must_use]
+    pub fn reserve_bytes(&self) -> u64 {
+        self.inner.room_after(0).reserve_bytes
+    }
+
     /// Tells what the pool's other users keep and need, and looks how much space is left. Whoever
     /// knows them calls this every few seconds.
     ///

@@ -18,6 +18,7 @@ mod env;
 mod events;
 mod ids;
 mod key_service;
+mod knobs;
 pub mod metrics;
 pub mod mutants;
 mod network;
@@ -41,6 +42,7 @@ pub use ids::*;
 pub use key_service::{
     KeyError, KeyService, MASTER_KEY_NAME_BYTES_MAX, SECRET_BYTES_MAX, Secret, WRAPPED_BYTES_MAX,
 };
+pub use knobs::Knob;
 pub use network::{
     AddressAction, Listener, Network, NetworkError, Stream, StreamKind, StreamReader, StreamWriter,
     VirtualAddress,

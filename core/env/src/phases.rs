@@ -98,6 +98,14 @@ phases! {
     RootWork = "root work",
     /// A Raft replica that makes its vote durable: for a candidate, or for a leader of whom it has heard.
     Vote = "vote",
+    /// A root's leader that has a shard revert a disk.
+    Revert = "revert",
+    /// A root's leader that has a shard remove what only deleted snapshots saw.
+    Prune = "prune",
+    /// A proxy that pins the blobs which a write will refer to.
+    Pin = "pin",
+    /// A proxy that commits the staged writes of a former holder.
+    StagedRecovery = "staged recovery",
 }
 
 /// A phase under way; dropping it ends the phase.

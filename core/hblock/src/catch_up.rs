@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, StoreId, event};
+use hedgerow_env::{BlobName, Knob, StoreId, event};
 use hedgerow_protocol::{ClusterView, FETCH_NAMES_MAX, HBlockRefusal};
 use tokio::sync::mpsc;
 
@@ -51,7 +51,7 @@ pub(crate) fn start(
     due: &[(Expected, bool)],
     attempted: &mpsc::Sender<Attempts>,
 ) {
-    for batch in due.chunks(FETCH_NAMES_MAX) {
+    for batch in due.chunks(Knob::FetchNames.of(FETCH_NAMES_MAX)) {
         let batch = batch.to_vec();
         let task = CatchUp {
             context: Arc::clone(context),

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
-    BlobName, BoxFuture, ContainerId, Env, Generation, GroupId, HaltReason, Phase, PlacementEpoch,
-    Sequence, StoreId, WriterId, event,
+    BlobName, BoxFuture, ContainerId, Env, Generation, GroupId, HaltReason, Knob, Phase,
+    PlacementEpoch, Sequence, StoreId, WriterId, event,
 };
 use hedgerow_protocol::{
     BlobHeader, Digest, HBlockRefusal, LEVEL_STAGING, NAMES_MAX, UnitRecord, encode,
@@ -458,7 +458,10 @@ impl LocalStore {
             container,
             ..BlobName::default()
         };
-        let mut names = self.store.list(after.or(Some(first)), NAMES_MAX).await?;
+        let mut names = self
+            .store
+            .list(after.or(Some(first)), Knob::NamesPage.of(NAMES_MAX))
+            .await?;
         names.retain(|name| name.container == container);
         Ok(names)
     }

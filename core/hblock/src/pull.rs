@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
-    AbortOnDrop, BlobName, ContainerId, GroupId, Instant, Phase, PlacementEpoch, event,
+    AbortOnDrop, BlobName, ContainerId, GroupId, Instant, Knob, Phase, PlacementEpoch, event,
 };
 use hedgerow_protocol::{
     Change, Envelope, HBlockRefusal, NAMES_MAX, NameState, ShardCommand, ShardOutcome,
@@ -387,7 +387,7 @@ impl Reader {
         if self.feed.ready() == 0 || now < self.confirm_at {
             return Vec::new();
         }
-        let names = self.feed.confirmable(NAMES_MAX);
+        let names = self.feed.confirmable(Knob::NamesPage.of(NAMES_MAX));
         if self.feed.ready() == 0 {
             self.confirm_at = now + self.context.config.feed.soon_pause;
         }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hedgerow_env::{BlobName, ContainerId, Instant, Sequence, WriterId};
+use hedgerow_env::{BlobName, ContainerId, Instant, Knob, Sequence, WriterId};
 
 /// After so long without a write the store was away, and what it missed is ordinary catch-up.
 const STREAM_GAP_MAX: Duration = Duration::from_secs(30);
@@ -30,7 +30,7 @@ impl RecentWrites {
     /// A client's write of `name` has arrived.
     pub(crate) fn note(&mut self, now: Instant, name: BlobName) {
         let first = self.stream_of(now, name).map(|stream| stream.first);
-        if self.0.len() >= STREAMS_MAX {
+        if self.0.len() >= Knob::RecentStreams.of(STREAMS_MAX) {
             self.0.clear();
         }
         let stream = Stream {

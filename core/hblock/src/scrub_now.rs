@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use hedgerow_env::{BlobName, event};
+use hedgerow_env::{BlobName, Knob, event};
 use hedgerow_protocol::{FETCH_NAMES_MAX, ScrubAction, ScrubProgress};
 use tokio::sync::Notify;
 
@@ -103,7 +103,7 @@ impl Scrubber {
         self.update(pass, |job| job.found(lost))?;
         let mut after = None;
         loop {
-            let Ok(listed) = store.list(after, PAGE_NAMES).await else {
+            let Ok(listed) = store.list(after, Knob::NamesPage.of(PAGE_NAMES)).await else {
                 self.context.env.sleep(LIST_RETRY_PAUSE).await;
                 self.update(pass, |_| ())?;
                 continue;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use hedgerow_env::{BlobName, Generation, GroupId, Sequence};
+use hedgerow_env::{BlobName, Generation, GroupId, Knob, Sequence};
 use hedgerow_protocol::{HBlockRefusal, SEAL_PAGE_BLOBS, Seal, SealPage};
 
 use crate::local::LocalStore;
@@ -40,14 +40,17 @@ pub(crate) async fn seal(
         .into_iter()
         .collect();
     let before = name(Sequence(seal.from.0.saturating_sub(1)));
-    let listed = local.store().list(Some(before), SEAL_PAGE_BLOBS + 1).await;
+    let listed = local
+        .store()
+        .list(Some(before), Knob::SealPage.of(SEAL_PAGE_BLOBS) + 1)
+        .await;
     names.extend(listed.map_err(|fault| local.refusal(fault))?);
     let mut names = names.range(wanted).copied();
     let mut page = SealPage {
         is_unsure: local.doubt.covers(group, seal.opened_at),
         ..SealPage::default()
     };
-    for name in names.by_ref().take(SEAL_PAGE_BLOBS) {
+    for name in names.by_ref().take(Knob::SealPage.of(SEAL_PAGE_BLOBS)) {
         match local.store().read_header(name).await {
             Ok(header) if !local.is_wounded(name) => page.held.push(header),
             Ok(_) | Err(StoreFault::Damaged | StoreFault::Missing) => {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, Phase, event};
+use hedgerow_env::{BlobName, Knob, Phase, event};
 use hedgerow_protocol::{NAMES_MAX, NameState};
 
 use crate::context::Context;
@@ -66,7 +66,11 @@ async fn sweep(context: &Context, local: &LocalStore) {
     let mut after = None;
     let mut freed = 0_usize;
     // What cannot be listed now is left to the next sweep.
-    while let Ok(names) = local.store().list(after, NAMES_MAX).await {
+    while let Ok(names) = local
+        .store()
+        .list(after, Knob::NamesPage.of(NAMES_MAX))
+        .await
+    {
         let asked = same_container(&names);
         let Some(last) = asked.last() else { break };
         after = Some(*last);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, Env, VirtualDiskId};
+use hedgerow_env::{BoxFuture, Env, Knob, VirtualDiskId};
 use hedgerow_protocol::{
     BucketConfig, BucketEntry, ObjectAction, ObjectError, ObjectReply, encode,
 };
@@ -27,7 +27,8 @@ impl Configs {
     fn insert(&mut self, disk: VirtualDiskId, config: Arc<BucketConfig>, bytes_max: u64) {
         let bytes = encode(&*config).len() as u64;
         self.bytes -= self.entries.remove(&disk).map_or(0, |(_, bytes)| bytes);
-        while (self.entries.len() >= CONFIGS_MAX || self.bytes + bytes > bytes_max)
+        while (self.entries.len() >= Knob::BucketConfigs.of(CONFIGS_MAX)
+            || self.bytes + bytes > bytes_max)
             && let Some((_, (_, freed))) = self.entries.pop_first()
         {
             self.bytes -= freed;

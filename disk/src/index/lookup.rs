@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use hedgerow_env::{BlobName, DiskError, Sequence};
+use hedgerow_env::{BlobName, DiskError, Knob, Sequence};
 
 use super::disk_index::{DiskIndex, Part, Parts, View};
 use super::format::decode_record;
@@ -148,7 +148,7 @@ impl DiskIndex {
         let mut listed = Vec::new();
         while listed.len() < limit && from <= to {
             let (parts, wanted) = (self.parts(), limit - listed.len());
-            let names = wanted.min(LISTING_STEP);
+            let names = wanted.min(Knob::ListingStep.of(LISTING_STEP));
             let Some(matches) = self.search(&parts, Span { from, to, names }, io).await? else {
                 continue;
             };

@@ -11,7 +11,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use hedgerow_env::{Env, MemoryShare};
+use hedgerow_env::{Env, Knob, MemoryShare};
 
 use super::format::keys::Key;
 use super::format::rows::Row;
@@ -36,7 +36,7 @@ impl FileCaches {
     #[must_use]
     pub fn new(env: &Env) -> Self {
         let bytes = env.tuning().share(MemoryShare::Metacache) / 3;
-        Self::within(usize::try_from(bytes).unwrap_or(usize::MAX))
+        Self::within(usize::try_from(Knob::FileCacheBytes.of(bytes)).unwrap_or(usize::MAX))
     }
 
     pub(super) fn within(bytes_max: usize) -> Self {

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, join4};
 
+use hedgerow_env::Knob;
+
 use super::FileError;
 use super::claims::{Sharing, WHOLE};
 use super::decide::edit::Decided;
@@ -77,7 +79,11 @@ impl Holder {
         let (mut backoff, mut last) = (BACKOFF, None);
         loop {
             (self.wait_until(|| self.state().due_orphans().next().is_some())).await;
-            let due = next_turn(self.state().due_orphans(), &mut last, ORPHANS_AT_ONCE);
+            let due = next_turn(
+                self.state().due_orphans(),
+                &mut last,
+                Knob::FileChores.of(ORPHANS_AT_ONCE),
+            );
             let jobs = due.into_iter().map(|number| self.trim(number)).collect();
             let trimming = async { run_all(jobs).await.map(drop) };
             if !self.round("truncate a file", &mut backoff, trimming).await {
@@ -94,13 +100,18 @@ impl Holder {
         };
         let from = Key::Chunk(trimming.from);
         let mut chunks = Vec::new();
-        for (key, _) in self.scan_inode(LIVE, from, DECIDED_AT_ONCE + 1).await? {
+        for (key, _) in self
+            .scan_inode(LIVE, from, Knob::FileChores.of(DECIDED_AT_ONCE) + 1)
+            .await?
+        {
             if let Key::Chunk(id) = key {
                 chunks.push(id);
             }
         }
-        let next = chunks.get(DECIDED_AT_ONCE).map(|id| id.index);
-        chunks.truncate(DECIDED_AT_ONCE);
+        let next = chunks
+            .get(Knob::FileChores.of(DECIDED_AT_ONCE))
+            .map(|id| id.index);
+        chunks.truncate(Knob::FileChores.of(DECIDED_AT_ONCE));
         (self.decide(LIVE, |edit| space::trim_page(edit, trimming, &chunks, next))).await
     }
 
@@ -111,7 +122,7 @@ impl Holder {
             let due = next_turn(
                 self.state().unswept.iter().copied(),
                 &mut last,
-                SWEPT_AT_ONCE,
+                Knob::FileChores.of(SWEPT_AT_ONCE),
             );
             let sweep = |id| self.patiently(move || self.sweep(id));
             let jobs = due.into_iter().map(sweep).collect();
@@ -166,10 +177,10 @@ impl Holder {
     /// `idle`.
     pub(super) async fn retire(&self, idle: Duration) -> Result<(), FileError> {
         let (chunks, files) = self.unused(idle);
-        for some in chunks.chunks(DECIDED_AT_ONCE) {
+        for some in chunks.chunks(Knob::FileChores.of(DECIDED_AT_ONCE)) {
             self.patiently(|| self.retire_some(some, &[], idle)).await?;
         }
-        for some in files.chunks(DECIDED_AT_ONCE) {
+        for some in files.chunks(Knob::FileChores.of(DECIDED_AT_ONCE)) {
             self.patiently(|| self.retire_some(&[], some, idle)).await?;
         }
         Ok(())

@@ -8,8 +8,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::ContainerIndex;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{ContainerIndex, Knob};
 use hedgerow_protocol::{ObjectError, RowChange, SCAN_ROWS_MAX, Stamp, TRANSACTION_ROWS_MAX};
 
 use super::Holder;
@@ -77,7 +77,9 @@ impl Holder {
             };
             self.step("free space", &mut backoff, cleaning).await;
             // A backlog is worked off without a pause.
-            if self.pins.with(|pins| pins.dirty.len()) <= PARTITIONS_AT_ONCE {
+            if self.pins.with(|pins| pins.dirty.len())
+                <= Knob::CleanerPartitions.of(PARTITIONS_AT_ONCE)
+            {
                 self.wait_until(|| self.has_garbage() || !self.is_serving())
                     .await;
                 self.pause(GATHER_PAUSE).await;
@@ -131,7 +133,10 @@ impl Holder {
             // Taking turns keeps busy partitions from starving the others.
             let later = pins.dirty.range(pins.next_dirty..);
             let turn = later.chain(pins.dirty.range(..pins.next_dirty));
-            let turn: Vec<_> = turn.copied().take(PARTITIONS_AT_ONCE).collect();
+            let turn: Vec<_> = turn
+                .copied()
+                .take(Knob::CleanerPartitions.of(PARTITIONS_AT_ONCE))
+                .collect();
             pins.dirty.retain(|partition| !turn.contains(partition));
             pins.next_dirty = ContainerIndex(turn.last().map_or(0, |last| last.0 + 1));
             turn
@@ -171,8 +176,10 @@ impl Holder {
     ) -> Result<Vec<(Bytes, Freed)>, ObjectError> {
         let (prefix, mut found) = (Table::Garbage.prefix(), Vec::new());
         let mut next = Some(Bytes::new());
-        while let Some(from) = next.take_if(|_| found.len() < PAGE_ROWS / 2) {
-            let page = self.rows(partition, &prefix, from, PAGE_ROWS).await?;
+        while let Some(from) = next.take_if(|_| found.len() < Knob::CleanerPage.of(PAGE_ROWS) / 2) {
+            let page = self
+                .rows(partition, &prefix, from, Knob::CleanerPage.of(PAGE_ROWS))
+                .await?;
             next = page.next;
             if !page.rows.is_empty() {
                 let mark = self.pins.with(|pins| pins.await_look_ups());
@@ -211,7 +218,9 @@ impl Holder {
         };
         let (prefix, mut next) = (keys::parts_of(upload), Some(Bytes::new()));
         while let Some(from) = next {
-            let page = self.rows(partition, &prefix, from, PAGE_ROWS).await?;
+            let page = self
+                .rows(partition, &prefix, from, Knob::CleanerPage.of(PAGE_ROWS))
+                .await?;
             next = page.next;
             let mut doomed = Vec::new();
             for (row, value) in page.rows {
@@ -288,7 +297,9 @@ impl Holder {
         let (prefix, end) = (Table::Used.prefix(), Table::Used.at(arena.end));
         let (mut used, mut next) = (Vec::new(), Some(Table::Used.at(arena.start)));
         while let Some(from) = next.take_if(|from| *from < end) {
-            let page = self.rows(partition, &prefix, from, SWEEP_ROWS).await?;
+            let page = self
+                .rows(partition, &prefix, from, Knob::CleanerPage.of(SWEEP_ROWS))
+                .await?;
             next = page.next;
             for (row, value) in page.rows {
                 if row < end {

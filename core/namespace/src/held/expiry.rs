@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{ContainerIndex, WallTime};
+use hedgerow_env::{ContainerIndex, Knob, WallTime};
 use hedgerow_protocol::{
     BucketConfig, DeleteObject, Digest, ExpiryRule, OBJECT_KEY_BYTES_MAX, ObjectError,
     VersionChoice, Versioning, digest, encode,
@@ -137,7 +137,13 @@ impl Holder {
     /// Deletes the first versions of a partition's index, as far as they are due.
     async fn expire_indexed(&self, partition: ContainerIndex) -> Result<(), ObjectError> {
         let prefix = Table::Expires.prefix();
-        let page = (self.rows(partition, &prefix, Bytes::new(), INDEX_ROWS)).await?;
+        let page = (self.rows(
+            partition,
+            &prefix,
+            Bytes::new(),
+            Knob::ExpiryPage.of(INDEX_ROWS),
+        ))
+        .await?;
         for (row, value) in &page.rows {
             let due = WallTime(keys::number(row).unwrap_or(0));
             if due > self.env.cluster_time().earliest
@@ -228,7 +234,9 @@ impl Holder {
         if !self.is_serving() {
             return Err(holder_gone());
         }
-        let page = self.rows(partition, prefix, from, PAGE_ROWS).await?;
+        let page = self
+            .rows(partition, prefix, from, Knob::ExpiryPage.of(PAGE_ROWS))
+            .await?;
         *next = page.next;
         Ok(Some(page.rows))
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerIndex, WallTime};
+use hedgerow_env::{ContainerIndex, Knob, WallTime};
 use hedgerow_protocol::{BucketLocks, ObjectError, RowChange, Transaction};
 
 use super::Holder;
@@ -172,7 +172,7 @@ impl Holder {
                 let (key, version): (_, Version) = (read_object_key(&row)?, read(&value)?);
                 changes.extend((version.lock_rows()).map(|row| (row, version.index_entry(&key))));
             }
-            for batch in changes.chunks(BATCH_ROWS) {
+            for batch in changes.chunks(Knob::CleanerPage.of(BATCH_ROWS)) {
                 let _entered = self.enter().await?;
                 self.change_rows(partition, batch.to_vec()).await?;
             }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join_all;
-use hedgerow_env::{GroupId, VirtualDiskId, event};
+use hedgerow_env::{GroupId, Knob, Phase, VirtualDiskId, event};
 use hedgerow_protocol::{
     GroupBody, GroupReply, HistoryCommand, HistoryOutcome, PendingPrune, PendingRevert, Prune,
     ROOT_GROUP, Revert, RootCommand, RootRequest, ShardCommand, ShardOutcome, SnapshotCommand,
@@ -109,10 +109,10 @@ impl Job {
         })
     }
 
-    fn name(&self) -> &'static str {
+    fn phase(&self) -> Phase {
         match self.command {
-            HistoryCommand::Revert(_) => "revert",
-            _ => "prune",
+            HistoryCommand::Revert(_) => Phase::Revert,
+            _ => Phase::Prune,
         }
     }
 
@@ -215,14 +215,15 @@ impl Drivers {
     }
 
     async fn turn(&self, group: GroupId, job: &Job, mut from: Vec<u8>) -> Turn {
-        for _ in 0..TURN_STEPS {
+        let _phase = self.env.phase(job.phase());
+        for _ in 0..Knob::TurnSteps.of(TURN_STEPS) {
             match self.shard_command(group, job.step(&from)).await {
                 Some(ShardOutcome::History(HistoryOutcome::Step { next })) => match next {
                     Some(next) => from = next,
                     None => return Turn::Finished,
                 },
                 Some(other) => {
-                    let (disk, work) = (job.disk, job.name());
+                    let (disk, work) = (job.disk, job.phase().name());
                     event!(
                         self.env,
                         Info,

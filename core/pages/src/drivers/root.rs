@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_env::{GroupId, NodeId, Phase, VirtualDiskId, event};
+use hedgerow_env::{GroupId, Knob, NodeId, Phase, VirtualDiskId, event};
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
     DiskRecord, GroupBody, GroupRecord, LEVEL_HEALING, MemberId, NodeReply, NodeRequest,
@@ -268,7 +268,7 @@ impl Drivers {
 
     /// Drops a disk in one shard, some steps at a time.
     async fn drop_disk(&self, disk: &DiskRecord, group: GroupId) {
-        for _ in 0..DROP_STEPS {
+        for _ in 0..Knob::RoundSteps.of(DROP_STEPS) {
             let command = ShardCommand::Drop {
                 disk: disk.disk,
                 family: disk.family,

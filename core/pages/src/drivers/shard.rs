@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
-use hedgerow_env::{GroupId, event};
+use hedgerow_env::{GroupId, Knob, event};
 use hedgerow_protocol::{GroupBody, ShardCommand, ShardRequest};
 
 use super::Drivers;
@@ -100,7 +100,7 @@ impl Drivers {
         group: GroupId,
         mut commands: Vec<ShardCommand>,
     ) -> bool {
-        commands.truncate(ROUND_COMMANDS);
+        commands.truncate(Knob::RoundCommands.of(ROUND_COMMANDS));
         if commands.is_empty() {
             return true;
         }

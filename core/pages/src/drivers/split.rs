@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::{GroupId, MapEpoch, Phase, event};
+use hedgerow_env::{GroupId, Knob, MapEpoch, Phase, event};
 use hedgerow_protocol::{
     PendingShardWork, ROOT_GROUP, RootAnswer, RootCommand, RootQuery, ShardCommand, ShardOutcome,
     ShardReply, ShardRequest, SplitRecord,
@@ -129,7 +129,7 @@ impl Drivers {
         };
         let command = ShardCommand::Begin { range, base, epoch };
         let mut next = self.adopted(to, command).await?;
-        for _ in 0..ROUND_PAGES {
+        for _ in 0..Knob::RoundSteps.of(ROUND_PAGES) {
             let Some(key) = next else {
                 return match self.shard_command(to, ShardCommand::Open).await {
                     Some(ShardOutcome::Done) => Ok(Some(RootCommand::ShardOpened { group: to })),
@@ -181,7 +181,7 @@ impl Drivers {
         };
         let epoch = table.epoch;
         self.client.directory().learn_table(table);
-        for _ in 0..ROUND_CLEARS {
+        for _ in 0..Knob::RoundSteps.of(ROUND_CLEARS) {
             let command = ShardCommand::Clear { to, epoch };
             match self.shard_command(from, command).await {
                 Some(ShardOutcome::Cleared { finished: true }) => {

@@ -23,7 +23,7 @@ use hedgerow_disk::journal::{
     AppendError, CopyForward, Journal, JournalReadError, Position, Receipt, StreamTag,
 };
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, GroupId, HaltReason, Phase, ReplicaNumber, event};
+use hedgerow_env::{Env, GroupId, HaltReason, Knob, Phase, ReplicaNumber, event};
 use openraft::RaftLogReader;
 use openraft::storage::{IOFlushed, LeaderBoundedStreamError, LogState, RaftLogStorage};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -476,7 +476,9 @@ impl RaftLogReader<Types> for LogHandle {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.0.read_or_halt(start, end, READ_BYTES_MAX).await
+        self.0
+            .read_or_halt(start, end, Knob::LogReadBytes.of(READ_BYTES_MAX))
+            .await
     }
 
     /// In steps of [`READ_BYTES_MAX`], so that a long catch-up does not fill the memory.
@@ -488,7 +490,10 @@ impl RaftLogReader<Types> for LogHandle {
         let log = Arc::clone(&self.0);
         let steps = stream::unfold(Some((log, from, to)), |place| async move {
             let (log, from, to) = place?;
-            match log.read_or_halt(from, to, READ_BYTES_MAX).await {
+            match log
+                .read_or_halt(from, to, Knob::LogReadBytes.of(READ_BYTES_MAX))
+                .await
+            {
                 Ok(entries) => {
                     let next = entries.last()?.log_id.index + 1;
                     let step: Vec<io::Result<Entry>> = entries.into_iter().map(Ok).collect();

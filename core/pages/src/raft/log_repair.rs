@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_disk::journal::StreamTag;
-use hedgerow_env::{AbortOnDrop, GroupId, Instant, Phase, event};
+use hedgerow_env::{AbortOnDrop, GroupId, Instant, Knob, Phase, event};
 use hedgerow_net::{CallOptions, Message, Peer, ServiceId};
 use hedgerow_protocol::{
     GroupMember, LOG_FETCH_ENTRIES_MAX, LogEntryName, LogFetch, LogFetched, MemberId, SERVICE_LOG,
@@ -249,7 +249,7 @@ impl LogRepairer {
     async fn ask_for_all(&self, host: &HostState, peer: &GroupMember) -> Option<bool> {
         let mut lost = self.log.lost();
         while !lost.is_empty() {
-            lost.truncate(LOG_FETCH_ENTRIES_MAX);
+            lost.truncate(Knob::LogFetchEntries.of(LOG_FETCH_ENTRIES_MAX));
             let fetched = self.ask(host, peer, &lost).await?;
             let lacks = fetched.complete.then_some(fetched.runs);
             let entries: Vec<_> = lost

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::{Stream, StreamExt};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, GroupId, HaltReason, Phase, event};
+use hedgerow_env::{Env, GroupId, HaltReason, Knob, Phase, event};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
@@ -239,7 +239,9 @@ impl RaftStateMachine<Types> for StateHandle {
             bytes += bytes_of(&entry);
             pending.push(entry);
             responders.push(responder);
-            if pending.len() >= APPLY_ENTRIES_MAX || bytes >= APPLY_BYTES_MAX {
+            if pending.len() >= Knob::ApplyEntries.of(APPLY_ENTRIES_MAX)
+                || bytes >= Knob::ApplyBytes.of(APPLY_BYTES_MAX)
+            {
                 let (full, answered) = (
                     std::mem::take(&mut pending),
                     std::mem::take(&mut responders),

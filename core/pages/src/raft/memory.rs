@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use hedgerow_env::{MemoryShare, Tuning};
+use hedgerow_env::{Knob, MemoryShare, Tuning};
 
 use super::store::StateStore;
 
@@ -66,7 +66,8 @@ impl Memory {
     pub(crate) fn grant(self: &Arc<Self>) -> Grant {
         let mut caches = self.caches();
         let left = caches.bytes_max.saturating_sub(caches.bytes);
-        let bytes = (left / (FIRST_PART + caches.grants)).max(GRANT_BYTES_MIN);
+        let bytes = Knob::ReplicaCacheBytes.of(left / (FIRST_PART + caches.grants));
+        let bytes = bytes.max(GRANT_BYTES_MIN);
         caches.bytes += bytes;
         caches.grants += 1;
         Grant {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{Either, ready, select};
 use futures_util::stream::{BoxStream, Stream, StreamExt as _};
-use hedgerow_env::{BoxFuture, Env, GroupId, Phase};
+use hedgerow_env::{BoxFuture, Env, GroupId, Knob, Phase};
 use hedgerow_net::{CallError, CallOptions, Message, Peer, RefusalCode, Rpc, ServiceId};
 use hedgerow_protocol::{GroupMember, MemberId, SERVICE_RAFT, decode, encode};
 use openraft::errors::{
@@ -439,12 +439,12 @@ fn pairs_after(view: &dyn View, held: Option<Vec<u8>>) -> Result<Vec<Pair>, crat
     let mut pairs: Vec<Pair> = Vec::new();
     let mut bytes = 0;
     loop {
-        let some = view.scan(&from, &AFTER_ALL_KEYS, CHUNK_PAIRS)?;
-        let finished = some.len() < CHUNK_PAIRS;
+        let some = view.scan(&from, &AFTER_ALL_KEYS, Knob::RaftChunkPairs.of(CHUNK_PAIRS))?;
+        let finished = some.len() < Knob::RaftChunkPairs.of(CHUNK_PAIRS);
         for (key, value) in some {
             bytes += key.len() + value.len();
             pairs.push((key, value));
-            if bytes >= CHUNK_BYTES {
+            if bytes >= Knob::RaftChunkBytes.of(CHUNK_BYTES) {
                 return Ok(pairs);
             }
         }

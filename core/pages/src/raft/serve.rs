@@ -9,7 +9,7 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BoxFuture, Instant, Phase};
+use hedgerow_env::{BoxFuture, Instant, Knob, Phase};
 use hedgerow_net::{Caller, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{LOG_FETCH_ENTRIES_MAX, LogFetch, LogFetched, decode, encode};
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -96,7 +96,7 @@ async fn fetch(log: &Log, runs: bool, request: LogFetch) -> LogFetched {
     };
     let mut bytes = 0;
     for name in request.wanted {
-        if bytes >= READ_BYTES_MAX {
+        if bytes >= Knob::LogReadBytes.of(READ_BYTES_MAX) {
             fetched.complete = false;
             break;
         }

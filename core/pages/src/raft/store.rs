@@ -18,8 +18,8 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use bytes::Bytes;
 use hedgerow_disk::VerifiedFile;
-use hedgerow_env::Env;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{Env, Knob};
 use hedgerow_protocol::{decode, encode};
 use openraft::EntryPayload;
 use redb::{Database, Durability, ReadableDatabase, ReadableTableMetadata, TableHandle};
@@ -370,10 +370,11 @@ impl StateStore {
     /// The commit that is due at `factor` times the limits.
     fn due(&self, factor: usize) -> Option<Durability> {
         let progress = self.progress();
-        if progress.unsynced_bytes > UNSYNCED_BYTES_MAX * factor {
+        if progress.unsynced_bytes > Knob::UnsyncedBytes.of(UNSYNCED_BYTES_MAX) * factor {
             return Some(Durability::Immediate);
         }
-        (progress.deleted_rows > DELETED_ROWS_MAX * factor).then_some(Durability::None)
+        (progress.deleted_rows > Knob::DeletedRows.of(DELETED_ROWS_MAX) * factor)
+            .then_some(Durability::None)
     }
 
     /// Whether a commit should begin.

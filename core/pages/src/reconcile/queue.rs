@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_env::StoreId;
+use hedgerow_env::{Knob, StoreId};
 use hedgerow_protocol::{ActivityKind, ShardCommand};
 
 use super::Step;
@@ -68,7 +68,7 @@ impl Queue {
 
     pub(crate) fn push(&mut self, step: &Step, command: ShardCommand) {
         let Some((first, _)) = step.targets.first() else {
-            if self.free.len() < FREE_STEPS_MAX {
+            if self.free.len() < Knob::FreeSteps.of(FREE_STEPS_MAX) {
                 self.free.push(command);
             }
             return;

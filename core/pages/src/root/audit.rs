@@ -3,6 +3,7 @@
 //! Invariants: an entry that has its outcome never changes; an entry is dropped only for a newer
 //! one of the same [`Group`].
 
+use hedgerow_env::Knob;
 use hedgerow_protocol::{
     AUDIT_ENTRIES_MAX, AUDIT_NAME_BYTES_MAX, AUDIT_PAGE_MAX, AUDIT_TEXT_BYTES_MAX, AuditAnswer,
     AuditCommand, AuditQuery, AuditRecord, AuditResult, Role, RootOutcome, encode,
@@ -133,7 +134,11 @@ pub(super) fn answer(view: &dyn View, query: &AuditQuery) -> Result<AuditAnswer,
     let newest = query.before.unwrap_or(u64::MAX).saturating_sub(1);
     let limit = query.limit.clamp(1, AUDIT_PAGE_MAX) as usize;
     let is_filtered = query.actor.is_some() || query.target.is_some() || query.role.is_some();
-    let examined = if is_filtered { EXAMINED_MAX } else { limit };
+    let examined = if is_filtered {
+        Knob::AuditPage.of(EXAMINED_MAX)
+    } else {
+        limit
+    };
     let rows = view.scan(&entry_key(newest), &after_prefix(&[ENTRY]), examined + 1)?;
     let mut page = AuditAnswer::default();
     for (position, (key, value)) in rows.iter().enumerate() {

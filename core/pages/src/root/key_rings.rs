@@ -15,7 +15,7 @@
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
-    FamilyId, MASTER_KEY_NAME_BYTES_MAX, TenantId, VirtualDiskId, WRAPPED_BYTES_MAX,
+    FamilyId, Knob, MASTER_KEY_NAME_BYTES_MAX, TenantId, VirtualDiskId, WRAPPED_BYTES_MAX,
 };
 use hedgerow_protocol::{
     DiskRecord, Encryption, Extensions, KEY_PAGE_MAX, KeyCommand, KeyPage, KeyQuery, KeyRing,
@@ -237,10 +237,11 @@ pub(super) fn answer(view: &dyn View, query: KeyQuery) -> Result<KeyPage, StateE
         KeyQuery::OfDisk(disk) => page.rings.extend(of_disk(view, disk)?),
         KeyQuery::Page { after } => {
             let from = Put::new(RING).u64(after.0).u8(0).done();
-            for (_, value) in view.scan(&from, &after_prefix(&[RING]), KEY_PAGE_MAX)? {
+            let limit = Knob::RootAnswer.of(KEY_PAGE_MAX);
+            for (_, value) in view.scan(&from, &after_prefix(&[RING]), limit)? {
                 page.rings.push(tables::read_value(&value)?);
             }
-            let is_full = page.rings.len() == KEY_PAGE_MAX;
+            let is_full = page.rings.len() == limit;
             page.next = page.rings.last().filter(|_| is_full).map(|last| last.ring);
         }
     }

@@ -1,7 +1,7 @@
 //! Typed reads and writes of the root's tables.
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ClusterId, GroupId, VirtualDiskId};
+use hedgerow_env::{ClusterId, GroupId, Knob, VirtualDiskId};
 use hedgerow_protocol::{
     DiskRecord, Envelope, GroupRecord, NodeRecord, ProxySession, RefusalKind, RootRefusal,
     ShardTable, SplitRecord, decode, encode,
@@ -185,8 +185,8 @@ pub(super) fn rows(view: &dyn View, prefix: &[u8]) -> Result<Vec<Pair>, StateErr
     let mut from = prefix.to_vec();
     let mut found = Vec::new();
     loop {
-        let page = view.scan(&from, &end, PAGE_ROWS)?;
-        let full = page.len() == PAGE_ROWS;
+        let page = view.scan(&from, &end, Knob::RootPage.of(PAGE_ROWS))?;
+        let full = page.len() == Knob::RootPage.of(PAGE_ROWS);
         found.extend(page);
         match found.last() {
             Some((last, _)) if full => {

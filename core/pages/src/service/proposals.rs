@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::Env;
+use hedgerow_env::{Env, Knob};
 use hedgerow_protocol::{
     Envelope, GROUP_DISKS_MAX, HistoryCommand, PathCommand, RootBatch, RootCommand, RootOutcome,
     ShardBatch, ShardCommand, ShardOutcome, SnapshotCommand, decode, encode,
@@ -274,7 +274,7 @@ impl<K: Kind> Proposals<K> {
     /// The next entry: as many whole requests as fit.
     fn take(&self) -> Option<Vec<Request<K>>> {
         let mut queue = self.queue.lock().expect("no panic under this lock");
-        if queue.in_flight == ENTRIES_IN_FLIGHT || queue.pressing == 0 {
+        if queue.in_flight == Knob::EntriesInFlight.of(ENTRIES_IN_FLIGHT) || queue.pressing == 0 {
             return None;
         }
         let mut entry = Vec::new();

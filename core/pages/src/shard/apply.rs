@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, StoreId, VirtualDiskId, WriterId};
+use hedgerow_env::{BlobName, ContainerId, Knob, StoreId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{Retention, ShardRefusal};
 
 use super::dedup::index;
@@ -410,7 +410,9 @@ impl<'a> Apply<'a> {
             .filter(|member| member.is_writable())
             .map(|member| member.slot);
         let end = after_prefix(&keys::blobs_of(container));
-        let blobs = self.state.scan(&from, &end, SWEEP_STEP_BLOBS)?;
+        let blobs = self
+            .state
+            .scan(&from, &end, Knob::RebuildPage.of(SWEEP_STEP_BLOBS))?;
         for (blob_key, value) in &blobs {
             let name = keys::name_of_key(blob_key)?;
             let mut blob = BlobRow::decode(value)?;
@@ -426,7 +428,7 @@ impl<'a> Apply<'a> {
             }
         }
         match blobs.last() {
-            Some((last, _)) if blobs.len() == SWEEP_STEP_BLOBS => {
+            Some((last, _)) if blobs.len() == Knob::RebuildPage.of(SWEEP_STEP_BLOBS) => {
                 let mut next = last.clone();
                 next.push(0);
                 self.state.put(&key, &next)

@@ -6,7 +6,7 @@
 //! both.
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, PlacementEpoch, Sequence, StoreId, WriterId};
+use hedgerow_env::{BlobName, ContainerId, Knob, PlacementEpoch, Sequence, StoreId, WriterId};
 use hedgerow_protocol::{NAMES_MAX, NameState, ShardOutcome, ShardRefusal};
 
 use super::apply::{Apply, Stop};
@@ -116,7 +116,10 @@ pub(super) fn handled(
             },
         );
         let own = Own::of(apply.view())?;
-        for (key, value) in apply.view().scan(&from, &to, HANDLED_STEP_ROWS)? {
+        for (key, value) in apply
+            .view()
+            .scan(&from, &to, Knob::ForgetStep.of(HANDLED_STEP_ROWS))?
+        {
             // What moves to another shard stands still, and is cleared as a whole.
             if own.has_row(&key, &value)? {
                 apply.delete(&key)?;
@@ -207,7 +210,7 @@ fn tell_collected(
     news: &CollectedRow,
 ) -> Result<(), StateError> {
     let mut row: StoreRow = tables::store(apply.view(), store)?;
-    if row.collected >= COLLECTED_ROWS_MAX {
+    if row.collected >= Knob::CollectedFeed.of(COLLECTED_ROWS_MAX) {
         let from = keys::collected(store, Position::default());
         let [_, (_, to)] = keys::feed_from(store, 0);
         let own = Own::of(apply.view())?;

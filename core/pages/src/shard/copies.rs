@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, NodeId, VirtualDiskId};
+use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, Knob, NodeId, VirtualDiskId};
 use hedgerow_protocol::ShardReply;
 
 use super::keys;
@@ -53,7 +53,7 @@ pub(crate) fn page(
             }
         }
         rows += 1;
-        next = (rows == COPIES_PAGE_ROWS).then_some(container.index);
+        next = (rows == Knob::UsagePage.of(COPIES_PAGE_ROWS)).then_some(container.index);
         Ok(next.is_none())
     })?;
     let held = held.into_iter().map(|(node, sum)| (node, sum.0, sum.1));

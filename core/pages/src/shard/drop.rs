@@ -7,7 +7,7 @@
 //! So does one with pins, as an *orphan*: the drop finishes without it, and its last unpin removes it.
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerId, FamilyId, LayerId, PlacementEpoch, VirtualDiskId};
+use hedgerow_env::{ContainerId, FamilyId, Knob, LayerId, PlacementEpoch, VirtualDiskId};
 use hedgerow_protocol::{Retention, ShardOutcome, ShardRefusal};
 
 use super::apply::{Apply, Stop};
@@ -54,10 +54,10 @@ pub(super) fn drop_step(
                 let row = ContainerRow::decode(value)?;
                 containers.extend((!row.sharing.is_orphan).then_some((container, row)));
             }
-            Ok(containers.len() <= DROP_STEP_ROWS)
+            Ok(containers.len() <= Knob::DropStep.of(DROP_STEP_ROWS))
         },
     )?;
-    let mut budget = DROP_STEP_ROWS;
+    let mut budget = Knob::DropStep.of(DROP_STEP_ROWS);
     for (container, row) in containers {
         staging::discard(apply, container)?;
         drop_map(apply, (container, &row), layers, &mut budget)?;

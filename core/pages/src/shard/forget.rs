@@ -3,7 +3,7 @@
 //! Invariants: it changes no placement and no blob; a repeat does no harm; it does nothing during a
 //! split, when some of the rows must stand still.
 
-use hedgerow_env::StoreId;
+use hedgerow_env::{Knob, StoreId};
 use hedgerow_protocol::ShardOutcome;
 
 use super::apply::{Apply, Stop};
@@ -23,17 +23,22 @@ pub(super) fn forget_store(apply: &mut Apply<'_>, store: StoreId) -> Result<Shar
         return Ok(ShardOutcome::Cleared { finished: false });
     }
     let [feed, collected] = keys::feed_from(store, 0);
-    for (key, value) in apply.view().scan(&feed.0, &feed.1, FORGET_STEP_ROWS)? {
+    for (key, value) in
+        apply
+            .view()
+            .scan(&feed.0, &feed.1, Knob::ForgetStep.of(FORGET_STEP_ROWS))?
+    {
         if let FeedRow::Retire(container, _) = FeedRow::decode(&value)? {
             apply.delete(&key)?;
             apply.delete(&keys::retiring(container, store))?;
         }
     }
     let mut row = tables::store(apply.view(), store)?;
-    for (key, _) in apply
-        .view()
-        .scan(&collected.0, &collected.1, FORGET_STEP_ROWS)?
-    {
+    for (key, _) in apply.view().scan(
+        &collected.0,
+        &collected.1,
+        Knob::ForgetStep.of(FORGET_STEP_ROWS),
+    )? {
         apply.delete(&key)?;
         row.collected -= 1;
     }

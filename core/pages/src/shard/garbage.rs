@@ -3,7 +3,7 @@
 //! Invariant: one call reads a bounded number of rows and says where the next goes on.
 //! Does not: keep counters or any other state, so it also finds data of earlier feature levels.
 
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob};
 use hedgerow_protocol::{GarbageCount, ShardReply};
 
 use super::fence::admits_compactor;
@@ -44,7 +44,7 @@ pub fn count_below(
     let end = after_prefix(&first);
     let after = after.filter(|name| name.container == container);
     let from = after.map_or(first, |name| after_prefix(&keys::blob(name)));
-    let rows = view.scan(&from, &end, GARBAGE_PAGE_ROWS)?;
+    let rows = view.scan(&from, &end, Knob::GarbagePage.of(GARBAGE_PAGE_ROWS))?;
     let mut count = GarbageCount::default();
     for (_, value) in &rows {
         let blob = BlobRow::decode(value)?;
@@ -54,7 +54,9 @@ pub fn count_below(
             count.garbage_bytes += u64::from(blob.stored_bytes) - live_bytes;
         }
     }
-    let last = rows.last().filter(|_| rows.len() == GARBAGE_PAGE_ROWS);
+    let last = rows
+        .last()
+        .filter(|_| rows.len() == Knob::GarbagePage.of(GARBAGE_PAGE_ROWS));
     let next = last.map(|(key, _)| keys::name_of_key(key)).transpose()?;
     Ok(ShardReply::Garbage { count, next })
 }
@@ -111,7 +113,7 @@ pub fn candidates_and_staged(
     let first = keys::kind(keys::CONTAINER);
     let end = after_prefix(&first);
     let from = after.map_or(first, |last| after_prefix(&keys::container(last)));
-    let rows = view.scan(&from, &end, GARBAGE_PAGE_ROWS)?;
+    let rows = view.scan(&from, &end, Knob::GarbagePage.of(GARBAGE_PAGE_ROWS))?;
     let (mut found, mut staged, mut last) = (Vec::new(), Vec::new(), None);
     for (key, value) in &rows {
         let container = keys::container_of_key(key)?;
@@ -133,7 +135,7 @@ pub fn candidates_and_staged(
     }
     let page = Candidates {
         found,
-        next: last.filter(|_| rows.len() == GARBAGE_PAGE_ROWS),
+        next: last.filter(|_| rows.len() == Knob::GarbagePage.of(GARBAGE_PAGE_ROWS)),
         position: split::position(view, index)?,
     };
     Ok(Some((page, staged)))

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use hedgerow_env::{BlobName, ContainerId, LayerId};
+use hedgerow_env::{BlobName, ContainerId, Knob, LayerId};
 use hedgerow_protocol::{
     BLOB_BYTES_MAX, MOVES_MAX, MapTarget, Relocate, ShardOutcome, ShardReply, UNIT_BYTES_MAX,
     Version,
@@ -79,7 +79,7 @@ pub fn scattered(
     let at = LayerAt::of(container, layer);
     let (mut from, mut found) = (Some(first_block), Vec::new());
     // In a scattered layer the first group is the answer, so a short page comes first.
-    for limit in [2 * MOVES_MAX, SPARSE_STEP_ROWS] {
+    for limit in [2 * MOVES_MAX, SPARSE_STEP_ROWS].map(|rows| Knob::MergePage.of(rows)) {
         let Some(first) = from.filter(|_| found.is_empty()) else {
             break;
         };

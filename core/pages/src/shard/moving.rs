@@ -5,7 +5,7 @@
 //! number of them, and says where the next goes on.
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, GroupId, StoreId, VirtualDiskId};
+use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, GroupId, Knob, StoreId, VirtualDiskId};
 use hedgerow_protocol::{DedupQuery, ShardRefusal, ShardReply, ShardRequest};
 
 use super::keys::{self, Home};
@@ -73,11 +73,12 @@ pub fn page(view: &dyn View, to: GroupId, from: &[u8]) -> Result<ShardReply, Sta
         let reason = format!("nothing moves to {to}");
         return Ok(ShardReply::Refused(ShardRefusal::Malformed { reason }));
     };
-    let (looked_at, has_more) = tables::read_page(view, from, &[u8::MAX], PAGE_LOOKS)?;
+    let (looked_at, has_more) =
+        tables::read_page(view, from, &[u8::MAX], Knob::SplitLooks.of(PAGE_LOOKS))?;
     let mut is_whole = !has_more;
     let (mut rows, mut bytes, mut last) = (Vec::new(), 0, None);
     for (key, value) in looked_at {
-        if rows.len() == PAGE_ROWS || bytes >= PAGE_BYTES {
+        if rows.len() == Knob::SplitPage.of(PAGE_ROWS) || bytes >= Knob::PageBytes.of(PAGE_BYTES) {
             is_whole = false;
             break;
         }

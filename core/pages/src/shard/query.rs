@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
-    BLOCK_UNIT_BYTES, BlobName, ContainerId, ContainerIndex, FamilyId, LayerId, StoreId,
+    BLOCK_UNIT_BYTES, BlobName, ContainerId, ContainerIndex, FamilyId, Knob, LayerId, StoreId,
     VirtualDiskId,
 };
 use hedgerow_protocol::{
@@ -189,8 +189,8 @@ pub fn sparse_below(
         index: container.index,
         layer,
     };
-    let page = map::page_from(view, at, first_block, SPARSE_STEP_ROWS)?;
-    let is_whole = page.len() < SPARSE_STEP_ROWS;
+    let page = map::page_from(view, at, first_block, Knob::SparsePage.of(SPARSE_STEP_ROWS))?;
+    let is_whole = page.len() < Knob::SparsePage.of(SPARSE_STEP_ROWS);
     let mut next = page.last().map(Entry::end).filter(|_| !is_whole);
     let mut known = BTreeMap::<BlobName, bool>::new();
     let mut room = u64::from(BLOB_BYTES_MAX) / BLOCK_UNIT_BYTES;
@@ -212,7 +212,7 @@ pub fn sparse_below(
         if !is_dead {
             continue;
         }
-        if extents.len() == MOVES_MAX || room < u64::from(entry.blocks) {
+        if extents.len() == Knob::Moves.of(MOVES_MAX) || room < u64::from(entry.blocks) {
             next = Some(entry.first_block);
             break;
         }
@@ -424,7 +424,7 @@ pub fn containers(
         if container.disk != disk {
             return Ok(true);
         }
-        more = found.len() == CONTAINERS_PAGE;
+        more = found.len() == Knob::ContainersPage.of(CONTAINERS_PAGE);
         if !more {
             let placement = ContainerRow::decode(value)?.placement;
             found.push((container, placement.map(|placement| placement.view())));
@@ -469,7 +469,7 @@ pub fn holdings(
             names.push(name);
         }
         looked_at += 1;
-        if looked_at < HOLDINGS_STEP && names.len() < NAMES_MAX {
+        if looked_at < Knob::HoldingsPage.of(HOLDINGS_STEP) && names.len() < NAMES_MAX {
             return Ok(true);
         }
         next = Some(name);

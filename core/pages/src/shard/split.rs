@@ -7,7 +7,7 @@
 //! Does not: know who drives it, or which replicas a shard has (the root does).
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerId, GroupId, MapEpoch};
+use hedgerow_env::{ContainerId, GroupId, Knob, MapEpoch};
 use hedgerow_protocol::{ShardCommand, ShardOutcome, ShardRange, ShardRefusal};
 
 use super::apply::{Apply, Stop};
@@ -350,7 +350,12 @@ pub(super) fn clear(
         return Ok(ShardOutcome::Cleared { finished: true });
     };
     apply.write_back()?;
-    let (rows, has_more) = tables::read_page(apply.view(), cursor, &[u8::MAX], CLEAR_STEP_ROWS)?;
+    let (rows, has_more) = tables::read_page(
+        apply.view(),
+        cursor,
+        &[u8::MAX],
+        Knob::SplitPage.of(CLEAR_STEP_ROWS),
+    )?;
     for (key, value) in &rows {
         let home = moving::home_of(key, value)?;
         if active(Mutant::SplitNotCleared)

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_env::{ContainerId, GroupId, PlacementEpoch};
+use hedgerow_env::{ContainerId, GroupId, Knob, PlacementEpoch};
 use hedgerow_protocol::{LEVEL_HEALING, Layout, ShardCommand};
 
 use super::rows::{BlobRow, ContainerRow, FeedRow, PlacementRow};
@@ -41,8 +41,13 @@ pub(crate) fn step(
     let counts_moved = matches!(stage, Stage::HandsOver { to, .. } if !shards.contains(to));
     let may_share_node = ShardMachine::feature_level(view)? >= LEVEL_HEALING;
     let mut blobs = 0;
-    for (key, value) in page(view, keys::CONTAINER, cursor, STEP_CONTAINERS)? {
-        if blobs >= STEP_BLOBS {
+    for (key, value) in page(
+        view,
+        keys::CONTAINER,
+        cursor,
+        Knob::SurveyContainers.of(STEP_CONTAINERS),
+    )? {
+        if blobs >= Knob::SurveyBlobs.of(STEP_BLOBS) {
             *cursor = key;
             break;
         }

@@ -1,7 +1,7 @@
 //! Typed reads of a shard's tables, over any view; and the fence that stands for a container.
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, StoreId, VirtualDiskId, WriterId};
+use hedgerow_env::{BlobName, ContainerId, Knob, StoreId, VirtualDiskId, WriterId};
 
 use super::keys;
 use super::marks::Marks;
@@ -30,8 +30,8 @@ pub(super) fn read_page(
     let long_rows = &[keys::ROW][..];
     let mut pairs = view.scan(from, to.min(long_rows), limit)?;
     let (mut from, mut bytes) = (from.max(long_rows).to_vec(), 0);
-    while pairs.len() < limit && bytes < PAGE_BYTES {
-        let wanted = (limit - pairs.len()).min(LONG_ROWS_AT_ONCE);
+    while pairs.len() < limit && bytes < Knob::PageBytes.of(PAGE_BYTES) {
+        let wanted = (limit - pairs.len()).min(Knob::LongRows.of(LONG_ROWS_AT_ONCE));
         let some = view.scan(&from, to, wanted)?;
         let last = some.last().filter(|_| some.len() == wanted);
         let next = last.map(|(key, _)| [key, &[0][..]].concat());
@@ -133,14 +133,14 @@ pub(super) fn walk(
     let end = after_prefix(prefix);
     let mut from = from.unwrap_or_else(|| prefix.to_vec());
     loop {
-        let page = view.scan(&from, &end, PAGE_ROWS)?;
+        let page = view.scan(&from, &end, Knob::ShardPage.of(PAGE_ROWS))?;
         for pair in &page {
             if !visit(pair)? {
                 return Ok(());
             }
         }
         match page.last() {
-            Some((last, _)) if page.len() == PAGE_ROWS => {
+            Some((last, _)) if page.len() == Knob::ShardPage.of(PAGE_ROWS) => {
                 from.clone_from(last);
                 from.push(0);
             }

@@ -2,7 +2,7 @@
 //!
 //! Does not: keep counters, so the cost grows with the number of the disk's blobs.
 
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, FamilyId, VirtualDiskId};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, FamilyId, Knob, VirtualDiskId};
 use hedgerow_protocol::{DiskUsage, ShardReply, Sharing};
 
 use super::keys;
@@ -52,7 +52,7 @@ pub fn page(
                 }
             }
             rows += 1;
-            next = (rows == USAGE_PAGE_ROWS).then_some(name);
+            next = (rows == Knob::UsagePage.of(USAGE_PAGE_ROWS)).then_some(name);
             Ok(next.is_none())
         },
     )?;

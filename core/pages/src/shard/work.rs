@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use hedgerow_env::{ContainerId, PlacementEpoch, Sequence, StoreId, WriterId};
+use hedgerow_env::{ContainerId, Knob, PlacementEpoch, Sequence, StoreId, WriterId};
 use hedgerow_protocol::{Layout, MemberState, NAMES_MAX, NameState, PlacementMember, ShardCommand};
 
 use super::blobs::name_state;
@@ -49,7 +49,7 @@ pub(super) fn page(
 pub fn collectable(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<ShardCommand>, StateError> {
     let own = Own::of(view)?;
     let mut found = BTreeMap::<(ContainerId, WriterId), Vec<Sequence>>::new();
-    for (key, _) in page(view, keys::FREE, cursor, STEP_ROWS)? {
+    for (key, _) in page(view, keys::FREE, cursor, Knob::CollectPage.of(STEP_ROWS))? {
         let name = keys::name_of_key(&key)?;
         if !own.has(name.container) {
             continue;
@@ -113,7 +113,12 @@ pub fn resting(
 ) -> Result<Vec<ShardCommand>, StateError> {
     let own = Own::of(view)?;
     let mut commands = Vec::new();
-    for (key, value) in page(view, keys::CONTAINER, cursor, STEP_ROWS)? {
+    for (key, value) in page(
+        view,
+        keys::CONTAINER,
+        cursor,
+        Knob::CollectPage.of(STEP_ROWS),
+    )? {
         if !own.has(keys::container_of_key(&key)?) {
             continue;
         }

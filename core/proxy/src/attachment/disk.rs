@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_env::{
-    Backoff, BoxFuture, ContainerId, ContainerIndex, Env, Generation, GroupId, LayerId, Sequence,
-    VirtualDiskId, WriterId, event,
+    Backoff, BoxFuture, ContainerId, ContainerIndex, Env, Generation, GroupId, Knob, LayerId,
+    Sequence, VirtualDiskId, WriterId, event,
 };
 use hedgerow_net::{GroupClient, Rpc};
 use hedgerow_protocol::{DiskRecord, Grant, Lineage, ShardCommand, ShardOutcome, ShardRefusal};
@@ -372,7 +372,7 @@ impl VirtualDisk {
                 let shared = Arc::clone(&self.0);
                 async move {
                     let _under_way = shared.begin();
-                    for some in cut.chunks(CLEARED_AT_ONCE) {
+                    for some in cut.chunks(Knob::ClearedContainers.of(CLEARED_AT_ONCE)) {
                         let parts = some
                             .iter()
                             .map(|piece| shared.write_piece(piece, None, &operation));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BoxFuture, ContainerIndex, GroupId, Phase, event};
+use hedgerow_env::{BoxFuture, ContainerIndex, GroupId, Knob, Phase, event};
 use hedgerow_protocol::{
     HistoryAnswer, HistoryCommand, HistoryQuery, RootAnswer, RootQuery, ShardCommand, ShardOutcome,
     ShardRefusal, ShardReply, ShardRequest,
@@ -192,7 +192,7 @@ impl Attachment {
                 continue;
             };
             after = found.last().map(|(id, _)| id.index);
-            for chunk in found.chunks(FENCES_AT_ONCE) {
+            for chunk in found.chunks(Knob::Fences.of(FENCES_AT_ONCE)) {
                 let fences = chunk.iter().map(|(id, placement)| async move {
                     let container = self.container(id.index);
                     if let Some(placement) = placement {

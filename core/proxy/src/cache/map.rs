@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_disk::cache::CacheKey;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BLOCK_UNIT_BYTES, GroupId};
+use hedgerow_env::{BLOCK_UNIT_BYTES, GroupId, Knob};
 use hedgerow_protocol::{
     HistoryAnswer, MapExtent, MapView, SavedMapList, SavedMapPage, ShardReply, decode, encode,
 };
@@ -215,11 +215,11 @@ impl Attachment {
     async fn save_map(&self, cache: &DiskCache, container: &Container) {
         self.load_list(cache, container).await;
         let changed = with_saved(container, SavedPages::begin_save).unwrap_or_default();
-        for some in changed.chunks(PAGES_AT_ONCE) {
+        for some in changed.chunks(Knob::SavedPages.of(PAGES_AT_ONCE)) {
             for page in some {
                 container.with(|state| cache.save_page(&mut state.cache, *page));
             }
-            if some.len() == PAGES_AT_ONCE {
+            if some.len() == Knob::SavedPages.of(PAGES_AT_ONCE) {
                 cache.node.flash.flush().await;
             }
         }

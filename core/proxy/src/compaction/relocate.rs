@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Phase, WriterId, event};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob, Phase, WriterId, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     BlobHeader, HistoryAnswer, HistoryQuery, MapTarget, MapView, RootAnswer, RootQuery,
@@ -193,7 +193,9 @@ impl Attachment {
         // Under a stale placement an intact blob would seem to have no copy.
         let is_fresh = self.locate(container, &mut listed, Freshness::Fresh).await;
         let (mut read, mut units) = (Vec::new(), Units::new());
-        for positions in Vec::from_iter(0..listed.len()).chunks(RANGES_AT_ONCE) {
+        for positions in
+            Vec::from_iter(0..listed.len()).chunks(Knob::RelocateRanges.of(RANGES_AT_ONCE))
+        {
             let mut positions = positions.to_vec();
             let fetched = loop {
                 let some: Vec<_> = positions.iter().map(|at| listed[*at].clone()).collect();

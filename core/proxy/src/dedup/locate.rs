@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use hedgerow_env::{BlobName, ContainerId, Env, GroupId};
+use hedgerow_env::{BlobName, ContainerId, Env, GroupId, Knob};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     DEDUP_ITEMS_MAX, DedupAnswer, DedupQuery, Located, MapTarget, ShardReply, ShardRequest,
@@ -114,7 +114,7 @@ async fn ask(
 /// Takes in a shard's answer on blobs that `extents` name.
 pub(super) fn learn(container: &Container, extents: &mut [KnownExtent], located: Located) {
     container.with(|state| {
-        if state.placements.len() >= PLACEMENTS_MAX {
+        if state.placements.len() >= Knob::ForeignPlacements.of(PLACEMENTS_MAX) {
             let named = extents.iter().filter_map(blob_of);
             let named: BTreeSet<_> = named.map(|blob| blob.container).collect();
             let is_kept = |id| !is_foreign(container.id, id) || named.contains(&id);

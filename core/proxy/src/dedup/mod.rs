@@ -28,7 +28,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use hedgerow_disk::cache::FlashCache;
-use hedgerow_env::{BlobName, ContainerId, Env, GroupId, MemoryShare};
+use hedgerow_env::{BlobName, ContainerId, Env, GroupId, Knob, MemoryShare};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{BUCKET_ADDRESS_BYTES, DomainId, ShardRefusal};
 
@@ -64,7 +64,7 @@ impl DedupPool {
     /// The memory that a pool takes at most.
     pub(crate) fn limit_bytes(env: &Env) -> usize {
         let bytes = env.tuning().share(MemoryShare::Metacache) / SHARE_DIVISOR;
-        usize::try_from(bytes).unwrap_or(usize::MAX)
+        usize::try_from(Knob::DedupCacheBytes.of(bytes)).unwrap_or(usize::MAX)
     }
 
     pub(crate) fn new(env: &Env, flash: Option<FlashCache>) -> Self {

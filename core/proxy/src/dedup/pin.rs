@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::join_all;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, GroupId};
+use hedgerow_env::{BlobName, GroupId, Phase};
 use hedgerow_protocol::{DedupCommand, Located, PinBlobs, ShardCommand, ShardOutcome, hooks_of};
 
 use super::cache::Indexed;
@@ -84,6 +84,7 @@ impl Dedup {
         if !locked(&self.pin_rests).admit(group, self.env.now()) {
             return None;
         }
+        let _phase = self.env.phase(Phase::Pin);
         let mut unpublished = sources.to_vec();
         unpublished.retain(|source| !source.is_published.load(Relaxed));
         let pin = DedupCommand::Pin(Box::new(PinBlobs {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use hedgerow_env::GroupId;
+use hedgerow_env::{GroupId, Knob};
 use hedgerow_protocol::{
     BlobHeader, CHUNK_BLOCKS, DedupCommand, IndexBlob, MANIFEST_CHUNKS_MAX, Manifest,
     ManifestChunk, ManifestUnit, MovedRange, ShardCommand, ShardOutcome, UnitRecord,
@@ -202,7 +202,9 @@ pub(super) fn index_commands(all: Vec<Arc<Indexed>>) -> Vec<(Vec<Arc<Indexed>>, 
     let mut parts: Vec<Vec<Arc<Indexed>>> = Vec::new();
     let mut bytes = 0;
     for indexed in all {
-        let has_room = |part: &Vec<_>| part.len() < COMMAND_BLOBS_MAX && bytes < COMMAND_BYTES;
+        let has_room = |part: &Vec<_>| {
+            part.len() < Knob::ManifestPage.of(COMMAND_BLOBS_MAX) && bytes < COMMAND_BYTES
+        };
         if !parts.last().is_some_and(has_room) {
             parts.push(Vec::new());
             bytes = 0;

@@ -6,6 +6,8 @@
 
 use std::ops::Range;
 
+use hedgerow_env::Knob;
+
 use super::table::PAGE_BLOCKS;
 
 /// What a random miss is rounded to once the cache is full, when most rows would be evicted unused: one
@@ -36,7 +38,8 @@ impl ReadAhead {
         let is_sequential = !self.last.is_empty() && range.contains(&self.last.end);
         let (start, end) = if is_sequential {
             let last_blocks = self.last.len() as u64;
-            let by_density = last_blocks * ROWS_TARGET / (self.rows as u64).max(1);
+            let by_density =
+                last_blocks * Knob::ReadAheadRows.of(ROWS_TARGET) / (self.rows as u64).max(1);
             let blocks = by_density.min(last_blocks * GROWTH).min(BLOCKS_MAX.into());
             let blocks = u32::try_from(blocks).expect("at most BLOCKS_MAX");
             (range.start, round_up(self.last.end, blocks, NARROW_BLOCKS))

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::future::{Either, join_all, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
-    BoxFuture, Env, KeyError, MemoryShare, NodeId, Phase, Random, VirtualDiskId, event,
+    BoxFuture, Env, KeyError, Knob, MemoryShare, NodeId, Phase, Random, VirtualDiskId, event,
 };
 use hedgerow_net::{GroupClient, GroupError, Rpc};
 use hedgerow_protocol::{
@@ -151,7 +151,9 @@ impl Proxy {
         let committers = Arc::new(Committers::new(env.clone(), groups.clone()));
         let proxy = Self(Arc::new(Inner {
             budget: Budget::new(env.clone(), Arc::clone(groups.directory())),
-            cache_pool: CachePool::new(env.tuning().share(MemoryShare::Metacache)),
+            cache_pool: CachePool::new(
+                Knob::MetacacheBytes.of(env.tuning().share(MemoryShare::Metacache)),
+            ),
             client_cache: OnceLock::new(),
             dedup_pool: OnceLock::new(),
             metrics: IoMetrics::new(env.clone(), node),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use hedgerow_env::{BlobName, PlacementEpoch, Sequence, StoreId, event};
+use hedgerow_env::{BlobName, Knob, Phase, PlacementEpoch, Sequence, StoreId, event};
 use hedgerow_net::{CallOptions, Message, ServiceId};
 use hedgerow_protocol::{
     BlobHeader, Commit, CommitExtent, ConditionCause, HBlockRefusal, HBlockReply, HBlockRequest,
@@ -67,6 +67,7 @@ impl Attachment {
         container: &Container,
         unrecovered: &Unrecovered,
     ) -> Result<bool, IoError> {
+        let _phase = self.env.phase(Phase::StagedRecovery);
         let recovery = Recovery {
             attachment: self,
             container,
@@ -111,7 +112,7 @@ impl Recovery<'_> {
             self.report_loss(&reason);
         }
         let (blobs, mut writes) = (Vec::from_iter(seals.blobs()), 0);
-        for some in blobs.chunks(BLOBS_AT_ONCE) {
+        for some in blobs.chunks(Knob::SealPage.of(BLOBS_AT_ONCE)) {
             let recoveries = some.iter().map(|(sequence, copies)| {
                 let is_needed = seals.may_be_acknowledged(copies);
                 self.recover_blob(*sequence, copies, is_needed, accepts_loss)

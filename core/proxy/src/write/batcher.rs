@@ -10,7 +10,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use hedgerow_env::Instant;
+use hedgerow_env::{Instant, Knob};
 use hedgerow_protocol::{BLOB_BYTES_MAX, MOVED_MAX, UNIT_BYTES_MAX};
 
 /// The largest write that shares a blob: one unit.
@@ -84,7 +84,8 @@ impl<T> Batcher<T> {
     }
 
     fn is_full(&self) -> bool {
-        self.waiting.len() >= BATCH_WRITES_MAX || self.waiting_blocks >= BATCH_BLOCKS_MAX
+        self.waiting.len() >= Knob::BatchWrites.of(BATCH_WRITES_MAX)
+            || self.waiting_blocks >= BATCH_BLOCKS_MAX
     }
 
     /// Until when the next batch waits at most; `None` if it may go now.
@@ -110,7 +111,10 @@ impl<T> Batcher<T> {
                 .get(at)
                 .is_some_and(|(next, _)| next.start < range.end);
             let blocks = taken_blocks + (range.end - range.start);
-            if overlaps || writes.len() == BATCH_WRITES_MAX || blocks > BATCH_BLOCKS_MAX {
+            if overlaps
+                || writes.len() == Knob::BatchWrites.of(BATCH_WRITES_MAX)
+                || blocks > BATCH_BLOCKS_MAX
+            {
                 rest.push((range, write));
             } else {
                 taken_blocks = blocks;

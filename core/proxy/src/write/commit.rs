@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
-use hedgerow_env::{Env, GroupId};
+use hedgerow_env::{Env, GroupId, Knob};
 use hedgerow_net::{GroupClient, GroupError};
 use hedgerow_protocol::{ShardCommand, ShardOutcome};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
@@ -166,12 +166,15 @@ async fn run(
         let _served = hurry.notified().now_or_never();
         let mut row_bytes = first.row_bytes();
         let mut batch = vec![first];
-        while batch.len() < BATCH_COMMANDS && row_bytes < BATCH_ROW_BYTES {
+        while batch.len() < Knob::CommitBatch.of(BATCH_COMMANDS)
+            && row_bytes < Knob::PageBytes.of(BATCH_ROW_BYTES)
+        {
             let Ok(next) = queue.try_recv() else { break };
             row_bytes += next.row_bytes();
             batch.push(next);
         }
-        was_full = batch.len() == BATCH_COMMANDS || row_bytes >= BATCH_ROW_BYTES;
+        was_full = batch.len() == Knob::CommitBatch.of(BATCH_COMMANDS)
+            || row_bytes >= Knob::PageBytes.of(BATCH_ROW_BYTES);
         let groups = groups.clone();
         env.spawn("proxy-commit", async move {
             send(&groups, group, batch).await;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::select;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Instant, MemoryShare, PlacementEpoch, StoreId, event};
+use hedgerow_env::{Instant, Knob, MemoryShare, PlacementEpoch, StoreId, event};
 use hedgerow_protocol::IoStage;
 use tokio::sync::Notify;
 
@@ -43,7 +43,7 @@ impl Uncommitted {
     fn has_room(&self, now: Instant) -> bool {
         let oldest = self.blobs.values().next();
         let is_overdue = oldest.is_some_and(|(since, _)| now.since(*since) >= COMMIT_OVERDUE);
-        self.blobs.len() < UNCOMMITTED_MAX && !is_overdue
+        self.blobs.len() < Knob::UncommittedBlobs.of(UNCOMMITTED_MAX) && !is_overdue
     }
 
     fn add(&mut self, now: Instant, ranges: Vec<Range<u32>>) -> u64 {
@@ -150,7 +150,8 @@ impl Attachment {
             return None;
         }
         let bytes = attempt.frame.as_ref()?.header.payload_bytes();
-        let limit = tuning.share(MemoryShare::Replication) / SHARE_DIVISOR;
+        let limit =
+            Knob::UncommittedBytes.of(tuning.share(MemoryShare::Replication) / SHARE_DIVISOR);
         let held = HeldBytes::within(&self.committers.uncommitted_bytes, bytes, limit)?;
         let staged = self.stage(container, attempt.sequence, epoch, acknowledged)?;
         Some(EarlyReply {

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use hedgerow_env::Knob;
 use hedgerow_env::mutants::{Mutant, active};
 
 use super::edit::{Decided, Edit, Stop, ensure};
@@ -23,7 +24,7 @@ const TRIMMED_AT_ONCE: usize = 16;
 
 /// Holds work back that would open chunks, while too many are open.
 pub(super) fn check_open_chunks(edit: &Edit) -> Decided<()> {
-    match edit.state.open.len() < OPEN_CHUNKS_MAX {
+    match edit.state.open.len() < Knob::OpenChunks.of(OPEN_CHUNKS_MAX) {
         true => Ok(()),
         false => Err(Stop::Blocked("too much space is waiting to be freed")),
     }
@@ -54,7 +55,7 @@ pub(super) fn open(edit: &mut Edit, id: ChunkId) {
 
 /// Saves the first write of a new file a transaction.
 pub(super) fn open_first_chunk(edit: &mut Edit, inode: u64) -> Decided<()> {
-    if edit.state.open.len() < OPEN_CHUNKS_MAX / 2 {
+    if edit.state.open.len() < Knob::OpenChunks.of(OPEN_CHUNKS_MAX) / 2 {
         let id = ChunkId { inode, index: 0 };
         allocate(edit, id)?;
         open(edit, id);
@@ -69,10 +70,10 @@ pub(super) fn resize(edit: &mut Edit, number: u64, inode: &mut Inode, size: u64)
         return Ok(());
     }
     let chunks: Vec<_> = ChunkId::covering(number, &cut)
-        .take(TRIMMED_AT_ONCE + 1)
+        .take(Knob::TrimmedChunks.of(TRIMMED_AT_ONCE) + 1)
         .collect();
     let orphan = edit.orphan(number);
-    if chunks.len() <= TRIMMED_AT_ONCE
+    if chunks.len() <= Knob::TrimmedChunks.of(TRIMMED_AT_ONCE)
         && orphan.trim_from.is_none()
         && check_open_chunks(edit).is_ok()
     {

@@ -13,7 +13,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use hedgerow_env::event;
+use hedgerow_env::{Knob, event};
 use hedgerow_protocol::{ClusterView, RootCommand, Verdict, VerdictChange};
 
 use super::Drivers;
@@ -70,7 +70,10 @@ impl Drivers {
             for (at, report) in reports {
                 judge.hear(at, report);
             }
-            for batch in judge.judge(now, observed).chunks(BATCH_VERDICTS) {
+            for batch in judge
+                .judge(now, observed)
+                .chunks(Knob::VerdictBatch.of(BATCH_VERDICTS))
+            {
                 let logged = batch.iter().inspect(|one| self.log(&observed.view, one));
                 let commands = logged.map(|one| RootCommand::Judge(Box::new(one.clone())));
                 self.propose_root(commands.collect()).await;

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a page reads the disks' records only of the buckets that it may list.
 
+use hedgerow_env::Knob;
 use hedgerow_protocol::{
     BUCKET_PAGE_MAX, BucketEntry, BucketPage, BucketQuery, DiskRecord, Extensions,
 };
@@ -65,8 +66,8 @@ fn page(
     let mut found: Vec<(DiskRecord, Row)> = Vec::new();
     loop {
         from.push(0);
-        let rows = view.scan(&from, &end, SCAN_ROWS)?;
-        let is_last = rows.len() < SCAN_ROWS;
+        let rows = view.scan(&from, &end, Knob::RootPage.of(SCAN_ROWS))?;
+        let is_last = rows.len() < Knob::RootPage.of(SCAN_ROWS);
         for (key, value) in rows {
             from = key;
             let row = Row::decode(&value)?;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{TenantId, WallTime};
+use hedgerow_env::{Knob, TenantId, WallTime};
 use hedgerow_protocol::{
     DiskRecord, HOLDS_MAX, RefusalKind, RootOutcome, SnapshotId, SnapshotRecord,
     check_snapshot_name,
@@ -116,7 +116,7 @@ pub(super) fn expire(
     now: WallTime,
 ) -> Result<RootOutcome, Stop> {
     let mut deleted = Vec::new();
-    for (key, _) in expired(state, now, EXPIRE_STEP)? {
+    for (key, _) in expired(state, now, Knob::ExpireStep.of(EXPIRE_STEP))? {
         match live_snapshot(state, keys::snapshot_in(&key)?)? {
             Some((disk, snapshot)) => deleted.push(remove(state, &disk, snapshot)?),
             // Its disk is deleted, and the sweep has not come this far.

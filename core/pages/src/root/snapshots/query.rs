@@ -2,7 +2,7 @@
 //!
 //! Invariant: every answer fits one message.
 
-use hedgerow_env::{VirtualDiskId, WriterId};
+use hedgerow_env::{Knob, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
     DISK_PAGE_MAX, DiskAncestry, DiskEntries, DiskEntry, DiskRecord, DiskState, Extensions,
     PendingFlatten, ReadSource, SNAPSHOT_PAGE_MAX, SnapshotAnswer, SnapshotId, SnapshotQuery,
@@ -59,7 +59,7 @@ fn page(
     limit: u32,
     with_deleted: bool,
 ) -> Result<SnapshotAnswer, StateError> {
-    let limit = limit.clamp(1, SNAPSHOT_PAGE_MAX) as usize;
+    let limit = limit.clamp(1, Knob::RootAnswer.of(SNAPSHOT_PAGE_MAX)) as usize;
     let is_live = live_disk(view, disk)?.is_some();
     let mut is_left = is_live || with_deleted && reclaim::is_retained(view, disk)?;
     let (mut snapshots, mut after) = (Vec::new(), after);

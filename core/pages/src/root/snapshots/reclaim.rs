@@ -5,7 +5,7 @@
 //! a row of it that refers to an ancestor. A release therefore moves up a family by one disk for
 //! each command: the parent's own link waits for the prune or drop that the release began.
 
-use hedgerow_env::{GroupId, VirtualDiskId, WriterId};
+use hedgerow_env::{GroupId, Knob, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
     DiskRecord, DiskState, Flattening, GAPS_MAX, RootOutcome, SnapshotId, SnapshotRecord, WriterGap,
 };
@@ -107,7 +107,7 @@ fn begin_prune(state: &mut dyn Update, record: &DiskRecord) -> Result<(), StateE
     };
     let mut gaps: Vec<WriterGap> = Vec::new();
     let released = keys::of_disk(keys::RELEASED, disk);
-    for (key, _) in rows::first(state, &released, PRUNE_RELEASES_MAX)? {
+    for (key, _) in rows::first(state, &released, Knob::PruneReleases.of(PRUNE_RELEASES_MAX))? {
         let id = keys::snapshot_in(&key)?;
         if gaps.last().is_none_or(|gap| id.watermark > gap.next) {
             if gaps.len() == GAPS_MAX {
@@ -260,8 +260,12 @@ fn sweep_from(
     watermark: WriterId,
 ) -> Result<(), Stop> {
     let is_retained = is_retained(state, disk)?;
-    let snapshots = rows::snapshots_from(state, SnapshotId { disk, watermark }, SWEEP_STEP)?;
-    let mut is_unfinished = snapshots.len() == SWEEP_STEP;
+    let snapshots = rows::snapshots_from(
+        state,
+        SnapshotId { disk, watermark },
+        Knob::RootSweepStep.of(SWEEP_STEP),
+    )?;
+    let mut is_unfinished = snapshots.len() == Knob::RootSweepStep.of(SWEEP_STEP);
     let mut next = watermark;
     for mut snapshot in snapshots {
         next = WriterId(snapshot.id.watermark.0 + 1);
@@ -274,8 +278,12 @@ fn sweep_from(
         }
     }
     if !is_retained {
-        let marks = rows::first(state, &keys::of_disk(keys::RELEASED, disk), SWEEP_STEP)?;
-        is_unfinished |= marks.len() == SWEEP_STEP;
+        let marks = rows::first(
+            state,
+            &keys::of_disk(keys::RELEASED, disk),
+            Knob::RootSweepStep.of(SWEEP_STEP),
+        )?;
+        is_unfinished |= marks.len() == Knob::RootSweepStep.of(SWEEP_STEP);
         for (key, _) in marks {
             state.delete(&key)?;
         }

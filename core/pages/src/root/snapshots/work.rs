@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use hedgerow_env::{GroupId, VirtualDiskId};
+use hedgerow_env::{GroupId, Knob, VirtualDiskId};
 use hedgerow_protocol::{PendingPrune, PendingRevert, SnapshotAnswer};
 
 use super::rows::{self, Prune, Revert};
@@ -112,10 +112,10 @@ fn waiting(
 /// Answers `ShardWork`.
 pub(super) fn answer(view: &dyn View) -> Result<SnapshotAnswer, StateError> {
     let (mut prunes, mut reverts) = (Vec::new(), Vec::new());
-    for (key, _) in rows::first(view, &[keys::PRUNE], ANSWER_MAX)? {
+    for (key, _) in rows::first(view, &[keys::PRUNE], Knob::HistoryJobs.of(ANSWER_MAX))? {
         prunes.extend(prune(view, keys::disk_in(&key)?)?);
     }
-    for (key, _) in rows::first(view, &[keys::REVERT], ANSWER_MAX)? {
+    for (key, _) in rows::first(view, &[keys::REVERT], Knob::HistoryJobs.of(ANSWER_MAX))? {
         reverts.extend(revert(view, keys::disk_in(&key)?)?);
     }
     Ok(SnapshotAnswer::ShardWork { prunes, reverts })

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob};
 use hedgerow_protocol::{
     DedupAnswer, DedupQuery, DomainId, Hook, Located, MANIFEST_PAGE_ITEMS, Manifest, OrphanUsage,
     ShardReply,
@@ -70,7 +70,7 @@ struct Page {
 
 impl Page {
     fn has_room(&self) -> bool {
-        self.rows < MANIFEST_PAGE_ROWS && self.items < MANIFEST_PAGE_ITEMS
+        self.rows < Knob::ManifestPage.of(MANIFEST_PAGE_ROWS) && self.items < MANIFEST_PAGE_ITEMS
     }
 
     /// Returns the manifest's chunks.
@@ -92,8 +92,12 @@ impl Page {
         let end = after_prefix(&Put::new(keys::MANIFEST).container(blob.container).done());
         let mut last = key_of_name(keys::MANIFEST, blob);
         while chunks > 0 && self.has_room() {
-            let rows = view.scan(&after_prefix(&last), &end, SUCCESSORS_AT_ONCE)?;
-            let is_last = rows.len() < SUCCESSORS_AT_ONCE;
+            let rows = view.scan(
+                &after_prefix(&last),
+                &end,
+                Knob::ManifestPage.of(SUCCESSORS_AT_ONCE),
+            )?;
+            let is_last = rows.len() < Knob::ManifestPage.of(SUCCESSORS_AT_ONCE);
             for (key, value) in rows {
                 if chunks > 0 && self.has_room() {
                     chunks = chunks.saturating_sub(self.add(keys::name_of_key(&key)?, &value)?);
@@ -162,7 +166,7 @@ fn orphans(view: &dyn View, after: Option<ContainerId>) -> Result<DedupAnswer, S
     let first = keys::kind(keys::CONTAINER);
     let end = after_prefix(&first);
     let from = after.map_or(first, |last| after_prefix(&keys::container(last)));
-    let rows = view.scan(&from, &end, ORPHAN_PAGE_ROWS)?;
+    let rows = view.scan(&from, &end, Knob::ContainersPage.of(ORPHAN_PAGE_ROWS))?;
     let (own, mut usage, mut last) = (Own::of(view)?, OrphanUsage::default(), None);
     for (key, value) in &rows {
         let (container, row) = (keys::container_of_key(key)?, ContainerRow::decode(value)?);
@@ -172,6 +176,6 @@ fn orphans(view: &dyn View, after: Option<ContainerId>) -> Result<DedupAnswer, S
             usage.stored_bytes += row.stored_bytes;
         }
     }
-    let next = last.filter(|_| rows.len() == ORPHAN_PAGE_ROWS);
+    let next = last.filter(|_| rows.len() == Knob::ContainersPage.of(ORPHAN_PAGE_ROWS));
     Ok(DedupAnswer::Orphans { usage, next })
 }

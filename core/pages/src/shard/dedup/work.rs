@@ -3,7 +3,7 @@
 //! Invariant: one call reads a bounded number of rows, leaves out those that a split moves, and
 //! says where the next goes on.
 
-use hedgerow_env::BlobName;
+use hedgerow_env::{BlobName, Knob};
 use hedgerow_protocol::{DEDUP_ITEMS_MAX, HookChange, Pin};
 
 use super::rows::{self, QueuedHooks};
@@ -30,7 +30,7 @@ pub fn is_waiting(view: &dyn View) -> Result<bool, StateError> {
 /// [`StateError`].
 pub fn unpins(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<Pin>, StateError> {
     let (own, mut pins) = (Own::of(view)?, Vec::new());
-    for (key, _) in page(view, keys::UNPIN, cursor, DEDUP_ITEMS_MAX)? {
+    for (key, _) in page(view, keys::UNPIN, cursor, Knob::PinPage.of(DEDUP_ITEMS_MAX))? {
         let pin = rows::pin_of_key(&key)?;
         if own.has(pin.by.container) {
             pins.push(pin);
@@ -45,7 +45,12 @@ pub fn unpins(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<Pin>, StateErr
 /// [`StateError`].
 pub fn unconfirmed(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<(Pin, u64)>, StateError> {
     let (own, mut pins) = (Own::of(view)?, Vec::new());
-    for (key, value) in page(view, keys::UNCONFIRMED_PIN, cursor, DEDUP_ITEMS_MAX)? {
+    for (key, value) in page(
+        view,
+        keys::UNCONFIRMED_PIN,
+        cursor,
+        Knob::PinPage.of(DEDUP_ITEMS_MAX),
+    )? {
         let pin = rows::pin_of_key(&key)?;
         if own.has(pin.blob.container) {
             pins.push((pin, rows::number(&value)?));
@@ -61,7 +66,7 @@ pub fn unconfirmed(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<(Pin, u64
 pub fn hooks(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<HookChange>, StateError> {
     let (own, mut changes) = (Own::of(view)?, Vec::new());
     for (key, value) in page(view, keys::HOOK_QUEUE, cursor, DEDUP_ITEMS_MAX)? {
-        if changes.len() >= PAGE_HOOKS {
+        if changes.len() >= Knob::HookPage.of(PAGE_HOOKS) {
             *cursor = key;
             break;
         }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: each container index costs one seek, however many clones have a container there.
 
-use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, VirtualDiskId};
+use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, Knob, VirtualDiskId};
 use hedgerow_protocol::{CHAIN_LAYERS_MAX, HistoryAnswer};
 
 use crate::fields::after_prefix;
@@ -53,7 +53,7 @@ pub(super) fn indices(
         return Err(malformed(reason).into());
     }
     let (mut found, mut next, mut reads) = (Vec::new(), Some(from), 0);
-    while let Some(from) = next.filter(|_| reads < INDICES_PAGE_READS) {
+    while let Some(from) = next.filter(|_| reads < Knob::ContainersPage.of(INDICES_PAGE_READS)) {
         next = next_index(view, family, from)?;
         let Some(index) = next else { break };
         reads += 1;

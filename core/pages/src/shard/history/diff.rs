@@ -4,7 +4,7 @@
 //! same bytes of one unit, so a change is never missed; equal bytes that were written twice count
 //! as changed.
 
-use hedgerow_env::{BlobName, ContainerId};
+use hedgerow_env::{BlobName, ContainerId, Knob};
 use hedgerow_protocol::{ChangedBlocks, LayerView, MapTarget};
 
 use super::chain::{self, Seen};
@@ -105,7 +105,13 @@ pub(super) fn page(
     chains: (&[LayerView], &[LayerView]),
     (first, end): (u32, u32),
 ) -> Result<(Vec<ChangedBlocks>, Option<u32>), StateError> {
-    let compared = compare(view, container, chains, (first, end), DIFF_PAGE_ROWS)?;
+    let compared = compare(
+        view,
+        container,
+        chains,
+        (first, end),
+        Knob::DiffPage.of(DIFF_PAGE_ROWS),
+    )?;
     let mut changed: Vec<ChangedBlocks> = Vec::new();
     for difference in compared.differences {
         let next = ChangedBlocks {

@@ -5,7 +5,7 @@
 //! of a clone has never had an entry, so it has no history that the new entry could contradict.
 //! Relies on the proposer: its grant predates any deletion of the disk, whose prune makes gaps.
 
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob};
 use hedgerow_protocol::{
     BLOB_BYTES_MAX, Fill, HistoryAnswer, INHERITED_ROWS_FOLLOW, LEVEL_SERVICES, LayerView,
     MOVES_MAX, MapTarget, ShardOutcome, ShardRefusal,
@@ -34,7 +34,13 @@ pub(super) fn inherited(
     chain: &[LayerView],
     (first, end): (u32, u32),
 ) -> Result<HistoryAnswer, StateError> {
-    let seen = chain::resolve(view, container, chain, (first, end), INHERITED_PAGE_ROWS)?;
+    let seen = chain::resolve(
+        view,
+        container,
+        chain,
+        (first, end),
+        Knob::InheritedPage.of(INHERITED_PAGE_ROWS),
+    )?;
     let mut next = Some(seen.end).filter(|next| *next < end);
     let mut room = u64::from(BLOB_BYTES_MAX) / BLOCK_UNIT_BYTES;
     let mut extents = Vec::new();
@@ -44,7 +50,7 @@ pub(super) fn inherited(
             Some(owner) if owner.container() != container => entry.blocks.into(),
             _ => continue,
         };
-        if extents.len() == MOVES_MAX || room < copied_blocks {
+        if extents.len() == Knob::Moves.of(MOVES_MAX) || room < copied_blocks {
             next = Some(entry.first_block);
             break;
         }

@@ -5,7 +5,7 @@
 //! or delayed step removes nothing that one sees.
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerId, WriterId};
+use hedgerow_env::{ContainerId, Knob, WriterId};
 use hedgerow_protocol::{GAPS_MAX, Prune, ShardOutcome, ShardRefusal, WriterGap};
 
 use super::retention;
@@ -159,7 +159,12 @@ fn prune_history(
 ) -> Result<Option<Position>, StateError> {
     let prefix = row::prefix(at);
     let from = [&prefix, suffix].concat();
-    let rows = row::scan(apply.view(), &from, &after_prefix(&prefix), PAGE_ROWS)?;
+    let rows = row::scan(
+        apply.view(),
+        &from,
+        &after_prefix(&prefix),
+        Knob::PrunePage.of(PAGE_ROWS),
+    )?;
     budget.spend(rows.len());
     let is_unseen = |row: &&HistoryRow| gaps.contains(row.entry.version.writer, row.overwriter);
     for row in rows.iter().filter(is_unseen) {
@@ -168,7 +173,7 @@ fn prune_history(
         budget.spend(CHANGE_WORK);
     }
     Ok(match rows.last() {
-        Some(last) if rows.len() == PAGE_ROWS => {
+        Some(last) if rows.len() == Knob::PrunePage.of(PAGE_ROWS) => {
             let suffix = [&last.key(at)[prefix.len()..], &[0]].concat();
             Some(Position::History(suffix))
         }
@@ -185,7 +190,7 @@ fn prune_map(
     block: u32,
     budget: &mut Budget,
 ) -> Result<Option<Position>, StateError> {
-    let entries = map::page_from(apply.view(), at, block, PAGE_ROWS)?;
+    let entries = map::page_from(apply.view(), at, block, Knob::PrunePage.of(PAGE_ROWS))?;
     budget.spend(entries.len());
     for entry in &entries {
         if gaps.end_from(entry.version.writer) == Some(NEVER) {
@@ -194,7 +199,9 @@ fn prune_map(
             budget.spend(CHANGE_WORK);
         }
     }
-    let last = entries.last().filter(|_| entries.len() == PAGE_ROWS);
+    let last = entries
+        .last()
+        .filter(|_| entries.len() == Knob::PrunePage.of(PAGE_ROWS));
     Ok(last.map(|last| Position::Map(last.end())))
 }
 

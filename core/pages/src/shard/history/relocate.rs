@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, LayerId, WriterId};
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob, LayerId, WriterId};
 use hedgerow_protocol::{
     BLOB_BYTES_MAX, HistoryAnswer, MOVES_MAX, MapTarget, Move, RelocateRows, RowPosition,
     ShardOutcome, ShardRefusal,
@@ -40,18 +40,30 @@ fn page(
     };
     // The entry at the first block comes before the history rows there.
     let first_entry = (from.first_block).saturating_add(from.overwritten.is_some().into());
-    let entries = map::page_from(view, at, first_entry, SPARSE_STEP_ROWS + 1)?;
+    let entries = map::page_from(
+        view,
+        at,
+        first_entry,
+        Knob::SparsePage.of(SPARSE_STEP_ROWS) + 1,
+    )?;
     let overwriter = from.overwritten.unwrap_or_default();
     let first = row::key(at, DATA_CLASS, from.first_block, overwriter);
     let end = row::key(at, DATA_CLASS + 1, 0, WriterId(0));
-    let history = row::scan(view, &first, &end, SPARSE_STEP_ROWS + 1)?;
+    let history = row::scan(
+        view,
+        &first,
+        &end,
+        Knob::SparsePage.of(SPARSE_STEP_ROWS) + 1,
+    )?;
     let entries = entries.into_iter().map(|entry| positioned(entry, None));
     let history = history.into_iter();
     let history = history.map(|row| positioned(row.entry, Some(row.overwriter)));
     let mut rows: Vec<Row> = entries.chain(history).collect();
     rows.sort_by_key(|(position, _)| *position);
-    let next = rows.get(SPARSE_STEP_ROWS).map(|(position, _)| *position);
-    rows.truncate(SPARSE_STEP_ROWS);
+    let next = rows
+        .get(Knob::SparsePage.of(SPARSE_STEP_ROWS))
+        .map(|(position, _)| *position);
+    rows.truncate(Knob::SparsePage.of(SPARSE_STEP_ROWS));
     Ok((rows, next))
 }
 
@@ -79,7 +91,7 @@ pub(super) fn sparse(
         if known.get(&name) != Some(&true) {
             continue;
         }
-        if extents.len() == MOVES_MAX || room < u64::from(entry.blocks) {
+        if extents.len() == Knob::Moves.of(MOVES_MAX) || room < u64::from(entry.blocks) {
             next = Some(position);
             break;
         }

@@ -7,7 +7,7 @@
 //! Relies on the root: until every shard has finished, it admits no client or compactor, prunes
 //! nothing that the source sees, and raises the generation only to delete the disk.
 
-use hedgerow_env::{ContainerId, Sequence};
+use hedgerow_env::{ContainerId, Knob, Sequence};
 use hedgerow_protocol::{LayerView, MapTarget, Revert, ShardOutcome, ShardRefusal, Version};
 
 use super::diff::{self, Difference};
@@ -134,7 +134,13 @@ fn revert_blocks(
     budget: &mut Budget,
 ) -> Result<Option<u32>, StateError> {
     let (chains, range) = ((live, revert.source.as_slice()), (first, u32::MAX));
-    let compared = diff::compare(apply.view(), container, chains, range, PAGE_ROWS)?;
+    let compared = diff::compare(
+        apply.view(),
+        container,
+        chains,
+        range,
+        Knob::RevertPage.of(PAGE_ROWS),
+    )?;
     budget.spend(compared.parts + compared.differences.len() * CHANGE_WORK);
     let at = LayerAt::of(container, live[0].layer);
     for entry in entries_for(revert, &compared.differences) {
@@ -142,7 +148,7 @@ fn revert_blocks(
     }
     if compared.end < u32::MAX {
         // A page that stopped early has read its limit of rows, whether or not they were visible.
-        budget.spend(PAGE_ROWS);
+        budget.spend(Knob::RevertPage.of(PAGE_ROWS));
         return Ok(Some(compared.end));
     }
     Ok(None)

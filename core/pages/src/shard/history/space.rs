@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use hedgerow_env::{ContainerId, WriterId};
+use hedgerow_env::{ContainerId, Knob, WriterId};
 use hedgerow_protocol::{HistoryAnswer, LayerView, Lifetime, MapTarget};
 
 use super::chain;
@@ -35,7 +35,13 @@ pub(super) fn page(
     first: u32,
 ) -> Result<HistoryAnswer, StateError> {
     let at = LayerAt::of(container, chain[0].layer);
-    let mut live = chain::resolve(view, container, chain, (first, u32::MAX), SPACE_PAGE_ROWS)?;
+    let mut live = chain::resolve(
+        view,
+        container,
+        chain,
+        (first, u32::MAX),
+        Knob::UsagePage.of(SPACE_PAGE_ROWS),
+    )?;
     let (mut rows, end) = history_of(view, at, first, live.end)?;
     live.truncate(end);
     let mut inherited_blocks = 0;
@@ -81,8 +87,11 @@ fn history_of(
     let least = first.saturating_add(span).min(end);
     let near = (row::reach_back(DATA_CLASS, first), least);
     let mut rows = row::beginning_in(view, at, near, usize::MAX)?;
-    let further = row::beginning_in(view, at, (least, end), SPACE_PAGE_ROWS)?;
-    if let Some(last) = further.last().filter(|_| further.len() == SPACE_PAGE_ROWS) {
+    let further = row::beginning_in(view, at, (least, end), Knob::UsagePage.of(SPACE_PAGE_ROWS))?;
+    if let Some(last) = further
+        .last()
+        .filter(|_| further.len() == Knob::UsagePage.of(SPACE_PAGE_ROWS))
+    {
         end = last.entry.first_block;
     }
     rows.extend(further);

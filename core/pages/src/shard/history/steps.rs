@@ -3,7 +3,7 @@
 //! Invariants: a step ends when its budget is spent, and always makes progress; the shard keeps no
 //! cursor, so any step may be repeated; containers that a split moves are passed over.
 
-use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, VirtualDiskId};
+use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, Knob, VirtualDiskId};
 use hedgerow_protocol::{HistoryOutcome, ShardOutcome, ShardRefusal};
 
 use super::containers::{after, next_index};
@@ -87,7 +87,7 @@ pub(super) fn step<P: Within>(
     mut visit: impl FnMut(&mut Apply<'_>, ContainerId, P, &mut Budget) -> Stopped<P>,
 ) -> Result<ShardOutcome, StateError> {
     apply.write_back()?;
-    let mut budget = Budget(STEP_WORK);
+    let mut budget = Budget(Knob::HistoryStep.of(STEP_WORK));
     while budget.left() > 0 {
         let Some(index) = next_index(apply.view(), family, cursor.index)? else {
             return Ok(FINISHED);

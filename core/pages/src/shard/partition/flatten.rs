@@ -5,7 +5,7 @@
 //! and that begins the flattening anew. Ancestors' tombstones are copied too: a holder keeps its
 //! chain, and would otherwise see a grandparent's row once the parent is pruned.
 
-use hedgerow_env::ContainerId;
+use hedgerow_env::{ContainerId, Knob};
 use hedgerow_protocol::{HistoryOutcome, LayerView, ShardOutcome};
 
 use super::check_writable;
@@ -49,7 +49,7 @@ pub(super) fn step(
             copy_work += write_work(&key, Some(&inherited));
             copies.push((key.clone(), inherited));
         }
-        if merge.work() + copy_work >= STEP_WORK {
+        if merge.work() + copy_work >= Knob::HistoryStep.of(STEP_WORK) {
             next = Some([&key[..], &[0]].concat());
             break;
         }

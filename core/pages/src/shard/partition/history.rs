@@ -3,7 +3,7 @@
 //! Invariant: each call does a bounded amount of work, makes progress, and may be repeated.
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerId, WriterId};
+use hedgerow_env::{ContainerId, Knob, WriterId};
 use hedgerow_protocol::{LEVEL_GUARDS, LayerView, Revert, UNREVERTED_ROWS};
 
 use super::merge::{Merge, Merged, read_work};
@@ -65,7 +65,12 @@ fn prune_page(
     goes: impl Fn(&[u8], Vec<u8>) -> Result<bool, StateError>,
 ) -> Stopped {
     let (from, end) = ([prefix, suffix].concat(), after_prefix(prefix));
-    let (pairs, has_more) = tables::read_page(apply.view(), &from, &end, PRUNE_PAGE_ROWS)?;
+    let (pairs, has_more) = tables::read_page(
+        apply.view(),
+        &from,
+        &end,
+        Knob::PrunePage.of(PRUNE_PAGE_ROWS),
+    )?;
     let last = pairs.last().filter(|_| has_more);
     let next = last.map(|(key, _)| [&key[prefix.len()..], &[0]].concat());
     for (key, value) in pairs {

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use hedgerow_env::{ContainerId, WriterId};
+use hedgerow_env::{ContainerId, Knob, WriterId};
 use hedgerow_protocol::LayerView;
 
 use super::row::{self, Overwritten, Row};
@@ -155,7 +155,7 @@ impl Source {
         let end = end.map_or_else(|| after_prefix(&prefix), |end| row::live_key(self.at, end));
         let from = row::live_key(self.at, from);
         let (pairs, has_more) = tables::read_page(view, &from, &end, self.read_ahead)?;
-        self.read_ahead = (2 * self.read_ahead).min(READ_AHEAD_ROWS_MAX);
+        self.read_ahead = (2 * self.read_ahead).min(Knob::LongRows.of(READ_AHEAD_ROWS_MAX));
         for (mut key, value) in pairs {
             key.drain(..prefix.len());
             let row = Some(Row::decode(value)?).filter(|row| row.precedes(self.watermark));

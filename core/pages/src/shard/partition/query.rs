@@ -4,6 +4,7 @@
 //! bounded, and each one makes progress.
 
 use bytes::Bytes;
+use hedgerow_env::Knob;
 use hedgerow_protocol::{
     ROW_PAGE_BYTES_MAX, RowAnswer, RowPage, RowQuery, RowRead, RowScan, SCAN_ROWS_MAX,
     ShardRefusal, ShardReply, TRANSACTION_ROWS_MAX,
@@ -59,7 +60,7 @@ fn get(view: &dyn View, query: &RowQuery, keys: &[Bytes]) -> Result<Vec<Option<B
         let value = row.and_then(|row| row.content.into_value());
         bytes += value.as_ref().map_or(0, Vec::len);
         values.push(value.map(Bytes::from));
-        if bytes > ROW_PAGE_BYTES_MAX {
+        if bytes > Knob::PageBytes.of(ROW_PAGE_BYTES_MAX) {
             break;
         }
     }
@@ -70,7 +71,7 @@ fn scan(view: &dyn View, query: &RowQuery, scan: &RowScan) -> Result<RowPage, St
     if scan.limit == 0 {
         return Err(malformed("a scan asks for at least one row").into());
     }
-    let limit = scan.limit.min(SCAN_ROWS_MAX) as usize;
+    let limit = scan.limit.min(Knob::ScanRows.of(SCAN_ROWS_MAX)) as usize;
     let bounds = (&scan.from[..]).max(&scan.prefix[..]);
     let bounds = (bounds, after_keys_with(&scan.prefix));
     let mut merge = Merge::new(view, query.container, &query.chain, bounds);
@@ -90,8 +91,9 @@ fn scan(view: &dyn View, query: &RowQuery, scan: &RowScan) -> Result<RowPage, St
                 None => {}
             }
         }
-        is_full =
-            page.rows.len() == limit || bytes > ROW_PAGE_BYTES_MAX || merge.work() >= SCAN_WORK;
+        is_full = page.rows.len() == limit
+            || bytes > Knob::PageBytes.of(ROW_PAGE_BYTES_MAX)
+            || merge.work() >= Knob::ScanWork.of(SCAN_WORK);
     }
     Ok(page)
 }
