@@ -196,7 +196,7 @@ impl BlockClient {
         }
     }
 
-    async fn request(&mut self, request: Request) -> Completion {
+    pub(crate) async fn request(&mut self, request: Request) -> Completion {
         let (at, session) = match self.session().await {
             Ok(session) => session,
             Err(error) => {

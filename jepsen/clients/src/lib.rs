@@ -5,6 +5,7 @@
 //!
 //! Does not: start or hurt nodes (targets do), or judge (`hedgerow-jepsen` does).
 
+mod clones;
 mod device;
 mod device_url;
 mod disks;
@@ -23,6 +24,7 @@ use hedgerow_jepsen::run::workload::{BlockPlan, WorkloadPlan};
 use hedgerow_jepsen::run::{Client, Incident, TargetError};
 use hedgerow_net::Rpc;
 
+use clones::CloneClients;
 pub use device::{Device, DeviceAccess, DeviceClient, INITIATOR_NAME};
 pub use device_url::DeviceUrl;
 use disks::{DiskClient, DiskClients};
@@ -62,6 +64,18 @@ pub async fn await_cluster(
     Formation { env, rpc, address }.wait(nodes).await
 }
 
+fn block_clients(env: &Env, ends: &[Ends], plan: BlockPlan, has_registers: bool) -> BlockClients {
+    BlockClients {
+        env: env.clone(),
+        portals: Portals::new(ends.iter().map(|end| end.portal.clone()).collect()),
+        target_name: Arc::from(target_name(DISK).expect("a plain name")),
+        block_size: plan.block_size,
+        plan: Arc::new(plan),
+        wrong_answers: WrongAnswers::default(),
+        has_registers,
+    }
+}
+
 /// Makes the clients of a test.
 pub enum Clients {
     /// Of the workloads `block` and `cas-register`.
@@ -70,6 +84,8 @@ pub enum Clients {
     Disks(DiskClients),
     /// Of the workload `snapshot`.
     Snapshots(BlockClients, SnapshotClients),
+    /// Of the workload `clones`.
+    Clones(CloneClients),
 }
 
 impl Clients {
@@ -115,15 +131,7 @@ impl Clients {
             formation
                 .create_disk(DISK, (&block, has_registers), replication_factor, services)
                 .await?;
-            Ok::<_, TargetError>(BlockClients {
-                env: env.clone(),
-                portals: Portals::new(ends.iter().map(|end| end.portal.clone()).collect()),
-                target_name: Arc::from(target_name(DISK).expect("a plain name")),
-                block_size: block.block_size,
-                plan: Arc::new(block),
-                wrong_answers: WrongAnswers::default(),
-                has_registers,
-            })
+            Ok::<_, TargetError>(block_clients(env, ends, block, has_registers))
         };
         match workload {
             WorkloadPlan::Block(block) => Ok(Self::Block(blocks(block.clone(), false).await?)),
@@ -136,6 +144,12 @@ impl Clients {
                     blocks(block.clone(), false).await?,
                     snapshots,
                 ))
+            }
+            WorkloadPlan::Clones(block) => {
+                let blocks = block_clients(env, ends, block.clone(), false);
+                let copies_max = u8::try_from(nodes).unwrap_or(u8::MAX);
+                let clients = CloneClients::new(blocks, rpc, ends, copies_max, services);
+                Ok(Self::Clones(clients))
             }
             WorkloadPlan::DiskLifecycle(_) => Ok(Self::Disks(DiskClients {
                 env: env.clone(),
@@ -155,6 +169,7 @@ impl Clients {
     pub fn wrong_answers(&self) -> Vec<Incident> {
         let known = match self {
             Self::Block(shared) | Self::Snapshots(shared, _) => shared.wrong_answers.known(),
+            Self::Clones(shared) => shared.blocks.wrong_answers.known(),
             Self::Disks(_) => Vec::new(),
         };
         let incident = |text| Incident {
@@ -173,7 +188,7 @@ impl Clients {
             Self::Block(shared) | Self::Snapshots(shared, _) => {
                 u16::try_from(shared.portals.chosen()).ok()
             }
-            Self::Disks(_) => None,
+            Self::Disks(_) | Self::Clones(_) => None,
         }
     }
 
@@ -185,6 +200,7 @@ impl Clients {
                 Box::new(RegisterClient(BlockClient::new(shared.clone(), process)))
             }
             Self::Block(shared) => Box::new(BlockClient::new(shared.clone(), process)),
+            Self::Clones(shared) => Box::new(shared.clone()),
             Self::Disks(shared) => Box::new(DiskClient::new(shared.clone(), process)),
             Self::Snapshots(blocks, shared) => {
                 let blocks = BlockClient::new(blocks.clone(), process);

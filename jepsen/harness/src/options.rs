@@ -175,6 +175,7 @@ pub(crate) enum WorkloadName {
     DiskLifecycle,
     Snapshot,
     S3,
+    Clones,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -19,6 +19,8 @@ const KEYS: u32 = 5;
 const READS_PERCENT: u32 = 50;
 /// How unevenly things are chosen, if nobody says.
 const SKEW: u32 = 30;
+/// Blocks in use on each disk of the workload `clones`, if nobody says how many.
+const CLONED_BLOCKS: u64 = 32;
 /// New seeds are below this, so that they are easy to type again.
 const NEW_SEEDS: u64 = 1_000_000;
 
@@ -92,6 +94,14 @@ fn workload(options: &Options, random: &mut Random) -> WorkloadPlan {
             block.largest = SNAPSHOT_REQUEST_BLOCKS;
             WorkloadPlan::Snapshot(block)
         }
+        WorkloadName::Clones => {
+            let mut block = BlockPlan::draw(random, options.block_size, skew);
+            // The span that crosses the border of two containers.
+            block.hot = vec![block.hot[1]];
+            block.hot[0].count = options.blocks.unwrap_or(CLONED_BLOCKS);
+            block.reads_percent = reads_percent;
+            WorkloadPlan::Clones(block)
+        }
         WorkloadName::CasRegister => WorkloadPlan::CasRegister(registers),
         WorkloadName::S3 => WorkloadPlan::S3(registers),
         WorkloadName::DiskLifecycle => WorkloadPlan::DiskLifecycle(LifecyclePlan {
@@ -115,6 +125,7 @@ fn check_workload(options: &Options) -> anyhow::Result<()> {
     let (foreign, workload) = match options.workload() {
         WorkloadName::Block => (about_keys.to_vec(), "block"),
         WorkloadName::Snapshot => (about_keys.to_vec(), "snapshot"),
+        WorkloadName::Clones => ([&about_keys[..], &about_blocks[2..]].concat(), "clones"),
         WorkloadName::CasRegister => (about_blocks.to_vec(), "cas-register"),
         WorkloadName::S3 => (about_blocks.to_vec(), "s3"),
         WorkloadName::DiskLifecycle => {

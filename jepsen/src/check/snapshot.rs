@@ -51,21 +51,26 @@ fn add_access(blocks: &mut ByBlock, step: &Step<'_>) -> Result<(), HistoryError>
     let (invoke, complete) = (step.call.invoke, step.complete());
     let argument = step.argument.sequence().unwrap_or_default();
     let shape = "[first count tag] to write, [first count] to zero or read";
-    let (range, tag) = match (step.function(), argument) {
-        ("write", [first, count, tag]) => {
-            let tag = natural(tag).ok_or_else(|| step.refuse("a tag from 0", tag))?;
-            (range(step, first, count)?, Some(tag))
+    let tag = |tag| natural(tag).ok_or_else(|| step.refuse("a tag from 0", tag));
+    let (range, written) = match (step.function(), argument) {
+        ("write", [first, count, one]) => (range(step, first, count)?, Some(vec![tag(one)?])),
+        ("zero", [first, count]) => (range(step, first, count)?, Some(vec![ZEROS])),
+        ("clone" | "revert", [first, count, each, ..]) => {
+            let range = range(step, first, count)?;
+            let tags = (each.sequence()).filter(|all| all.len() as u64 == range.end - range.start);
+            let tags = tags.ok_or_else(|| step.refuse("a tag for each block", each))?;
+            (range, Some(tags.iter().map(tag).collect::<Result<_, _>>()?))
         }
-        ("zero", [first, count]) => (range(step, first, count)?, Some(ZEROS)),
-        ("read", [first, count, ..]) => (range(step, first, count)?, None),
+        ("read" | "snapshot-read", [first, count, ..]) => (range(step, first, count)?, None),
+        ("create" | "set-policy" | "flatten" | "delete" | "delete-snapshot", _) => return Ok(()),
         _ => return Err(step.refuse(shape, step.argument)),
     };
     if step.failed() {
         return Ok(());
     }
     let id = step.at as u64;
-    if let Some(tag) = tag {
-        for block in range {
+    if let Some(written) = written {
+        for (block, tag) in range.zip(written.into_iter().cycle()) {
             let access = BlockAccess::Write {
                 invoke,
                 complete,

@@ -75,6 +75,12 @@ pub(super) fn weigh(
         missing: Vec::new(),
     };
     coverage.missing = missing(&coverage);
+    for function in plan.workload.prepared_once() {
+        if coverage.succeeded.get(*function) == Some(&1) {
+            let text = format!("no {function} succeeded under load");
+            coverage.missing.push(text);
+        }
+    }
     coverage
 }
 

@@ -75,7 +75,10 @@ impl ScriptedOperation {
     /// # Errors
     /// A function that no workload has, or an argument that is no EDN.
     pub(super) fn operation(&self) -> Result<Operation, PlanError> {
-        let known = FUNCTIONS.iter().find(|known| **known == self.function);
+        let mut known = FUNCTIONS
+            .iter()
+            .chain(&super::workload::DiskChange::FUNCTIONS);
+        let known = known.find(|known| **known == self.function);
         let Some(function) = known else {
             let text = format!("no workload has the function {}", self.function);
             return Err(PlanError(text));

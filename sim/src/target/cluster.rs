@@ -69,7 +69,10 @@ impl SimCluster {
             racks: plan.racks,
             data_centres: 2,
             shards: SHARDS,
-            snapshots: matches!(plan.workload, WorkloadPlan::Snapshot(_)),
+            snapshots: matches!(
+                plan.workload,
+                WorkloadPlan::Snapshot(_) | WorkloadPlan::Clones(_)
+            ),
             ..Plan::plain()
         };
         Self {

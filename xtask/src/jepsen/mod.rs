@@ -86,6 +86,18 @@ const TESTS: &[Test] = &[
         ],
     ),
     quick(
+        "clones and reverts of disks with random policies",
+        (20, 3),
+        &[
+            "--workload=clones",
+            "--services=encryption,client-cache",
+            "--rate=400",
+            "--concurrency=24",
+            "--nemesis=restart",
+            "--seed=115",
+        ],
+    ),
+    quick(
         "objects over S3",
         (12, 3),
         &["--workload", "s3", "--nemesis", "restart", "--seed", "110"],

@@ -155,12 +155,26 @@ impl BlockPlan {
         is_stray.then(|| process / one_in)
     }
 
+    /// The blocks of `span` in a history that has several volumes of this size, one after the other.
+    pub(super) fn in_volume(&self, volume: u64, span: Span) -> Span {
+        let first = volume * (self.disk_bytes / u64::from(self.block_size)) + span.first;
+        Span { first, ..span }
+    }
+
+    /// The volume that has `span` of such a history, and where in it the span lies.
+    #[must_use]
+    pub fn volume_of(&self, span: Span) -> (u64, Span) {
+        let blocks = self.disk_bytes / u64::from(self.block_size);
+        let first = span.first % blocks;
+        (span.first / blocks, Span { first, ..span })
+    }
+
     fn hot_blocks(&self) -> u64 {
         self.hot.iter().map(|span| span.count).sum()
     }
 
     /// A range of some blocks of one hot span.
-    fn range(&self, random: &mut Random) -> Span {
+    pub(super) fn range(&self, random: &mut Random) -> Span {
         let mut place = skewed(random, self.hot_blocks(), self.skew);
         for span in &self.hot {
             if place < span.count {
@@ -181,7 +195,7 @@ impl BlockPlan {
     }
 
     /// A span in requests that the device takes.
-    fn pieces(&self, span: Span) -> Vec<Span> {
+    pub(super) fn pieces(&self, span: Span) -> Vec<Span> {
         let most = ((1 << 20) / u64::from(self.block_size)).clamp(1, *bounds::REQUEST_BLOCKS.end());
         let starts = (0..span.count).step_by(usize::try_from(most).expect("at most 256"));
         starts
@@ -210,7 +224,7 @@ impl BlockGenerator {
     }
 }
 
-fn operation(function: &'static str, span: Span, tag: Option<u64>) -> Operation {
+pub(super) fn operation(function: &'static str, span: Span, tag: Option<u64>) -> Operation {
     let numbers = [Some(span.first), Some(span.count), tag];
     let int = |number: u64| Value::Int(i64::try_from(number).expect("blocks and tags are counted"));
     Operation {

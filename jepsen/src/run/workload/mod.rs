@@ -4,6 +4,8 @@
 //! synchronous and draws from the stream it is given, so the same test asks the same questions.
 
 pub mod block;
+mod clones;
+mod disk_change;
 mod lifecycle;
 mod registers;
 mod snapshot;
@@ -17,6 +19,7 @@ use crate::check::Model;
 use crate::history::Value;
 
 pub use block::BlockPlan;
+pub use disk_change::{DiskChange, DrawnPolicy};
 pub use lifecycle::{DiskRequest, LifecyclePlan};
 pub use registers::RegisterPlan;
 pub use snapshot::{SNAPSHOT_REQUEST_BLOCKS, SNAPSHOTS_KEPT, SnapshotOperation};
@@ -35,6 +38,8 @@ pub enum WorkloadPlan {
     Snapshot(BlockPlan),
     /// Registers that are the objects of a bucket, which is also listed.
     S3(RegisterPlan),
+    /// Requests to disks of random policies, which are snapshotted, cloned and reverted meanwhile.
+    Clones(BlockPlan),
 }
 
 /// Hands out a test's operations.
@@ -59,6 +64,7 @@ impl WorkloadPlan {
             Self::DiskLifecycle(_) => "disk-lifecycle",
             Self::Snapshot(_) => "snapshot",
             Self::S3(_) => "s3",
+            Self::Clones(_) => "clones",
         }
     }
 
@@ -66,7 +72,7 @@ impl WorkloadPlan {
     #[must_use]
     pub fn model(&self) -> (Model, Option<Value>) {
         match self {
-            Self::Block(_) => (Model::Block, None),
+            Self::Block(_) | Self::Clones(_) => (Model::Block, None),
             Self::Snapshot(_) => (Model::Snapshot, None),
             Self::CasRegister(_) | Self::DiskLifecycle(_) | Self::S3(_) => {
                 (Model::CasRegister, None)
@@ -83,6 +89,7 @@ impl WorkloadPlan {
             Self::Block(plan) | Self::Snapshot(plan) => plan.check(),
             Self::CasRegister(plan) | Self::S3(plan) => plan.check(),
             Self::DiskLifecycle(plan) => plan.check(),
+            Self::Clones(plan) => clones::check(plan),
         }
     }
 
@@ -95,6 +102,19 @@ impl WorkloadPlan {
             Self::CasRegister(plan) | Self::S3(plan) => plan.takes(operation),
             Self::DiskLifecycle(plan) => plan.takes(operation),
             Self::Snapshot(plan) => snapshot::takes(plan, operation),
+            Self::Clones(_) => Err(PlanError(
+                "the operations of the workload clones depend on earlier answers, and cannot be \
+                 replayed; --plan repeats its faults"
+                    .to_owned(),
+            )),
+        }
+    }
+
+    /// Functions that succeed once in the preparation, and must do so again.
+    pub(super) fn prepared_once(&self) -> &'static [&'static str] {
+        match self {
+            Self::Clones(_) => &["clone", "revert"],
+            _ => &[],
         }
     }
 
@@ -107,6 +127,7 @@ impl WorkloadPlan {
             Self::DiskLifecycle(plan) => Box::new(lifecycle::Lifecycle::new(*plan)),
             Self::Snapshot(plan) => Box::new(snapshot::SnapshotGenerator::new(plan)),
             Self::S3(plan) => Box::new(registers::Registers::with_listings(*plan)),
+            Self::Clones(plan) => Box::new(clones::CloneGenerator::new(plan)),
         }
     }
 }
