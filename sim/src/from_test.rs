@@ -57,6 +57,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     (plan.clustered, plan.pair) = (false, false);
     plan.release = Release::default();
     plan.tunables = None;
+    (plan.knobs, plan.bursts, plan.aged) = Default::default();
     plan.abandonment.take_if(|one| one.node.0 >= test.nodes);
     plan.restoration.take_if(|one| one.node.0 >= test.nodes);
     for timed in &test.faults {

@@ -3,6 +3,7 @@
 mod again;
 mod determinism;
 mod duration;
+mod features;
 mod html;
 mod jobs;
 mod junit;
@@ -84,6 +85,8 @@ enum Command {
     Mutants,
     /// List the classes of faults that `--with` takes
     Classes,
+    /// Count the features that seeds draw: exit 1 if none of them has some feature
+    Features(features::Features),
 }
 
 /// `hedgerow-sim run`
@@ -138,6 +141,7 @@ fn main() -> ExitCode {
         Command::Determinism(determinism) => determinism.run(),
         Command::Trace(trace) => trace.run(),
         Command::Measure(measure) => measure.run(),
+        Command::Features(features) => features.run(),
         Command::Classes => {
             for class in Class::ALL {
                 say!("{:<17} {}", class.name(), class.description());

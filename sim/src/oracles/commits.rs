@@ -96,7 +96,13 @@ impl Commits {
                 }
                 self.follow(&topology);
                 let is_behind = self.is_behind(replica.group(), index);
-                self.judge(found.blobs, &topology, rule, sound, is_behind)?;
+                if sound {
+                    found
+                        .blobs
+                        .iter()
+                        .try_for_each(|held| has_quorum(cluster, held))?;
+                }
+                self.judge(found.blobs, &topology, rule, is_behind)?;
                 shared.add(found.shared);
             }
         }
@@ -128,7 +134,6 @@ impl Commits {
         found: Vec<Held>,
         topology: &Topology,
         rule: PlacementRule,
-        sound: bool,
         is_behind: bool,
     ) -> Result<(), Failure> {
         let mut epochs = BTreeMap::new();
@@ -141,16 +146,6 @@ impl Commits {
                 return Err(Failure::correctness(ORACLE, text));
             }
             let policies = (self.policies.iter()).filter(|_| container.disk == FIRST_DISK);
-            let quorums = (self.policies.iter())
-                .filter(|policy| container.disk == FIRST_DISK || policy.deduplication)
-                .map(Policy::write_quorum);
-            if sound && held.holders.len() < usize::from(quorums.fold(held.write_quorum, u8::min)) {
-                let text = format!(
-                    "{}: fewer copies than the write quorum: {held:?}",
-                    held.name
-                );
-                return Err(Failure::correctness(ORACLE, text));
-            }
             if !self.names.insert(held.name) || !stands || is_behind {
                 continue;
             }
@@ -176,6 +171,23 @@ impl Commits {
         }
         Ok(())
     }
+}
+
+/// A blob has the write quorum of its placement, or that of a policy which it had before.
+fn has_quorum(cluster: &Cluster, held: &Held) -> Result<(), Failure> {
+    let (family, is_shared) = (
+        held.name.container.family,
+        cluster.plan().policy.deduplication,
+    );
+    let former = (cluster.asked_copies().of(family, is_shared)).map(|copies| copies / 2 + 1);
+    if held.holders.len() >= usize::from(former.unwrap_or(u8::MAX).min(held.write_quorum)) {
+        return Ok(());
+    }
+    let text = format!(
+        "{}: fewer copies than the write quorum: {held:?}",
+        held.name
+    );
+    Err(Failure::correctness(ORACLE, text))
 }
 
 /// What a replica of a shard has, and at which index of its log; nothing if it does not answer.
@@ -300,7 +312,7 @@ mod tests {
                 let topology = topology(rack);
                 commits.follow(&topology);
                 let found = vec![held(sequence, holders)];
-                commits.judge(found, &topology, PlacementRule::RackAware, false, false)
+                commits.judge(found, &topology, PlacementRule::RackAware, false)
             };
             look(1, first).expect("nothing is known of its epoch yet");
             look(2, "a")
@@ -319,10 +331,10 @@ mod tests {
             let mut commits = Commits::default();
             assert!(!commits.is_behind(GroupId(1), 100));
             let first = vec![held(1, &[1, 3])];
-            commits.judge(first, &topology, rule, true, false).unwrap();
+            commits.judge(first, &topology, rule, false).unwrap();
             let is_behind = commits.is_behind(GroupId(1), index);
             let found = vec![held(2, &[1, 2])];
-            commits.judge(found, &topology, rule, true, is_behind)
+            commits.judge(found, &topology, rule, is_behind)
         };
         second_look(99).unwrap();
         second_look(101).unwrap_err();

@@ -3,7 +3,7 @@
 //! Oracle `registers`: each block's history is linearizable, and a snapshot is one instant of all
 //! blocks. Oracle `reservations`: no write of a preempted host takes effect after the answer.
 //!
-//! Invariants: every written value is unique, and 0 is a block that was never written; a
+//! Invariants: every written value is unique, and 0 is a block that is not mapped; a
 //! compare-and-write expects only a value that an answered operation has read or written.
 //! Does not: judge a miscompare, except that it has written nothing.
 
@@ -21,6 +21,8 @@ pub(crate) const RESERVATIONS: &str = "reservations";
 pub(crate) enum Access {
     Read,
     Write,
+    /// It writes 0.
+    Unmap,
     /// COMPARE AND WRITE, with the value that it expects.
     Swap(i64),
 }
@@ -58,7 +60,7 @@ impl Registers {
     /// Returns the operation's number, and the value that it must write.
     pub(crate) fn begin(&mut self, host: u64, block: usize, access: Access) -> (usize, i64) {
         let invoke = self.tick();
-        let value = invoke.cast_signed();
+        let value = invoke.cast_signed() * i64::from(access != Access::Unmap);
         self.entries.push(Entry {
             host,
             block,
@@ -137,7 +139,12 @@ impl Registers {
             let Some(&fence) = self.fences.get(&entry.host) else {
                 continue;
             };
-            if entry.ending != Ending::Ok && !read.contains(&entry.value) {
+            if entry.access == Access::Unmap && entry.ending != Ending::Ok {
+                // No read tells whose zeros it found.
+                if entry.invoke > fence {
+                    entry.ending = Ending::Fail;
+                }
+            } else if entry.ending != Ending::Ok && !read.contains(&entry.value) {
                 entry.ending = Ending::Fail;
             } else if entry.invoke > fence {
                 return Err(format!("preempted at {fence}, a host wrote: {entry:?}"));
@@ -155,8 +162,11 @@ impl Registers {
         let newest = values.iter().copied().max().unwrap_or(0).cast_unsigned();
         let writes = || (self.entries.iter()).filter(|entry| entry.access != Access::Read);
         for (block, value) in values.iter().enumerate() {
-            let held = writes().find(|write| write.value == *value);
-            let Some(held_from) = held.map_or(Some(0), |write| write.complete) else {
+            let mut held = writes().filter(|write| {
+                (write.block, write.value) == (block, *value) && write.ending != Ending::Fail
+            });
+            let latest = |at: u64, write: &Entry| Some(at.max(write.complete?));
+            let Some(held_from) = held.try_fold(0, latest) else {
                 continue;
             };
             let is_missed = |write: &&Entry| {
@@ -193,7 +203,7 @@ fn call(process: u64, entry: &Entry) -> Call {
     let value = Value::Int(entry.value);
     let (function, answer) = match entry.access {
         Access::Read => ("read", value),
-        Access::Write => ("write", value),
+        Access::Write | Access::Unmap => ("write", value),
         Access::Swap(old) => ("cas", Value::Vector(vec![Value::Int(old), value])),
     };
     Call {
@@ -202,7 +212,7 @@ fn call(process: u64, entry: &Entry) -> Call {
         key: Some(Value::Int(entry.block.try_into().expect("few blocks"))),
         argument: match entry.access {
             Access::Read => Value::Nil,
-            Access::Write | Access::Swap(_) => answer.clone(),
+            Access::Write | Access::Unmap | Access::Swap(_) => answer.clone(),
         },
         answer,
         ending: entry.ending,

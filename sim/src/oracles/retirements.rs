@@ -68,15 +68,13 @@ impl Retirements {
         }
         self.stores = Stores::of(cluster, &views);
         let stores = self.stores.and(&before.stores);
-        let mut fewest = usize::from(cluster.plan().fewest_copies());
-        if cluster.plan().has_clones() {
-            // Those operators draw the policies of their disks as they go, with two copies or more.
-            fewest = fewest.min(2);
-        }
+        let is_shared = cluster.plan().policy.deduplication;
+        let fewest =
+            |blob: &Held| (cluster.asked_copies()).of(blob.name.container.family, is_shared);
         for (_, now) in held(cluster.world(), cluster).await {
             let earlier = before.blobs.get(&now.name);
             if let Some(earlier) = earlier
-                && let Some(left) = left_early(earlier, &now, &stores, fewest)
+                && let Some(left) = left_early(earlier, &now, &stores, fewest(&now))
             {
                 let dead = &stores.dead;
                 let text =
@@ -92,14 +90,15 @@ impl Retirements {
     }
 }
 
-/// The live holder whose leaving cost the blob a copy that its policy asks for. No policy of the
-/// run asks for fewer than `fewest`.
-fn left_early(before: &Held, now: &Held, stores: &Stores, fewest: usize) -> Option<StoreId> {
-    let copies = match now.epoch.0.checked_sub(before.epoch.0)? {
-        0 => return None,
-        1 => before.writable.len().min(now.writable.len()),
+/// The live holder whose leaving cost the blob a copy that its policy asks for. If that policy may
+/// have changed, it has never asked for fewer than `fewest`.
+fn left_early(before: &Held, now: &Held, stores: &Stores, fewest: Option<u8>) -> Option<StoreId> {
+    let seen = before.writable.len().min(now.writable.len());
+    let copies = match (now.epoch.0.checked_sub(before.epoch.0)?, fewest) {
+        (0, _) => return None,
         // A placement in between may have had another policy.
-        _ => fewest,
+        (2.., Some(fewest)) => seen.min(fewest.into()),
+        _ => seen,
     };
     let live = || (before.holders.iter()).filter(|store| stores.live.contains(store));
     let left = live().find(|store| !now.holders.contains(store))?;
@@ -128,7 +127,7 @@ mod tests {
             live: ids(&[1, 2, 3, 4]).into_iter().collect(),
             dead: [StoreId(9)].into(),
         };
-        left_early(&held(2, before), &held(3, after), &stores, 3).is_some()
+        left_early(&held(2, before), &held(4, after), &stores, Some(3)).is_some()
     }
 
     #[test]

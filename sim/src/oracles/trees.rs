@@ -14,19 +14,32 @@ use std::ops::Range;
 use bytes::Bytes;
 use hedgerow_namespace::files::{FileHandle, FileKind};
 
-/// The start of a file, and two boundaries between chunks.
-pub(crate) const WINDOWS: [Range<u64>; 3] = [
+/// The start of a file, and three boundaries between chunks.
+pub(crate) const WINDOWS: [Range<u64>; 4] = [
     0..12 << 10,
     60 << 10..68 << 10,
     (1 << 40) - (2 << 10)..(1 << 40) + (2 << 10),
+    (1 << 41) - (300 << 10)..(1 << 41) + (724 << 10),
 ];
-const WINDOW_BYTES: usize = 24 << 10;
-static ZEROS: [u8; WINDOW_BYTES] = [0; WINDOW_BYTES];
+/// The one that is as long as the largest WRITE. It is the last, so that few files reach it.
+pub(crate) const LARGE_WINDOW: usize = 3;
+static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 
-/// How many bytes of the windows lie before `offset`.
-fn place(offset: u64) -> usize {
-    let before = |window: &Range<u64>| offset.clamp(window.start, window.end) - window.start;
-    usize::try_from(WINDOWS.iter().map(before).sum::<u64>()).expect("the windows are small")
+/// How many bytes of `window` lie before `offset`.
+fn place(window: &Range<u64>, offset: u64) -> usize {
+    let before = offset.clamp(window.start, window.end) - window.start;
+    usize::try_from(before).expect("the windows are small")
+}
+
+/// The number of the window that has `offset`, and how many of its bytes lie before that.
+fn locate(offset: u64) -> (usize, usize) {
+    let number = WINDOWS.iter().position(|window| offset < window.end);
+    let number = number.expect("only windows are read and written");
+    (number, place(&WINDOWS[number], offset))
+}
+
+fn zeros(window: &Range<u64>) -> Bytes {
+    Bytes::from_static(&ZEROS[..place(window, window.end)])
 }
 
 /// Bytes within one window.
@@ -58,8 +71,8 @@ pub(crate) struct File {
     pub(crate) target: Bytes,
     /// Of a regular file.
     pub(crate) size: u64,
-    /// Its windows, one after the other; zero beyond the size.
-    bytes: Bytes,
+    /// By window; zero beyond the size.
+    bytes: [Bytes; WINDOWS.len()],
     /// Writes in flight, and for ever those of which an unanswered copy may still run.
     pub(crate) loose: Vec<Write>,
 }
@@ -72,28 +85,37 @@ impl File {
             handle: None,
             target: Bytes::new(),
             size: 0,
-            bytes: Bytes::from_static(&ZEROS),
+            bytes: WINDOWS.each_ref().map(zeros),
             loose: Vec::new(),
         }
     }
 
     pub(crate) fn write(&mut self, write: &Write) {
-        let mut bytes = self.bytes.to_vec();
-        bytes[place(write.offset)..place(write.end())].copy_from_slice(&write.data);
-        self.bytes = bytes.into();
+        let (number, at) = locate(write.offset);
+        let mut bytes = self.bytes[number].to_vec();
+        bytes[at..][..write.data.len()].copy_from_slice(&write.data);
+        self.bytes[number] = bytes.into();
         self.size = self.size.max(write.end());
     }
 
     pub(crate) fn resize(&mut self, size: u64) {
-        let mut bytes = self.bytes.to_vec();
-        bytes[place(size)..].fill(0);
-        (self.bytes, self.size) = (bytes.into(), size);
+        for (window, bytes) in WINDOWS.iter().zip(&mut self.bytes) {
+            if size <= window.start {
+                *bytes = zeros(window);
+            } else if size < window.end {
+                let mut cut = bytes.to_vec();
+                cut[place(window, size)..].fill(0);
+                *bytes = cut.into();
+            }
+        }
+        self.size = size;
     }
 
     /// Whether a read at `offset` may return `data`.
     pub(crate) fn admits_bytes(&self, offset: u64, data: &[u8]) -> Result<(), String> {
-        let own = &self.bytes[place(offset)..][..data.len()];
-        if own == data {
+        let (number, at) = locate(offset);
+        let own = &self.bytes[number][at..][..data.len()];
+        if std::ptr::eq(own, data) || own == data {
             return Ok(());
         }
         for (offset, (own, found)) in (offset..).zip(own.iter().zip(data)) {
@@ -121,10 +143,8 @@ impl File {
             let (size, least) = (seen.size, self.size);
             return Err(format!("its size is {size}, not {least} to {largest}"));
         }
-        WINDOWS.iter().try_for_each(|window| {
-            let data = &seen.bytes[place(window.start)..place(window.end)];
-            self.admits_bytes(window.start, data)
-        })
+        (WINDOWS.iter().zip(&seen.bytes))
+            .try_for_each(|(window, data)| self.admits_bytes(window.start, data))
     }
 }
 

@@ -20,7 +20,6 @@ use super::residences::Flash;
 use super::run::nanoseconds;
 use super::script::Script;
 use super::survival::Survival;
-use super::upgrades::Release;
 
 /// Of so many mixed seeds one has its settings changed.
 const ONE_CONFIGURES_OF: u64 = 2;
@@ -131,7 +130,7 @@ impl Plan {
     }
 
     fn is_due(&self, class: Class, random: &mut Random, one_of: u64, wanted: &[Class]) -> bool {
-        class.is_due(random, one_of, wanted) && self.release == Release::Newest
+        class.is_due(random, one_of, wanted) && self.has_features()
     }
 
     fn add_action(&mut self, at_ns: u64, deed: OperatorOp) {
@@ -169,15 +168,14 @@ pub(super) fn draw_policies(random: &mut Random, plan: &mut Plan, wanted: &[Clas
     let hosts = u8::try_from(hosts.count()).unwrap_or(u8::MAX);
     let has_losses = !plan.losses.is_empty();
     let rots = (plan.faults.iter()).any(|fault| matches!(fault.action, FaultAction::RotCopies(_)));
-    let is_damaged = !Survival::of(&Script::from(plan.clone()))
-        .damaged()
-        .is_empty();
-    let least = if has_losses || rots || is_damaged {
-        2
-    } else {
-        1
-    };
-    let most = (hosts - 2 * u8::from(has_losses)).clamp(least, 5);
+    let damaged = Survival::of(&Script::from(plan.clone())).damaged().len();
+    let struck = (damaged + usize::from(has_losses)).max(rots.into());
+    // No change makes the plan's damage unsurvivable.
+    let [enough, _] = plan.workload_copies();
+    let least = u8::try_from(2 * struck)
+        .unwrap_or(u8::MAX)
+        .clamp(1, enough.max(2));
+    let most = (hosts - 2 * u8::from(has_losses)).min(5).max(least);
     for _ in 0..=random.below(3) {
         let mut edit = PolicyEdit::default();
         match random.below(6) {

@@ -114,7 +114,7 @@ classes! {
     Snapshots = "snapshots",
     /// Objects are written, read, listed and deleted in buckets that are snapshotted and cloned.
     Objects = "objects",
-    /// Disks deduplicate and their clients write duplicates; in half of the seeds each they encrypt and cache.
+    /// Disks deduplicate and their clients write duplicates; some also encrypt or cache.
     Services = "services",
     /// HDD pools have their journals and read caches on flash, and containers move between tiers by use.
     Tiers = "tiers",
@@ -124,6 +124,12 @@ classes! {
     Clustered = "clustered",
     /// Two proxies are an active/passive pair, which is paused and failed over under such hosts.
     Pair = "pair",
+    /// Page sizes, batch limits and cache budgets are tiny.
+    SmallLimits = "small-limits",
+    /// Many clients write at once, and crashes wait for staged recovery, pins, prunes and reverts.
+    Bursts = "bursts",
+    /// Small pools are 60 to 95 % live and are overwritten several times, with snapshots that rotate.
+    Aged = "aged",
 }
 
 impl Class {
@@ -174,6 +180,9 @@ impl Class {
                 | Self::Files
                 | Self::Clustered
                 | Self::Pair
+                | Self::SmallLimits
+                | Self::Bursts
+                | Self::Aged
         )
     }
 }

@@ -21,6 +21,7 @@ use crate::oracles::references::References;
 use crate::oracles::staging::StagedWrites;
 use crate::world::{DiskIndex, NBD_PORT, NodeIndex, NodeSpec, Strike, World};
 
+use super::asked_copies::AskedCopies;
 use super::caches;
 use super::clients::{Agents, run_agents};
 use super::gone::Gone;
@@ -71,6 +72,7 @@ struct Inner {
     agents: Option<Arc<Agents>>,
     openings: Openings,
     alarm: Alarm,
+    asked_copies: AskedCopies,
     key_server: Arc<KeyServer>,
     gone: Mutex<Gone>,
 }
@@ -101,10 +103,12 @@ struct Manner {
 impl Manner {
     /// Small and quick, so that rare things happen within half a minute.
     fn scenario(plan: &Plan) -> Self {
+        let journal_bytes = plan.tunables.map_or(0, |tunables| tunables.journal_bytes());
+        let roomy_bytes = (2 * journal_bytes).max(256 << 20);
         let plain = Self {
             first_number: 0,
             spares: 0,
-            pool_bytes: 256 << 20,
+            pool_bytes: plan.aged.map_or(roomy_bytes, |aged| aged.pool_bytes),
             // As many heartbeats to an election as by default.
             timing: GroupTiming {
                 heartbeat: Duration::from_millis(333),
@@ -155,6 +159,7 @@ impl Cluster {
     }
 
     fn start_all(world: &World, plan: &Plan, manner: Manner, agents: Option<Arc<Agents>>) -> Self {
+        plan.knobs.apply();
         let mut indexes = Vec::new();
         for number in 0..plan.nodes {
             let rack = number % plan.racks;
@@ -202,6 +207,7 @@ impl Cluster {
             agents,
             openings: Openings::default(),
             alarm: Alarm::default(),
+            asked_copies: AskedCopies::default(),
             key_server: Arc::default(),
             gone: Mutex::default(),
         }));
@@ -238,6 +244,11 @@ impl Cluster {
     pub(super) fn release(&self, index: NodeIndex) -> Release {
         let releases = self.0.releases.lock().expect("no panic under this lock");
         releases.get(&index).copied().unwrap_or(self.0.plan.release)
+    }
+
+    /// Whether every node runs as the newest release, or will from its next start on.
+    pub(super) fn is_upgraded(&self) -> bool {
+        (self.0.indexes.iter()).all(|index| self.release(*index) == Release::Newest)
     }
 
     /// Single calls of disks are struck, at any time, and the disks of the plan's faults that are lost with all
@@ -368,6 +379,11 @@ impl Cluster {
     /// What tasks in the background have found wrong.
     pub(super) fn alarm(&self) -> &Alarm {
         &self.0.alarm
+    }
+
+    /// What policies have been asked for.
+    pub(crate) fn asked_copies(&self) -> &AskedCopies {
+        &self.0.asked_copies
     }
 
     /// The key service of all nodes.

@@ -289,38 +289,7 @@ impl Draw<'_> {
             }
             Class::SwappedDisks => self.swap(at_ns),
             Class::MisplacedWrites => self.misplace(at_ns),
-            Class::ScatteredRot
-            | Class::Specialists
-            | Class::Operators
-            | Class::Phases
-            | Class::Shapes
-            | Class::Extremes
-            | Class::BackgroundKnobs
-            | Class::CrashLoops
-            | Class::Additions
-            | Class::SeveralDisks
-            | Class::Places
-            | Class::ClientLinks
-            | Class::Outage
-            | Class::Lulls
-            | Class::Beyond
-            | Class::LargeIo
-            | Class::Nbd
-            | Class::PermanentLoss
-            | Class::Settings
-            | Class::PolicyChanges
-            | Class::Maintenance
-            | Class::Management
-            | Class::Snapshots
-            | Class::Objects
-            | Class::Services
-            | Class::Tiers
-            | Class::Files
-            | Class::Clustered
-            | Class::Pair
-            | Class::RollingUpgrade => {
-                assert!(!class.is_damage(), "only damage is drawn here");
-            }
+            _ => assert!(!class.is_damage(), "every class of damage is drawn here"),
         }
     }
 

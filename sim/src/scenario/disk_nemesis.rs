@@ -73,7 +73,7 @@ pub(super) fn draw(random: &mut Random, ground: Ground, replication_factor: u8) 
     if !random.chance(2, 3) {
         return Drawn::default();
     }
-    let budget = survival::budget(replication_factor, ground.nodes);
+    let budget = survival::blob_budget(replication_factor);
     let count = if random.chance(1, 8) {
         budget + 1 + random.index(usize::from(ground.nodes) - budget)
     } else {

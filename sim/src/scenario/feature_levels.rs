@@ -68,9 +68,7 @@ impl LevelOperator<'_> {
 
     /// Finalises a rolling upgrade whose restarts are over, if it left no node behind.
     pub(super) async fn finalise(&self) {
-        let is_upgraded = |index| self.cluster.release(index) == Release::Newest;
-        let indexes = self.cluster.indexes();
-        if self.plan.release != Release::Earlier || !indexes.into_iter().all(is_upgraded) {
+        if self.plan.release == Release::Newest || !self.cluster.is_upgraded() {
             return;
         }
         self.until(|groups| async move { groups.finalise(FEATURE_LEVEL, ASK_TIMEOUT).await.ok() })

@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use hedgerow_env::{ContainerId, MapEpoch, PlacementEpoch};
+use hedgerow_protocol::LEVEL_GUARDS;
 
 use crate::oracles::census::Census;
 use crate::oracles::drains::Drains;
@@ -113,6 +114,10 @@ async fn look(
     let census = Census::take(cluster).await.map_err(blame("rest"))?;
     if !census.view.state.can_heal() {
         return Ok(false);
+    }
+    if census.view.state.feature_level < LEVEL_GUARDS {
+        // At these levels shards learn of a new clone when a report is asked for, as monitoring does.
+        drop(report::check(cluster, &census).await);
     }
     let (now_ns, epochs) = (cluster.world().now_ns(), epochs(&census));
     let before = standing.take_if(|(before, _)| *before != epochs);

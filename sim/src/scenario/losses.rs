@@ -2,8 +2,9 @@
 //! repaired; once the cluster has healed, a second loss follows.
 //!
 //! A plan says what kind of thing is lost, and [`victims`](super::victims) picks it during the run.
-//! Invariant: a loss uses up what is [survivable](super::survival), so these plans damage no disk
-//! in any other way.
+//! Invariant: a loss and the plan's other damage are [survivable](super::survival) together. With
+//! three copies that leaves [scattered rot](super::scattered_rot) alone; with more, whole nodes may
+//! also lose blobs.
 
 use hedgerow_env::Random;
 use hedgerow_protocol::PlacementRule;
@@ -21,9 +22,9 @@ use super::survival::Survival;
 use super::upgrades::Release;
 
 /// One of so many mixed seeds has losses, if it has no damage and no upgrade to give up for them.
-const ONE_OF: u64 = 2;
+const ONE_OF: u64 = 3;
 /// And one of so many of the others.
-const ONE_OF_OTHERS: u64 = 4;
+const ONE_OF_OTHERS: u64 = 6;
 const MILLISECOND_NS: u64 = 1_000_000;
 
 /// What is lost.
@@ -195,10 +196,11 @@ fn make_survivable(plan: &mut Plan, loss: Loss) {
         }
     }
     plan.racks = plan.racks.max(3);
+    let [fewest, most] = plan.workload_copies();
     let (rule, has_sites) = (plan.policy.placement, plan.data_centres > 1);
     for action in &mut plan.operators {
         if let OperatorOp::Create { policy, .. } = &mut action.deed {
-            policy.replication_factor = policy.replication_factor.clamp(2, 3);
+            policy.replication_factor = policy.replication_factor.clamp(fewest, most);
             // A rack-aware disk could be restricted to a data centre that has just lost its nodes.
             policy.placement = match has_sites {
                 true => PlacementRule::DataCentreAware,
@@ -208,27 +210,35 @@ fn make_survivable(plan: &mut Plan, loss: Loss) {
     }
     plan.release = Release::Newest;
     (plan.operators).retain(|action| !matches!(action.deed, OperatorOp::Restart { .. }));
-    let unstruck = Survival::new(plan);
+    let mut survival = Survival::new(plan);
+    survival.lose();
     let replaces = matches!(loss.repair, Repair::Replace { .. });
     for faults in [&mut plan.formation, &mut plan.faults] {
-        faults.retain(|fault| !is_excluded(fault, &unstruck, replaces));
+        faults.retain(|fault| admit(fault, &mut survival, replaces));
     }
     // These name nodes that may be gone, and leaving them out pays for the second loss.
     (plan.outage, plan.mix_up, plan.abandonment) = (None, None, None);
     (plan.restoration, plan.last_disk) = (None, None);
 }
 
-fn is_excluded(fault: &TimedFault, unstruck: &Survival, replaces: bool) -> bool {
-    let mut survival = unstruck.clone();
-    survival.strikes(&fault.action);
+/// Whether the fault may strike beside those in `survival`, which then has it too.
+fn admit(fault: &TimedFault, survival: &mut Survival, replaces: bool) -> bool {
+    let mut struck = survival.clone();
+    struck.strikes(&fault.action);
+    let is_admitted = struck.is_survivable() && !is_excluded(fault, replaces);
+    if is_admitted {
+        *survival = struck;
+    }
+    is_admitted
+}
+
+fn is_excluded(fault: &TimedFault, replaces: bool) -> bool {
     match fault.action.innermost() {
-        FaultAction::RotCopies(_) | FaultAction::SwapDisks(..) => true,
-        FaultAction::AtPhase(.., faults) => {
-            (faults.iter()).any(|fault| is_excluded(fault, unstruck, replaces))
-        }
+        FaultAction::SwapDisks(..) => true,
+        FaultAction::AtPhase(.., faults) => faults.iter().any(|one| is_excluded(one, replaces)),
         // An empty node is right to refuse its first start on a full disk.
-        FaultAction::Disk(_, rules) if replaces && rules.capacity_bytes.is_some() => true,
-        _ => !survival.damaged().is_empty(),
+        FaultAction::Disk(_, rules) => replaces && rules.capacity_bytes.is_some(),
+        _ => false,
     }
 }
 
@@ -237,18 +247,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ordinary_seeds_have_every_kind_of_loss_and_no_other_damage() {
+    fn ordinary_seeds_have_every_kind_of_loss_and_some_have_bad_sectors_too() {
         let plans = (0..1_000).map(Plan::draw);
         let plans: Vec<Plan> = plans.filter(|plan| !plan.losses.is_empty()).collect();
         assert!((100..250).contains(&plans.len()), "{} of 1000", plans.len());
         for scope in [Scope::Disk, Scope::Node, Scope::Rack, Scope::DataCentre] {
             assert!(plans.iter().any(|plan| plan.losses[0].scope == scope));
         }
+        let rots = |fault: &TimedFault| matches!(fault.action, FaultAction::RotCopies(_));
+        assert!(plans.iter().any(|plan| plan.faults.iter().any(rots)));
+        let mut damaged = 0;
         for plan in plans {
             let seed = plan.seed;
             let survival = Survival::of(&Script::from(plan));
-            assert!(survival.damaged().is_empty(), "seed {seed}");
             assert!(survival.bears_a_loss(), "seed {seed}");
+            damaged += survival.damaged().len();
         }
+        assert!(damaged > 0);
     }
 }

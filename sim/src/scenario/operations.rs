@@ -152,6 +152,8 @@ pub struct Operations {
     /// Blocks of the largest operation, in a plan that has large ones.
     large_blocks: Option<u64>,
     pause_ms: u64,
+    /// Operations begin at multiples of `pause_ms`.
+    bursts: bool,
     /// Of so many changes one is no write but zeroes; in some seeds every other.
     one_zeroes_of: u64,
     /// Of so many writes one is cancelled; in some seeds every other.
@@ -188,6 +190,7 @@ impl Operations {
             small_blocks: plan.small_blocks(),
             large_blocks: plan.large_io.then(|| plan.most_blocks()),
             pause_ms: u64::try_from(plan.pause.as_millis()).expect("a pause is short"),
+            bursts: plan.bursts,
             listed,
             list: list.unwrap_or_default().to_vec(),
             generates: list.is_none(),
@@ -254,7 +257,10 @@ impl Operations {
             random.below(self.pause_ms + 1) + random.below(rest_ms + 1)
         };
         ClientOperation {
-            at_ns: now_ns + pause_ms * 1_000_000,
+            at_ns: match self.bursts && !former {
+                true => (now_ns + 1).next_multiple_of(self.pause_ms.max(1) * 1_000_000),
+                false => now_ns + pause_ms * 1_000_000,
+            },
             node: client.node,
             client: client.client,
             number,

@@ -225,8 +225,8 @@ fn draw_disk(
     end_ns: u64,
     actions: &mut Vec<OperatorAction>,
 ) {
-    let least = estate.replication_factor.min(2);
-    let most = u8::try_from(estate.nodes).unwrap_or(u8::MAX);
+    let least = super::plan::fewest_with_quorum_of(estate.replication_factor);
+    let most = u8::try_from(estate.nodes).unwrap_or(u8::MAX).max(least);
     let rules = [
         PlacementRule::Agnostic,
         PlacementRule::RackAware,

@@ -9,9 +9,10 @@ use hedgerow_env::{Random, Tuning};
 use hedgerow_protocol::{PlacementRule, Policy};
 use serde::{Deserialize, Serialize};
 
-use crate::world::{DiskIndex, FaultAction, LatencyMatrix, NodeIndex, TimedFault};
+use crate::world::{DiskIndex, LatencyMatrix, NodeIndex, TimedFault};
 
 use super::additions::{self, Addition};
+use super::aged::{self, Aged};
 use super::classes::Class;
 use super::large_io;
 use super::last_disk::{self, LastDisk};
@@ -24,20 +25,18 @@ use super::operators::{self, OperatorAction};
 use super::outage::{self, Outage};
 use super::residences::{self, Flash};
 use super::shape::{self, Shape, Tunables};
+use super::small_limits::{self, Knobs};
 use super::snapshots;
 use super::specialists::{self, Specialist};
 use super::splits::{self, Split};
+use super::struck::Struck;
 use super::tiers::{self, Tiers};
 use super::upgrades::{self, Release};
 use super::{
-    ballot_scenarios, beyond, catch_up_scenarios, changes, client_links, crash_loops,
-    damage_scenarios, deep_damage, disk_nemesis, group_scenarios, late_scenarios, lease_scenarios,
-    lulls, nemesis, phase_aims, phase_nemesis, place_nemesis, power_scenarios, scattered_rot,
-    scenarios, several_disks, survival, tuning,
+    changes, lulls, nemesis, phase_nemesis, place_nemesis, scattered_rot, scenarios, several_disks,
+    tuning,
 };
 
-/// Of so many seeds that might tell a scenario one has the mix all the same.
-const ONE_IS_MIXED_OF: u64 = 3;
 /// The longest pauses of clients. Few seeds are in a hurry: such a one costs as much as three others and finds
 /// what two of them find.
 const PAUSES_MS: [u64; 6] = [10, 50, 50, 100, 100, 200];
@@ -228,13 +227,27 @@ pub struct Plan {
     /// The nodes' optimisations. `None`: [`Tuning::PLAIN`].
     #[serde(default)]
     pub tuning: Option<Tuning>,
+    /// Limits that are lower than on servers.
+    #[serde(default)]
+    pub knobs: Knobs,
+    /// Whether clients begin their operations together, at multiples of [`Plan::pause`].
+    #[serde(default)]
+    pub bursts: bool,
+    /// Pools are small, and one more disk fills them.
+    #[serde(default)]
+    pub aged: Option<Aged>,
+}
+
+/// The fewest copies whose write quorum is that of `copies`.
+pub(super) fn fewest_with_quorum_of(copies: u8) -> u8 {
+    (copies / 2 * 2).max(1)
 }
 
 fn one() -> u16 {
     1
 }
 
-fn stream(seed: u64, label: u64) -> Random {
+pub(super) fn stream(seed: u64, label: u64) -> Random {
     // Streams of one seed differ by an odd multiple; StdRng scatters them.
     Random::from_seed(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ label.rotate_left(32))
 }
@@ -290,6 +303,9 @@ impl Plan {
             clustered: false,
             pair: false,
             tuning: None,
+            knobs: Knobs::default(),
+            bursts: false,
+            aged: None,
         }
     }
 
@@ -311,7 +327,7 @@ impl Plan {
 
     /// Whether disks, buckets or shares are snapshotted and cloned.
     pub(crate) fn has_clones(&self) -> bool {
-        self.snapshots || self.has_rows() || self.has_hosts()
+        self.snapshots || self.has_rows() || self.has_hosts() || self.aged.is_some()
     }
 
     /// Where its faults strike.
@@ -343,7 +359,20 @@ impl Plan {
         let first = self.first_policies();
         let policies = created.map(|(_, policy)| policy).chain(&first);
         let copies = policies.map(|policy| policy.replication_factor);
-        copies.fold(self.policy.replication_factor, u8::min)
+        let workloads = self.has_clones().then(|| self.workload_copies()[0]);
+        (copies.chain(workloads)).fold(self.policy.replication_factor, u8::min)
+    }
+
+    /// The fewest and the most copies of the disks, buckets and shares that workloads make. They
+    /// have the first disk's write quorum, and so survive as much as it does.
+    pub(super) fn workload_copies(&self) -> [u8; 2] {
+        let first = self.policy.replication_factor;
+        [fewest_with_quorum_of(first), first.max(2)]
+    }
+
+    /// Whether the cluster has every feature of level 10 from its beginning.
+    pub(super) fn has_features(&self) -> bool {
+        self.release != Release::Earlier
     }
 
     /// The clock drift of a node outside its faults, in parts per million.
@@ -411,10 +440,15 @@ impl Plan {
     pub fn draw_with(seed: u64, wanted: &[Class]) -> Self {
         let mut shape = stream(seed, 1);
         let mut disk = stream(seed, 2);
-        let policy = draw_policy(&mut disk);
+        let mut policy = draw_policy(&mut disk);
+        let aged = aged::draw_shape(&mut policy, wanted);
         let replication_factor = policy.replication_factor;
         let usual = draw_shape(&mut shape, replication_factor);
-        let other = shape::draw(&mut stream(seed, 16), replication_factor, wanted);
+        let other = aged.or(shape::draw(
+            &mut stream(seed, 16),
+            replication_factor,
+            wanted,
+        ));
         let Shape {
             nodes,
             racks,
@@ -469,9 +503,26 @@ impl Plan {
             splits: splits::draw(&mut stream(seed, 20), ground.safety),
             ..Self::plain()
         };
-        plan.complete(struck.scenario, (struck.operators, struck.splits), wanted);
-        plan.tuning = Some(tuning::draw(&mut stream(seed, 201), &plan));
+        match aged {
+            Some(_) => plan.complete_aged(wanted),
+            None => plan.complete(struck.scenario, (struck.operators, struck.splits), wanted),
+        }
         plan
+    }
+
+    /// Of the other classes it has those that store no more data.
+    fn complete_aged(&mut self, wanted: &[Class]) {
+        let seed = self.seed;
+        scattered_rot::draw(&mut stream(seed, 123), self, wanted);
+        aged::draw(&mut stream(seed, 281), self);
+        upgrades::draw(
+            &mut stream(seed, 67),
+            self,
+            &[wanted, &[Class::Aged]].concat(),
+        );
+        super::services::draw(&mut stream(seed, 211), self, wanted);
+        self.tuning = Some(tuning::draw(&mut stream(seed, 201), self));
+        small_limits::draw(&mut stream(seed, 271), self, wanted);
     }
 
     /// Draws what depends on the cluster and its faults.
@@ -503,6 +554,11 @@ impl Plan {
             super::services::draw(&mut stream(seed, 211), self, wanted);
             tiers::draw(&mut stream(seed, 231), self, wanted);
             super::hosts::draw(&mut stream(seed, 251), self, wanted);
+            super::bursts::draw(&mut stream(seed, 261), self, wanted);
+        }
+        self.tuning = Some(tuning::draw(&mut stream(seed, 201), self));
+        if is_mixed {
+            small_limits::draw(&mut stream(seed, 271), self, wanted);
         }
     }
 
@@ -585,119 +641,6 @@ fn draw_moves(random: &mut Random, nodes: u16, safety: Duration) -> Vec<Move> {
         at_ns += every / 2 + random.below(every);
     }
     moves
-}
-
-/// What strikes in the safety phase.
-struct Struck {
-    faults: Vec<TimedFault>,
-    /// Takes the place of all others.
-    scenario: Option<scenarios::Scenario>,
-    moves_or_loses_disks: bool,
-    /// What brings about the phases that faults are aimed at.
-    operators: Vec<OperatorAction>,
-    splits: Vec<Split>,
-}
-
-impl Struck {
-    fn draw(
-        seed: u64,
-        ground: &mut nemesis::Ground,
-        replication_factor: u8,
-        moves: &mut Vec<Move>,
-        wanted: &[Class],
-    ) -> Self {
-        let mut faults = nemesis::draw(&mut stream(seed, 5), *ground, moves);
-        // Whoever asks for damage is not told a scenario instead. (It would set the length of the run, too.)
-        let is_told_all_the_same =
-            |class: &Class| matches!(class, Class::SeveralDisks | Class::BackgroundKnobs);
-        let is_mixed = stream(seed, 106).chance(1, ONE_IS_MIXED_OF);
-        let scenario = match wanted.iter().all(is_told_all_the_same) && !is_mixed {
-            true => draw_scenario(seed, ground),
-            false => None,
-        };
-        let of_disks = disk_nemesis::draw(&mut stream(seed, 9), *ground, replication_factor);
-        let deep = draw_deep(seed, *ground, replication_factor, &of_disks.victims, wanted);
-        faults.extend(of_disks.faults);
-        faults.extend(disk_nemesis::draw_full(&mut stream(seed, 12), *ground));
-        let waiting = phase_nemesis::Waiting {
-            ground: *ground,
-            victims: &of_disks.victims,
-            goes_deep: !deep.is_empty(),
-            wanted,
-        };
-        faults.extend(phase_nemesis::draw(&mut stream(seed, 17), &waiting));
-        let mut aims = phase_aims::draw(&mut stream(seed, 24), &waiting);
-        faults.append(&mut aims.faults);
-        faults.extend(crash_loops::draw(&mut stream(seed, 25), *ground, wanted));
-        faults.extend(place_nemesis::draw(&mut stream(seed, 101), *ground, wanted));
-        faults.extend(client_links::draw(&mut stream(seed, 104), *ground, wanted));
-        let beyond = beyond::draw(&mut stream(seed, 107), *ground, replication_factor, wanted);
-        deep_damage::keep_quiet(&deep, &mut faults);
-        aims.keep_quiet(&mut faults);
-        let moves_or_loses = |fault: &TimedFault| {
-            matches!(
-                fault.action,
-                FaultAction::SwapDisks(..)
-                    | FaultAction::WipeDisk(_)
-                    | FaultAction::RestoreImage(_)
-            )
-        };
-        let moves_or_loses_disks = scenario.is_none()
-            && (aims.wipes_disk || !beyond.is_empty() || deep.iter().any(moves_or_loses));
-        faults.extend(deep);
-        faults.extend(beyond);
-        faults.sort_by_key(|fault| fault.at_ns);
-        Self {
-            faults,
-            scenario,
-            moves_or_loses_disks,
-            operators: aims.operators,
-            splits: aims.splits,
-        }
-    }
-}
-
-/// One scenario at most, each kind from a stream of its own.
-fn draw_scenario(seed: u64, ground: &mut nemesis::Ground) -> Option<scenarios::Scenario> {
-    damage_scenarios::draw(&mut stream(seed, 61), ground)
-        .or_else(|| power_scenarios::draw(&mut stream(seed, 51), ground))
-        .or_else(|| power_scenarios::draw_torn(&mut stream(seed, 57), ground))
-        .or_else(|| catch_up_scenarios::draw(&mut stream(seed, 53), ground))
-        .or_else(|| lease_scenarios::draw(&mut stream(seed, 59), ground))
-        .or_else(|| late_scenarios::draw(&mut stream(seed, 36), ground))
-        .or_else(|| scenarios::draw(&mut stream(seed, 8), ground))
-        .or_else(|| group_scenarios::draw(&mut stream(seed, 41), ground))
-        .or_else(|| scenarios::draw_moved(&mut stream(seed, 121), ground))
-        .or_else(|| group_scenarios::draw_interrupted(&mut stream(seed, 122), ground))
-        .or_else(|| ballot_scenarios::draw(&mut stream(seed, 126), ground))
-}
-
-/// Damage below the blobs to a node that is damaged already, or to one if that is survivable.
-fn draw_deep(
-    seed: u64,
-    ground: nemesis::Ground,
-    replication_factor: u8,
-    victims: &[NodeIndex],
-    wanted: &[Class],
-) -> Vec<TimedFault> {
-    let mut random = stream(seed, 14);
-    let any = random.below(u64::from(ground.nodes));
-    let any = NodeIndex(u16::try_from(any).expect("few nodes"));
-    let bearable = survival::budget(replication_factor, ground.nodes) > 0;
-    let victim = victims.first().copied().or(bearable.then_some(any));
-    let deep = deep_damage::draw(&mut random, ground, victim, wanted);
-    if deep.is_empty() && wanted.is_empty() {
-        let apart =
-            |label, class| deep_damage::draw_apart(&mut stream(seed, label), ground, victim, class);
-        let drawn = [
-            apart(26, Class::MisplacedWrites),
-            apart(97, Class::OldState),
-            apart(124, Class::LyingSyncs),
-        ];
-        let first = drawn.into_iter().find(|faults| !faults.is_empty());
-        return first.unwrap_or_default();
-    }
-    deep
 }
 
 /// In one seed of three.

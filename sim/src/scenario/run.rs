@@ -19,6 +19,7 @@ use crate::world::{
 
 use super::abandonment;
 use super::additions;
+use super::aged::Ageing;
 use super::attendance::Attendance;
 use super::availability;
 use super::clients::{Agents, DISK};
@@ -331,6 +332,7 @@ async fn phases(
     let objects = Objects::start(cluster);
     let files = Files::start(cluster);
     let hosts = Hosts::start(cluster);
+    let ageing = Ageing::start(cluster);
     healing::watch(cluster);
     journal.begins(world, FAULTS);
     let rarely = plan
@@ -351,6 +353,7 @@ async fn phases(
     super::encryption::finish(cluster).await?;
     operators.finish().await?;
     management.finish().await?;
+    ageing.finish().await?;
     hosts.finish().await?;
     files.finish().await?;
     objects.finish().await?;
@@ -380,9 +383,20 @@ async fn phases(
     objects.judge().await?;
     snapshots.judge().await?;
     use_anew(world, cluster, plan, &operators).await?;
+    restore(cluster, agents, journal, image).await
+}
+
+/// Gives a node the old image of its disk, if the cluster can do without it.
+async fn restore(
+    cluster: &Cluster,
+    agents: &Arc<Agents>,
+    journal: &Journal,
+    image: Option<Image>,
+) -> Result<(), Failure> {
     let Some(image) = image.filter(|image| cluster.can_do_without(image.node)) else {
         return Ok(());
     };
+    let world = cluster.world();
     journal.begins(world, "old image");
     restoration::restore(world, cluster, &image).await?;
     final_reads(world, cluster, agents).await?;
@@ -497,7 +511,10 @@ async fn form(world: &World, plan: &Plan, cluster: &Cluster) -> Result<(), Failu
                 description: String::new(),
             };
             match ask(world, &node, command).await {
-                Some(RootOutcome::Disk(_)) => return Ok(()),
+                Some(RootOutcome::Disk(record)) => {
+                    cluster.asked_copies().created_first(&record, plan);
+                    return Ok(());
+                }
                 other => last = format!("creating the disk: {other:?}"),
             }
         }

@@ -72,7 +72,8 @@ impl ScatteredRot {
         // A member leaves once W others have the blob, and the whole copy may be its own: with this one fewer than W
         // must be damaged.
         let write_quorum = usize::from(script.plan.fewest_copies() / 2 + 1);
-        let is_spared = victims.is_empty() || victims.len() + 1 < write_quorum;
+        let losses = usize::from(!script.plan.losses.is_empty());
+        let is_spared = victims.is_empty() || victims.len() + losses + 1 < write_quorum;
         Self {
             due: due.filter(|_| is_spared).collect(),
             victims,
@@ -140,7 +141,9 @@ impl ScatteredRot {
                     .filter_map(|holder| copy(held.name, holder));
                 (held.name, copies.collect::<Vec<_>>())
             });
-        whole.filter(|(_, copies)| copies.len() > 1).collect()
+        // A permanent loss may take one more.
+        let spare = 1 + usize::from(!cluster.plan().losses.is_empty());
+        whole.filter(|(_, copies)| copies.len() > spare).collect()
     }
 }
 

@@ -149,7 +149,7 @@ fn incarnation(world: &World, cluster: &Cluster, index: NodeIndex) -> Option<u32
 fn may_ask_in_vain(world: &World, cluster: &Cluster, away: &BTreeSet<NodeIndex>) -> bool {
     let nodes = cluster.indexes();
     let reach = |one: NodeIndex, other: NodeIndex| one != other && !is_bad(world, one, other);
-    let knows = |index: NodeIndex| cluster.release(index) == Release::Newest;
+    let knows = |index: NodeIndex| cluster.release(index) != Release::Earlier;
     let in_vain = |one: NodeIndex, leader: NodeIndex| {
         let mut between =
             (nodes.iter()).filter(|third| reach(one, **third) && reach(leader, **third));

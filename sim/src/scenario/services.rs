@@ -14,21 +14,20 @@ use super::classes::Class;
 use super::operators::{OperatorAction, OperatorOp};
 use super::plan::Plan;
 use super::run::nanoseconds;
-use super::upgrades::Release;
 
-/// Of so many mixed seeds of the newest release one has some of the services: a ninth of all seeds.
+/// Of so many mixed seeds one has a service. Each is drawn by itself.
 const ONE_SEED_OF: u64 = 3;
 
 /// Draws the services. Who asks for the class gets deduplication, and disks that share data.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    if !Class::Services.is_due(random, ONE_SEED_OF, wanted) || plan.release != Release::Newest {
+    if !plan.has_features() {
         return;
     }
     let is_wanted = wanted.contains(&Class::Services);
     let cipher = [Encryption::XChaCha20Poly1305, Encryption::Aes256Gcm][random.index(2)];
-    let (encrypts, caches) = (random.chance(1, 2), random.chance(1, 2));
+    let [deduplicates, encrypts, caches] = [(); 3].map(|()| random.chance(1, ONE_SEED_OF));
     let drawn = Policy {
-        deduplication: random.chance(2, 3) || is_wanted || !(encrypts || caches),
+        deduplication: deduplicates || is_wanted,
         encryption: if encrypts { cipher } else { Encryption::None },
         client_cache: caches,
         ..Policy::default()
@@ -85,11 +84,11 @@ mod tests {
     }
 
     #[test]
-    fn every_combination_is_drawn_and_most_seeds_have_none() {
+    fn every_combination_is_drawn_and_half_of_the_seeds_have_some() {
         let drawn: Vec<_> = (0..1_500).map(|seed| services(&Plan::draw(seed))).collect();
         let none = services(&Plan::plain());
         let some = drawn.iter().filter(|one| **one != none).count();
-        assert!((100..=250).contains(&some), "{some}");
+        assert!((650..=850).contains(&some), "{some}");
         assert_eq!(drawn.iter().collect::<BTreeSet<_>>().len(), 12);
     }
 

@@ -182,6 +182,10 @@ impl Tunables {
         self.sweep_s >= RARE_SWEEPS_S
     }
 
+    pub(super) fn journal_bytes(&self) -> u64 {
+        self.journal_segments * self.paces.journal_segment_pages * 4096
+    }
+
     pub(super) fn timing(&self) -> GroupTiming {
         GroupTiming {
             heartbeat: Duration::from_millis(self.heartbeat_ms),

@@ -5,7 +5,8 @@
 //! that to the end of the run, whatever is repaired meanwhile: nobody can see a rotten sector that
 //! was not read yet. The faults are *survivable* while the damaged nodes are
 //! - fewer than W, so that every acknowledged write has a copy on another node, and
-//! - a minority of every Raft group, so that every committed entry and every vote is known elsewhere.
+//! - as far as they are deeply damaged, a minority of every Raft group, so that every committed entry
+//!   and every vote is known elsewhere.
 //!
 //! Down, slow or silent nodes cost availability only, and only until they are healed: they do not
 //! count. A full disk is the same: writes are refused and replicas rest while it lasts, but what was
@@ -37,11 +38,15 @@ use super::script::Script;
 /// The root begins with as many members, and a group may fall back to them when members retire.
 const FEWEST_VOTERS: u16 = 3;
 
-/// How many nodes may be damaged.
+/// How many nodes may be damaged in any way.
 #[must_use]
 pub fn budget(replication_factor: u8, nodes: u16) -> usize {
-    let write_quorum = replication_factor / 2 + 1;
-    usize::from(write_quorum - 1).min(minority(nodes))
+    blob_budget(replication_factor).min(minority(nodes))
+}
+
+/// How many nodes may lose blobs: one fewer than a write quorum.
+pub(super) fn blob_budget(replication_factor: u8) -> usize {
+    usize::from(replication_factor / 2)
 }
 
 /// How many nodes may forget what they knew without a majority of any group among them.
@@ -74,7 +79,7 @@ impl Survival {
     #[must_use]
     pub fn new(plan: &Plan) -> Self {
         Self {
-            budget: budget(plan.fewest_copies(), plan.founders()),
+            budget: blob_budget(plan.fewest_copies()),
             minority: minority(plan.founders()),
             moved: BTreeMap::new(),
             disks: BTreeMap::new(),
@@ -226,13 +231,15 @@ impl Survival {
     /// Whether everything must still hold after one more permanent loss.
     #[must_use]
     pub fn bears_a_loss(&self) -> bool {
-        self.disks.len() + self.losses < self.budget
+        let mut after = self.clone();
+        after.lose();
+        after.is_survivable()
     }
 
     /// Whether everything must hold.
     #[must_use]
     pub fn is_survivable(&self) -> bool {
-        self.disks.len() + self.losses <= self.budget
+        self.disks.len() + self.losses <= self.budget && self.spares_groups()
     }
 
     /// Whether every group must go on, whatever has become of the blobs.
@@ -383,6 +390,15 @@ mod tests {
             check(factor, &[rot(A), rot(A)], survivable);
         }
         check(3, &[rot(A), FaultAction::WipeDisk(B)], false);
+    }
+
+    #[test]
+    fn six_copies_survive_three_nodes_that_lose_blobs_of_which_one_forgets() {
+        let rot = |node| FaultAction::RotIn(NodeIndex(node), DiskArea::Extents, 1);
+        let wipe = FaultAction::WipeDisk;
+        check(6, &[wipe(A), rot(1), rot(2)], true);
+        check(6, &[rot(0), rot(1), rot(2), rot(3)], false);
+        check(6, &[wipe(A), wipe(B)], false);
     }
 
     #[test]

@@ -18,9 +18,8 @@ use super::operators::{OperatorAction, OperatorOp};
 use super::plan::Plan;
 use super::residences::Flash;
 use super::run::nanoseconds;
-use super::upgrades::Release;
 
-/// Of so many mixed seeds of the newest release one has tiers.
+/// Of so many mixed seeds one has tiers.
 const ONE_SEED_OF: u64 = 4;
 const DIRECTORY: &str = "flash";
 /// The least that is allowed.
@@ -96,7 +95,7 @@ impl Plan {
 
 /// Draws them. Who asks for the class gets all.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    if !Class::Tiers.is_due(random, ONE_SEED_OF, wanted) || plan.release != Release::Newest {
+    if !Class::Tiers.is_due(random, ONE_SEED_OF, wanted) || !plan.has_features() {
         return;
     }
     let is_wanted = wanted.contains(&Class::Tiers);

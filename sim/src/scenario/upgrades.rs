@@ -12,6 +12,7 @@
 
 use hedgerow_env::Random;
 use hedgerow_net::VersionRange;
+use hedgerow_protocol::{FEATURE_LEVEL, LEVEL_CLUSTERED, protocol_version_of};
 use serde::{Deserialize, Serialize};
 
 use crate::world::{Crash, FaultAction, NodeIndex, World};
@@ -25,16 +26,20 @@ use super::run::on_node;
 
 /// Of so many seeds that tell no scenario one has a rolling upgrade.
 const ONE_UPGRADES_OF: u64 = 3;
+/// Of so many of those one begins at feature level 1, and so without the newer features.
+const ONE_IS_FIRST_OF: u64 = 4;
 
 /// A release of the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Release {
-    /// The one before this one.
+    /// The first one, of feature level 1.
     Earlier,
     /// This one.
     #[default]
     Newest,
+    /// The one of this feature level, 10 or more. It has every feature that seeds draw.
+    Level(u16),
 }
 
 impl Release {
@@ -46,6 +51,10 @@ impl Release {
                 newest: 1,
             },
             Self::Newest => VersionRange::SPOKEN,
+            Self::Level(level) => VersionRange {
+                oldest: 1,
+                newest: protocol_version_of(level),
+            },
         }
     }
 
@@ -55,13 +64,14 @@ impl Release {
         match self {
             Self::Earlier => "the earlier release",
             Self::Newest => "the newest release",
+            Self::Level(_) => "a recent release",
         }
     }
 }
 
 /// Has the nodes of a plan begin as the earlier release, and upgraded one after the other.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    let needs_newest = [
+    let needs_features = [
         Class::Settings,
         Class::PolicyChanges,
         Class::Maintenance,
@@ -72,12 +82,19 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
         Class::Files,
         Class::Clustered,
         Class::Pair,
+        Class::Tiers,
+        Class::Aged,
     ];
-    let is_unwanted = needs_newest.iter().any(|class| wanted.contains(class));
-    if !Class::RollingUpgrade.is_due(random, ONE_UPGRADES_OF, wanted) || is_unwanted {
+    if !Class::RollingUpgrade.is_due(random, ONE_UPGRADES_OF, wanted) {
         return;
     }
-    plan.release = Release::Earlier;
+    let older = random.below((FEATURE_LEVEL - LEVEL_CLUSTERED).into());
+    let level = LEVEL_CLUSTERED + u16::try_from(older).expect("few levels");
+    let wants_features = needs_features.iter().any(|class| wanted.contains(class));
+    plan.release = match random.chance(1, ONE_IS_FIRST_OF) && !wants_features {
+        true => Release::Earlier,
+        false => Release::Level(level),
+    };
     let nodes = u64::from(plan.nodes);
     let end_ns = u64::try_from(plan.safety.as_nanos()).expect("a run is short");
     // Some upgrades are through early, others take as long as faults strike.
@@ -90,7 +107,7 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
         let mut restarts = vec![(at_ns, Release::Newest)];
         if random.chance(1, 5) {
             let back_ns = at_ns + random.below(end_ns / 2);
-            restarts.push((back_ns, Release::Earlier));
+            restarts.push((back_ns, plan.release));
         }
         let may_restart = may_restart(plan, node) && !random.chance(1, 10);
         for (at_ns, release) in restarts {
@@ -146,8 +163,8 @@ mod tests {
         let (mut all, mut none, mut some) = (0, 0, 0);
         for seed in 0..200 {
             let plan = Plan::draw_with(seed, &[Class::RollingUpgrade]);
-            assert_eq!(plan.release, Release::Earlier);
-            let mut last = vec![Release::Earlier; usize::from(plan.nodes)];
+            assert_ne!(plan.release, Release::Newest);
+            let mut last = vec![plan.release; usize::from(plan.nodes)];
             for action in &plan.operators {
                 if let OperatorOp::Restart { node, release, .. } = action.deed {
                     last[node.position()] = release;

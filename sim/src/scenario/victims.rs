@@ -2,7 +2,7 @@
 //!
 //! Invariant: the victims are survivable as the cluster stands: with all that is lost already they
 //! are a minority of every Raft group and fewer than a write quorum of every container, and every
-//! blob has a holder elsewhere. The oracles on healing, not this file, demand that a cluster at
+//! blob has a sound copy elsewhere. The oracles on healing, not this file, demand that a cluster at
 //! rest stands so.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,8 +118,10 @@ impl Choice<'_> {
                 let gone = (placed.placement.writable()).filter(|one| lost.contains(&one.store));
                 gone.count() < usize::from(placed.placement.write_quorum)
             })
-            && (census.blobs.iter())
-                .all(|held| held.holders.iter().any(|store| !lost.contains(store)))
+            && census.blobs.iter().all(|held| {
+                let mut left = held.holders.iter().filter(|store| !lost.contains(store));
+                left.any(|store| !self.cluster.is_rotten(held.name, *store))
+            })
     }
 
     /// The nodes that stay, including those that are still to be added.

@@ -200,6 +200,8 @@ pub enum Feature {
     Clustered,
     /// No pair of proxies.
     Pair,
+    /// This limit as on servers, or all of them.
+    Knob(Option<hedgerow_env::Knob>),
     /// So many permanent losses at most.
     Losses(usize),
 }
@@ -313,6 +315,8 @@ impl Feature {
             Self::Files => plan.files = false,
             Self::Clustered => plan.clustered = false,
             Self::Pair => plan.pair = false,
+            Self::Knob(Some(knob)) => plan.knobs.reset(knob),
+            Self::Knob(None) => plan.knobs = Default::default(),
             Self::Flash => {
                 (plan.flash, plan.tiers.auto) = (Flash::Nowhere, false);
                 for policy in plan.policies_mut() {

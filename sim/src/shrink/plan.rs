@@ -401,6 +401,8 @@ fn features(script: &Script) -> Vec<Edit> {
     let copies = others.map(|(_, policy)| policy.replication_factor);
     let most = copies.fold(plan.policy.replication_factor, u8::max);
     features.extend((1..most).map(Feature::Replication));
+    let knobs = plan.knobs.set().map(Some);
+    features.extend([None].into_iter().chain(knobs).map(Feature::Knob));
     features.into_iter().map(Edit::Plain).collect()
 }
 

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use hedgerow_env::Phase;
+use hedgerow_protocol::{FEATURE_LEVEL, LEVEL_CLUSTERED};
 
 use crate::scenario::{
     ClientId, ClientOperation, HALVES_MAX, JOURNAL_SEGMENT_PAGES, OTHER_DISKS_MAX, OperatorOp,
-    Plan, Repair, Script,
+    Plan, Release, Repair, Script,
 };
 use crate::world::{FaultAction, NodeIndex, Strike};
 
@@ -308,6 +309,24 @@ fn check_shape(script: &Script) -> Result<(), TapeError> {
         && let Err(problem) = tunables.check()
     {
         return Err(TapeError::field("plan.tunables", problem));
+    }
+    (plan.knobs.check()).map_err(|problem| TapeError::field("plan.knobs", problem))?;
+    if let Some(aged) = plan.aged {
+        within(
+            "plan.aged.pool_bytes",
+            aged.pool_bytes,
+            16 << 20,
+            1_u64 << 30,
+        )?;
+        within("plan.aged.live_percent", aged.live_percent, 1, 100_u8)?;
+    }
+    if let Release::Level(level) = plan.release {
+        within(
+            "plan.release.level",
+            level,
+            LEVEL_CLUSTERED.into(),
+            FEATURE_LEVEL,
+        )?;
     }
     let pages = plan.tunables.map(|one| one.paces.journal_segment_pages);
     if plan.large_io && pages < Some(JOURNAL_SEGMENT_PAGES) {

@@ -7,8 +7,8 @@ use std::fmt::Write;
 use serde_json::Value;
 
 use crate::scenario::{
-    ClientId, ClientOperation, Move, Op, OperatorAction, OperatorOp, Plan, Release, Specialist,
-    Tunables,
+    Aged, ClientId, ClientOperation, Move, Op, OperatorAction, OperatorOp, Plan, Release,
+    Specialist, Tunables,
 };
 use crate::world::{
     Crash, CrashLoop, DiskFaults, FaultAction, LinkRules, LinkState, NodeIndex, Strike, TimedFault,
@@ -177,7 +177,7 @@ fn shape(plan: &Plan) -> String {
         plural(plan.hot_blocks, "block"),
         plural(drifting, "drifting clock"),
     ) + &tunables(plan)
-        + release(plan)
+        + &release(plan)
         + if plan.large_io {
             "operations of up to 2 MiB, partly incompressible\n"
         } else {
@@ -218,11 +218,23 @@ fn shape(plan: &Plan) -> String {
             .collect::<String>()
 }
 
-fn release(plan: &Plan) -> &'static str {
-    match plan.release {
-        Release::Earlier => "nodes run as the earlier release\n",
-        Release::Newest => "",
-    }
+fn release(plan: &Plan) -> String {
+    let release = match plan.release {
+        Release::Earlier => "nodes run as the earlier release
+"
+        .to_owned(),
+        Release::Level(level) => format!(
+            "nodes run as the release of feature level {level}
+"
+        ),
+        Release::Newest => String::new(),
+    };
+    let bursts = [
+        "",
+        "clients work in bursts
+",
+    ][usize::from(plan.bursts)];
+    release + bursts + &plan.aged.map(Aged::text).unwrap_or_default() + &plan.knobs.text()
 }
 
 fn services(policy: &hedgerow_protocol::Policy) -> String {

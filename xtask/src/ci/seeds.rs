@@ -110,8 +110,14 @@ fn all_pass(name: &str, seeds: Range<u64>, options: &[&str]) -> anyhow::Result<T
     })
 }
 
-/// Every seed of CI once.
+/// Every seed of CI once. Together they must draw every feature.
 pub(super) fn sweep() -> anyhow::Result<Tally> {
+    let seeds = format!("{}..{}", USUAL_SEEDS.start, USUAL_SEEDS.end);
+    let mut counting = Command::new(simulator());
+    let counted = counting.args(["features", "--seeds", &seeds]).status();
+    if !counted.context("hedgerow-sim: is it built?")?.success() {
+        bail!("seeds {seeds} do not draw every feature: choose others in xtask/src/ci/seeds.rs");
+    }
     all_pass("ci-seeds", USUAL_SEEDS, &[])
 }
 

@@ -90,7 +90,71 @@ impl ReserveOut {
     }
 }
 
+/// One segment of an EXTENDED COPY.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BlockCopy {
+    /// The source and the destination: each disk's designator, and its first block.
+    sides: [([u8; 16], u64); 2],
+    block_count: u16,
+}
+
+impl BlockCopy {
+    /// Each side is a disk's [designator](InitiatorSession::designator) and its first block.
+    #[must_use]
+    pub fn new(source: ([u8; 16], u64), destination: ([u8; 16], u64), block_count: u16) -> Self {
+        let sides = [source, destination];
+        Self { sides, block_count }
+    }
+
+    /// The parameter list of SPC-4 6.4.3, without a list identifier.
+    fn list(&self) -> Vec<u8> {
+        let mut list = vec![0, 0x18, 0, 64, 0, 0, 0, 0, 0, 0, 0, 28, 0, 0, 0, 0];
+        for (designator, _) in self.sides {
+            list.extend([0xe4, 0, 0, 0, 1, EUI_64, 0, 16]);
+            list.extend(designator);
+            list.extend([0; 8]);
+        }
+        list.extend([0x02, 0, 0, 24, 0, 0, 0, 1, 0, 0]);
+        list.extend(self.block_count.to_be_bytes());
+        list.extend(self.sides.iter().flat_map(|(_, first)| first.to_be_bytes()));
+        list
+    }
+}
+
+/// The type of designator that has a disk's whole identity.
+const EUI_64: u8 = 2;
+
 impl InitiatorSession {
+    /// The disk's EUI-64 designator, from VPD page 0x83.
+    ///
+    /// # Errors
+    /// As [`InitiatorSession::perform`]; [`CommandError::Length`] if the page has none.
+    pub async fn designator(&self) -> Result<[u8; 16], CommandError> {
+        let inquiry = RawCommand::reading(&[0x12, 1, 0x83, 4, 0, 0], 1024);
+        let page = self.perform_raw(inquiry).await?;
+        let mut rest = page.get(4..).unwrap_or_default();
+        while let [_, kind, _, length, after @ ..] = rest
+            && let Some((value, next)) = after.split_at_checked(usize::from(*length))
+        {
+            match value.try_into() {
+                Ok(value) if kind & 0x3f == EUI_64 => return Ok(value),
+                _ => rest = next,
+            }
+        }
+        Err(CommandError::Length)
+    }
+
+    /// EXTENDED COPY (LID1).
+    ///
+    /// # Errors
+    /// As [`InitiatorSession::perform`].
+    pub async fn extended_copy(&self, copy: BlockCopy) -> Result<(), CommandError> {
+        let (mut cdb, list) = ([0; 16], copy.list());
+        (cdb[0], cdb[13]) = (0x83, u8::try_from(list.len()).expect("one segment"));
+        let command = RawCommand::writing(&cdb, list);
+        self.perform_raw(command).await.map(drop)
+    }
+
     /// COMPARE AND WRITE. True if the blocks held `expected` and now hold `data`.
     ///
     /// # Errors

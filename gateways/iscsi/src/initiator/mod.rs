@@ -17,7 +17,7 @@ mod tests;
 use thiserror::Error;
 
 pub use self::core::{Initiator, Output};
-pub use commands::{RawCommand, ReserveAction, ReserveOut};
+pub use commands::{BlockCopy, RawCommand, ReserveAction, ReserveOut};
 pub use driver::{ConnectError, InitiatorSession};
 
 use crate::port::{ChapAccount, ChapCredentials};

@@ -21,7 +21,7 @@ fn tree(paths: &[&str]) -> Tree {
 
 #[test]
 fn a_loose_write_may_show_in_part_but_nothing_else_may() {
-    assert_eq!(place(u64::MAX), WINDOW_BYTES);
+    assert_eq!(zeros(&WINDOWS[LARGE_WINDOW]).len(), ZEROS.len());
     let mut model = file(&[write(0, "old")]);
     model.loose.push(write(1, "NEW"));
     for (found, is_possible) in [("old", true), ("olEW", true), ("oN", false), ("Nld", false)] {

@@ -23,6 +23,7 @@ use crate::scenario::objects::any_settings;
 use crate::scenario::requests::{Answer, any};
 use crate::scenario::run::{ASK_TIMEOUT, LOOK_PAUSE};
 use crate::scenario::snapshots::reference;
+use crate::scenario::upgrades::Release;
 
 /// The name of every share begins with this.
 pub(super) const PREFIX: &str = "share-";
@@ -95,6 +96,7 @@ async fn release(workload: &Workload, view: &View) -> Option<()> {
 
 /// Makes a share known, but not yet to clients.
 fn add(workload: &Workload, disk: &DiskRecord, trees: Vec<History>, is_clone: bool) -> View {
+    workload.cluster.asked_copies().created(disk);
     let view = View {
         share: disk.disk,
         name: disk.name.clone(),
@@ -203,6 +205,8 @@ pub(super) async fn delete_snapshot(
 }
 
 pub(super) async fn clone(workload: &Workload, of: &View, random: &mut Random) -> Option<()> {
+    let edit = any_settings(workload.cluster.plan(), random);
+    (workload.cluster.asked_copies()).ask(of.share, edit.policy.replication_factor);
     let request = SnapshotRequest::Clone(Box::new(NewClone {
         nonce: workload.nonce(),
         disk: of.name.clone(),
@@ -210,7 +214,7 @@ pub(super) async fn clone(workload: &Workload, of: &View, random: &mut Random) -
         name: format!("{PREFIX}{}", workload.number()),
         size_bytes: None,
         is_read_only: false,
-        edit: any_settings(workload.cluster.plan(), random),
+        edit,
         extensions: Extensions::default(),
     }));
     let reply = workload.console.snapshots(request).await.done()?;
@@ -280,6 +284,8 @@ async fn revert_when_unused(workload: &Workload, snapshot: &View) -> Option<()> 
 
 /// A client that had the share mounted before its revert changes nothing in it.
 async fn check_stale(workload: &Workload, snapshot: &View, undone: &[History]) -> Option<()> {
+    // Older feature levels keep the handles.
+    (workload.cluster.plan().release == Release::Newest).then_some(())?;
     let view = View {
         snapshot: None,
         ..snapshot.clone()

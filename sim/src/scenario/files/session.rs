@@ -172,7 +172,9 @@ impl<'a> Session<'a> {
                 Err(error) => return self.fail(&format!("{call}: {error}")),
             }
             let waited = Duration::from_nanos(workload.cluster.world().now_ns() - began_ns);
-            if waited >= PATIENCE || workload.cluster.node(server).is_none() {
+            // A pair's address would be at its active member.
+            let serves = (workload.cluster.node(server)).is_some_and(|node| node.is_active());
+            if waited >= PATIENCE || !serves {
                 workload.move_on(&self.view, server);
             }
             workload.sleep_ms(RETRY_PAUSE_MS).await;

@@ -6,11 +6,10 @@ use crate::scenario::{Class, Plan, run_plan};
 use crate::world::Recording;
 
 #[test]
-fn about_one_seed_in_thirty_has_shares_and_no_other_class_brings_them() {
+fn about_one_seed_in_five_has_shares_and_any_can() {
     let drawn = (0..1_500).filter(|seed| Plan::draw(*seed).files).count();
-    assert!((30..=75).contains(&drawn), "{drawn}");
+    assert!((220..=340).contains(&drawn), "{drawn}");
     assert!((0..50).all(|seed| Plan::draw_with(seed, &[Class::Files]).files));
-    assert!((0..50).all(|seed| !Plan::draw_with(seed, &[Class::Objects]).files));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::calls::Call;
 use super::clients::SHARED;
 use super::session::Session;
 use super::{CLIENTS, operator, reading};
-use crate::oracles::trees::{Tree, WINDOWS, Write};
+use crate::oracles::trees::{LARGE_WINDOW, Tree, WINDOWS, Write};
 use crate::scenario::contents::Contents;
 
 const STRIPE_BYTES: u64 = 700;
@@ -22,6 +22,8 @@ const BLOCK_BYTES: u64 = 4096;
 const COMMIT_DELAY_MS_MAX: u64 = 1_000;
 /// With deduplication, half of the writes have one of so few contents.
 const DUPLICATES: u64 = 3;
+/// With the class `large-io`, one of so many writes is in the large window.
+const ONE_IS_LARGE_OF: u64 = 10;
 
 /// Whether the byte at `offset` of the shared file is this client's.
 pub(super) fn is_own(client: usize, offset: u64) -> bool {
@@ -34,11 +36,17 @@ pub(super) fn any_window(random: &mut Random) -> Range<u64> {
 }
 
 fn any_write(session: &Session<'_>, path: &str, random: &mut Random) -> Write {
-    let window = any_window(random);
+    let is_large = session.workload.cluster.plan().large_io && random.chance(1, ONE_IS_LARGE_OF);
+    let window = match is_large {
+        true => WINDOWS[LARGE_WINDOW].clone(),
+        false => any_window(random),
+    };
     let (offset, length) = if path == SHARED {
         let rounds = WINDOWS[0].end / STRIPE_BYTES / CLIENTS as u64;
         let stripe = random.below(rounds) * CLIENTS as u64 + session.number as u64;
         (stripe * STRIPE_BYTES, STRIPE_BYTES)
+    } else if is_large && random.chance(1, 4) {
+        (window.start, window.end - window.start)
     } else if random.chance(1, 3) {
         let blocks = (window.end - window.start) / BLOCK_BYTES;
         let offset = window.start + random.below(blocks) * BLOCK_BYTES;
@@ -50,6 +58,9 @@ fn any_write(session: &Session<'_>, path: &str, random: &mut Random) -> Write {
     let mut tag = session.workload.number();
     if session.workload.cluster.plan().policy.deduplication && random.chance(1, 2) {
         tag = 1 + tag % DUPLICATES;
+    }
+    if length > 512 << 10 {
+        session.workload.count("write-large");
     }
     let length = usize::try_from(length).expect("within a window");
     let mut data = Contents::Mixed.block(tag, tag, length.next_multiple_of(16));

@@ -1,4 +1,4 @@
-//! Hosts read, write and compare-and-write a few blocks, all at the same moments.
+//! Hosts read, write, unmap and compare-and-write a few blocks, all at the same moments.
 //!
 //! A host whose portal is silent goes to another, and keeps sending some commands on the old
 //! session. A proxy that wakes up late thus finds commands that are newer than its successor's.
@@ -54,12 +54,21 @@ pub(super) fn until_beat_ms(now_ns: u64) -> u64 {
 }
 
 pub(super) async fn connect(workload: &Workload, key: u64, portal: NodeIndex) -> Option<Link> {
-    let name = format!("iqn.2026-11.io.hedgerow.sim:host-{key}");
-    let config = InitiatorConfig::new(&name, &target_name(DISK).expect("a plain name"));
+    let session = log_in(workload, key, portal, DISK).await?;
+    Some(Link { key, session })
+}
+
+pub(super) async fn log_in(
+    workload: &Workload,
+    host: u64,
+    portal: NodeIndex,
+    disk: &str,
+) -> Option<InitiatorSession> {
+    let name = format!("iqn.2026-11.io.hedgerow.sim:host-{host}");
+    let config = InitiatorConfig::new(&name, &target_name(disk).expect("a plain name"));
     let (env, address) = (&workload.env, workload.cluster.portal(portal));
     let connecting = InitiatorSession::connect(env, &address, config);
-    let session = env.timeout(CONNECT_TIMEOUT, connecting).await.ok()?.ok()?;
-    Some(Link { key, session })
+    env.timeout(CONNECT_TIMEOUT, connecting).await.ok()?.ok()
 }
 
 /// A session at any portal, of the registered `key` or else of a new one.
@@ -112,6 +121,7 @@ fn send(workload: &Arc<Workload>, link: &Link, random: &mut Random) -> oneshot::
     let block = [beat % BLOCKS, random.index(BLOCKS)][random.index(2)];
     let access = match random.below(5) {
         0 | 1 => Access::Read,
+        2 if random.chance(1, 6) => Access::Unmap,
         2 => Access::Write,
         _ => Access::Swap(workload.with(|state| state.history.last_seen(block))),
     };
@@ -131,6 +141,7 @@ async fn perform(workload: &Workload, link: &Link, block: usize, access: Access)
             workload.count(match access {
                 Access::Read => "read",
                 Access::Write => "write",
+                Access::Unmap => "unmap",
                 Access::Swap(_) => "swap",
             });
             return Reply::Done;
@@ -177,6 +188,11 @@ async fn command(
                 data: data.into(),
             };
             session.perform(write).await.map(|_| Some(value))
+        }
+        Access::Unmap => {
+            let ranges = vec![(first_block, 1)];
+            let unmapped = session.perform(Command::Unmap { ranges }).await;
+            unmapped.map(|_| Some(value))
         }
         Access::Swap(old) => {
             let old = workload.contents(old);

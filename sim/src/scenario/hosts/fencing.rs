@@ -23,7 +23,7 @@ const PAUSE_MS_MAX: u64 = 5_000;
 const ATTENTIONS_MAX: usize = 8;
 
 /// Repeats a command after each unit attention. Returns nothing unless it succeeds.
-async fn insist<T, F: Future<Output = Result<T, CommandError>>>(
+pub(super) async fn insist<T, F: Future<Output = Result<T, CommandError>>>(
     workload: &Workload,
     command: impl Fn() -> F,
 ) -> Option<T> {

@@ -3,7 +3,8 @@
 //! With `clustered` every node's portal serves the disk at once. With `pair` two nodes are an
 //! active/passive pair, which is paused and failed over. The `clients` read, write and
 //! compare-and-write; `fencing` preempts them; the `operator` takes snapshots and moves the pair.
-//! [`registers`](crate::oracles::registers) judges their history.
+//! [`registers`](crate::oracles::registers) judges their history. The `copier` has disks of its
+//! own, which are cloned and reverted.
 //!
 //! Oracle `pair`: both members are never active at once. Oracle `host-service`: after the faults
 //! every portal, or one member of the pair, serves.
@@ -12,6 +13,7 @@
 //! Does not: move an address. Hosts try both members, and the standby hangs up.
 
 mod clients;
+mod copier;
 mod fencing;
 mod operator;
 mod workload;
@@ -32,7 +34,6 @@ use super::failure::Failure;
 use super::plan::Plan;
 use super::requests::demand;
 use super::run::nanoseconds;
-use super::upgrades::Release;
 use crate::world::{FaultAction, NodeIndex, TimedFault};
 
 /// Concurrent hosts, beside the one that fences.
@@ -40,23 +41,20 @@ const HOSTS: u64 = 3;
 const PAIR: &str = "pair";
 /// Not the first node, whose portal the other initiators need after the faults.
 const MEMBERS: [NodeIndex; 2] = [NodeIndex(1), NodeIndex(2)];
-/// Of so many mixed seeds of the newest release without buckets and shares, one has each class.
+/// Of so many mixed seeds, one has each class.
 const ONE_SEED_OF: u64 = 5;
 /// A member is paused for up to several leases, and then the pair is left alone for as long.
 const PAUSE_MS_MAX: u64 = 6_000;
 
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    if plan.release != Release::Newest {
+    if !plan.has_features() {
         return;
     }
-    let is_free = wanted.is_empty() && !plan.has_rows();
-    let mut is_due = |class| (random.chance(1, ONE_SEED_OF) && is_free) || wanted.contains(&class);
+    let mut is_due = |class: Class| class.is_due(random, ONE_SEED_OF, wanted);
     (plan.clustered, plan.pair) = (is_due(Class::Clustered), is_due(Class::Pair));
     if !plan.pair {
         return;
     }
-    // These expect every node to answer clients, which a standby does not.
-    (plan.objects, plan.files, plan.management) = (false, false, false);
     let mut at_ns = 0;
     loop {
         let member = MEMBERS[random.index(MEMBERS.len())];
@@ -91,12 +89,13 @@ pub(super) struct Hosts(Option<Arc<Workload>>);
 impl Hosts {
     /// Starts the actors, which begin steps until the faults end.
     pub(super) fn start(cluster: &Cluster) -> Self {
-        if !cluster.plan().has_hosts() || cluster.plan().release != Release::Newest {
+        if !cluster.plan().has_hosts() || !cluster.plan().has_features() {
             return Self(None);
         }
         let workload = Arc::new(Workload::new(cluster));
         workload.spawn(operator::take_snapshots(Arc::clone(&workload)));
         workload.spawn(fencing::work(Arc::clone(&workload)));
+        workload.spawn(copier::work(Arc::clone(&workload)));
         for number in 0..HOSTS {
             workload.spawn(clients::work(Arc::clone(&workload), number));
         }

@@ -6,16 +6,15 @@ use crate::scenario::{Class, Plan, run_plan};
 use crate::world::Recording;
 
 #[test]
-fn a_few_seeds_have_hosts_and_no_other_class_brings_them() {
+fn about_one_seed_in_seven_has_each_class() {
     let plans: Vec<Plan> = (0..1_000).map(Plan::draw).collect();
     let clustered = plans.iter().filter(|plan| plan.clustered).count();
     let paired = plans.iter().filter(|plan| plan.pair).count();
     let drawn = [clustered, paired];
-    assert!(drawn.iter().all(|n| (20..=70).contains(n)), "{drawn:?}");
+    assert!(drawn.iter().all(|n| (100..=190).contains(n)), "{drawn:?}");
     for seed in 0..30 {
         assert!(Plan::draw_with(seed, &[Class::Clustered]).clustered);
         assert!(Plan::draw_with(seed, &[Class::Pair]).pair);
-        assert!(!Plan::draw_with(seed, &[Class::Snapshots]).has_hosts());
     }
 }
 
@@ -44,7 +43,9 @@ fn hosts_share_a_clustered_disk_through_every_portal() {
         clustered: true,
         ..Plan::plain()
     };
-    check(plan, "read write swap miscompare preempt conflict snapshot");
+    let steps = "read write unmap swap miscompare preempt conflict snapshot copier-write \
+                 copier-unmap extended-copy clone revert";
+    check(plan, steps);
 }
 
 #[test]

@@ -28,14 +28,13 @@ use super::failure::Failure;
 use super::healing::attend;
 use super::plan::Plan;
 use super::run::{LOOK_PAUSE, SERVE_TIMEOUT, nanoseconds};
-use super::upgrades::Release;
 
-/// Of so many mixed seeds of the newest release, one has this workload.
-const ONE_SEED_OF: u64 = 2;
+/// Of so many mixed seeds, one has this workload.
+const ONE_SEED_OF: u64 = 3;
 
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     let is_due = Class::Management.is_due(random, ONE_SEED_OF, wanted);
-    plan.management = is_due && plan.release == Release::Newest;
+    plan.management = is_due && plan.has_features();
 }
 
 /// The running workload, if the plan has one.
@@ -49,7 +48,7 @@ pub(super) struct Management {
 impl Management {
     /// Starts the actors, which work until the faults end.
     pub(super) fn start(cluster: &Cluster) -> Arc<Self> {
-        let is_planned = cluster.plan().management && cluster.plan().release == Release::Newest;
+        let is_planned = cluster.plan().management && cluster.plan().has_features();
         let this = Arc::new(Self {
             cluster: cluster.clone(),
             caller: Caller::new(cluster),

@@ -84,6 +84,12 @@ impl Session {
         None
     }
 
+    /// Whether a revert may have taken effect since this session's step began.
+    pub(super) fn may_be_reverted(&self) -> bool {
+        let reverts = self.workload.of(&self.known, |known| known.reverts);
+        reverts != Some(self.known.reverts) || !self.known.reverts.is_multiple_of(2)
+    }
+
     pub(super) fn done(&self, step: &'static str) -> Option<()> {
         self.workload.count(step);
         Some(())
@@ -183,7 +189,7 @@ impl Session {
         if self.identify(&head)? != tag {
             return self.fail(&format!("writing {tag} is answered with {head:?}"));
         }
-        if self.known.kind == Kind::Versioned {
+        if self.known.kind == Kind::Versioned && !self.may_be_reverted() {
             let version = (key, head.stamp, tag);
             (self.workload).of(&self.known, |known| known.versions.push(version));
         }

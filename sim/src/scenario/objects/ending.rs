@@ -47,7 +47,11 @@ pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
         let oldest = workload.with(|state| state.snapshots.first().cloned());
         let oldest = oldest.ok_or("no snapshot is taken")?;
         let made = operator::clone(workload, &oldest, &mut random).await;
-        demand(made.is_some(), "no clone is made")
+        // A clone that must grant less than its snapshot waits for the end of an upgrade.
+        demand(
+            made.is_some() || !workload.cluster.is_upgraded(),
+            "no clone is made",
+        )
     };
     console.until(SERVICE, cloned).await?;
     read_all(workload).await?;

@@ -32,20 +32,15 @@ use super::clients::all_of;
 use super::cluster::Cluster;
 use super::failure::Failure;
 use super::plan::Plan;
-use super::upgrades::Release;
 
 /// The oracle on what clients are told about objects.
 const ORACLE: &str = "objects";
 /// Concurrent clients.
 const CLIENTS: u64 = 3;
 
-/// Two of three mixed seeds of the newest release that have no snapshots have this workload. Both
-/// together cost too much, unless both are asked for.
+/// One of four mixed seeds has this workload.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    let is_drawn = random.chance(2, 3) && wanted.is_empty() && !plan.snapshots;
-    let is_due = is_drawn || wanted.contains(&Class::Objects);
-    plan.objects = is_due && plan.release == Release::Newest;
-    plan.snapshots &= !plan.objects || wanted.contains(&Class::Snapshots);
+    plan.objects = Class::Objects.is_due(random, 4, wanted) && plan.has_features();
 }
 
 /// The running workload, if the plan has one.
@@ -54,7 +49,7 @@ pub(super) struct Objects(Option<Arc<Workload>>);
 impl Objects {
     /// Starts the actors, which work until the faults end.
     pub(super) fn start(cluster: &Cluster) -> Self {
-        if !cluster.plan().objects || cluster.plan().release != Release::Newest {
+        if !cluster.plan().objects || !cluster.plan().has_features() {
             return Self(None);
         }
         let workload = Arc::new(Workload::new(cluster));

@@ -87,6 +87,7 @@ pub(in crate::scenario) fn any_settings(plan: &Plan, random: &mut Random) -> Dis
 }
 
 fn known(workload: &Workload, disk: &DiskRecord, kind: Kind, image: Option<ImageKey>) -> Known {
+    workload.cluster.asked_copies().created(disk);
     Known {
         id: disk.disk,
         name: disk.name.clone(),
@@ -96,6 +97,8 @@ fn known(workload: &Workload, disk: &DiskRecord, kind: Kind, image: Option<Image
         is_busy: false,
         seen: BTreeMap::new(),
         versions: Vec::new(),
+        undone: Vec::new(),
+        reverts: 0,
     }
 }
 
@@ -153,9 +156,15 @@ pub(super) async fn snapshot(workload: &Workload, bucket: Known) -> Option<()> {
         panic!("the answer to a snapshot's creation: {reply:?}");
     };
     let record = made.pop().expect("a snapshot of each disk").record;
+    let last_tag = workload.number();
     workload.with(|state| {
         let (image, of) = (state.keys.add_image(bucket.key, asked), bucket);
-        state.snapshots.push(Snapshot { record, image, of });
+        state.snapshots.push(Snapshot {
+            record,
+            image,
+            of,
+            last_tag,
+        });
     });
     workload.count("snapshot");
     Some(())
@@ -175,6 +184,8 @@ pub(super) async fn delete_snapshot(
 }
 
 pub(super) async fn clone(workload: &Workload, of: &Snapshot, random: &mut Random) -> Option<()> {
+    let edit = any_settings(workload.cluster.plan(), random);
+    (workload.cluster.asked_copies()).ask(of.of.id, edit.policy.replication_factor);
     let request = SnapshotRequest::Clone(Box::new(NewClone {
         nonce: workload.nonce(),
         disk: of.of.name.clone(),
@@ -182,7 +193,7 @@ pub(super) async fn clone(workload: &Workload, of: &Snapshot, random: &mut Rando
         name: format!("clone-{}", workload.number()),
         size_bytes: None,
         is_read_only: false,
-        edit: any_settings(workload.cluster.plan(), random),
+        edit,
         extensions: Extensions::default(),
     }));
     let reply = workload.console.snapshots(request).await.done()?;
@@ -221,10 +232,11 @@ async fn flatten(workload: &Workload, random: &mut Random) -> Option<()> {
     Some(())
 }
 
-/// Of a plain bucket: a versioned one would lose versions that its clients expect.
+/// Never of a bucket that an earlier revert may still change.
 async fn revert(workload: &Workload, random: &mut Random) -> Option<()> {
-    let is_plain = |one: &&Snapshot| one.of.kind == Kind::Plain;
-    let snapshot = workload.with(|state| any(random, state.snapshots.iter().filter(is_plain)))?;
+    let snapshot = workload.with(|state| any(random, state.snapshots.iter()))?;
+    let reverts = workload.of(&snapshot.of, |bucket| bucket.reverts)?;
+    (reverts.is_multiple_of(2) || snapshot.of.kind == Kind::Plain).then_some(())?;
     workload.of(&snapshot.of, |bucket| bucket.is_busy = true);
     let reverted = revert_to(workload, &snapshot).await;
     workload.of(&snapshot.of, |bucket| bucket.is_busy = false);
@@ -240,7 +252,8 @@ async fn revert_to(workload: &Workload, snapshot: &Snapshot) -> Option<()> {
         generation: show(workload, bucket).await?.view.record.generation,
     };
     let change = workload.with(|state| state.keys.begin_revert(bucket.key, snapshot.image));
-    match workload.console.snapshots(request).await {
+    let answer = with_versions_reverted(workload, snapshot, workload.console.snapshots(request));
+    match answer.await? {
         // Nobody can attach the bucket until every shard has finished.
         Answer::Done(_) => workload.with(|state| state.keys.acknowledge(change, Found::Anything)),
         Answer::Refused(_) => {
@@ -252,8 +265,39 @@ async fn revert_to(workload: &Workload, snapshot: &Snapshot) -> Option<()> {
     while show(workload, bucket).await?.ancestry().is_reverting {
         workload.cluster.world().sleep(LOOK_PAUSE).await;
     }
-    workload.count("revert");
+    workload.count(["revert", "revert-versioned"][usize::from(bucket.kind == Kind::Versioned)]);
     Some(())
+}
+
+/// Runs a revert to `snapshot`. While its outcome is open, the bucket is known to have the versions
+/// that it has either way.
+async fn with_versions_reverted<T>(
+    workload: &Workload,
+    snapshot: &Snapshot,
+    revert: impl Future<Output = Answer<T>>,
+) -> Option<Answer<T>> {
+    let (before, undone) = workload.of(&snapshot.of, |bucket| {
+        let before = (bucket.versions.clone(), std::mem::take(&mut bucket.undone));
+        (bucket.versions).retain(|version| snapshot.of.versions.contains(version));
+        bucket.reverts += 1;
+        before
+    })?;
+    let answer = revert.await;
+    let known = match answer {
+        Answer::Done(_) => {
+            let later = before
+                .into_iter()
+                .filter(|(.., tag)| *tag > snapshot.last_tag);
+            (snapshot.of.versions.clone(), later.collect())
+        }
+        Answer::Refused(_) => (before, undone),
+        Answer::Unknown => return Some(answer),
+    };
+    workload.of(&snapshot.of, |bucket| {
+        (bucket.versions, bucket.undone) = known;
+        bucket.reverts += 1;
+    })?;
+    Some(answer)
 }
 
 async fn show(workload: &Workload, bucket: &Known) -> Option<DiskReport> {

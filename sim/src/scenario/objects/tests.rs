@@ -6,11 +6,10 @@ use crate::scenario::{Class, Plan, run_plan};
 use crate::world::Recording;
 
 #[test]
-fn about_one_seed_in_ten_has_buckets_and_no_other_class_brings_them() {
+fn about_one_seed_in_five_has_buckets_and_any_can() {
     let drawn = (0..500).filter(|seed| Plan::draw(*seed).objects).count();
-    assert!((30..=70).contains(&drawn), "{drawn}");
+    assert!((70..=120).contains(&drawn), "{drawn}");
     assert!((0..50).all(|seed| Plan::draw_with(seed, &[Class::Objects]).objects));
-    assert!((0..50).all(|seed| !Plan::draw_with(seed, &[Class::Management]).objects));
 }
 
 #[test]

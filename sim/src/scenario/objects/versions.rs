@@ -1,4 +1,4 @@
-//! A versioned bucket keeps every acknowledged version once, until that version is removed.
+//! A versioned bucket keeps every acknowledged version once, until it is removed or reverted.
 //!
 //! Versions of shared keys are never removed. That is done to keys that one step has for itself.
 
@@ -28,6 +28,7 @@ async fn expect(session: &Session, key: &str, version: VersionChoice, tag: u64) 
     };
     match found == tag {
         true => Some(()),
+        false if session.may_be_reverted() => None,
         false => session.fail(&format!("{version:?} of {key} is {found}, not {tag}")),
     }
 }
@@ -79,7 +80,7 @@ pub(super) async fn stack(session: &Session, random: &mut Random) -> Option<()> 
     session.done("remove-versions")
 }
 
-/// Lists the versions of the shared keys: none is missing, and no write has made two.
+/// Lists the versions of the shared keys: none is missing or undone, and no write has made two.
 pub(super) async fn list(session: &Session) -> Option<()> {
     let listing = session.bucket.versions(ListRange {
         prefix: SHARED.into(),
@@ -93,6 +94,10 @@ pub(super) async fn list(session: &Session) -> Option<()> {
         if stamps.insert(session.identify(head)?, head.stamp).is_some() {
             return session.fail(&format!("one write has made two versions: {head:?}"));
         }
+    }
+    let mut undone = session.known.undone.iter();
+    if let Some(kept) = undone.find(|(.., tag)| stamps.contains_key(tag)) {
+        return session.fail(&format!("the version {kept:?} has outlived a revert"));
     }
     let mut versions = session.known.versions.iter();
     match versions.find(|(_, stamp, tag)| stamps.get(tag) != Some(stamp)) {

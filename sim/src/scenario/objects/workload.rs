@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(6);
 /// What a bucket is used for. A clone is of its parent's kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Objects also expire in it, and it is reverted.
+    /// Objects also expire in it.
     Plain,
     /// It keeps versions.
     Versioned,
@@ -49,6 +49,10 @@ pub(super) struct Known {
     pub(super) seen: BTreeMap<u64, u64>,
     /// The acknowledged versions of shared keys, if it keeps them: key, stamp and tag.
     pub(super) versions: Vec<(u64, Stamp, u64)>,
+    /// Those that its last revert has undone.
+    pub(super) undone: Vec<(u64, Stamp, u64)>,
+    /// Counts the beginnings and the known ends of reverts: it is odd while one may take effect.
+    pub(super) reverts: u64,
 }
 
 /// A snapshot of such a bucket.
@@ -58,6 +62,8 @@ pub(super) struct Snapshot {
     pub(super) image: ImageKey,
     /// The bucket as it was known before the request.
     pub(super) of: Known,
+    /// Bodies with a higher tag were staged after the answer.
+    pub(super) last_tag: u64,
 }
 
 /// A bucket or snapshot is removed from here before the operator asks for its deletion.

@@ -35,17 +35,16 @@ use super::clients::{Agents, all_of};
 use super::cluster::Cluster;
 use super::failure::Failure;
 use super::plan::Plan;
-use super::upgrades::Release;
 
 /// The oracle on the contents of snapshots and clones.
 const ORACLE: &str = "snapshots";
 /// Concurrent operators, and concurrent clients.
 const ACTORS: u64 = 2;
 
-/// Three of five mixed seeds of the newest release have this workload: a fifth of all seeds.
+/// Two of five mixed seeds have this workload.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    let is_due = random.chance(3, 5) || wanted.contains(&Class::Snapshots);
-    plan.snapshots = is_due && plan.release == Release::Newest;
+    let is_due = random.chance(2, 5) || wanted.contains(&Class::Snapshots);
+    plan.snapshots = is_due && plan.has_features();
 }
 
 /// The running workload, if the plan has one.
@@ -57,7 +56,7 @@ pub(super) struct Snapshots {
 impl Snapshots {
     /// Starts the actors, which work until the faults end.
     pub(super) fn start(cluster: &Cluster, agents: &Arc<Agents>) -> Self {
-        let is_planned = cluster.plan().snapshots && cluster.plan().release == Release::Newest;
+        let is_planned = cluster.plan().snapshots && cluster.plan().has_features();
         let this = Self {
             workload: is_planned.then(|| Arc::new(Workload::new(cluster, agents))),
             have_stopped: Arc::default(),

@@ -73,21 +73,21 @@ async fn step(workload: &Workload, random: &mut Random) -> Option<()> {
 /// A policy that survives the faults of `plan`, with the services of its first disk. Most that
 /// deduplicate are alike, since only those share data.
 pub(in crate::scenario) fn any_policy(plan: &Plan, random: &mut Random) -> Policy {
-    let first = plan.policy.replication_factor;
+    let [fewest, most] = plan.workload_copies();
     let rules = [
         PlacementRule::Agnostic,
         PlacementRule::RackAware,
         PlacementRule::DataCentreAware,
     ];
     let mut policy = Policy {
-        replication_factor: [first.min(2), first.clamp(2, 3)][usize::from(random.chance(3, 4))],
+        replication_factor: [fewest, most][usize::from(random.chance(3, 4))],
         placement: rules[random.index(rules.len())],
         block_size: [512, 4096][random.index(2)],
         compression: random.chance(1, 3),
         ..Policy::default()
     };
     if plan.policy.deduplication && random.chance(3, 4) {
-        policy.replication_factor = first.clamp(2, 3);
+        policy.replication_factor = most;
         policy.placement = plan.policy.placement;
     }
     services::with_those_of(&plan.policy, policy)
@@ -107,6 +107,7 @@ pub(super) async fn create_disk(workload: &Workload, random: &mut Random) -> Opt
     let RootOutcome::Disk(record) = ask(workload.cluster.world(), &node, command).await? else {
         return None;
     };
+    workload.cluster.asked_copies().created(&record);
     let disk = workload.with(|state| {
         let key = state.model.add_disk(Content::Tag(0));
         state.add_disk(&record, key, false);
@@ -185,6 +186,7 @@ pub(super) async fn clone(workload: &Workload, random: &mut Random) -> Option<()
         edit.policy.placement = Some(policy.placement);
         edit.policy.compression = Some(policy.compression);
     }
+    (workload.cluster.asked_copies()).ask(parent.id, edit.policy.replication_factor);
     let request = SnapshotRequest::Clone(Box::new(NewClone {
         nonce: workload.nonce(),
         disk: parent.name.clone(),
@@ -200,6 +202,7 @@ pub(super) async fn clone(workload: &Workload, random: &mut Random) -> Option<()
     let SnapshotReply::Disk(report) = reply else {
         panic!("the answer to a clone's creation: {reply:?}");
     };
+    workload.cluster.asked_copies().created(&report.view.record);
     // A delayed request may have made another snapshot or disk of that name.
     let link = report.ancestry().parent.expect("a new clone has a parent");
     let image = match snapshot {
@@ -224,6 +227,7 @@ async fn change_policy(workload: &Workload, random: &mut Random) -> Option<()> {
         placement: random.chance(1, 2).then_some(policy.placement),
         ..PolicyChange::default()
     };
+    (workload.cluster.asked_copies()).ask(disk.id, change.replication_factor);
     let request = AdminRequest::SetPolicy(SetPolicy {
         disk: disk.id,
         revision: workload.show(&disk).await?.revision,

@@ -9,9 +9,9 @@ use crate::scenario::{Class, Plan, run_plan};
 use crate::world::Recording;
 
 #[test]
-fn about_one_seed_in_five_has_snapshots_and_any_can() {
+fn about_one_seed_in_three_has_snapshots_and_any_can() {
     let drawn = (0..500).filter(|seed| Plan::draw(*seed).snapshots).count();
-    assert!((75..=125).contains(&drawn), "{drawn}");
+    assert!((115..=180).contains(&drawn), "{drawn}");
     assert!((0..50).all(|seed| Plan::draw_with(seed, &[Class::Snapshots]).snapshots));
 }
 

@@ -1,0 +1,124 @@
+//! The class `aged`: small pools that are 60 to 95 % live, and are overwritten several times.
+//!
+//! Three nodes keep three copies, so every pool holds all of the `writers`' disk. Half of the seeds
+//! rotate snapshots of it.
+//!
+//! Oracle `space`: once the faults have ended, no write is refused while the live data fits. Oracle
+//! `aged-service`: writes go on, everything can be read, and a full cluster can be emptied.
+//!
+//! Invariant: the plan has no other workload that stores more than a few blocks, and no fault that
+//! fills a disk.
+
+mod rotation;
+mod workload;
+mod writers;
+
+use std::sync::Arc;
+
+use hedgerow_env::Random;
+use hedgerow_protocol::Policy;
+use serde::{Deserialize, Serialize};
+
+use self::workload::Workload;
+use super::classes::Class;
+use super::cluster::Cluster;
+use super::failure::Failure;
+use super::plan::Plan;
+use super::requests::demand;
+use super::shape::{Shape, Tunables};
+use crate::world::{FaultAction, TimedFault};
+
+const SERVICE: &str = "aged-service";
+/// What Pages may take and reserve in a pool. It comes close by the end of a run.
+const METADATA_BYTES: u64 = 14 << 20;
+
+/// How full the pools get.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Aged {
+    /// The capacity of every pool.
+    pub pool_bytes: u64,
+    /// Live data, in percent of the room that a pool has for blobs.
+    pub live_percent: u8,
+    /// Whether snapshots come and go.
+    pub snapshots: bool,
+}
+
+impl Aged {
+    /// In words, for whoever reads a tape.
+    pub(crate) fn text(self) -> String {
+        let (mib, percent) = (self.pool_bytes >> 20, self.live_percent);
+        let snapshots = ["", ", with snapshots that rotate"][usize::from(self.snapshots)];
+        format!("pools of {mib} MiB are {percent} % live and overwritten{snapshots}\n")
+    }
+}
+
+/// The cluster of a seed that has the class, whose `policy` is made to fit.
+pub(super) fn draw_shape(policy: &mut Policy, wanted: &[Class]) -> Option<Shape> {
+    wanted.contains(&Class::Aged).then(|| {
+        (policy.replication_factor, policy.block_size) = (3, policy.block_size.min(4096));
+        Shape {
+            nodes: 3,
+            racks: 3,
+            data_centres: 1,
+        }
+    })
+}
+
+/// Call it in the place of the draws of other workloads.
+pub(super) fn draw(random: &mut Random, plan: &mut Plan) {
+    let journal_bytes = plan.tunables.unwrap_or(Tunables::USUAL).journal_bytes();
+    plan.aged = Some(Aged {
+        pool_bytes: journal_bytes + METADATA_BYTES + ((4 + random.below(5)) << 20),
+        live_percent: [60, 70, 80, 80, 95][random.index(5)],
+        snapshots: random.chance(1, 2),
+    });
+    plan.faults.retain(|fault| !fills_a_disk(fault));
+}
+
+fn fills_a_disk(fault: &TimedFault) -> bool {
+    match fault.action.innermost() {
+        FaultAction::Disk(_, rules) => rules.capacity_bytes.is_some(),
+        FaultAction::AtPhase(.., faults) => faults.iter().any(fills_a_disk),
+        _ => false,
+    }
+}
+
+/// The running workload, if the plan has one.
+pub(super) struct Ageing(Option<Arc<Workload>>);
+
+impl Ageing {
+    /// Starts the writers, which work until the faults end.
+    pub(super) fn start(cluster: &Cluster) -> Self {
+        let workload = (cluster.plan().aged).map(|aged| Arc::new(Workload::new(cluster, aged)));
+        if let Some(workload) = &workload {
+            workload.spawn(writers::age(Arc::clone(workload)));
+        }
+        Self(workload)
+    }
+
+    /// Overwrites the disk once more on the healed cluster, reads it, and empties it.
+    ///
+    /// # Errors
+    /// An oracle has fired, or nothing moves any more.
+    pub(super) async fn finish(&self) -> Result<(), Failure> {
+        let Some(workload) = &self.0 else {
+            return Ok(());
+        };
+        await_idle(workload).await?;
+        workload.spawn(writers::finish(Arc::clone(workload)));
+        await_idle(workload).await
+    }
+}
+
+/// Waits for as long as writes succeed.
+async fn await_idle(workload: &Workload) -> Result<(), Failure> {
+    while !workload.is_idle() {
+        let written = || workload.with(|state| state.written_blocks);
+        let before = written();
+        let moves = async || demand(workload.is_idle() || written() > before, "nothing moves");
+        workload.console.until(SERVICE, moves).await?;
+    }
+    workload.cluster.alarm().check()
+}

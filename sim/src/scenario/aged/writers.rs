@@ -1,0 +1,193 @@
+//! The writers fill the aged disk and overwrite it at random, each a part of its own.
+//!
+//! Oracle `aged`: a block holds what was written last.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join;
+use hedgerow_env::Random;
+use hedgerow_protocol::AdminRequest;
+use hedgerow_proxy::{IoError, OperationTag};
+
+use super::rotation;
+use super::workload::{BLOCK_BYTES, PATIENCE, Workload};
+use crate::scenario::clients::all_of;
+use crate::scenario::run::nanoseconds;
+
+const WRITERS: u64 = 4;
+/// The blocks of one write that fills the disk, and of one read.
+const RUN_BLOCKS: u64 = 32;
+/// How often the disk is overwritten in all, at least.
+const OVERWRITES_MIN: u64 = 3;
+/// The lengths of overwrites, in blocks.
+const LENGTHS: [u64; 6] = [1, 1, 1, 2, 4, 12];
+const PAUSE_MS_MAX: u64 = 100;
+/// For so long the gateways hold a refused write back, before its host gets an error.
+const SPACE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Fills the disk, and overwrites it until the faults end.
+pub(super) async fn age(workload: Arc<Workload>) {
+    workload.create_disk().await;
+    let writers = parts(&workload).map(async |part| {
+        for blocks in runs(part.clone()) {
+            write(&workload, blocks).await;
+        }
+        let mut random = workload.random();
+        while workload.has_faults() {
+            let pause = Duration::from_millis(random.below(PAUSE_MS_MAX));
+            workload.cluster.world().sleep(pause).await;
+            write(&workload, any_blocks(&part, &mut random)).await;
+        }
+    });
+    join(
+        all_of(writers),
+        rotation::rotate(&workload, || workload.has_faults()),
+    )
+    .await;
+}
+
+/// Overwrites the disk at least once more, without pauses, and reads it. Then half of it is discarded, which must
+/// make room however full the pools are, and it is deleted.
+pub(super) async fn finish(workload: Arc<Workload>) {
+    let written = || workload.with(|state| state.written_blocks);
+    let end = (written() + workload.blocks()).max((1 + OVERWRITES_MIN) * workload.blocks());
+    let writers = parts(&workload).map(async |part| {
+        let mut random = workload.random();
+        while written() < end {
+            write(&workload, any_blocks(&part, &mut random)).await;
+        }
+    });
+    join(
+        all_of(writers),
+        rotation::rotate(&workload, || written() < end),
+    )
+    .await;
+    read_all(&workload).await;
+    rotation::end(&workload).await;
+    let (half, quarter) = (workload.blocks() / 2, workload.blocks() / 4);
+    change(&workload, 0..half, 0).await;
+    for blocks in runs(0..quarter / 2) {
+        write(&workload, blocks).await;
+    }
+    read_all(&workload).await;
+    if let Some(record) = workload.with(|state| state.record.clone()) {
+        let request = AdminRequest::DeleteDiskById { disk: record.disk };
+        while workload
+            .console
+            .show(&record.name, record.disk)
+            .await
+            .is_some()
+        {
+            workload.console.ask(&request).await;
+            workload.pause().await;
+        }
+    }
+}
+
+fn parts(workload: &Workload) -> impl Iterator<Item = Range<u64>> + use<> {
+    let blocks = workload.blocks();
+    (0..WRITERS).map(move |part| blocks * part / WRITERS..blocks * (part + 1) / WRITERS)
+}
+
+fn runs(blocks: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let firsts = (0..).map(move |run| blocks.start + run * RUN_BLOCKS);
+    let firsts = firsts.take_while(move |first| *first < blocks.end);
+    firsts.map(move |first| first..blocks.end.min(first + RUN_BLOCKS))
+}
+
+fn any_blocks(part: &Range<u64>, random: &mut Random) -> Range<u64> {
+    let first = part.start + random.below(part.end - part.start);
+    first..part.end.min(first + LENGTHS[random.index(LENGTHS.len())])
+}
+
+/// Incompressible, and unlike any other block. Zeros if `tag` is 0.
+fn contents(block: u64, tag: u64) -> Vec<u8> {
+    let mut word = tag.wrapping_mul(2 * block + 1) ^ ((tag.min(1) * block) << 32);
+    let words = (0..BLOCK_BYTES / 8).flat_map(|_| {
+        word ^= word << 13;
+        word ^= word >> 7;
+        word ^= word << 17;
+        word.to_le_bytes()
+    });
+    words.collect()
+}
+
+/// Where the data does not fit, the blocks are discarded instead.
+async fn write(workload: &Workload, blocks: Range<u64>) {
+    if !change(workload, blocks.clone(), workload.number()).await {
+        change(workload, blocks, 0).await;
+    }
+}
+
+/// Writes `blocks`, or unmaps them if `tag` is 0, until that succeeds. False if a write is refused
+/// for lack of space.
+async fn change(workload: &Workload, blocks: Range<u64>, tag: u64) -> bool {
+    let (world, mut refused_since_ns) = (workload.cluster.world(), None);
+    let (offset, length) = (
+        blocks.start * BLOCK_BYTES,
+        (blocks.end - blocks.start) * BLOCK_BYTES,
+    );
+    loop {
+        let Some((node, disk)) = workload.attach().await else {
+            workload.pause().await;
+            continue;
+        };
+        let (operation, data) = (OperationTag(workload.number()), blocks.clone());
+        let changing = async move {
+            let data = data.flat_map(|block| contents(block, tag));
+            match tag {
+                0 => disk.zero(offset, length, operation).await,
+                _ => disk.write(offset, data.collect(), operation).await,
+            }
+        };
+        let result = workload.console.run_on(&node, PATIENCE, changing).await;
+        if result != Some(Err(IoError::NoRoom { in_part: false })) {
+            workload.note(&blocks, tag, result == Some(Ok(())));
+        }
+        match (result, workload.fitting()) {
+            (Some(Ok(())), _) => return true,
+            (Some(Err(IoError::NoRoom { .. })), None) if tag != 0 => return false,
+            (Some(Err(IoError::NoRoom { .. })), Some((live, room))) if !workload.has_faults() => {
+                let since_ns = *refused_since_ns.get_or_insert(world.now_ns());
+                if world.now_ns() >= since_ns + nanoseconds(SPACE_TIMEOUT) {
+                    let text = format!("no space, with {live} bytes live in a room of {room}");
+                    workload.fail("space", text);
+                    return false;
+                }
+            }
+            (other, _) => (workload.console).note(format!("writing blocks {blocks:?}: {other:?}")),
+        }
+        workload.pause().await;
+    }
+}
+
+async fn read_all(workload: &Workload) {
+    for blocks in runs(0..workload.blocks()) {
+        while read(workload, blocks.clone()).await.is_none() {
+            workload.pause().await;
+        }
+    }
+}
+
+async fn read(workload: &Workload, blocks: Range<u64>) -> Option<()> {
+    let (node, disk) = workload.attach().await?;
+    let (offset, length) = (
+        blocks.start * BLOCK_BYTES,
+        (blocks.end - blocks.start) * BLOCK_BYTES,
+    );
+    let reading = async move { disk.read(offset, length).await };
+    let result = workload.console.run_on(&node, PATIENCE, reading).await;
+    let error = result.as_ref().map(|result| result.as_ref().err());
+    (workload.console).note(format!("reading blocks {blocks:?}: {error:?}"));
+    let block_bytes = usize::try_from(BLOCK_BYTES).expect("small");
+    for (block, found) in blocks.zip(result?.ok()?.chunks(block_bytes)) {
+        let at = usize::try_from(block).expect("few blocks");
+        let tags = workload.with(|state| [&state.tags[at..=at], &state.loose[at]].concat());
+        if !tags.iter().any(|tag| contents(block, *tag) == found) {
+            workload.fail("aged", format!("block {block} is none of {tags:?}"));
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,85 @@
+//! The product's features that a plan uses, so that a range of seeds can be checked for gaps.
+
+use hedgerow_protocol::Encryption;
+
+use super::plan::Plan;
+use super::tiers::Tiers;
+use super::upgrades::Release;
+
+/// Whether a plan has something.
+type Test = fn(&Plan) -> bool;
+
+/// What a user chooses.
+const FEATURES: [(&str, Test); 12] = [
+    ("snapshots", |plan| plan.snapshots),
+    ("objects", |plan| plan.objects),
+    ("files", |plan| plan.files),
+    ("clustered", |plan| plan.clustered),
+    ("pair", |plan| plan.pair),
+    ("management", |plan| plan.management),
+    ("nbd", |plan| plan.nbd),
+    ("compression", |plan| plan.policy.compression),
+    ("deduplication", |plan| plan.policy.deduplication),
+    ("encryption", |plan| {
+        plan.policy.encryption != Encryption::None
+    }),
+    ("client-cache", |plan| plan.policy.client_cache),
+    ("tiers", |plan| plan.tiers != Tiers::default()),
+];
+
+/// What befalls a cluster that has them.
+const CIRCUMSTANCES: [(&str, Test); 5] = [
+    ("large-io", |plan| plan.large_io),
+    ("small-limits", |plan| !plan.knobs.is_empty()),
+    ("bursts", |plan| plan.bursts),
+    ("permanent-loss", |plan| !plan.losses.is_empty()),
+    ("rolling-upgrade", |plan| plan.release != Release::Newest),
+];
+
+/// How many of some plans have each feature.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FeatureCounts {
+    /// By name; those that no plan has are listed too.
+    pub each: Vec<(&'static str, usize)>,
+    /// Plans with two features or more.
+    pub combined: usize,
+}
+
+impl FeatureCounts {
+    /// Counts them.
+    #[must_use]
+    pub fn of(plans: impl Iterator<Item = Plan>) -> Self {
+        let all = || FEATURES.iter().chain(&CIRCUMSTANCES);
+        let mut counts = Self {
+            each: all().map(|(name, _)| (*name, 0)).collect(),
+            combined: 0,
+        };
+        for plan in plans {
+            for ((_, count), (_, has)) in counts.each.iter_mut().zip(all()) {
+                *count += usize::from(has(&plan));
+            }
+            let features = FEATURES.iter().filter(|(_, has)| has(&plan));
+            counts.combined += usize::from(features.count() >= 2);
+        }
+        counts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn most_seeds_combine_features_and_any_two_meet() {
+        let plans: Vec<Plan> = (0..1_000).map(Plan::draw).collect();
+        let combined = FeatureCounts::of(plans.iter().cloned()).combined;
+        assert!(combined > 600, "{combined}");
+        for (one, has_one) in FEATURES {
+            for (other, has_other) in FEATURES.iter().chain(&CIRCUMSTANCES) {
+                let both = plans.iter().filter(|plan| has_one(plan) && has_other(plan));
+                assert!(both.count() >= 5, "{one} and {other}");
+            }
+        }
+    }
+}
