@@ -430,7 +430,8 @@ mod tests {
 
     #[test]
     fn what_was_given_out_in_vain_stands_in_the_way_of_nothing_on_a_list_either() {
-        let plan = Plan::draw(7);
+        let mut plan = Plan::draw(7);
+        plan.bursts = false;
         let mut first = Operations::new(&plan, None);
         // Its session ended before the first was due, and the next one began at once.
         let (rests, next) = (0..)

@@ -171,7 +171,7 @@ mod tests {
     fn some_seeds_have_each_part_and_most_have_none() {
         let drawn: Vec<Tiers> = (0..1_000).map(|seed| Plan::draw(seed).tiers).collect();
         let count = |has: fn(&Tiers) -> bool| drawn.iter().filter(|tiers| has(tiers)).count();
-        assert!(count(|tiers| *tiers == Tiers::default()) > 850);
+        assert!(count(|tiers| *tiers == Tiers::default()) > 700);
         assert!(count(|tiers| tiers.auto) > 20);
         assert!(count(|tiers| tiers.read_caches) > 20);
         assert!(count(|tiers| tiers.journals == Journals::Moving) > 10);

@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn upgrades_end_in_every_mix_of_releases() {
         let (mut all, mut none, mut some) = (0, 0, 0);
-        for seed in 0..200 {
+        for seed in 0..1_000 {
             let plan = Plan::draw_with(seed, &[Class::RollingUpgrade]);
             assert_ne!(plan.release, Release::Newest);
             let mut last = vec![plan.release; usize::from(plan.nodes)];
@@ -176,6 +176,6 @@ mod tests {
                 _ => some += 1,
             }
         }
-        assert!(all > 20 && some > 20 && none < 20, "{all} {some} {none}");
+        assert!(all > 50 && some > 100 && none < 100, "{all} {some} {none}");
     }
 }

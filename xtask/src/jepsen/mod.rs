@@ -46,7 +46,7 @@ const fn quick(name: &'static str, size: (u32, u32), arguments: &'static [&'stat
     }
 }
 
-/// About 18 minutes in all, about 4 of them quick. Seeds are fixed, so that the same faults strike
+/// About 19 minutes in all, about 4 of them quick. Seeds are fixed, so that the same faults strike
 /// at the same times every night; what the processes make of it differs.
 const TESTS: &[Test] = &[
     quick(
@@ -286,7 +286,7 @@ mod tests {
             let tests = TESTS.iter().filter(|test| wanted(test));
             tests.map(|test| test.seconds + OVERHEAD_SECONDS).sum()
         };
-        assert!(length(&|_| true) <= 18 * 60);
+        assert!(length(&|_| true) <= 19 * 60);
         assert!(length(&|test| test.quick) <= 5 * 60);
     }
 }

@@ -10,6 +10,7 @@ use super::*;
 fn tape() -> Tape {
     let mut plan = Plan::draw(7);
     plan.additions.clear();
+    plan.operators.clear();
     plan.mix_up = None;
     plan.nodes = 5;
     plan.hot_blocks = 10;

@@ -38,8 +38,13 @@ fn in_use(name: &str, how: &str) -> AdminError {
 /// since the requester saw `seen`. A release raises the generation by one; an attach and a release,
 /// or a revert, raise it by more.
 fn generation_when_detached(disk: &DiskRecord, seen: Generation) -> Option<Generation> {
-    let detached = Generation(disk.generation.0 + u64::from(!disk.attachments.is_empty()));
+    let detached = after_release(disk);
     (seen == disk.generation || seen.0 == detached.0 - 1).then_some(detached)
+}
+
+/// Each holder's release raises the generation; a clustered disk has several.
+fn after_release(disk: &DiskRecord) -> Generation {
+    Generation(disk.generation.0 + disk.attachments.len() as u64)
 }
 
 impl AdminService {
@@ -201,7 +206,7 @@ impl AdminService {
         Err(in_use(&disk.name, "in use"))
     }
 
-    /// Waits until the attachment that `disk` shows has ended, if no host uses the disk.
+    /// Waits until the attachments that `disk` shows have ended, if no host uses the disk.
     async fn await_release(&self, disk: &DiskRecord) -> Result<(), AdminError> {
         let give_up = self.env.now() + RELEASE_TIMEOUT;
         // A host that has logged in has not attached the disk before its first command.
@@ -212,7 +217,7 @@ impl AdminService {
             return Ok(());
         }
         self.release_at(&self.holder_of(disk).await?).await;
-        while self.entry(disk.disk).await?.record.generation == disk.generation {
+        while self.entry(disk.disk).await?.record.generation < after_release(disk) {
             if self.env.now() >= give_up {
                 return Err(in_use(&disk.name, "attached"));
             }
