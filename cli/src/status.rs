@@ -34,6 +34,9 @@ const DISK_ROWS_MAX: usize = 20;
 fn text(status: &ClusterStatus) -> String {
     let (nodes, pools) = (nodes(&status.nodes), pools(&status.pools));
     let mut text = format!("{}\n\n{nodes}\n\n{pools}", totals(status));
+    if let Some(space) = space(&status.pools) {
+        text.push_str(&format!("\n\n{space}"));
+    }
     if let Some(flash) = flash(&status.pools) {
         text.push_str(&format!("\n\n{flash}"));
     }
@@ -284,6 +287,31 @@ fn pools(pools: &[Pool]) -> String {
         ]
     };
     render::table(columns, pools.iter().map(row))
+}
+
+/// Where the pools' bytes are, as far as their nodes tell.
+fn space(pools: &[Pool]) -> Option<String> {
+    let columns = [
+        Left("SPACE OF", 24),
+        Right("LIVE", 10),
+        Right("METADATA", 10),
+        Right("JOURNAL", 10),
+        Right("RESERVE", 10),
+        Right("RECLAIMABLE", 11),
+    ];
+    let row = |pool: &Pool| {
+        let (space, text) = (pool.space.as_ref()?, |bytes| ByteCount(bytes).to_string());
+        Some([
+            format!("{}:{}", pool.node, pool.label()),
+            text(space.live_bytes),
+            text(space.metadata_bytes),
+            text(space.journal_bytes),
+            text(space.reserve_bytes),
+            text(space.reclaimable_bytes),
+        ])
+    };
+    let rows: Vec<_> = pools.iter().filter_map(row).collect();
+    (!rows.is_empty()).then(|| render::table(columns, rows))
 }
 
 /// What HDD pools keep on flash, if any does.

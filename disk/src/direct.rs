@@ -26,6 +26,7 @@ use crate::codec::{wide, word};
 use crate::extent::{Meta, Outgoing, chunk_sums};
 use crate::index::{Index, Location};
 use crate::journal::{Position, Record, StreamTag};
+use crate::room::WriteClass;
 use crate::store::{Inner, Store, StoreError};
 
 /// Payload that shares one sync. A slow disk writes it well within a write's wait for its quorum.
@@ -131,10 +132,17 @@ impl Store {
             sums: chunk_sums(&payload),
             payload_bytes: word(payload.len()),
         };
-        if meta.entry_bytes() > inner.config.extent.segment_bytes || inner.is_full(bytes) {
+        if meta.entry_bytes() > inner.config.extent.segment_bytes
+            || inner.check_room(WriteClass::Client, bytes).is_err()
+        {
             return Ok(false);
         }
-        let enqueue = |index: &mut Index| enqueue(inner, index, Outgoing { meta, payload });
+        let outgoing = Outgoing {
+            grains: crate::grains::grain_sizes(&meta).len(),
+            meta,
+            payload,
+        };
+        let enqueue = |index: &mut Index| enqueue(inner, index, outgoing);
         let Some(done) = inner.index.with(name, Io::Async, enqueue).await? else {
             return Ok(false);
         };

@@ -77,6 +77,9 @@ pub(crate) struct Index {
     blobs: BTreeMap<BlobName, Entry>,
     unflushed: BTreeMap<Position, BlobName>,
     unflushed_bytes: u64,
+    /// The dead grains of unflushed blobs, and their bytes, by origin.
+    unflushed_trims: BTreeMap<Position, (Vec<bool>, u64)>,
+    unflushed_dead_bytes: u64,
     live_bytes: u64,
     /// Heap bytes of `blobs`, and of the unflushed ones among them.
     memory_bytes: u64,
@@ -144,7 +147,41 @@ impl Index {
         if self.unflushed.remove(&meta.origin).is_some() {
             self.unflushed_bytes -= u64::from(meta.payload_bytes);
             self.unflushed_memory_bytes -= memory_of(meta);
+            let trims = self.unflushed_trims.remove(&meta.origin);
+            self.unflushed_dead_bytes -= trims.map_or(0, |(_, bytes)| bytes);
         }
+    }
+
+    /// Marks the grains of an unflushed blob that are flagged in `dead`. They have these `sizes`.
+    pub(crate) fn trim_unflushed(&mut self, origin: Position, sizes: &[u32], dead: &[bool]) {
+        let (marks, bytes) = self.unflushed_trims.entry(origin).or_default();
+        marks.resize(sizes.len(), false);
+        for ((mark, size), is_dead) in marks.iter_mut().zip(sizes).zip(dead) {
+            if *is_dead && !std::mem::replace(mark, true) {
+                *bytes += u64::from(*size);
+                self.unflushed_dead_bytes += u64::from(*size);
+            }
+        }
+    }
+
+    /// Which of the `count` grains of an unflushed blob are dead.
+    pub(crate) fn unflushed_trims(&self, origin: Position, count: usize) -> Vec<bool> {
+        let marks = self.unflushed_trims.get(&origin);
+        marks.map_or_else(|| vec![false; count], |(marks, _)| marks.clone())
+    }
+
+    pub(crate) fn unflushed_dead_bytes(&self) -> u64 {
+        self.unflushed_dead_bytes
+    }
+
+    /// The blob has moved to an extent entry that lacks some of its grains.
+    pub(crate) fn set_meta(&mut self, meta: Arc<Meta>) {
+        let entry = self.blobs.get_mut(&meta.name).expect("it has just moved");
+        self.live_bytes += u64::from(meta.payload_bytes);
+        self.memory_bytes += memory_of(&meta);
+        let old = std::mem::replace(&mut entry.meta, meta);
+        self.live_bytes -= u64::from(old.payload_bytes);
+        self.memory_bytes -= memory_of(&old);
     }
 
     /// An extent entry is garbage some time before it is dead, and no run may serve it meanwhile.

@@ -7,14 +7,17 @@
 //! retried; damage is a typed answer, never silence and never a panic.
 //! Does not: know of replication, placement or Raft.
 
+mod admission;
 mod aligned_file;
 mod blob_record;
 mod blocking_file;
 pub mod cache;
+mod cleaner;
 mod codec;
 pub mod descriptors;
 mod direct;
 mod extent;
+mod grains;
 mod incarnation;
 mod index;
 pub mod journal;
@@ -25,10 +28,12 @@ mod progress_log;
 mod ranged_read;
 mod read_around;
 mod replay;
+mod room;
 mod store;
 mod store_config;
 mod store_lookup;
 mod store_open;
+mod store_read;
 pub mod superblock;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -45,12 +50,14 @@ pub use journal::{
 };
 pub use journal_place::{JournalPlace, other_journals};
 pub use ranged_read::HeldBlob;
+pub use room::{Others, WriteClass};
 pub use store::{
-    BLOB_BYTES_MAX, BLOB_HEADER_BYTES_MAX, BLOBS_PAGE_MAX, Others, ReadError, ScrubReport, Store,
+    BLOB_BYTES_MAX, BLOB_HEADER_BYTES_MAX, BLOBS_PAGE_MAX, ReadError, ScrubReport, Store,
     StoreError, Usage,
 };
 pub use store_config::StoreConfig;
 pub use store_open::Recovery;
+pub use store_read::ChooseRanges;
 pub use superblock::{
     JournalGeometry, PeerKnowledge, Superblock, SuperblockContent, SuperblockError,
 };

@@ -1,15 +1,13 @@
-//! What a pool does in the background: flush, dead maps, compaction, removal, scrub.
+//! What a pool does in the background: flush, dead maps, cleaning (`cleaner`), removal, scrub.
 //!
 //! One worker does all of it, one thing after the other.
 //!
-//! Invariants: bytes are verified before they are copied and carry their first checksums; an index
-//! entry moves only if it is still where the copy was read; a deletion's record is released only
+//! Invariants: bytes are verified before they are copied; a deletion's record is released only
 //! after a dead-map sync that began after its kill; a full disk pauses the flush, and what was moved
-//! before it was met stays moved; an entry that
-//! cannot be read is as damaged as one that reads wrong, any other disk failure stops the pool.
+//! before it was met stays moved; any disk failure but that of a read stops the pool.
 //! Does not: decide what is deleted, or rate-limit scrubbing (the caller gives the budget).
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,32 +15,34 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, BoxFuture, DiskError, Phase, event};
+use hedgerow_env::{BlobName, BoxFuture, DiskError, Instant, Phase, event};
 use tokio::sync::mpsc;
 
 use crate::blocking_file::Io;
-use crate::codec::{narrow, word};
-use crate::extent::{FetchError, Meta, Outgoing, Place, chunks_match};
+use crate::cleaner;
+use crate::codec::word;
+use crate::extent::{FetchError, Meta, Place, chunks_match};
 use crate::incarnation::Tombstones;
-use crate::index::{Garbage, Index, Location};
+use crate::index::{Index, Location};
 use crate::journal::{CopyForward, JournalReadError, Position};
+use crate::room::WriteClass;
 use crate::store::{Inner, ScrubReport, StoreError};
 use crate::store_config::copy_batch_bytes;
 
 /// Segments compacted in a round that flushed nothing, so that a flush never waits long.
 const COMPACTIONS_PER_ROUND: u64 = 4;
 
-/// From so many percent of the pool in use, so many percent of dead data are worth a compaction: space is
-/// reclaimed before writers have to slow down.
-const DEAD_PERCENT_BY_USE: [(u64, u64); 2] = [(85, 10), (75, 25)];
-
 /// Pause after a round that found no space. Whoever is refused asks for a round, which frees nothing
 /// by itself: without a pause a full disk would be a busy one.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
+/// The same after a round that had nothing to flush or clean: paced writers ask for rounds too.
+const IDLE_PAUSE: Duration = Duration::from_millis(20);
 
 /// What the worker remembers between rounds.
 #[derive(Debug, Default)]
 pub(crate) struct Worker {
+    /// When the last round began that flushed and wrote the dead maps.
+    flushed: Instant,
     scrub_segment: u64,
     scrub_ordinal: u32,
     /// The entries of that segment from there on.
@@ -68,15 +68,20 @@ async fn rounds(inner: &Inner, mut requests: mpsc::Receiver<CopyForward>) {
         let work = pin!(inner.work.notified());
         let asked = pin!(requests.recv());
         // Order is a decision: space first, then volume, then age.
-        match select(asked, select(work, sleep)).await {
-            Either::Left((Some(_), _)) | Either::Right(_) => {}
+        let is_asked = match select(asked, select(work, sleep)).await {
             Either::Left((None, _)) => return,
-        }
+            Either::Left((Some(_), _)) | Either::Right((Either::Right(_), _)) => true,
+            Either::Right((Either::Left(_), _)) => false,
+        };
         let mut worker = inner.worker.lock().await;
         if inner.journal.is_stopped().is_some() {
             return;
         }
-        if let Err(error) = round(inner, &mut worker).await {
+        let (before, flushes) = (
+            inner.extents.progress(),
+            is_asked || flushes(inner, &worker),
+        );
+        if let Err(error) = round(inner, &mut worker, flushes).await {
             event!(inner.env, Error, "disk", "{}: {error}", inner.directory);
             inner.journal.stop(&error.to_string());
             return;
@@ -84,8 +89,22 @@ async fn rounds(inner: &Inner, mut requests: mpsc::Receiver<CopyForward>) {
         drop(worker);
         if inner.capacity().refused {
             inner.env.sleep(FULL_PAUSE).await;
+        } else if !flushes && inner.extents.progress() == before {
+            inner.env.sleep(IDLE_PAUSE).await;
         }
     }
+}
+
+/// Whether a round that was woken flushes too. While space is short, rounds follow each other for the
+/// cleaner's sake, and each would write a small batch and most dead maps.
+fn flushes(inner: &Inner, worker: &Worker) -> bool {
+    let room = inner.room();
+    room.free(WriteClass::Client) >= room.low_water()
+        || room.capacity.refused
+        || inner.env.now().since(worker.flushed) >= inner.config.flush_interval
+        || inner.is_flush_due(&inner.index())
+        || inner.tombstones().len() >= inner.index.budget.deletions() / 3
+        || inner.journal.usage().pressure
 }
 
 /// One round now, for callers that want it done.
@@ -95,7 +114,7 @@ pub(crate) async fn flush_all(inner: &Inner) -> Result<(), StoreError> {
     if let Some(stopped) = inner.journal.is_stopped() {
         return Err(stopped.into());
     }
-    if let Err(error) = round(inner, &mut worker).await {
+    if let Err(error) = round(inner, &mut worker, true).await {
         inner.journal.stop(&error.to_string());
         return Err(error.into());
     }
@@ -108,22 +127,25 @@ pub(crate) async fn flush_all(inner: &Inner) -> Result<(), StoreError> {
 
 /// Everything that is due. A full disk is no error here: the journal keeps what could not be moved.
 #[inline(never)]
-fn round<'a>(inner: &'a Inner, _worker: &'a mut Worker) -> BoxFuture<'a, Result<(), DiskError>> {
+fn round<'a>(
+    inner: &'a Inner,
+    worker: &'a mut Worker,
+    flushes: bool,
+) -> BoxFuture<'a, Result<(), DiskError>> {
     Box::pin(async move {
-        // A compaction frees half a segment or more, so a round can free as much as it flushes.
+        // With room to spare, cleaning frees half a segment or more: a round can free what it flushes.
         let segments = inner.index().unflushed_bytes() / inner.config.extent.segment_bytes;
         let compactions = COMPACTIONS_PER_ROUND + 2 * segments;
-        let flushed = tolerate_full(flush(inner).await)?;
-        sync_deletions(inner).await?;
-        // Whole dead segments first: they give space without needing any.
-        inner.extents.remove_dead().await?;
-        let before = inner.extents.progress();
-        let compacted = tolerate_full(compact(inner, compactions).await)?;
-        if inner.extents.progress() != before {
-            await_note(inner).await?;
+        let mut flushed = true;
+        if flushes {
+            worker.flushed = inner.env.now();
+            flushed = tolerate_full(flush(inner).await)?;
+            sync_deletions(inner).await?;
         }
-        sync_deletions(inner).await?;
+        // Whole dead segments first: they give space without needing any.
+        kill_doomed(inner);
         inner.extents.remove_dead().await?;
+        let compacted = tolerate_full(cleaner::clean(inner, compactions).await)?;
         spill_index(inner).await?;
         inner.index.merge_soon();
         let free_bytes = inner.env.disk().free_bytes(&inner.directory).await?;
@@ -134,7 +156,7 @@ fn round<'a>(inner: &'a Inner, _worker: &'a mut Worker) -> BoxFuture<'a, Result<
 }
 
 /// What was copied dies on disk only after this: nothing but the note tells of copies that never arrived.
-async fn await_note(inner: &Inner) -> Result<(), DiskError> {
+pub(crate) async fn await_note(inner: &Inner) -> Result<(), DiskError> {
     let noted = inner.journal.noted().await;
     noted.map_err(|stopped| DiskError::Device {
         path: inner.directory.clone(),
@@ -144,13 +166,14 @@ async fn await_note(inner: &Inner) -> Result<(), DiskError> {
 }
 
 /// Moves finished segments' entries from the memtable to a run, if there are enough of them.
-async fn spill_index(inner: &Inner) -> Result<(), DiskError> {
+pub(crate) async fn spill_index(inner: &Inner) -> Result<(), DiskError> {
     if !inner.index.is_run_due() {
         return Ok(());
     }
     // A run that is ahead of the dead maps on disk would be of no use after a crash.
     await_note(inner).await?;
-    sync_deletions(inner).await?;
+    kill_doomed(inner);
+    inner.extents.sync_dead_of_unindexed().await?;
     inner.index.write_due_runs().await
 }
 
@@ -173,7 +196,7 @@ async fn flush(inner: &Inner) -> Result<(), DiskError> {
         if metas.is_empty() {
             return Ok(());
         }
-        let mut batch = Vec::with_capacity(metas.len());
+        let (mut moves, mut batch) = (Vec::new(), Vec::with_capacity(metas.len()));
         for meta in metas {
             let mut read = inner.journal.read(meta.origin).await;
             if read.as_ref().map_or_else(is_damage, |record| {
@@ -183,10 +206,11 @@ async fn flush(inner: &Inner) -> Result<(), DiskError> {
                 read = inner.journal.read(meta.origin).await;
             }
             match read {
-                Ok(record) if chunks_match(&record.payload, &meta.sums) => batch.push(Outgoing {
-                    meta: Meta::clone(&meta),
-                    payload: record.payload,
-                }),
+                Ok(record) if chunks_match(&record.payload, &meta.sums) => {
+                    let (moving, copy) = inner.begin_move(&meta, Location::Journal, record.payload);
+                    moves.push(moving);
+                    batch.push(copy);
+                }
                 Ok(_) | Err(JournalReadError::Damaged(_)) => {
                     lose_and_tell(inner, &meta, Location::Journal).await;
                 }
@@ -201,10 +225,8 @@ async fn flush(inner: &Inner) -> Result<(), DiskError> {
         }
         let (places, appended) = inner.extents.append(&batch).await;
         note_progress(inner);
-        for (outgoing, place) in batch.iter().zip(places) {
-            let Meta { name, origin, .. } = outgoing.meta;
-            let to = Location::Extent(place);
-            let garbage = inner.index().relocate(name, origin, Location::Journal, to);
+        for ((moving, to), copy) in moves.iter().zip(places).zip(batch) {
+            let garbage = inner.end_move(&mut inner.index(), moving, copy.meta, to);
             inner.discard(garbage);
         }
         appended?;
@@ -213,25 +235,14 @@ async fn flush(inner: &Inner) -> Result<(), DiskError> {
 }
 
 /// The payload, and the number, of blobs that are copied and synced at once.
-fn batch_limits(inner: &Inner) -> (u64, usize) {
+pub(crate) fn batch_limits(inner: &Inner) -> (u64, usize) {
     let bytes = copy_batch_bytes(inner.env.tuning());
     (bytes, inner.index.budget.batch_entries())
 }
 
-/// Moves a blob in the index if it is still at `from`, and discards what is then garbage.
-async fn relocate(inner: &Inner, meta: &Meta, from: Location, to: Location) {
-    let relocate = |index: &mut Index| index.relocate(meta.name, meta.origin, from, to);
-    let garbage = inner.index.with(meta.name, Io::Async, relocate).await;
-    // An index that cannot be read keeps the blob where it is.
-    inner.discard(garbage.unwrap_or(match to {
-        Location::Extent(place) => Some(Garbage::Extent(place)),
-        Location::Journal | Location::Lost(_) => None,
-    }));
-}
-
 /// Before the first copies of what was appended to the extents are let go: if the last entries there got
 /// lost nothing else would tell that there had been any.
-fn note_progress(inner: &Inner) {
+pub(crate) fn note_progress(inner: &Inner) {
     if !active(Mutant::ProgressNotNoted) {
         inner.journal.note(inner.extents.progress().encode());
     }
@@ -256,15 +267,31 @@ pub(crate) async fn lose(inner: &Inner, meta: &Meta, from: Location) {
         meta.name
     );
     inner.damage.fetch_add(1, Ordering::Relaxed);
-    relocate(inner, meta, from, Location::Lost(kept)).await;
+    let to = Location::Lost(kept);
+    let relocate = |index: &mut Index| index.relocate(meta.name, meta.origin, from, to);
+    let garbage = inner.index.with(meta.name, Io::Async, relocate).await;
+    // An index that cannot be read keeps the blob where it is.
+    inner.discard(garbage.ok().flatten());
 }
 
 /// The same where nobody has asked for the blob: the next scrub may be days away.
-async fn lose_and_tell(inner: &Inner, meta: &Meta, from: Location) {
+pub(crate) async fn lose_and_tell(inner: &Inner, meta: &Meta, from: Location) {
     lose(inner, meta, from).await;
     let mut untold = inner.untold.lock().expect("no panic under this lock");
     untold.insert(meta.name);
     inner.to_tell.notify_one();
+}
+
+/// Kills the entries whose deletions and replacements are durable in the journal.
+pub(crate) fn kill_doomed(inner: &Inner) {
+    let durable = inner.journal.durable();
+    let doomed = Vec::from_iter(inner.doomed().extract_if(.., |(at, _)| *at < durable));
+    for (_, place) in doomed {
+        inner.extents.kill(place);
+        (inner.doomed_bytes).fetch_sub(place.bytes.into(), Ordering::Relaxed);
+    }
+    let is_live = |place: Place| inner.extents.is_live(place.segment, place.ordinal);
+    inner.index().forget_dead(is_live);
 }
 
 /// Makes deletions and replacements durable in the extents, then lets the deletions' records go.
@@ -276,15 +303,7 @@ async fn sync_deletions(inner: &Inner) -> Result<(), DiskError> {
         .tombstones()
         .extract_if(.., |(at, _)| is_due(at))
         .collect();
-    let doomed: Vec<_> = inner
-        .doomed()
-        .extract_if(.., |(at, _)| is_due(at))
-        .collect();
-    for (_, place) in doomed {
-        inner.extents.kill(place);
-    }
-    let is_live = |place: Place| inner.extents.is_live(place.segment, place.ordinal);
-    inner.index().forget_dead(is_live);
+    kill_doomed(inner);
     if active(Mutant::DeletionForgotten) {
         inner.journal.release_all(positions(tombstones));
         return Ok(());
@@ -302,86 +321,9 @@ fn positions(tombstones: Tombstones) -> impl Iterator<Item = Position> {
     tombstones.into_iter().map(|(position, _)| position)
 }
 
-/// How much of a segment has to be dead for it to be compacted.
-fn dead_percent(inner: &Inner) -> u64 {
-    let config = &inner.config.extent;
-    if inner.is_full(0) {
-        return config.compact_dead_percent_when_full;
-    }
-    let used = inner.extent_file_bytes() + inner.journal_file_bytes();
-    let capacity = *inner.capacity();
-    let used_percent = (used + capacity.others.used_bytes) / (capacity.capacity_bytes / 100).max(1);
-    let tighter = DEAD_PERCENT_BY_USE
-        .iter()
-        .find(|(from, _)| used_percent >= *from);
-    let tighter = tighter.filter(|_| inner.env.tuning().merge_blobs);
-    let usual = config.compact_dead_percent;
-    tighter.map_or(usual, |(_, percent)| usual.min(*percent))
-}
-
-/// Moves what lives out of at most `segments` mostly dead segments.
-async fn compact(inner: &Inner, segments: u64) -> Result<(), DiskError> {
-    let (mut last, mut emptied, mut kept) = (None, 0, BTreeSet::new());
-    while emptied < segments {
-        let Some(segment) = inner.extents.to_compact(dead_percent(inner), &kept) else {
-            return Ok(());
-        };
-        // What lives there is not referred to and not dead yet: that takes a later round.
-        if last.replace(segment) == Some(segment) {
-            return Ok(());
-        }
-        if compact_segment(inner, segment).await? {
-            emptied += 1;
-        } else {
-            // Damaged entries keep it until they are repaired, which may be never: the others do not wait for that.
-            kept.insert(segment);
-        }
-    }
-    inner.work.notify_one();
-    Ok(())
-}
-
-/// Returns whether the segment is now without live entries.
-async fn compact_segment(inner: &Inner, segment: u64) -> Result<bool, DiskError> {
-    let _phase = inner.env.phase(Phase::Compaction);
-    let Some(live) = inner.index.live_entries(segment).await else {
-        return Ok(false);
-    };
-    let (bytes_max, count_max) = batch_limits(inner);
-    let mut batch: Vec<(Location, Outgoing)> = Vec::new();
-    let mut bytes = 0;
-    let mut emptied = true;
-    for (ordinal, name) in live {
-        let Some((from, place, meta)) = referenced(inner, segment, ordinal, name).await else {
-            continue;
-        };
-        let length = narrow(u64::from(meta.payload_bytes));
-        match inner.extents.read(place, &meta, 0, length).await {
-            Ok(payload) => {
-                bytes += meta.entry_bytes();
-                let meta = Meta::clone(&meta);
-                batch.push((from, Outgoing { meta, payload }));
-            }
-            Err(FetchError::Moved) => {}
-            // A sector that cannot be read must not stop the pool, at every start anew: other
-            // members have the blob.
-            Err(FetchError::Damaged | FetchError::Disk(_)) => {
-                emptied = false;
-                lose_and_tell(inner, &meta, Location::Extent(place)).await;
-            }
-        }
-        if bytes >= bytes_max || batch.len() >= count_max {
-            move_batch(inner, std::mem::take(&mut batch)).await?;
-            bytes = 0;
-        }
-    }
-    move_batch(inner, batch).await?;
-    Ok(emptied)
-}
-
 /// The blob, if the index still names this entry, and how it names it: an entry that was found
 /// damaged may read sound again. An entry that nothing names dies in its time.
-async fn referenced(
+pub(crate) async fn referenced(
     inner: &Inner,
     segment: u64,
     ordinal: u32,
@@ -391,17 +333,6 @@ async fn referenced(
     let place = entry.location.place()?;
     let is_named = (place.segment, place.ordinal) == (segment, ordinal);
     is_named.then_some((entry.location, place, entry.meta))
-}
-
-async fn move_batch(inner: &Inner, batch: Vec<(Location, Outgoing)>) -> Result<(), DiskError> {
-    let (from, outgoing): (Vec<Location>, Vec<Outgoing>) = batch.into_iter().unzip();
-    let (to, appended) = inner.extents.append(&outgoing).await;
-    note_progress(inner);
-    for ((from, to), outgoing) in from.into_iter().zip(to).zip(&outgoing) {
-        relocate(inner, &outgoing.meta, from, Location::Extent(to)).await;
-    }
-    appended?;
-    spill_index(inner).await
 }
 
 /// The next live entry in disk order. A segment whose names cannot be read now is left to the next pass.
@@ -438,7 +369,7 @@ pub(crate) async fn scrub(inner: &Inner, budget_bytes: u64) -> Result<ScrubRepor
     let mut report = ScrubReport::default();
     while report.bytes < budget_bytes {
         let Some((segment, ordinal, name)) = next_to_scrub(inner, &mut worker).await else {
-            *worker = Worker::default();
+            (worker.scrub_segment, worker.scrub_ordinal) = (0, 0);
             report.wrapped = true;
             return Ok(report);
         };

@@ -8,8 +8,7 @@
 //! damaged; a deletion's record outlives every copy that it must hide; data is refused (retryable)
 //! before it could take the room of control records, deletions, compaction, or of what the pool's
 //! other users ([`Others`]) need next.
-//! Does not: halt the node (await [`Store::stopped`]), or wait: [`Store::put_delay`] says how long
-//! a writer should, before the room ends.
+//! Does not: halt the node (await [`Store::stopped`]), or wait for room: [`Store::admit`] does.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,33 +18,30 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{AbortOnDrop, BlobName, Env};
+use hedgerow_protocol::PoolSpace;
 use tokio::sync::Notify;
 
+use crate::admission::Admission;
 use crate::blob_record::{DELETE, PUT, encode_delete, encode_put};
 use crate::blocking_file::{Io, complete};
 use crate::direct::Direct;
-use crate::extent::{CHUNK_BYTES, Extents, FetchError, Meta, Place, chunk_sums};
+use crate::extent::{CHUNK_BYTES, Extents, Meta, Place, chunk_sums};
 use crate::incarnation::Tombstones;
-use crate::index::{DiskIndex, Entry, Garbage, Index, Location};
+use crate::index::{DiskIndex, Garbage, Index, Location};
 use crate::journal::{
-    AppendError, CopyForward, Journal, JournalReadError, Position, Receipt, Record, Stopped,
-    StreamTag,
+    AppendError, CopyForward, Journal, Position, Receipt, Record, Stopped, StreamTag,
 };
 use crate::journal_place::witness::{self, Witness};
 use crate::maintenance::{self, Worker};
+use crate::room::{Capacity, Contents, Others, Room, WriteClass};
 use crate::store_config::StoreConfig;
 use crate::superblock::{Superblock, SuperblockError};
 
 /// Names returned by one [`Store::blobs`] call at most, so that a listing never holds the index
 /// long.
 pub const BLOBS_PAGE_MAX: usize = 4096;
-/// How often a read follows a blob that moves while it is read.
-const READ_ATTEMPTS_MAX: usize = 8;
 /// The largest owner header: with its name and chunk sums it must fit a record's header.
 pub const BLOB_HEADER_BYTES_MAX: usize = 48 * 1024;
-/// How long a blob waits at the end of the room. Well below the 300 ms after which a writer looks for
-/// another member: a store that slows down is not one that does not answer.
-const PUT_DELAY_MAX: Duration = Duration::from_millis(150);
 /// How often, and how long, [`Store::ready`] waits for the flush to take entries out of the memtable.
 const INDEX_ROOM_POLLS: usize = 10;
 const INDEX_ROOM_PAUSE: Duration = Duration::from_millis(5);
@@ -154,9 +150,9 @@ pub struct Usage {
     pub capacity: u64,
     /// What its files take now.
     pub used: u64,
-    /// Payload of live blobs.
+    /// Payload of live blobs, without their dead grains.
     pub live: u64,
-    /// Extent data that nothing refers to.
+    /// Data that nothing refers to, dead grains included: the cleaner frees it.
     pub dead: u64,
     /// Blobs in the journal alone.
     pub unflushed: u64,
@@ -196,6 +192,7 @@ pub(crate) struct Inner {
     pub(crate) config: StoreConfig,
     pub(crate) index: DiskIndex,
     pub(crate) capacity: Mutex<Capacity>,
+    pub(crate) admission: Admission,
     pub(crate) worker: tokio::sync::Mutex<Worker>,
     /// Wakes the background task before its time.
     pub(crate) work: Notify,
@@ -206,6 +203,8 @@ pub(crate) struct Inner {
     /// Extent entries to be killed once the record that replaces or deletes them is durable: a dead
     /// map on disk must never be ahead of the journal.
     pub(crate) doomed: Mutex<Vec<(Position, Place)>>,
+    /// Their bytes.
+    pub(crate) doomed_bytes: AtomicU64,
     /// Deletions whose records must stay until the dead maps are durable.
     pub(crate) tombstones: Arc<Mutex<Tombstones>>,
     /// How often a blob was found damaged.
@@ -213,52 +212,6 @@ pub(crate) struct Inner {
     pub(crate) session: u64,
     pub(crate) start_nonce: u64,
     pub(crate) began_at: Position,
-}
-
-/// What others than the store keep in its pool: Pages, in the system pool.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Others {
-    /// Bytes of their files.
-    pub used_bytes: u64,
-    /// Bytes that they may want at once, and must not be refused. No blob takes that room.
-    pub growth_bytes: u64,
-}
-
-/// What the disk has left, as last seen.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Capacity {
-    pub(crate) capacity_bytes: u64,
-    /// Bytes that the file system could still give.
-    pub(crate) free_bytes: u64,
-    /// The last extent segment did not fit.
-    pub(crate) refused: bool,
-    /// The other users of the pool.
-    pub(crate) others: Others,
-}
-
-/// The room of a pool, in bytes.
-#[derive(Debug, Clone, Copy)]
-struct Room {
-    refused: bool,
-    /// Free, the reserve included.
-    left_bytes: u64,
-    /// What no blob takes.
-    reserve_bytes: u64,
-}
-
-impl Room {
-    fn is_full(self) -> bool {
-        self.refused || self.left_bytes < self.reserve_bytes
-    }
-
-    /// None while twice the reserve is free; from there it grows evenly, and is longest where blobs
-    /// are refused. Writers then come no faster than deletions, if there are any, make room.
-    fn put_delay(self) -> Duration {
-        let into = (2 * self.reserve_bytes).saturating_sub(self.left_bytes);
-        let thousandths = into.min(self.reserve_bytes).saturating_mul(1000) / self.reserve_bytes;
-        let thousandths = u32::try_from(thousandths).expect("at most a thousand");
-        PUT_DELAY_MAX * thousandths / 1000
-    }
 }
 
 impl Inner {
@@ -313,7 +266,10 @@ impl Inner {
             Some(Garbage::Extent(_)) if active(Mutant::DeadMapAheadOfJournal) => {
                 self.discard(garbage);
             }
-            Some(Garbage::Extent(place)) => self.doomed().push((position, place)),
+            Some(Garbage::Extent(place)) => {
+                (self.doomed_bytes).fetch_add(place.bytes.into(), Ordering::Relaxed);
+                self.doomed().push((position, place));
+            }
         }
     }
 
@@ -326,36 +282,42 @@ impl Inner {
     /// Takes in what the file system could still give. A pool that may take all that is free may take
     /// what has become free since it was opened.
     pub(crate) fn see_free(&self, free_bytes: u64) {
-        let own = self.extent_file_bytes() + self.journal_file_bytes();
+        let (files, journal) = (self.extent_file_bytes(), self.journal_file_bytes());
+        let segment_bytes = self.extents.largest_segment_bytes();
         let mut capacity = self.capacity();
-        capacity.free_bytes = free_bytes;
+        (capacity.ceiling_bytes, capacity.segment_bytes) = (files + free_bytes, segment_bytes);
         if self.config.capacity_bytes.is_none() {
-            let present = own + capacity.others.used_bytes + free_bytes;
+            let present = files + journal + capacity.others.used_bytes + free_bytes;
             capacity.capacity_bytes = capacity.capacity_bytes.max(present);
         }
     }
 
-    /// Whether blobs of `bytes` more would leave too little for deletions, flush and compaction.
-    pub(crate) fn is_full(&self, bytes: u64) -> bool {
-        self.room_after(bytes).is_full()
+    pub(crate) fn room(&self) -> Room {
+        let (unflushed, unflushed_dead) = {
+            let index = self.index();
+            (index.unflushed_bytes(), index.unflushed_dead_bytes())
+        };
+        let (written, dead) = self.extents.written_and_dead_bytes();
+        let contents = Contents {
+            journal: self.journal_file_bytes(),
+            stored: written + self.index.file_bytes() + unflushed + self.direct.queued_bytes(),
+            dead: dead + unflushed_dead + self.doomed_bytes.load(Ordering::Relaxed),
+        };
+        let capacity = *self.capacity();
+        Room { capacity, contents }
     }
 
-    fn room_after(&self, bytes: u64) -> Room {
-        let unflushed = self.index().unflushed_bytes();
-        let extents = self.extent_file_bytes();
-        let journal = self.journal_file_bytes();
-        let capacity = self.capacity();
-        let others = capacity.others;
-        let reserve_bytes = 2 * self.config.extent.segment_bytes + others.growth_bytes;
-        let wanted = unflushed + self.direct.queued_bytes() + bytes;
-        let used = extents + journal + others.used_bytes;
-        let within_capacity = capacity.capacity_bytes.saturating_sub(used + wanted);
-        let left_bytes = within_capacity.min(capacity.free_bytes.saturating_sub(wanted));
-        Room {
-            refused: capacity.refused,
-            left_bytes,
-            reserve_bytes,
-        }
+    /// Whether enough blobs wait in the journal for a flush to begin before its time.
+    pub(crate) fn is_flush_due(&self, index: &Index) -> bool {
+        index.unflushed_bytes() >= self.config.flush_bytes
+            || index.unflushed_memory_bytes() >= self.index.budget.unflushed_bytes() / 3
+    }
+
+    /// Payload of live blobs, without their dead grains.
+    fn live_bytes(&self) -> u64 {
+        let trimmed = self.extents.trimmed_bytes();
+        let index = self.index();
+        (index.live_bytes()).saturating_sub(trimmed + index.unflushed_dead_bytes())
     }
 }
 
@@ -421,12 +383,23 @@ impl Store {
         header: Bytes,
         payload: Bytes,
     ) -> Result<Receipt, StoreError> {
+        self.put_blob_as(WriteClass::Client, name, header, payload)
+    }
+
+    /// As [`Store::put_blob`], with the room that `class` may take.
+    ///
+    /// # Errors
+    /// See there.
+    pub fn put_blob_as(
+        &self,
+        class: WriteClass,
+        name: BlobName,
+        header: Bytes,
+        payload: Bytes,
+    ) -> Result<Receipt, StoreError> {
         let inner = &self.inner;
         inner.check_blob_size(header.len(), payload.len())?;
-        if inner.is_full(crate::codec::wide(payload.len())) {
-            inner.work.notify_one();
-            return Err(StoreError::Full);
-        }
+        inner.check_room(class, crate::codec::wide(payload.len()))?;
         let mut meta = Meta {
             name,
             origin: Position(0),
@@ -450,10 +423,9 @@ impl Store {
             };
             let receipt = appended.inspect_err(|_| inner.work.notify_one())?;
             meta.origin = receipt.position();
+            inner.forget_trims(index, name);
             let garbage = index.insert(Arc::new(meta), Location::Journal);
-            let flush_now = index.unflushed_bytes() >= inner.config.flush_bytes
-                || index.unflushed_memory_bytes() >= memory_max / 3;
-            Ok::<_, StoreError>((receipt, garbage, flush_now))
+            Ok::<_, StoreError>((receipt, garbage, inner.is_flush_due(index)))
         };
         let (receipt, garbage, flush_now) =
             complete(inner.index.with(name, Io::Blocking, append))??;
@@ -464,18 +436,11 @@ impl Store {
         Ok(receipt)
     }
 
-    /// How long the next blob should wait before it is put, so that writers slow down before they
-    /// are refused.
-    #[must_use]
-    pub fn put_delay(&self) -> Duration {
-        self.inner.room_after(0).put_delay()
-    }
-
     /// Waits for the journal to have room for blobs again, for `limit` at most: the flush frees it
     /// all the time. False when there is no use in waiting: the disk itself is full.
     pub async fn journal_room(&self, limit: Duration) -> bool {
         let inner = &self.inner;
-        if inner.is_full(0) {
+        if inner.room().is_full(WriteClass::Recovery, 0) {
             return false;
         }
         inner.work.notify_one();
@@ -510,6 +475,7 @@ impl Store {
             let receipt = inner.journal.append(record)?;
             let durable = inner.journal.durable();
             inner.direct.deleted(name, receipt.position(), durable);
+            inner.forget_trims(index, name);
             Ok::<_, StoreError>((receipt, index.remove(name)))
         };
         let (receipt, garbage) = complete(inner.index.with(name, Io::Blocking, append))??;
@@ -517,48 +483,6 @@ impl Store {
         inner.discard_after(receipt.position(), garbage);
         inner.tombstones().push((receipt.position(), name));
         Ok(receipt)
-    }
-
-    /// Reads and verifies a range of a blob's payload.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn read_blob(
-        &self,
-        name: BlobName,
-        offset: usize,
-        length: usize,
-    ) -> Result<Bytes, ReadError> {
-        let mut last = ReadError::Missing(name);
-        for _ in 0..READ_ATTEMPTS_MAX {
-            let entry = self.inner.entry(name).await?;
-            if self.inner.reads_sound_again(&entry).await {
-                continue;
-            }
-            let bytes = entry.meta.payload_bytes;
-            let end = offset.checked_add(length);
-            if end.is_none_or(|end| end > crate::codec::narrow(u64::from(bytes))) {
-                return Err(ReadError::OutOfRange { name, bytes });
-            }
-            match self.inner.fetch(&entry, offset, length).await {
-                Ok(bytes) => return Ok(bytes),
-                Err(FetchError::Moved) => {}
-                Err(FetchError::Damaged) => last = ReadError::Damaged(name),
-                Err(FetchError::Disk(error)) => last = ReadError::Device(error),
-            }
-            // Flush or compaction may have moved it meanwhile: then the new place is tried.
-            let now = self.inner.entry(name).await.ok();
-            let same = |now: &Entry| {
-                now.location == entry.location && now.meta.origin == entry.meta.origin
-            };
-            if now.as_ref().is_some_and(same) && !matches!(last, ReadError::Missing(_)) {
-                if matches!(last, ReadError::Damaged(_)) {
-                    self.inner.damage.fetch_add(1, Ordering::Relaxed);
-                }
-                return Err(last);
-            }
-        }
-        Err(last)
     }
 
     /// Blobs whose copy here is damaged: put them again or delete them.
@@ -629,34 +553,34 @@ impl Store {
     pub fn usage(&self) -> Usage {
         let inner = &self.inner;
         let journal = inner.journal.usage();
-        let (files, dead) = (inner.extent_file_bytes(), inner.extents.dead_bytes());
-        let is_full = inner.is_full(0);
-        let room = inner.room_after(0);
-        let capacity = *inner.capacity();
+        let (room, live) = (inner.room(), inner.live_bytes());
+        let used = inner.extent_file_bytes() + room.contents.journal;
         let index = inner.index();
         Usage {
-            capacity: capacity.capacity_bytes,
-            used: files + inner.journal_file_bytes(),
-            live: index.live_bytes(),
-            dead,
+            capacity: room.capacity.capacity_bytes,
+            used,
+            live,
+            dead: room.contents.dead,
             unflushed: index.unflushed_bytes(),
             journal_capacity: journal.capacity_bytes,
             journal_used: journal.used_bytes,
             blobs: index.count(),
-            is_full,
-            available: if room.is_full() {
-                0
-            } else {
-                room.left_bytes - room.reserve_bytes
-            },
-            others: capacity.others.used_bytes,
+            is_full: room.is_full(WriteClass::Client, 0),
+            available: room.available(WriteClass::Client),
+            others: room.capacity.others.used_bytes,
         }
     }
 
-    /// The room that no blob takes: for the flush, compaction, and what [`Others`] need next.
+    /// What takes the pool's space.
+    #[must_use]
+    pub fn space(&self) -> PoolSpace {
+        self.inner.room().space(self.inner.live_bytes())
+    }
+
+    /// The room that no client's blob takes: for the cleaner, recovery, and what [`Others`] need next.
     #[must_use]
     pub fn reserve_bytes(&self) -> u64 {
-        self.inner.room_after(0).reserve_bytes
+        self.inner.room().reserve()
     }
 
     /// Tells what the pool's other users keep and need, and looks how much space is left. Whoever
@@ -719,43 +643,6 @@ impl Inner {
         }
         Ok(())
     }
-
-    /// Looks again at an entry that was found damaged: what a device failed to read once, or read
-    /// wrongly, may be as it was. True when it is; it counts as any other from then on.
-    async fn reads_sound_again(&self, entry: &Entry) -> bool {
-        let Location::Lost(Some(place)) = entry.location else {
-            return false;
-        };
-        if self.extents.verify(place, &entry.meta).await.is_err() {
-            return false;
-        }
-        let Meta { name, origin, .. } = *entry.meta;
-        let (from, to) = (entry.location, Location::Extent(place));
-        // Nothing became garbage: if the blob was replaced meanwhile, that has seen to the entry.
-        let relocate = |index: &mut Index| index.relocate(name, origin, from, to);
-        self.index.with(name, Io::Async, relocate).await.is_ok()
-    }
-
-    /// Reads and verifies a range of a blob at its location.
-    pub(crate) async fn fetch(
-        &self,
-        entry: &Entry,
-        offset: usize,
-        length: usize,
-    ) -> Result<Bytes, FetchError> {
-        match entry.location {
-            Location::Lost(_) => Err(FetchError::Damaged),
-            Location::Extent(place) => self.extents.read(place, &entry.meta, offset, length).await,
-            Location::Journal => match self.journal.read(entry.meta.origin).await {
-                Ok(record) if record.payload.len() >= offset + length => {
-                    Ok(record.payload.slice(offset..offset + length))
-                }
-                Ok(_) | Err(JournalReadError::Damaged(_)) => Err(FetchError::Damaged),
-                Err(JournalReadError::Missing(_)) => Err(FetchError::Moved),
-                Err(JournalReadError::Disk(error)) => Err(FetchError::Disk(error)),
-            },
-        }
-    }
 }
 
 #[cfg(test)]
@@ -765,29 +652,3 @@ pub(crate) mod tests;
 #[cfg(test)]
 #[path = "store_damage_tests.rs"]
 mod damage_tests;
-
-#[cfg(test)]
-mod room_tests {
-    use super::*;
-
-    #[test]
-    fn writers_slow_down_over_one_reserve_and_are_refused_behind_it() {
-        let room = |left_bytes| Room {
-            refused: false,
-            left_bytes,
-            reserve_bytes: 1000,
-        };
-        for (left_bytes, delay_ms, full) in [
-            (5000, 0, false),
-            (2000, 0, false),
-            (1500, 75, false),
-            (1000, 150, false),
-            (999, 150, true),
-            (0, 150, true),
-        ] {
-            let room = room(left_bytes);
-            assert_eq!(room.put_delay(), Duration::from_millis(delay_ms));
-            assert_eq!(room.is_full(), full, "{left_bytes}");
-        }
-    }
-}

@@ -7,6 +7,13 @@ use hedgerow_env::{MemoryShare, Tuning};
 use crate::codec::{narrow, wide};
 use crate::extent::ExtentConfig;
 use crate::journal::JournalConfig;
+use crate::superblock::JournalGeometry;
+
+/// A small pool has smaller extent segments, so that the cleaner has about so many to choose from, and its
+/// reserve of two is in proportion.
+const SEGMENTS_MIN: u64 = 256;
+/// They still hold a batch of direct writes.
+const SEGMENT_BYTES_MIN: u64 = 8 << 20;
 
 /// Payload that flush and compaction copy and sync at once, where memory allows.
 const COPY_BATCH_BYTES_MAX: u64 = 4 << 20;
@@ -71,6 +78,15 @@ impl StoreConfig {
             let cached = wide(journal.memory_bytes / 2).max(COPY_BATCH_BYTES_MAX);
             self.flush_bytes = self.flush_bytes.min(cached);
         }
+    }
+
+    /// Takes the journal's sizes from the pool, and fits the extent segments to its capacity.
+    pub(crate) fn fit(&mut self, journal: JournalGeometry) {
+        self.journal.segment_bytes = journal.segment_bytes;
+        self.journal.alignment = journal.alignment;
+        let share = self.capacity_bytes.unwrap_or(u64::MAX) / SEGMENTS_MIN;
+        let fitting = 1 << share.max(SEGMENT_BYTES_MIN).ilog2();
+        self.extent.segment_bytes = self.extent.segment_bytes.min(fitting);
     }
 
     /// Small files and an eager flush, for tests and simulation.

@@ -11,6 +11,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, BoxFuture, DiskError, Env, NodeId, StoreId, event};
 use tokio::sync::{Notify, mpsc};
 
+use crate::admission::Admission;
 use crate::codec::narrow;
 use crate::direct::{self, Direct};
 use crate::extent::{Extents, Progress};
@@ -24,7 +25,8 @@ use crate::journal_place::witness::{self, Witness};
 use crate::journal_place::{self, JournalPlace};
 use crate::maintenance::{self, Worker};
 use crate::replay::Replay;
-use crate::store::{Capacity, Inner, Store, StoreError};
+use crate::room::Capacity;
+use crate::store::{Inner, Store, StoreError};
 use crate::store_config::StoreConfig;
 use crate::superblock::{Superblock, SuperblockContent};
 
@@ -91,8 +93,7 @@ impl Store {
             config.limit_memory(env.tuning());
             let superblock = open_superblock(env, directory, &config).await?;
             let content = superblock.content();
-            config.journal.segment_bytes = content.journal.segment_bytes;
-            config.journal.alignment = content.journal.alignment;
+            config.fit(content.journal);
 
             let (opening, placed) =
                 journal_place::open(env, directory, &config.journal, &superblock, place).await?;
@@ -111,12 +112,11 @@ impl Store {
                 .journal_records(&index, blobs, &found.damaged)
                 .await?;
             settle(env, &replay, (&journal, &extents, &index), found.note).await?;
-            let count = index.memtable().count();
             let recovery = Recovery {
                 damaged_blobs: replay.damaged_blobs(&index),
                 names_lost: replay.names_lost || found.damaged.iter().any(|range| !range.complete),
                 damaged: found.damaged,
-                blobs: narrow(count),
+                blobs: count_of(&index),
                 session,
                 began_at: found.began_at,
                 created: !content.journal_born,
@@ -130,6 +130,7 @@ impl Store {
                     capacity_bytes: config.capacity_bytes.unwrap_or(0),
                     ..Capacity::default()
                 }),
+                admission: Admission::default(),
                 env: env.clone(),
                 directory: directory.to_owned(),
                 superblock,
@@ -143,6 +144,7 @@ impl Store {
                 untold: Mutex::default(),
                 to_tell: Notify::new(),
                 doomed: Mutex::default(),
+                doomed_bytes: 0.into(),
                 tombstones: Arc::new(Mutex::new(replay.tombstones)),
                 damage: Arc::default(),
                 session,
@@ -199,6 +201,9 @@ async fn open_extents(
     let config = config.extent.clone();
     let (extents, listing) =
         Extents::open(env, &directory, store, config, (noted, witness)).await?;
+    if superblock.content().feature_level >= hedgerow_protocol::LEVEL_GRAINS.into() {
+        extents.number_grains();
+    }
     let extents = Arc::new(extents);
     let index = DiskIndex::new(env, Arc::clone(&extents), journal.clone());
     let replay = Replay::of_extents(env, &extents, &index, listing, noted).await?;
@@ -252,6 +257,10 @@ async fn settle(
     // The index stops the journal if it cannot be written.
     let stopped = journal.is_stopped().filter(|_| index.has_runs());
     stopped.map_or(Ok(()), |stopped| Err(stopped.into()))
+}
+
+fn count_of(index: &DiskIndex) -> usize {
+    narrow(index.memtable().count())
 }
 
 fn by_stream(records: Vec<RecoveredRecord>) -> BTreeMap<StreamTag, Vec<RecoveredRecord>> {

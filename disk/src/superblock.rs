@@ -25,7 +25,9 @@ use crate::read_around::Around;
 
 const FILE_NAME: &str = "superblock";
 const MAGIC: u64 = u64::from_le_bytes(*b"HEDGEROW");
-const VERSION: u16 = 3;
+/// The version of a pool whose entries may have grain numbers, which an older build takes for damage.
+const VERSION: u16 = 4;
+const VERSION_WITH_BINDING: u16 = 3;
 /// The version of a superblock without [`JOURNAL_BINDING_KEY`]. With it, an older build must refuse
 /// the pool: it would take whatever files the pool has for the journal.
 const VERSION_WITHOUT_BINDING: u16 = 2;
@@ -99,7 +101,7 @@ pub struct SuperblockContent {
     pub rolled_back: bool,
     /// The journal has been written to once: finding none of its frames is damage.
     pub journal_born: bool,
-    /// The finalised feature level that this store has seen.
+    /// The feature level that the pool's files need; 0 below level 12.
     pub feature_level: u32,
     /// The journal's sizes.
     pub journal: JournalGeometry,
@@ -365,7 +367,8 @@ fn encode(sequence: u64, content: &SuperblockContent) -> Result<Bytes, Superbloc
         return Err(SuperblockError::TooLarge { bytes: total });
     }
     let version = match content.values.contains_key(JOURNAL_BINDING_KEY) {
-        true => VERSION,
+        _ if content.feature_level >= hedgerow_protocol::LEVEL_GRAINS.into() => VERSION,
+        true => VERSION_WITH_BINDING,
         false => VERSION_WITHOUT_BINDING,
     };
     let mut writer = Writer::with_capacity(total + BLOCK_BYTES);

@@ -34,9 +34,10 @@ impl VersionRange {
     /// - 11: it knows feature level 9.
     /// - 12: it knows feature level 10.
     /// - 13: it knows feature level 11.
+    /// - 14: it knows feature level 12.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 13,
+        newest: 14,
     };
 }
 

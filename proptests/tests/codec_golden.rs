@@ -44,7 +44,7 @@ macro_rules! for_each_kind {
             hedgerow_protocol::TierSettings, hedgerow_protocol::TierUsage,
             hedgerow_protocol::PoolFlashReport, hedgerow_protocol::ClientCacheReport,
             hedgerow_protocol::SavedMapPage, hedgerow_protocol::SavedMapList,
-            hedgerow_protocol::Rotation,
+            hedgerow_protocol::Rotation, hedgerow_protocol::PoolSpace,
             hedgerow_protocol::Condition, hedgerow_protocol::ClusterConditions,
             hedgerow_protocol::SecretsKeyRecord, hedgerow_protocol::SecretsReport,
             hedgerow_protocol::ServicesEdit, hedgerow_protocol::Sharing,
@@ -219,9 +219,10 @@ const RELEASED: &[&str] = &[
     include_str!("../golden/envelopes-8.txt"),
     include_str!("../golden/envelopes-9.txt"),
     include_str!("../golden/envelopes-10.txt"),
+    include_str!("../golden/envelopes-11.txt"),
 ];
 /// Those of the newest level.
-const GOLDEN: &str = include_str!("../golden/envelopes-11.txt");
+const GOLDEN: &str = include_str!("../golden/envelopes-12.txt");
 
 const HEAD: &str = "\
 # Golden vectors of the codec (docs/format/envelope.md). A value as Rust prints it, then its bytes.
@@ -286,7 +287,7 @@ fn every_kind_and_variant_has_a_golden_vector() {
     let mut text = String::from(HEAD);
     for_each_kind!(write_vectors, &mut exemplars, &mut text);
     if std::env::var("HEDGEROW_GOLDEN").as_deref() == Ok("write") {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-11.txt");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-12.txt");
         write_file(path, &text);
         return;
     }

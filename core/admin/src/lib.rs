@@ -37,6 +37,7 @@ mod shard;
 mod shares;
 mod snapshots;
 mod sources;
+mod space;
 mod status;
 mod tenancy;
 #[cfg(test)]
@@ -73,6 +74,7 @@ pub use shard::{Shard, ShardSummary, Shards, Split, SplitStage};
 pub use shares::{DiskType, Export, ShareDetails, Squash, mount_command};
 pub use snapshots::*;
 pub use sources::{FaultySource, SourceRelation};
+pub use space::PoolSpace;
 pub use status::{ClusterStatus, Node, Pool, PoolState};
 pub use tenancy::*;
 pub use tiers::{DiskTiers, PoolFlash};

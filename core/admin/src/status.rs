@@ -174,7 +174,7 @@ pub struct Pool {
     pub holds_data: bool,
     /// Its configured capacity.
     pub capacity_bytes: u64,
-    /// Data, garbage that is not compacted yet, the journal and metadata.
+    /// Live data, the journal and metadata.
     pub used_bytes: Option<u64>,
     /// What writes can still take, within both the capacity and the file system's free space.
     pub available_bytes: Option<u64>,
@@ -182,6 +182,8 @@ pub struct Pool {
     pub used_percent: Option<u8>,
     /// The size of the file system that it is on.
     pub file_system_bytes: Option<u64>,
+    /// What takes its space; `null` from a node of an earlier release.
+    pub space: Option<crate::PoolSpace>,
     /// What it keeps on flash, if anything.
     pub flash: Option<crate::PoolFlash>,
     /// Whether its node is being drained, so that its free space is of no use.
@@ -210,6 +212,7 @@ impl Pool {
             available_bytes: report.available_bytes,
             used_percent: used_percent(report.used_bytes, report.available_bytes),
             file_system_bytes: report.file_system_bytes,
+            space: report.space().map(Into::into),
             flash: report.flash().map(Into::into),
             draining: node.state == NodeState::Draining,
         }
@@ -231,6 +234,7 @@ impl Pool {
             available_bytes: None,
             used_percent: None,
             file_system_bytes: None,
+            space: None,
             flash: None,
             draining: node.state == NodeState::Draining,
         }

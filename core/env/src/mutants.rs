@@ -559,6 +559,16 @@ catalogue! {
     ReservationAnsweredEarly = "reservation-answered-early",
     /// A proxy that attaches a disk checks requests against the reservations that it knew before.
     ReservationNotReloaded = "reservation-not-reloaded",
+    /// A grain dies with the first of the blocks that refer to it.
+    GrainDiesEarly = "grain-dies-early",
+    /// A pin does not keep its grains.
+    PinnedGrainDies = "pinned-grain-dies",
+    /// Members are not told of dead grains.
+    TrimNotTold = "trim-not-told",
+    /// A trim that arrives while its blob is copied marks the grains by their former numbers.
+    TrimMarksShifted = "trim-marks-shifted",
+    /// A grain that a store has dropped reads as zeros.
+    TrimmedGrainReadsAsZeros = "trimmed-grain-reads-as-zeros",
 }
 
 #[cfg(feature = "mutants")]

@@ -143,7 +143,13 @@ impl CatchUp {
                     }
                 }
             }
+            // Their source may not have dropped all dead grains yet.
+            let held = attempts
+                .iter()
+                .filter(|(_, how)| matches!(how, Attempt::Held) && !urgent);
+            let held: Vec<BlobName> = held.map(|(name, _)| *name).collect();
             self.report(attempts).await;
+            crate::sweep::learn_trims(&self.context, &self.local, &held).await;
         }
     }
 

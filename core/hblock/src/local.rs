@@ -9,18 +9,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
+use hedgerow_disk::WriteClass;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
     BlobName, BoxFuture, ContainerId, Env, Generation, GroupId, HaltReason, Knob, Phase,
     PlacementEpoch, Sequence, StoreId, WriterId, event,
 };
 use hedgerow_protocol::{
-    BlobHeader, Digest, HBlockRefusal, LEVEL_STAGING, NAMES_MAX, UnitRecord, encode,
+    BlobGrains, BlobHeader, Digest, HBlockRefusal, LEVEL_GRAINS, LEVEL_STAGING, NAMES_MAX,
+    UnitEncoding, UnitRecord, encode,
 };
-use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
+use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, oneshot};
 
 use crate::durability_audit::StorePromises;
-use crate::member::{Finished, Member, RecordVersion, StoreDecision};
+use crate::member::{Finished, Member, RecordVersion, StoreDecision, TRIMMED_IDENTITY};
 use crate::ports::{BlobStore, ControlKey, Shards, StoreFault};
 use crate::recent_writes::RecentWrites;
 use crate::repair_queue::{RepairCounters, RepairQueue};
@@ -57,6 +59,7 @@ pub(crate) struct LocalStore {
     record_locks: Vec<tokio::sync::Mutex<()>>,
     wounded: Notify,
     sweep: Notify,
+    trims_enabled: OnceCell<()>,
     pub(crate) doubt: crate::doubt::Doubt,
 }
 
@@ -90,6 +93,7 @@ impl LocalStore {
                 .collect(),
             wounded: Notify::new(),
             sweep: Notify::new(),
+            trims_enabled: OnceCell::new(),
             doubt: crate::doubt::Doubt::default(),
         })
     }
@@ -171,7 +175,7 @@ impl LocalStore {
         }
         drop(state);
         let append = proceed.then(|| {
-            let append = Arc::clone(self).append(header.clone(), payload.clone(), identity);
+            let append = Arc::clone(self).append(header.clone(), payload.clone());
             Box::pin(append) as BoxFuture<'static, ()>
         });
         let storing = Storing {
@@ -213,7 +217,7 @@ impl LocalStore {
     ) -> Result<bool, HBlockRefusal> {
         let _phase = self.env.phase(Phase::Replica);
         let name = header.name;
-        let identity = header.identity_digest();
+        let identity = identity_of(&header);
         let waiter = {
             let mut state = self.lock();
             if state.member.store_copy(name, identity).is_none() {
@@ -223,7 +227,7 @@ impl LocalStore {
             state.waiters.entry(name).or_default().push(sender);
             receiver
         };
-        let append = Arc::clone(self).append(header, payload, identity);
+        let append = Arc::clone(self).append(header, payload);
         self.env.spawn("hblock-append-copy", append);
         if !active(Mutant::CopyHeldBeforeSync) {
             waiter
@@ -235,9 +239,9 @@ impl LocalStore {
     }
 
     /// Appends a pending name and tells everybody who waits for it.
-    async fn append(self: Arc<Self>, header: BlobHeader, payload: Bytes, identity: Digest) {
+    async fn append(self: Arc<Self>, header: BlobHeader, payload: Bytes) {
         let name = header.name;
-        let mut outcome = self.place(header, payload, identity).await;
+        let mut outcome = self.place(header, payload).await;
         let unwanted = match self.with_member(|member| member.finish(name)) {
             Finished::Kept => None,
             Finished::Collected => Some(HBlockRefusal::Collected),
@@ -258,19 +262,25 @@ impl LocalStore {
     }
 
     /// Puts the bytes in place unless the same are there and sound.
-    async fn place(&self, header: BlobHeader, payload: Bytes, identity: Digest) -> StoreResult {
+    async fn place(&self, header: BlobHeader, payload: Bytes) -> StoreResult {
         let name = header.name;
         match self.store.read_header(name).await {
-            Ok(held) if held.identity_digest() != identity => {
+            Ok(held) if !held.agrees_with(&header) => {
                 return Err(HBlockRefusal::OtherDigest);
             }
             Ok(_) if !self.is_wounded(name) => return Ok(()),
             Ok(_) | Err(StoreFault::Damaged | StoreFault::Missing) => {}
             Err(fault) => return Err(self.refusal(fault)),
         }
-        let put = match self.may_bypass_journal(header.payload_bytes()) {
-            true => self.store.put_direct(header, payload),
-            false => self.store.put(header, payload),
+        if !self.trims_enabled.initialized() && (has_grains(&header) || self.has_level_of_grains())
+        {
+            self.enable_trims().await?;
+        }
+        let put = match self.class_of(&header) {
+            WriteClass::Client if self.may_bypass_journal(header.payload_bytes()) => {
+                self.store.put_direct(header, payload)
+            }
+            class => self.store.put_as(class, header, payload),
         };
         put.await.map_err(|fault| self.refusal(fault))?;
         let mut state = self.lock();
@@ -278,6 +288,46 @@ impl LocalStore {
             state.repair_queue.repaired(name);
         }
         Ok(())
+    }
+
+    fn class_of(&self, header: &BlobHeader) -> WriteClass {
+        // Ranges of a deduplicated write have the sequence 0, and those of a batch the header's version.
+        let is_moved = |range: &hedgerow_protocol::MovedRange| {
+            range.version != header.version && range.version.sequence != Sequence(0)
+        };
+        let state = self.lock();
+        if state.member.is_recovered(header.name) {
+            WriteClass::Recovery
+        } else if header.moved.iter().any(is_moved) || state.repair_queue.contains(header.name) {
+            WriteClass::Rewrite
+        } else {
+            WriteClass::Client
+        }
+    }
+
+    /// Whether the cluster is known to be at the feature level that has trims.
+    pub(crate) fn has_level_of_grains(&self) -> bool {
+        self.shards.view().state.feature_level >= LEVEL_GRAINS
+    }
+
+    async fn enable_trims(&self) -> StoreResult {
+        let enabling = self
+            .trims_enabled
+            .get_or_try_init(|| self.store.enable_trims());
+        enabling
+            .await
+            .map(drop)
+            .map_err(|fault| self.refusal(fault))
+    }
+
+    /// The shard says that only these grains of these blobs are live.
+    pub(crate) async fn trim(&self, blobs: Vec<BlobGrains>) -> StoreResult {
+        if blobs.is_empty() {
+            return Ok(());
+        }
+        self.enable_trims().await?;
+        let trimmed = self.store.trim(blobs).await;
+        trimmed.map_err(|fault| self.refusal(fault))
     }
 
     /// The size comes first, so that small writes do not take the lock of the node's view.
@@ -341,7 +391,9 @@ impl LocalStore {
         for (name, expected) in names {
             self.await_pending(name).await;
             match self.sound_identity(name).await? {
-                Some(identity) if identity == expected => held.push(name),
+                Some(identity) if [expected, TRIMMED_IDENTITY].contains(&identity) => {
+                    held.push(name)
+                }
                 Some(_) => self.report(name, &HBlockRefusal::OtherDigest),
                 None => {}
             }
@@ -361,7 +413,7 @@ impl LocalStore {
             return Ok(None);
         }
         match self.store.read_header(name).await {
-            Ok(header) => Ok(Some(header.identity_digest())),
+            Ok(header) => Ok(Some(identity_of(&header))),
             Err(StoreFault::Damaged) => {
                 self.wound(name);
                 Ok(None)
@@ -631,6 +683,20 @@ impl LocalStore {
             );
         }
     }
+}
+
+fn identity_of(header: &BlobHeader) -> Digest {
+    match header.is_trimmed() {
+        true => TRIMMED_IDENTITY,
+        false => header.identity_digest(),
+    }
+}
+
+/// Whether no build below feature level 12 can read `header`.
+fn has_grains(header: &BlobHeader) -> bool {
+    let is_older =
+        |unit: &UnitRecord| matches!(unit.encoding, UnitEncoding::Plain | UnitEncoding::Snappy);
+    !header.units.iter().all(is_older)
 }
 
 fn stopped(reason: &str) -> HBlockRefusal {

@@ -42,6 +42,10 @@ pub const PENDING_MAX: usize = 4096;
 #[deprecated(note = "renamed to `PENDING_MAX`")]
 pub const MAXIMUM_PENDING: usize = PENDING_MAX;
 
+/// In place of the identity digest of a trimmed copy, whose header is no longer its writer's. The blob is
+/// committed, so whoever sends its name repeats a write.
+pub(crate) const TRIMMED_IDENTITY: Digest = Digest(0);
+
 /// Whether the store belongs to a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Role {
@@ -85,6 +89,8 @@ struct Container {
     durable: RecordVersion,
     /// From this version on the record has its present epoch and generation.
     fenced: RecordVersion,
+    /// The writer whose staged writes were last recovered, since this store was opened.
+    sealed: Option<WriterId>,
 }
 
 impl Container {
@@ -171,7 +177,9 @@ impl Member {
             Err(refusal) => return StoreDecision::Refuse(refusal),
         };
         match self.pending.get(&name) {
-            Some(pending) if *pending == identity => StoreDecision::Join(version),
+            Some(pending) if [identity, TRIMMED_IDENTITY].contains(pending) => {
+                StoreDecision::Join(version)
+            }
             Some(_) => StoreDecision::Refuse(HBlockRefusal::OtherDigest),
             None => {
                 self.pending.insert(name, identity);
@@ -234,18 +242,26 @@ impl Member {
     pub(crate) fn seal(
         &mut self,
         container: ContainerId,
+        writer: WriterId,
         generation: Generation,
     ) -> Result<RecordVersion, HBlockRefusal> {
         if self.containers.len() >= CONTAINERS_MAX && !self.containers.contains_key(&container) {
             return Err(busy("too many containers"));
         }
         let entry = self.entry(container);
+        entry.sealed = Some(writer);
         if generation > entry.record.generation {
             let before = entry.fence();
             entry.record.generation = generation;
             entry.changed(before);
         }
         Ok(entry.version)
+    }
+
+    /// Whether the writer of `name` was sealed out, so that a recovery sends it.
+    pub(crate) fn is_recovered(&self, name: BlobName) -> bool {
+        let entry = self.containers.get(&name.container);
+        entry.is_some_and(|entry| entry.sealed == Some(name.writer))
     }
 
     /// Those of `names` that are being appended.

@@ -7,10 +7,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use hedgerow_disk::WriteClass;
 use hedgerow_env::{BlobName, BoxFuture, ContainerId, GroupId, StoreId};
 use hedgerow_protocol::{
-    BlobHeader, ClusterView, HBlockReply, HBlockRequest, ShardReply, ShardRequest, UnitRecord,
-    WriteTarget,
+    BlobGrains, BlobHeader, ClusterView, HBlockReply, HBlockRequest, ShardReply, ShardRequest,
+    UnitRecord, WriteTarget,
 };
 
 use crate::verify::verify_blob;
@@ -122,6 +123,23 @@ pub trait BlobStore: Send + Sync {
         payload: Bytes,
     ) -> BoxFuture<'static, Result<(), StoreFault>> {
         self.put(header, payload)
+    }
+    /// As [`BlobStore::put`], with the part of the reserve that `class` may take.
+    fn put_as(
+        &self,
+        _class: WriteClass,
+        header: BlobHeader,
+        payload: Bytes,
+    ) -> BoxFuture<'static, Result<(), StoreFault>> {
+        self.put(header, payload)
+    }
+    /// Lets blobs lose grains from now on. No build below feature level 12 opens the store afterwards.
+    fn enable_trims(&self) -> BoxFuture<'static, Result<(), StoreFault>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+    /// Only these grains of these blobs are still needed. A crash may lose that, and a store may ignore it.
+    fn trim(&self, _blobs: Vec<BlobGrains>) -> BoxFuture<'static, Result<(), StoreFault>> {
+        Box::pin(std::future::ready(Ok(())))
     }
     /// Records and stored bytes of some units, in the order asked for.
     fn read_units(

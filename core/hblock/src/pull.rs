@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, join_all, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
     AbortOnDrop, BlobName, ContainerId, GroupId, Instant, Knob, Phase, PlacementEpoch, event,
 };
 use hedgerow_protocol::{
-    Change, Envelope, HBlockRefusal, NAMES_MAX, NameState, ShardCommand, ShardOutcome,
+    BlobGrains, Change, Envelope, HBlockRefusal, NAMES_MAX, NameState, ShardCommand, ShardOutcome,
     ShardRefusal, ShardReply, ShardRequest, encode,
 };
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,9 @@ use crate::local::LocalStore;
 use crate::member::RecordVersion;
 use crate::ports::ControlKey;
 use crate::sweep;
+
+/// Containers' records that share a sync of the journal.
+const RECORDS_AT_ONCE: usize = 64;
 
 /// How far a store has handled a shard's feed, durably (docs/format/hblock-records.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +67,7 @@ struct Page {
     /// The newest record of each container that changed.
     records: BTreeMap<ContainerId, RecordVersion>,
     free: Vec<BlobName>,
+    trimmed: Vec<BlobGrains>,
 }
 
 /// The reader of one feed.
@@ -311,6 +315,7 @@ impl Reader {
                         sequence,
                     }));
             }
+            Change::Trimmed(blobs) => page.trimmed.extend(blobs),
             Change::Retire { container, epoch } => {
                 self.settle(page).await?;
                 self.retire(container, epoch).await?;
@@ -322,9 +327,17 @@ impl Reader {
     /// Makes the page's records durable, then deletes what they call free.
     async fn settle(&self, page: &mut Page) -> Result<(), HBlockRefusal> {
         let _phase = self.context.env.phase(Phase::CatchUp);
-        while let Some((container, version)) = page.records.pop_first() {
-            self.local.make_durable(container, version).await?;
+        let records = Vec::from_iter(std::mem::take(&mut page.records));
+        for some in records.chunks(RECORDS_AT_ONCE) {
+            let write =
+                |(container, version): &(_, _)| self.local.make_durable(*container, *version);
+            let written: Vec<_> = some.iter().map(write).collect();
+            join_all(written)
+                .await
+                .into_iter()
+                .collect::<Result<(), _>>()?;
         }
+        self.local.trim(std::mem::take(&mut page.trimmed)).await?;
         if page.free.is_empty() {
             return Ok(());
         }

@@ -27,7 +27,7 @@ pub(crate) async fn seal(
     let wanted = name(seal.from)..=name(Sequence(u64::MAX));
     let above = Generation(seal.generation.0.saturating_add(1));
     let (version, pending) = local.with_member(|member| {
-        let version = member.seal(seal.container, above)?;
+        let version = member.seal(seal.container, seal.writer, above)?;
         Ok((version, member.pending_within(wanted.clone())))
     })?;
     local.make_durable(seal.container, version).await?;

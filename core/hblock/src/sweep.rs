@@ -1,21 +1,25 @@
 //! Name reconciliation: asks the shards what became of the blobs that a store holds.
 //!
 //! A blob whose write was given up may never be named by its shard's feed. A slow sweep over all
-//! names finds it.
+//! names finds it. It also learns anew which grains are dead, since a crash loses the latest trims.
 //!
 //! Invariants: a sweep proposes, the shard decides: only what it calls collected is deleted; what
 //! it does not know is kept, counted, and named in the log.
 //! Does not: hurry.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, Knob, Phase, event};
-use hedgerow_protocol::{NAMES_MAX, NameState};
+use hedgerow_protocol::{NAMES_MAX, NameState, ShardReply, ShardRequest};
 
 use crate::context::Context;
 use crate::local::LocalStore;
+
+/// From the start to the first sweep, at most.
+const FIRST_PAUSE: Duration = Duration::from_secs(20);
 
 /// What to do with a name after its shard answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,17 +55,38 @@ pub(crate) fn same_container(names: &[BlobName]) -> &[BlobName] {
 
 /// Sweeps over one store again and again, for as long as the task lives.
 pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
+    let interval = context.config.sweep_interval;
+    let mut pause = interval.min(FIRST_PAUSE);
     loop {
         let wanted = std::pin::pin!(local.sweep_wanted());
-        let due = context.env.sleep(context.config.sweep_interval);
-        match select(wanted, due).await {
-            Either::Left(_) | Either::Right(_) => {}
-        }
-        sweep(&context, &local).await;
+        let is_wanted = matches!(
+            select(wanted, context.env.sleep(pause)).await,
+            Either::Left(_)
+        );
+        sweep(&context, &local, is_wanted || pause == interval).await;
+        pause = interval;
     }
 }
 
-async fn sweep(context: &Context, local: &LocalStore) {
+/// Tells `local` which grains of `names`, all of one shard, are dead. A failure is left to the next sweep.
+pub(crate) async fn learn_trims(context: &Context, local: &LocalStore, names: &[BlobName]) {
+    let shards = &context.shards;
+    let group = (names.first()).and_then(|name| shards.shard_of(name.container));
+    let Some(group) = group.filter(|_| local.has_level_of_grains()) else {
+        return;
+    };
+    let request = ShardRequest::LiveGrains(names.to_vec());
+    let asked = shards.ask(group, request, context.config.shard_timeout);
+    if let Ok(ShardReply::LiveGrains(blobs)) = asked.await {
+        let _later = local.trim(blobs).await;
+    }
+}
+
+/// Without `frees` it only learns of trims.
+async fn sweep(context: &Context, local: &LocalStore, frees: bool) {
+    if !frees && !local.has_level_of_grains() {
+        return;
+    }
     let _phase = context.env.phase(Phase::Collection);
     let mut after = None;
     let mut freed = 0_usize;
@@ -74,9 +99,10 @@ async fn sweep(context: &Context, local: &LocalStore) {
         let asked = same_container(&names);
         let Some(last) = asked.last() else { break };
         after = Some(*last);
-        if let Some(states) = context.name_states(local.id(), asked).await {
+        if frees && let Some(states) = context.name_states(local.id(), asked).await {
             freed += settle(local, asked, &states).await;
         }
+        learn_trims(context, local, asked).await;
         context.env.sleep(context.config.sweep_pause).await;
     }
     if freed > 0 {

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    BLOB_BYTES_MAX, BlobHeader, MOVED_MAX, UNIT_BYTES_MAX, UnitRecord, digest,
+    BLOB_BYTES_MAX, BlobHeader, MOVED_MAX, UNIT_BYTES_MAX, UnitEncoding, UnitRecord,
 };
 
 /// Most units of a blob. Their records, about 24 bytes each, must fit the header that a store keeps
@@ -17,7 +17,7 @@ pub const UNITS_MAX: usize = 1024;
 #[deprecated(note = "renamed to `UNITS_MAX`")]
 pub const MAXIMUM_UNITS: usize = UNITS_MAX;
 
-/// A seal adds its nonce and tag to a unit; no other growth is possible.
+/// A seal adds its nonce and tag to a unit or a grain; no other growth is possible.
 const SEAL_BYTES: u32 = 64;
 
 /// What is wrong with a blob.
@@ -54,7 +54,7 @@ pub fn verify_units(units: &[UnitRecord], payload: &Bytes) -> Result<(), BlobFau
         let Some((bytes, after)) = rest.split_at_checked(length) else {
             return Err(BlobFault::Header("the payload is too short".to_owned()));
         };
-        if digest(bytes) != unit.digest && !active(Mutant::DigestUnchecked) {
+        if unit.digest_of(bytes) != unit.digest && !active(Mutant::DigestUnchecked) {
             return Err(BlobFault::Digest { unit: index });
         }
         rest = after;
@@ -66,6 +66,14 @@ pub fn verify_units(units: &[UnitRecord], payload: &Bytes) -> Result<(), BlobFau
             "{} bytes after the last unit",
             rest.len()
         )))
+    }
+}
+
+/// What seals can add to `unit`.
+fn seal_bytes(unit: &UnitRecord) -> u32 {
+    match unit.encoding {
+        UnitEncoding::Grains { .. } => unit.grain_count() * SEAL_BYTES,
+        _ => SEAL_BYTES,
     }
 }
 
@@ -81,18 +89,26 @@ fn verify_header(header: &BlobHeader) -> Result<(), BlobFault> {
     let seals = if header.key == 0 {
         0
     } else {
-        header.units.len() as u64
+        header.units.iter().map(seal_bytes).sum()
     };
-    if payload > u64::from(BLOB_BYTES_MAX) + seals * u64::from(SEAL_BYTES) {
+    if payload > u64::from(BLOB_BYTES_MAX + seals) {
         return wrong(format!("payload of {payload} bytes"));
     }
     for (index, unit) in header.units.iter().enumerate() {
+        if *unit == UnitRecord::TRIMMED {
+            continue;
+        }
         let logical = unit.logical_bytes;
         if logical == 0 || logical > UNIT_BYTES_MAX || !logical.is_multiple_of(512) {
             return wrong(format!("unit {index} of {logical} plain bytes"));
         }
         let stored = unit.stored_bytes;
-        if stored == 0 || stored > logical.saturating_add(SEAL_BYTES) {
+        let is_coherent = match unit.encoding {
+            UnitEncoding::Plain | UnitEncoding::Snappy => stored > 0,
+            UnitEncoding::Grains { .. } => unit.grain_overhead().is_some(),
+            UnitEncoding::Trimmed => false,
+        };
+        if !is_coherent || stored > logical + seal_bytes(unit) {
             return wrong(format!("unit {index} of {stored} stored bytes"));
         }
     }

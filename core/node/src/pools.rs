@@ -32,28 +32,26 @@ async fn report_one(env: &Env, pool: &PoolConfig, stores: &Stores) -> PoolReport
     };
     let working = store.filter(|_| failure.is_none());
     let size = env.timeout(SIZE_TIMEOUT, env.disk().total_bytes(&pool.directory));
+    let file_system_bytes = size.await.ok().and_then(Result::ok).flatten();
+    let space = working.map(Store::space);
     let mut report = PoolReport {
         store: store.map(Store::id),
         directory: pool.directory.clone(),
         residence: pool.residence,
         capacity_bytes: pool.capacity_bytes,
-        used_bytes: working.map(used_bytes),
-        available_bytes: working.map(|store| store.usage().available),
-        file_system_bytes: size.await.ok().and_then(Result::ok).flatten(),
+        used_bytes: space.map(|space| space.used_bytes()),
+        available_bytes: space.map(|space| space.available_bytes),
+        file_system_bytes,
         failure,
         extensions: Extensions::default(),
     };
+    if let Some(space) = &space {
+        report.set_space(space);
+    }
     if let Some(flash) = store.and_then(|store| stores.flash_report(store)) {
         report.set_flash(&flash);
     }
     report
-}
-
-/// Counts blobs and not segment files, which are preallocated: the figure then follows each write.
-pub(crate) fn used_bytes(store: &Store) -> u64 {
-    let usage = store.usage();
-    let journal = u64::from(store.journal_directory().is_none()) * usage.journal_capacity;
-    usage.live + usage.dead + journal + usage.others
 }
 
 /// Logs a warning for each pool whose capacity its file system cannot hold.

@@ -50,6 +50,15 @@ impl Put {
         self
     }
 
+    /// Seven bits to a byte, lowest first (LEB128). It does not sort, so it is for values only.
+    pub(crate) fn varint(mut self, mut field: u64) -> Self {
+        while field >= 0x80 {
+            self.0.push(field.to_le_bytes()[0] | 0x80);
+            field >>= 7;
+        }
+        self.u8(field.to_le_bytes()[0])
+    }
+
     pub(crate) fn bytes(mut self, field: &[u8]) -> Self {
         self.0.extend_from_slice(field);
         self
@@ -119,6 +128,18 @@ impl<'a> Take<'a> {
 
     pub(crate) fn u128(&mut self) -> Result<u128, StateError> {
         Ok(u128::from_be_bytes(self.array()?))
+    }
+
+    pub(crate) fn varint(&mut self) -> Result<u64, StateError> {
+        let mut field = 0;
+        for shift in (0..u64::BITS).step_by(7) {
+            let byte = self.u8()?;
+            field |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Ok(field);
+            }
+        }
+        Err(self.damaged("has too long a number"))
     }
 
     pub(crate) fn container(&mut self) -> Result<ContainerId, StateError> {

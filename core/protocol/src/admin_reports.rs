@@ -91,7 +91,7 @@ pub struct PoolReport {
     pub residence: Residence,
     /// Its configured capacity in bytes.
     pub capacity_bytes: u64,
-    /// Bytes of blobs, uncompacted garbage, the journal and metadata.
+    /// Bytes of live data, the journal and metadata.
     pub used_bytes: Option<u64>,
     /// Bytes that blobs can still take; 0 while the pool refuses writes.
     pub available_bytes: Option<u64>,

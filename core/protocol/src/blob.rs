@@ -41,6 +41,14 @@ pub enum UnitEncoding {
     Plain,
     /// Snappy (raw block format).
     Snappy,
+    /// As they came, in [grains](crate::GRAIN_BYTES) that are sealed and checksummed one by one. The
+    /// digest is that of their checksums. Since feature level 12, like the next.
+    Grains {
+        /// The grains of which this copy has only the checksums, after the bytes of the others.
+        absent: crate::GrainMask,
+    },
+    /// Not at all: the whole unit is dead, and was dropped from this copy.
+    Trimmed,
 }
 
 /// One unit: compressed, sealed and digested by itself.
@@ -52,7 +60,7 @@ pub struct UnitRecord {
     pub stored_bytes: u32,
     /// How it is stored.
     pub encoding: UnitEncoding,
-    /// Digest of the stored bytes.
+    /// See [`UnitRecord::digest_of`].
     pub digest: Digest,
 }
 
@@ -71,7 +79,7 @@ pub struct MovedRange {
     pub version: Version,
 }
 
-/// The header stored with each blob: enough to rebuild the maps from the data alone.
+/// The header stored with each blob. Until it is trimmed, it says where its bytes belong.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobHeader {
     /// The blob's name.
@@ -113,7 +121,8 @@ impl BlobHeader {
         Some((offset, record.stored_bytes))
     }
 
-    /// Digest over the header and the units' digests: two blobs of one name must agree on it.
+    /// Digest over the header and the units' digests: two untrimmed blobs of one name must agree
+    /// on it.
     #[must_use]
     pub fn identity_digest(&self) -> Digest {
         crate::digest(&crate::encode(self))

@@ -37,6 +37,9 @@ pub const LEVEL_CLUSTERED: u16 = 10;
 /// secrets.
 pub const LEVEL_GUARDS: u16 = 11;
 
+/// The feature level that brought grains: stores reclaim the dead parts of live blobs.
+pub const LEVEL_GRAINS: u16 = 12;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -56,7 +59,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         8 => 10,
         9 => 11,
         10 => 12,
-        11.. => 13,
+        11 => 13,
+        12.. => 14,
     }
 }
 
@@ -164,6 +168,7 @@ impl ShardCommand {
             Self::History(_) => LEVEL_SNAPSHOTS,
             Self::Rows(_) => LEVEL_OBJECTS,
             Self::Staging(_) | Self::Merge(_) => LEVEL_STAGING,
+            Self::Dedup(crate::DedupCommand::PinGrains(..)) => LEVEL_GRAINS,
             Self::Dedup(_) => LEVEL_SERVICES,
             Self::CommitIf(_) => LEVEL_CLUSTERED,
         }
@@ -225,6 +230,10 @@ impl GroupBody {
             | Self::Shard(ShardRequest::Usage { .. }) => 4,
             Self::Root(RootRequest::Query(RootQuery::ClusterState))
             | Self::Shard(ShardRequest::Replication { .. } | ShardRequest::Garbage { .. }) => 5,
+            Self::Shard(
+                ShardRequest::LiveGrains(_)
+                | ShardRequest::History(crate::HistoryQuery::SparseBelow { .. }),
+            ) => 14,
             Self::Shard(ShardRequest::Copies { .. }) => 6,
             Self::Shard(ShardRequest::Heat(_)) => 10,
             Self::Root(RootRequest::Query(RootQuery::Pairs | RootQuery::Paths(_))) => 12,

@@ -9,7 +9,10 @@ use hedgerow_env::{
 use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
-use crate::{Digest, Layout, Placement, PlacementMember, Policy, Relocate, ShardRange, Version};
+use crate::{
+    BlobGrains, Change, Digest, Layout, NameState, Placement, PlacementMember, Policy, Relocate,
+    ShardRange, Version,
+};
 
 /// Most extents in one commit: 1 MiB in 512-byte pieces of distinct units never needs more.
 pub const EXTENTS_MAX: usize = 2048;
@@ -132,6 +135,7 @@ pub enum ShardCommand {
         low_water: Sequence,
     },
     /// Frees names that nothing refers to and that can no longer be committed; checked when applied.
+    /// Of a live blob it frees the dead grains.
     Collect {
         /// The container.
         container: ContainerId,
@@ -403,6 +407,8 @@ pub enum ShardOutcome {
     History(crate::HistoryOutcome),
     /// To [`crate::DedupCommand::Pin`]: all blobs are pinned but the missing ones.
     Pinned(Box<crate::Located>),
+    /// To [`crate::DedupCommand::PinGrains`]: as `Pinned`, with the grains that each pin has now.
+    PinnedGrains(Box<crate::Located>, Vec<BlobGrains>),
 }
 
 /// What a range of blocks of a disk refers to.
@@ -452,57 +458,6 @@ pub struct MapView {
     pub placements: Vec<(ContainerId, Placement)>,
     /// Members that lack a blob that the extents name.
     pub incomplete: Vec<(BlobName, Vec<StoreId>)>,
-}
-
-/// News for a store, from its shard.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
-    /// The store is a member of this placement.
-    Placed {
-        /// The container.
-        container: ContainerId,
-        /// The placement.
-        placement: Placement,
-    },
-    /// The store is expected to hold this blob and has not confirmed it.
-    Incomplete {
-        /// The blob.
-        blob: BlobName,
-        /// The epoch to confirm it under.
-        epoch: PlacementEpoch,
-        /// Members that have it.
-        sources: Vec<StoreId>,
-    },
-    /// These names were collected: delete them, refuse them later.
-    Collected {
-        /// The container.
-        container: ContainerId,
-        /// The writer.
-        writer: WriterId,
-        /// The sequences.
-        sequences: Vec<Sequence>,
-    },
-    /// The store left the container in `epoch`: delete what it has of it, unless its own epoch of the
-    /// container is higher.
-    Retire {
-        /// The container.
-        container: ContainerId,
-        /// The epoch in which it left.
-        epoch: PlacementEpoch,
-    },
-}
-
-/// What a shard knows about a name that an HBlock holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NameState {
-    /// Entries refer to it.
-    Live,
-    /// It may yet be committed.
-    Pending,
-    /// It is free: nothing refers to it and it can no longer be committed.
-    Collected,
-    /// Not known here at all: quarantine it, do not delete it.
-    Unknown,
 }
 
 /// A request to a shard's leader.
@@ -676,6 +631,9 @@ pub enum ShardRequest {
     Heat(Vec<(ContainerId, u32)>),
     /// Pins and the fingerprint index. Since protocol version 10.
     Dedup(crate::DedupQuery),
+    /// What is left of those of these blobs that have dead grains: answered
+    /// [`ShardReply::LiveGrains`]. Since protocol version 14.
+    LiveGrains(Vec<BlobName>),
 }
 
 /// Counters of a shard.
@@ -784,6 +742,8 @@ pub enum ShardReply {
     Rows(crate::RowAnswer),
     /// To `Dedup`.
     Dedup(crate::DedupAnswer),
+    /// To `LiveGrains`.
+    LiveGrains(Vec<BlobGrains>),
 }
 
 /// A batch of shard commands: one log entry.

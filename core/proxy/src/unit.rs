@@ -1,11 +1,11 @@
 //! Units: cutting a piece into at most 64 KiB, compressing each where that saves, digesting.
 //!
 //! Invariant: what [`decode_unit`] returns has the digest that the map entry names, and the length
-//! that the unit's record names.
+//! that the unit's record names; no grain that its caller needs is one that a store has dropped.
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::{Digest, UNIT_BYTES_MAX, UnitEncoding, UnitRecord, digest};
+use hedgerow_protocol::{Digest, GRAIN_BYTES, GrainMask, UNIT_BYTES_MAX, UnitEncoding, UnitRecord};
 
 /// A unit is stored compressed only when that saves at least an eighth.
 const WORTHWHILE_EIGHTHS: usize = 7;
@@ -22,23 +22,42 @@ pub enum UnitError {
     /// This copy was changed, or belongs elsewhere: read another member.
     #[error("its seal is not authentic")]
     Seal,
+    /// A grain that is needed is dead: look the range up again.
+    #[error("trimmed")]
+    Trimmed,
+}
+
+/// How new units are encoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Format {
+    pub(crate) compression: bool,
+    /// Uncompressed units are cut into grains. From feature level 12 on.
+    pub(crate) grains: bool,
 }
 
 /// Cuts `data` into units and encodes them; answers their records and their stored bytes in order.
 #[must_use]
 pub fn encode_units(data: &Bytes, compression: bool) -> (Vec<UnitRecord>, Bytes) {
-    compress_units(data, compression, digest)
+    let grains = false;
+    compress_units(
+        data,
+        Format {
+            compression,
+            grains,
+        },
+        true,
+    )
 }
 
-/// As [`encode_units`], with the caller's `digest`.
+/// As [`encode_units`]. Without `digests` they are left to the caller.
 pub(crate) fn compress_units(
     data: &Bytes,
-    compression: bool,
-    digest: impl Fn(&[u8]) -> Digest,
+    format: Format,
+    digests: bool,
 ) -> (Vec<UnitRecord>, Bytes) {
     let unit_bytes = UNIT_BYTES_MAX as usize;
     let mut records = Vec::with_capacity(data.len().div_ceil(unit_bytes));
-    let mut compressor = compression.then(Compressor::new);
+    let mut compressor = format.compression.then(Compressor::new);
     // Stays empty while every unit is plain.
     let mut stored = BytesMut::new();
     for start in (0..data.len()).step_by(unit_bytes) {
@@ -46,16 +65,23 @@ pub(crate) fn compress_units(
         let packed = compressor.as_mut().and_then(|one| one.compress(plain));
         let encoding = if packed.is_some() {
             UnitEncoding::Snappy
+        } else if format.grains && length(plain) > GRAIN_BYTES {
+            let absent = GrainMask::NONE;
+            UnitEncoding::Grains { absent }
         } else {
             UnitEncoding::Plain
         };
         let bytes = packed.unwrap_or(plain);
-        records.push(UnitRecord {
+        let mut record = UnitRecord {
             logical_bytes: length(plain),
             stored_bytes: length(bytes),
             encoding,
-            digest: digest(bytes),
-        });
+            digest: Digest::default(),
+        };
+        if digests {
+            record.digest = record.digest_of(bytes);
+        }
+        records.push(record);
         if packed.is_some() && stored.is_empty() {
             stored.extend_from_slice(&data[..start]);
         }
@@ -106,26 +132,65 @@ pub fn decode_unit(
     stored: Bytes,
     expected: Digest,
 ) -> Result<Bytes, UnitError> {
-    check_digest(record, &stored, expected)?;
+    check(record, &stored, expected, GrainMask::ALL)?;
     decompress(record, stored)
 }
 
-pub(crate) fn check_digest(
+/// Whether `stored` has the `expected` digest, and the `needed` grains.
+pub(crate) fn check(
     record: &UnitRecord,
     stored: &[u8],
     expected: Digest,
+    needed: GrainMask,
 ) -> Result<(), UnitError> {
-    let differs = record.digest != expected || digest(stored) != expected;
+    let is_planted = || record.stored_bytes > 0 && active(Mutant::TrimmedGrainReadsAsZeros);
+    if !record.holds(needed) && !is_planted() {
+        return Err(UnitError::Trimmed);
+    }
+    let differs = record.digest != expected || record.digest_of(stored) != expected;
     if differs && !active(Mutant::DigestUnchecked) {
         return Err(UnitError::Digest);
     }
     Ok(())
 }
 
+/// Puts the stored grains of a unit in their places, after `open`. Zeros stand for the absent ones.
+pub(crate) fn join_grains(
+    record: &UnitRecord,
+    stored: &Bytes,
+    mut open: impl FnMut(u32, Bytes) -> Result<Bytes, UnitError>,
+) -> Result<Bytes, UnitError> {
+    let is_coherent = record.grain_overhead().is_some() && record.logical_bytes <= UNIT_BYTES_MAX;
+    if !is_coherent || stored.len() != record.stored_bytes as usize {
+        return Err(UnitError::Encoding);
+    }
+    let mut plain = vec![0; record.logical_bytes as usize];
+    for grain in record.stored_grains() {
+        let number = grain.mask.0.trailing_zeros();
+        let (place, bytes) = (
+            record.plain_range(number),
+            open(number, stored.slice(grain.bytes))?,
+        );
+        if place.len() != bytes.len() {
+            return Err(UnitError::Encoding);
+        }
+        plain[place].copy_from_slice(&bytes);
+    }
+    Ok(plain.into())
+}
+
+/// Whether the stored bytes of a unit without a seal are its plain ones.
+pub(crate) fn is_stored_plain(record: &UnitRecord) -> bool {
+    record.encoding != UnitEncoding::Snappy && record.holds(GrainMask::ALL)
+}
+
 /// The plain bytes of a unit that has no seal, or no longer.
 pub(crate) fn decompress(record: &UnitRecord, stored: Bytes) -> Result<Bytes, UnitError> {
     let plain = match record.encoding {
         UnitEncoding::Plain => stored,
+        UnitEncoding::Grains { .. } if is_stored_plain(record) => stored,
+        UnitEncoding::Grains { .. } => join_grains(record, &stored, |_, grain| Ok(grain))?,
+        UnitEncoding::Trimmed => return Err(UnitError::Trimmed),
         UnitEncoding::Snappy => {
             let claimed = snap::raw::decompress_len(&stored).map_err(|_| UnitError::Encoding)?;
             if claimed > UNIT_BYTES_MAX as usize {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hedgerow_env::{BlobName, StoreId};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
+use super::trims::Trims;
 use crate::codec::{NAME_BYTES, Reader, Writer, align_up, narrow, wide, word};
 use crate::journal::Position;
 
@@ -99,9 +100,16 @@ pub(crate) struct Place {
     /// Of the whole entry, with its alignment.
     pub(crate) bytes: u32,
     pub(crate) payload_bytes: u32,
+    /// The number of its first grain within the segment; 0 if it can only die whole.
+    pub(crate) first_grain: u16,
 }
 
 impl Place {
+    /// Its ordinal and its first grain, as they are stored.
+    pub(crate) fn numbers(self) -> u32 {
+        self.ordinal | u32::from(self.first_grain) << u16::BITS
+    }
+
     pub(crate) fn of(segment: u64, ordinal: u32, offset: u64, meta: &Meta) -> Self {
         let bytes = align_up(meta.entry_bytes(), ENTRY_ALIGNMENT);
         Self {
@@ -110,6 +118,7 @@ impl Place {
             offset,
             bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
             payload_bytes: meta.payload_bytes,
+            first_grain: 0,
         }
     }
 }
@@ -130,7 +139,7 @@ pub(crate) fn encode_flagged(store: StoreId, place: Place, meta: &Meta, bad: boo
         .u16(VERSION)
         .u16(if bad { FLAG_BAD } else { 0 })
         .u32(0)
-        .u32(place.ordinal)
+        .u32(place.numbers())
         .u64(store.0)
         .u64(place.segment)
         .u64(place.offset)
@@ -156,7 +165,7 @@ pub(crate) fn decode_meta(store: StoreId, segment: u64, bytes: &[u8]) -> Option<
     }
     let flags = reader.u16()?;
     let checksum = reader.u32()?;
-    let ordinal = reader.u32()?;
+    let (ordinal, first_grain) = (reader.u16()?.into(), reader.u16()?);
     if reader.u64()? != store.0 || reader.u64()? != segment {
         return None;
     }
@@ -189,17 +198,32 @@ pub(crate) fn decode_meta(store: StoreId, segment: u64, bytes: &[u8]) -> Option<
         sums,
         payload_bytes,
     };
-    let place = Place::of(segment, ordinal, offset, &meta);
+    let place = Place {
+        first_grain,
+        ..Place::of(segment, ordinal, offset, &meta)
+    };
     let bad = flags & FLAG_BAD != 0;
     Some(Found { place, meta, bad })
 }
 
-/// One copy of the map of dead entries.
-pub(crate) fn encode_dead(store: StoreId, segment: u64, sequence: u64, bits: &[u8]) -> Bytes {
+/// What is dead in a segment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct DeadMap {
+    pub(crate) sequence: u64,
+    /// The dead entries, by ordinal.
+    pub(crate) bits: Vec<u8>,
+    pub(crate) trims: Trims,
+}
+
+/// One copy of the dead map. It leaves out the trims that do not fit.
+pub(crate) fn encode_dead(store: StoreId, segment: u64, map: &DeadMap) -> Bytes {
+    let (sequence, bits) = (map.sequence, &map.bits[..]);
     assert!(
         bits.len() <= ENTRIES_MAX.div_ceil(8),
         "segments hold at most 65,000 entries"
     );
+    let room = DEAD_SLOT_BYTES - DEAD_FIXED_BYTES - bits.len() - 4 - 8;
+    let grains = &map.trims.bits[..map.trims.bits.len().min(room)];
     let mut writer = Writer::with_capacity(DEAD_SLOT_BYTES);
     writer
         .u32(DEAD_MAGIC)
@@ -209,16 +233,18 @@ pub(crate) fn encode_dead(store: StoreId, segment: u64, sequence: u64, bits: &[u
         .u64(store.0)
         .u64(segment)
         .u32(word(bits.len()))
-        .u32(0)
-        .bytes(bits);
+        .u32(word(grains.len()))
+        .bytes(bits)
+        .u32(map.trims.bytes)
+        .bytes(grains);
     writer.0.resize(DEAD_SLOT_BYTES - 8, 0);
     let checksum = xxh3_64(&writer.0);
     writer.u64(checksum);
     writer.0.into()
 }
 
-/// Sequence number and bits of one copy.
-pub(crate) fn decode_dead(store: StoreId, segment: u64, bytes: &[u8]) -> Option<(u64, Vec<u8>)> {
+/// Decodes one copy.
+pub(crate) fn decode_dead(store: StoreId, segment: u64, bytes: &[u8]) -> Option<DeadMap> {
     let body = bytes.get(..DEAD_SLOT_BYTES - 8)?;
     let mut reader = Reader(bytes);
     if reader.u32()? != DEAD_MAGIC || reader.u16()? != VERSION {
@@ -229,13 +255,20 @@ pub(crate) fn decode_dead(store: StoreId, segment: u64, bytes: &[u8]) -> Option<
     if reader.u64()? != store.0 || reader.u64()? != segment {
         return None;
     }
-    let length = narrow(u64::from(reader.u32()?));
+    let lengths = [reader.u32()?, reader.u32()?].map(|length| narrow(length.into()));
     let mut end = Reader(bytes.get(DEAD_SLOT_BYTES - 8..)?);
     if end.u64()? != xxh3_64(body) {
         return None;
     }
-    let bits = body.get(DEAD_FIXED_BYTES..DEAD_FIXED_BYTES.checked_add(length)?)?;
-    Some((sequence, bits.to_vec()))
+    let mut reader = Reader(body.get(DEAD_FIXED_BYTES..)?);
+    Some(DeadMap {
+        sequence,
+        bits: reader.take(lengths[0])?.to_vec(),
+        trims: Trims {
+            bytes: reader.u32()?,
+            bits: reader.take(lengths[1])?.to_vec(),
+        },
+    })
 }
 
 /// The index at a finished segment's end: the entries' encoded forms, then a trailer in the file's

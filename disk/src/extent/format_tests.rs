@@ -33,6 +33,7 @@ const PLACE: Place = Place {
     offset: DATA_AT,
     bytes: 128,
     payload_bytes: 7,
+    first_grain: 0,
 };
 
 fn hex(bytes: &[u8]) -> String {
@@ -75,9 +76,29 @@ fn an_entry_is_valid_only_whole_and_in_its_own_segment_and_store() {
 }
 
 #[test]
+fn the_first_grain_follows_the_ordinal() {
+    let place = Place {
+        first_grain: 0x0109,
+        ..PLACE
+    };
+    let bytes = encode_meta(STORE, place, &meta());
+    assert_eq!(hex(&bytes[12..16]), "08000901");
+    assert_eq!(decode_meta(STORE, 7, &bytes).unwrap().place, place);
+}
+
+#[test]
 fn dead_maps_and_footers_verify() {
-    let dead = encode_dead(STORE, 7, 3, &[5, 1]);
-    assert_eq!(decode_dead(STORE, 7, &dead), Some((3, vec![5, 1])));
+    let map = DeadMap {
+        sequence: 3,
+        bits: vec![5, 1],
+        trims: Trims {
+            bytes: 0x2000,
+            bits: vec![0, 0, 6],
+        },
+    };
+    let dead = encode_dead(STORE, 7, &map);
+    assert_eq!(hex(&dead[32..50]), "020000000300000005010020000000000600");
+    assert_eq!(decode_dead(STORE, 7, &dead), Some(map));
     assert_eq!(decode_dead(STORE, 6, &dead), None);
     let entries = encode_meta(STORE, PLACE, &meta());
     let footer = encode_footer(STORE, 7, 24_576, &entries);

@@ -97,12 +97,11 @@ impl Extents {
         {
             return Ok(None);
         }
-        let (sequence, mut bits) =
-            (read_dead(around, self.store, number).await?).unwrap_or_default();
+        let mut map = (read_dead(around, self.store, number).await?).unwrap_or_default();
         if active(Mutant::IndexKeepsDeleted) {
-            bits.clone_from(&summary.dead_bits);
+            map.bits.clone_from(&summary.dead_bits);
         }
-        let Some(segment) = Segment::from_summary(summary, sequence, bits) else {
+        let Some(segment) = Segment::from_summary(summary, map) else {
             return Ok(None);
         };
         let live = load(number, &segment).live_entries;
@@ -114,16 +113,15 @@ impl Extents {
     /// Replaces the estimate of a segment's dead bytes. Returns how much more payload is live.
     pub(crate) fn recount(&self, footer: &Footer) -> i64 {
         let places: Vec<_> = footer.entries().map(|found| found.place).collect();
-        let mut state = self.state();
-        let Some(segment) = state.segments.get_mut(&footer.segment) else {
-            return 0;
+        let recount = |segment: &mut Segment| {
+            let mut dead = Size::default();
+            for place in places.iter().filter(|place| segment.is_dead(place.ordinal)) {
+                dead.add(*place);
+            }
+            let estimate = std::mem::replace(&mut segment.dead, dead);
+            signed(estimate.payload_bytes) - signed(dead.payload_bytes)
         };
-        let mut dead = Size::default();
-        for place in places.iter().filter(|place| segment.is_dead(place.ordinal)) {
-            dead.add(*place);
-        }
-        let estimate = std::mem::replace(&mut segment.dead, dead);
-        signed(estimate.payload_bytes) - signed(dead.payload_bytes)
+        self.state().change(footer.segment, recount).unwrap_or(0)
     }
 
     /// Reads and verifies the footer of a finished segment.

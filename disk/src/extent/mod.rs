@@ -18,11 +18,15 @@ mod indexed;
 mod open;
 mod open_files;
 mod segment;
+mod trims;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{DiskError, Env, File, OpenMode, Phase, StoreId};
 use xxhash_rust::xxh3::xxh3_64;
@@ -37,12 +41,18 @@ pub(crate) use self::open::Listing;
 use self::open_files::OpenFiles;
 use self::segment::Segment;
 pub(crate) use self::segment::{Size, Summary};
+use self::trims::GrainNumbers;
 use crate::codec::{align_up, narrow, wide};
 use crate::descriptors;
 
 /// A pool keeps open at most one in so many of the process's descriptors: four pools take a
 /// quarter, and the rest is for journals, metadata and connections.
 const DESCRIPTOR_SHARE: u64 = 16;
+/// A segment is finished at so many entries and grains together: its dead map has a bit for each, and
+/// room for those of one more blob.
+const DEAD_BITS_MAX: usize = 63_000;
+/// Dead maps that are written and synced at once.
+const DEAD_MAPS_IN_FLIGHT: usize = 8;
 
 /// How the extent store is sized.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,6 +102,8 @@ impl ExtentConfig {
 pub(crate) struct Outgoing {
     pub(crate) meta: Meta,
     pub(crate) payload: Bytes,
+    /// How many grains it has.
+    pub(crate) grains: usize,
 }
 
 /// Why stored bytes could not be returned.
@@ -137,6 +149,7 @@ struct Open {
     end: u64,
     /// The encoded entries so far: the footer's contents.
     footer: Vec<u8>,
+    grains: GrainNumbers,
 }
 
 struct State {
@@ -145,8 +158,10 @@ struct State {
     dirty: BTreeSet<u64>,
     /// The segments that no run of the index lists.
     unindexed: BTreeSet<u64>,
-    /// Of all segments.
+    /// Of all segments, like the next two.
     file_bytes: u64,
+    dead_bytes: u64,
+    trimmed_bytes: u64,
     files: OpenFiles,
     open: Option<Open>,
     next_number: u64,
@@ -163,14 +178,33 @@ impl State {
             self.unindexed.insert(number);
         }
         self.file_bytes += segment.file_bytes;
+        self.dead_bytes += segment.dead_bytes();
+        self.trimmed_bytes += u64::from(segment.trims.bytes);
         self.segments.insert(number, segment);
     }
 
     fn remove(&mut self, number: u64) {
-        let removed = self.segments.remove(&number);
-        self.file_bytes -= removed.map_or(0, |segment| segment.file_bytes);
+        if let Some(segment) = self.segments.remove(&number) {
+            self.file_bytes -= segment.file_bytes;
+            self.dead_bytes -= segment.dead_bytes();
+            self.trimmed_bytes -= u64::from(segment.trims.bytes);
+        }
         self.dirty.remove(&number);
         self.unindexed.remove(&number);
+    }
+
+    /// Changes what is dead or stored in a segment, unless it was removed, and the sums with it.
+    fn change<T>(&mut self, number: u64, act: impl FnOnce(&mut Segment) -> T) -> Option<T> {
+        let segment = self.segments.get_mut(&number)?;
+        self.dead_bytes -= segment.dead_bytes();
+        self.trimmed_bytes -= u64::from(segment.trims.bytes);
+        let result = act(segment);
+        self.dead_bytes += segment.dead_bytes();
+        self.trimmed_bytes += u64::from(segment.trims.bytes);
+        if segment.dead_dirty {
+            self.dirty.insert(number);
+        }
+        Some(result)
     }
 }
 
@@ -184,6 +218,8 @@ pub(crate) struct Extents {
     entries_max: usize,
     /// Shows the device to work where a segment of a few pages has lost them all.
     witness: Arc<dyn File>,
+    /// Whether new entries get grain numbers.
+    numbers_grains: AtomicBool,
     state: Mutex<State>,
     /// See [`append::Turn`].
     turn: tokio::sync::Mutex<Option<DiskError>>,
@@ -227,6 +263,21 @@ impl Extents {
         Ok(Arc::clone(&segment.pin))
     }
 
+    pub(crate) fn numbers_grains(&self) -> bool {
+        self.numbers_grains.load(Ordering::Relaxed)
+    }
+
+    /// Call it once the superblock keeps older builds out.
+    pub(crate) fn number_grains(&self) {
+        self.numbers_grains.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a segment with so many entries and grains takes another entry.
+    fn has_numbers(&self, entries: usize, grains: GrainNumbers) -> bool {
+        entries < self.entries_max
+            && (grains.used() == 0 || entries + grains.used() < DEAD_BITS_MAX)
+    }
+
     async fn append_some(&self, batch: &[Outgoing], sync: bool) -> Result<Vec<Place>, DiskError> {
         let number = self.open_segment(batch[0].meta.entry_bytes()).await?;
         self.append_run(number, batch, sync).await
@@ -242,7 +293,7 @@ impl Extents {
                     let entries = state.segments[&open.number].entries;
                     let begun = open.end > DATA_AT;
                     let too_long = begun && open.end + bytes > DATA_AT + self.config.segment_bytes;
-                    if !too_long && entries < self.entries_max {
+                    if !too_long && self.has_numbers(entries, open.grains) {
                         return Ok(open.number);
                     }
                     Some(open.number)
@@ -298,6 +349,7 @@ impl Extents {
             number,
             end: DATA_AT,
             footer: Vec::new(),
+            grains: GrainNumbers::FRESH,
         });
         Ok(number)
     }
@@ -309,11 +361,11 @@ impl Extents {
         batch: &[Outgoing],
         sync: bool,
     ) -> Result<Vec<Place>, DiskError> {
-        let (file, start, first_ordinal) = {
+        let (file, start, first_ordinal, mut grains) = {
             let state = self.state();
             let open = state.open.as_ref().expect("the caller opened a segment");
             let segment = &state.segments[&number];
-            (segment.writer(), open.end, segment.entries)
+            (segment.writer(), open.end, segment.entries, open.grains)
         };
         let limit = DATA_AT + self.config.segment_bytes;
         let mut end = start;
@@ -322,11 +374,14 @@ impl Extents {
         let mut places = Vec::new();
         for (index, outgoing) in batch.iter().enumerate() {
             let ordinal = crate::codec::word(first_ordinal + index);
-            let place = Place::of(number, ordinal, end, &outgoing.meta);
+            let mut place = Place::of(number, ordinal, end, &outgoing.meta);
             let length = u64::from(place.bytes);
-            let no_room = end + length > limit || first_ordinal + index >= self.entries_max;
+            let no_room = end + length > limit || !self.has_numbers(first_ordinal + index, grains);
             if index > 0 && no_room {
                 break;
+            }
+            if self.numbers_grains() {
+                place.first_grain = grains.take(outgoing.grains);
             }
             let meta = encode_meta(self.store, place, &outgoing.meta);
             metas.extend_from_slice(&meta);
@@ -340,16 +395,15 @@ impl Extents {
         self.write_batch(&*file, start, parts, sync).await?;
 
         let mut state = self.state();
-        let segment = state
-            .segments
-            .get_mut(&number)
-            .expect("the open segment is never removed");
-        assert_eq!(segment.entries, first_ordinal, "one task appends at a time");
-        for (place, outgoing) in places.iter().zip(batch) {
-            segment.push(outgoing.meta.name, *place);
-        }
+        let push = |segment: &mut Segment| {
+            assert_eq!(segment.entries, first_ordinal, "one task appends at a time");
+            for (place, outgoing) in places.iter().zip(batch) {
+                segment.push(outgoing.meta.name, *place);
+            }
+        };
+        (state.change(number, push)).expect("the open segment is never removed");
         let open = state.open.as_mut().expect("one task appends at a time");
-        open.end = align_up(end, BATCH_ALIGNMENT);
+        (open.end, open.grains) = (align_up(end, BATCH_ALIGNMENT), grains);
         open.footer.extend_from_slice(&metas);
         Ok(places)
     }
@@ -400,36 +454,41 @@ impl Extents {
 
     /// Marks an entry dead in memory; [`Extents::sync_dead`] makes it durable.
     pub(crate) fn kill(&self, place: Place) {
-        let mut state = self.state();
-        if let Some(segment) = state.segments.get_mut(&place.segment) {
-            segment.kill(place);
-            if segment.dead_dirty {
-                state.dirty.insert(place.segment);
-            }
-        }
+        self.state()
+            .change(place.segment, |segment| segment.kill(place));
     }
 
     /// Makes every entry killed so far durably dead.
     pub(crate) async fn sync_dead(&self) -> Result<(), DiskError> {
-        loop {
-            let next = {
-                let mut state = self.state();
-                state.dirty.pop_first().map(|number| {
-                    let segment = state.segments.get_mut(&number);
-                    let segment = segment.expect("a removed segment is not dirty");
-                    segment.dead_dirty = false;
-                    segment.dead_sequence += 1;
-                    let sequence = segment.dead_sequence;
-                    let bytes = encode_dead(self.store, number, sequence, segment.dead_bits());
-                    (number, Arc::clone(&segment.pin), sequence, bytes)
-                })
-            };
-            let Some((number, _pin, sequence, bytes)) = next else {
-                return Ok(());
-            };
-            let offset = DEAD_SLOT_AT[narrow(sequence % 2)];
-            self.write_dead_map(number, offset, bytes).await?;
-        }
+        let dirty = Vec::from_iter(self.state().dirty.iter().copied());
+        self.sync_dead_of(dirty).await
+    }
+
+    /// The same in the segments that no run lists yet.
+    pub(crate) async fn sync_dead_of_unindexed(&self) -> Result<(), DiskError> {
+        let unindexed = Vec::from_iter(self.state().unindexed.iter().copied());
+        self.sync_dead_of(unindexed).await
+    }
+
+    async fn sync_dead_of(&self, numbers: Vec<u64>) -> Result<(), DiskError> {
+        let writes = stream::iter(numbers).map(|number| self.sync_dead_map(number));
+        let outcomes: Vec<_> = writes.buffered(DEAD_MAPS_IN_FLIGHT).collect().await;
+        outcomes.into_iter().collect()
+    }
+
+    async fn sync_dead_map(&self, number: u64) -> Result<(), DiskError> {
+        let next = {
+            let mut state = self.state();
+            let is_dirty = state.dirty.remove(&number);
+            let segment = state.segments.get_mut(&number).filter(|_| is_dirty);
+            segment.map(|segment| (Arc::clone(&segment.pin), segment.next_dead_map()))
+        };
+        let Some((_pin, map)) = next else {
+            return Ok(());
+        };
+        let offset = DEAD_SLOT_AT[narrow(map.sequence % 2)];
+        let bytes = encode_dead(self.store, number, &map);
+        self.write_dead_map(number, offset, bytes).await
     }
 
     /// Reads and verifies `length` bytes at `offset` of the payload of the entry at `place`.
@@ -451,12 +510,18 @@ impl Extents {
         &self,
         place: Place,
         meta: &Meta,
-        range: std::ops::Range<usize>,
+        range: Range<usize>,
     ) -> Option<Bytes> {
-        let _pin = self.pin(place.segment).ok()?;
-        let file = self.file(place.segment).await.ok()?;
         let at = place.offset + wide(meta.encoded_bytes() + range.start);
-        file.read_at(at, range.len()).await.ok()
+        (self.read_span(place.segment, at..at + wide(range.len()))).await
+    }
+
+    /// `span` of a segment's file, as the device returns it.
+    pub(crate) async fn read_span(&self, segment: u64, span: Range<u64>) -> Option<Bytes> {
+        let _pin = self.pin(segment).ok()?;
+        let file = self.file(segment).await.ok()?;
+        let length = narrow(span.end - span.start);
+        file.read_at(span.start, length).await.ok()
     }
 
     /// The file of the entry at `place`, and where in it the payload begins.
@@ -483,16 +548,22 @@ impl Extents {
     /// The finished segment most worth compacting, if `percent` of it are dead, but for those that are `kept`.
     pub(crate) fn to_compact(&self, percent: u64, kept: &BTreeSet<u64>) -> Option<u64> {
         let state = self.state();
+        // In millionths: near the end of the room, segments differ by less than a percent.
         let dead = |segment: &Segment| match segment.is_unsound {
-            true => 100,
-            false => segment.dead_bytes() * 100 / segment.data.bytes.max(1),
+            true => 1_000_000,
+            false => segment.dead_bytes() * 1_000_000 / segment.data.bytes.max(1),
         };
+        let least = percent.max(1) * 10_000;
         let candidates = state.segments.iter().filter(|(_, segment)| {
-            segment.is_finished() && !segment.is_all_dead() && dead(segment) >= percent.max(1)
+            segment.is_finished() && !segment.is_all_dead() && dead(segment) >= least
         });
         let candidates = candidates.filter(|(number, _)| !kept.contains(number));
         let (number, _) = candidates.max_by_key(|(_, segment)| dead(segment))?;
         Some(*number)
+    }
+
+    pub(crate) fn has_live_entries(&self, number: u64) -> bool {
+        (self.state().segments.get(&number)).is_some_and(|segment| !segment.is_all_dead())
     }
 
     /// Removes finished segments in which nothing lives and that no read pins.
@@ -543,10 +614,26 @@ impl Extents {
         self.state().file_bytes
     }
 
-    /// Their data that nothing refers to.
-    pub(crate) fn dead_bytes(&self) -> u64 {
+    /// The same without what the open one has not used yet, and their data that nothing refers to.
+    pub(crate) fn written_and_dead_bytes(&self) -> (u64, u64) {
         let state = self.state();
-        state.segments.values().map(Segment::dead_bytes).sum()
+        let unused = state.open.as_ref().map_or(0, |open| {
+            let written = open.end + wide(open.footer.len());
+            (state.segments[&open.number].file_bytes).saturating_sub(written)
+        });
+        (state.file_bytes - unused, state.dead_bytes)
+    }
+
+    /// The dead grains of their live entries.
+    pub(crate) fn trimmed_bytes(&self) -> u64 {
+        self.state().trimmed_bytes
+    }
+
+    /// The most that cleaning one segment can copy.
+    pub(crate) fn largest_segment_bytes(&self) -> u64 {
+        let state = self.state();
+        let sizes = state.segments.values().map(|segment| segment.data.bytes);
+        sizes.fold(self.config.segment_bytes, u64::max)
     }
 }
 

@@ -21,11 +21,12 @@ use hedgerow_env::{DiskError, Env, File, OpenMode, Phase, StoreId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::format::{
-    BATCH_ALIGNMENT, DATA_AT, DEAD_SLOT_AT, DEAD_SLOT_BYTES, ENTRIES_MAX, ENTRY_ALIGNMENT,
+    BATCH_ALIGNMENT, DATA_AT, DEAD_SLOT_AT, DEAD_SLOT_BYTES, DeadMap, ENTRIES_MAX, ENTRY_ALIGNMENT,
     TRAILER_BYTES, decode_dead, decode_meta, decode_trailer, encode_flagged, segment_number,
     segment_path, verify_footer,
 };
 use super::open_files::OpenFiles;
+use super::trims::GrainNumbers;
 use super::{ExtentConfig, Extents, Footer, Found, Open, Progress, Segment, State, chunks_match};
 use crate::codec::{align_up, narrow, wide};
 use crate::descriptors;
@@ -60,11 +61,14 @@ impl Extents {
             config,
             entries_max: Budget::new(env.tuning()).segment_entries().min(ENTRIES_MAX),
             witness,
+            numbers_grains: false.into(),
             state: Mutex::new(State {
                 segments: BTreeMap::new(),
                 dirty: BTreeSet::new(),
                 unindexed: BTreeSet::new(),
                 file_bytes: 0,
+                dead_bytes: 0,
+                trimmed_bytes: 0,
                 files,
                 open: None,
                 // No number comes twice: what was noted of the first file would be said of the second.
@@ -139,8 +143,8 @@ impl Extents {
             segment.push(entry.meta.name, entry.place);
             segment.bad.extend(entry.bad.then_some(entry.place.ordinal));
         }
-        if let Some((sequence, bits)) = read_dead(around, self.store, number).await? {
-            segment.apply_dead(sequence, &bits, &found);
+        if let Some(map) = read_dead(around, self.store, number).await? {
+            segment.apply_dead(map, &found);
         }
         let has_torn = kill_torn(&mut segment, &found, torn_from);
         let alive = |entry: &Found| !segment.is_dead(entry.place.ordinal);
@@ -219,6 +223,7 @@ impl Extents {
                     number,
                     end: align_up(end, BATCH_ALIGNMENT),
                     footer: encoded,
+                    grains: GrainNumbers::NONE,
                 });
                 Ok(())
             }
@@ -429,18 +434,20 @@ pub(super) async fn read_dead(
     around: Around<'_>,
     store: StoreId,
     number: u64,
-) -> Result<Option<(u64, Vec<u8>)>, DiskError> {
-    let mut best: Option<(u64, Vec<u8>)> = None;
+) -> Result<Option<DeadMap>, DiskError> {
+    let mut best: Option<DeadMap> = None;
     for offset in DEAD_SLOT_AT {
         for _ in 0..DEAD_LOOKS {
             let bytes = around.read(offset, DEAD_SLOT_BYTES).await?;
             let read = decode_dead(store, number, &bytes);
             let is_blank = bytes.iter().all(|byte| *byte == 0);
             let is_final = read.is_some() || is_blank;
-            if let Some((sequence, bits)) = read
-                && best.as_ref().is_none_or(|(highest, _)| sequence > *highest)
+            if let Some(map) = read
+                && best
+                    .as_ref()
+                    .is_none_or(|best| map.sequence > best.sequence)
             {
-                best = Some((sequence, bits));
+                best = Some(map);
             }
             if is_final {
                 break;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use hedgerow_env::{BlobName, File};
 
-use super::format::{ENTRIES_MAX, Found, Place};
+use super::format::{DeadMap, ENTRIES_MAX, Found, Place};
+use super::trims::Trims;
 use crate::codec::{narrow, wide, word};
 
 /// The size of some entries.
@@ -70,6 +71,10 @@ pub(super) struct Segment {
     pub(super) dead_sequence: u64,
     /// The dead map changed since it was written.
     pub(super) dead_dirty: bool,
+    /// Dead grains of live entries.
+    pub(super) trims: Trims,
+    /// Of those that died since the dead map was written.
+    pub(super) unwritten_trim_bytes: u64,
 }
 
 impl Segment {
@@ -82,8 +87,9 @@ impl Segment {
         }
     }
 
-    /// The segment with the dead map `bits`; `None` if an entry that the run leaves out is live in it.
-    pub(super) fn from_summary(summary: Summary, sequence: u64, bits: Vec<u8>) -> Option<Self> {
+    /// The segment with this dead map; `None` if an entry that the run leaves out is live in it.
+    pub(super) fn from_summary(summary: Summary, map: DeadMap) -> Option<Self> {
+        let (sequence, bits) = (map.sequence, map.bits);
         let byte = |at: usize| bits.get(at).copied().unwrap_or_default();
         let mut recorded = summary.dead_bits.iter().enumerate();
         let entries = narrow(u64::from(summary.entries));
@@ -111,6 +117,7 @@ impl Segment {
             file_bytes: summary.file_bytes,
             footer_checksum: summary.footer_checksum,
             dead_sequence: sequence,
+            trims: map.trims,
             ..Self::default()
         })
     }
@@ -172,20 +179,31 @@ impl Segment {
     }
 
     /// Applies the map found on disk to the entries `found`.
-    pub(super) fn apply_dead(&mut self, sequence: u64, bits: &[u8], found: &[Found]) {
-        for entry in found.iter().filter(|it| is_set(bits, it.place.ordinal)) {
+    pub(super) fn apply_dead(&mut self, map: DeadMap, found: &[Found]) {
+        for entry in found
+            .iter()
+            .filter(|it| is_set(&map.bits, it.place.ordinal))
+        {
             self.kill(entry.place);
         }
-        self.dead_sequence = sequence;
+        (self.dead_sequence, self.trims) = (map.sequence, map.trims);
         self.dead_dirty = false;
     }
 
-    pub(super) fn dead_bits(&self) -> &[u8] {
-        &self.dead_bits
+    /// The next version of the dead map, which the caller writes.
+    pub(super) fn next_dead_map(&mut self) -> DeadMap {
+        (self.dead_dirty, self.unwritten_trim_bytes) = (false, 0);
+        self.dead_sequence += 1;
+        DeadMap {
+            sequence: self.dead_sequence,
+            bits: self.dead_bits.clone(),
+            trims: self.trims.clone(),
+        }
     }
 
+    /// Of dead entries and dead grains.
     pub(super) fn dead_bytes(&self) -> u64 {
-        self.dead.bytes.min(self.data.bytes)
+        (self.dead.bytes + u64::from(self.trims.bytes)).min(self.data.bytes)
     }
 
     /// Whether the footer is written, so that nothing more is appended.
@@ -220,7 +238,8 @@ impl Segment {
     /// What it takes in memory, in a B-tree that is half full.
     pub(super) fn bytes(&self) -> usize {
         let names = self.names.as_ref().map_or(0, Vec::capacity);
-        2 * size_of::<Self>() + self.dead_bits.capacity() + names * size_of::<BlobName>()
+        let bits = self.dead_bits.capacity() + self.trims.bits.capacity();
+        2 * size_of::<Self>() + bits + names * size_of::<BlobName>()
     }
 }
 

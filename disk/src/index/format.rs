@@ -46,7 +46,7 @@ pub(super) fn encode_record(writer: &mut Writer, Found { place, meta, .. }: &Fou
     writer
         .name(&meta.name)
         .u64(place.segment)
-        .u32(place.ordinal)
+        .u32(place.numbers())
         .u32(meta.payload_bytes)
         .u32(word(meta.header.len()))
         .u64(place.offset)
@@ -64,8 +64,8 @@ fn chunks(payload_bytes: u32) -> usize {
 /// The first record of `page`, if it is all there.
 pub(super) fn decode_head(page: &[u8]) -> Option<Head> {
     let mut reader = Reader(page);
-    let (name, segment, ordinal) = (reader.name()?, reader.u64()?, reader.u32()?);
-    let (payload_bytes, header_bytes) = (reader.u32()?, reader.u32()?);
+    let (name, segment, ordinal) = (reader.name()?, reader.u64()?, reader.u16()?.into());
+    let (_first_grain, payload_bytes, header_bytes) = (reader.u16()?, reader.u32()?, reader.u32()?);
     let bytes = RECORD_FIXED_BYTES + chunks(payload_bytes) * 8 + narrow(u64::from(header_bytes));
     (bytes <= page.len()).then_some(Head {
         name,
@@ -77,8 +77,8 @@ pub(super) fn decode_head(page: &[u8]) -> Option<Head> {
 
 pub(super) fn decode_record(record: &[u8]) -> Option<Entry> {
     let mut reader = Reader(record);
-    let (name, segment, ordinal) = (reader.name()?, reader.u64()?, reader.u32()?);
-    let (payload_bytes, header_bytes) = (reader.u32()?, reader.u32()?);
+    let (name, segment, ordinal) = (reader.name()?, reader.u64()?, reader.u16()?.into());
+    let (first_grain, payload_bytes, header_bytes) = (reader.u16()?, reader.u32()?, reader.u32()?);
     let (offset, origin) = (reader.u64()?, Position(reader.u64()?));
     let sums = (0..chunks(payload_bytes)).map(|_| reader.u64());
     let meta = Meta {
@@ -89,7 +89,10 @@ pub(super) fn decode_record(record: &[u8]) -> Option<Entry> {
         payload_bytes,
     };
     Some(Entry {
-        location: Location::Extent(Place::of(segment, ordinal, offset, &meta)),
+        location: Location::Extent(Place {
+            first_grain,
+            ..Place::of(segment, ordinal, offset, &meta)
+        }),
         meta: Arc::new(meta),
     })
 }

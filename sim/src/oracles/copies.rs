@@ -1,4 +1,4 @@
-//! After quiescence every live blob is whole on every writable member of its container, no two copies
+//! After quiescence every live grain is on every writable member of its container, no two copies
 //! differ, and each container has as many writable members as its policy says, one a node.
 //!
 //! Does not: ask a placement for its domains; the oracle `replication` does.
@@ -9,9 +9,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bytes::Bytes;
+use hedgerow_disk::{ReadError, Store};
 use hedgerow_env::{BlobName, ContainerId, NodeId, StoreId};
 use hedgerow_protocol::{
-    BlobHeader, DiskRecord, DiskState, MapView, MemberState, Placement, Roles, decode, digest,
+    BlobHeader, DiskRecord, DiskState, MapView, MemberState, Placement, Roles, decode,
 };
 
 use super::losses::Losses;
@@ -215,6 +217,25 @@ fn no_writable_member_lacks(
     Ok(())
 }
 
+/// Header and payload of one copy, or why they cannot be read.
+pub(super) async fn read_copy(
+    store: &Store,
+    blob: BlobName,
+) -> Result<(BlobHeader, Bytes), String> {
+    let whole = |encoded: &[u8]| {
+        let length = decode::<BlobHeader>(encoded).map_or(0, |header| header.payload_bytes());
+        Vec::from_iter(std::iter::once(
+            0..usize::try_from(length).expect("about 1 MiB"),
+        ))
+    };
+    let (header, mut parts) = match store.read_ranges(blob, &whole).await {
+        Err(ReadError::Missing(_)) => return Err("no copy".to_owned()),
+        read => read.map_err(|error| error.to_string())?,
+    };
+    let header = decode(&header).map_err(|error| error.to_string())?;
+    Ok((header, parts.swap_remove(0)))
+}
+
 async fn check_blob(
     cluster: &Cluster,
     blob: BlobName,
@@ -237,24 +258,19 @@ async fn check_blob(
         let Some(store) = stores.into_iter().find(|store| store.id() == member) else {
             return Err(wrong(member, "the store is not there"));
         };
-        let Some(header) = store.blob_header(blob) else {
-            return Err(wrong(member, "no copy"));
-        };
-        let header: BlobHeader =
-            decode(&header).map_err(|error| wrong(member, &error.to_string()))?;
-        for (unit, expected) in units {
+        let (header, payload) = read_copy(&store, blob)
+            .await
+            .map_err(|text| wrong(member, &text))?;
+        for ((unit, expected), needed) in units {
             let Some((offset, length)) = header.unit_range(*unit) else {
                 return Err(wrong(member, "a unit is missing"));
             };
-            let bytes = store
-                .read_blob(
-                    blob,
-                    usize::try_from(offset).expect("small"),
-                    length as usize,
-                )
-                .await
-                .map_err(|error| wrong(member, &error.to_string()))?;
-            if digest(&bytes).0 != *expected {
+            let record = header.units[usize::from(*unit)];
+            if !record.holds(*needed) {
+                return Err(wrong(member, "a live grain was dropped"));
+            }
+            let bytes = &payload[usize::try_from(offset).expect("small")..][..length as usize];
+            if record.digest_of(bytes).0 != *expected {
                 return Err(wrong(member, "the digest differs from the map's"));
             }
         }

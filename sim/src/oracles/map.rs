@@ -13,8 +13,8 @@ use hedgerow_net::GroupClient;
 use hedgerow_pages::shard::query::LOOKUP_BLOCKS_MAX;
 use hedgerow_protocol::{
     BUCKET_ADDRESS_BYTES, DEDUP_ITEMS_MAX, DedupAnswer, DedupQuery, DiskRecord, DiskState,
-    HistoryAnswer, HistoryQuery, LayerView, MapTarget, MapView, PARTITIONS_MAX, Placement,
-    RootAnswer, RootQuery, ShardRefusal, ShardReply, ShardRequest,
+    GrainMask, HistoryAnswer, HistoryQuery, LayerView, MapTarget, MapView, PARTITIONS_MAX,
+    Placement, RootAnswer, RootQuery, ShardRefusal, ShardReply, ShardRequest,
 };
 
 use super::history;
@@ -27,8 +27,8 @@ const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// Blocks of 512 bytes looked up at once.
 const PAGE_BLOCKS: u32 = 2048;
 
-/// The units of a blob that the map refers to, each with its digest.
-pub(super) type Units = BTreeSet<(u16, u128)>;
+/// The units of a blob that the map refers to, each with its digest, and the grains that it needs.
+pub(super) type Units = BTreeMap<(u16, u128), GrainMask>;
 
 /// What a container's map names.
 #[derive(Default)]
@@ -228,10 +228,16 @@ impl Named {
     fn add(&mut self, view: MapView) {
         for extent in &view.extents {
             if let MapTarget::Data {
-                blob, unit, digest, ..
+                blob,
+                unit,
+                unit_offset_blocks,
+                digest,
             } = extent.target
             {
-                self.blobs.entry(blob).or_default().insert((unit, digest.0));
+                let grains = GrainMask::of_blocks(unit_offset_blocks.into(), extent.blocks);
+                let units = self.blobs.entry(blob).or_default();
+                let needed = units.entry((unit, digest.0)).or_default();
+                *needed = needed.with(grains);
             }
         }
         self.placements.extend(view.placements.iter().cloned());

@@ -4,7 +4,7 @@
 //! The contents of the others are like those of unencrypted disks, so their blobs are examined.
 
 use hedgerow_env::BlobName;
-use hedgerow_protocol::{BlobHeader, DiskRecord, Encryption, SEAL_BYTES, UnitEncoding, decode};
+use hedgerow_protocol::{BlobHeader, DiskRecord, Encryption, SEAL_BYTES, UnitEncoding};
 
 use crate::scenario::{Cluster, Failure};
 use crate::world::World;
@@ -33,13 +33,8 @@ pub(super) async fn check_blob(
     }
     let nodes = cluster.nodes();
     for store in nodes.iter().flat_map(|(_, node)| node.stores()) {
-        let header = store.blob_header(blob);
-        let Some(header) = header.and_then(|bytes| decode::<BlobHeader>(&bytes).ok()) else {
-            continue;
-        };
-        let length = usize::try_from(header.payload_bytes()).expect("about 1 MiB");
         // A copy that cannot be read is the matter of the oracle `copies`.
-        if let Ok(payload) = store.read_blob(blob, 0, length).await
+        if let Ok((header, payload)) = super::copies::read_copy(&store, blob).await
             && let Some(unit) = first_unsealed(&header, &payload)
         {
             let text = format!("{blob} at {}: unit {unit} is not sealed", store.id());
@@ -53,16 +48,19 @@ fn first_unsealed(header: &BlobHeader, mut payload: &[u8]) -> Option<usize> {
     header.units.iter().position(|unit| {
         let stored;
         (stored, payload) = payload.split_at(unit.stored_bytes as usize);
-        let has_room = unit.encoding != UnitEncoding::Plain
-            || unit.stored_bytes == unit.logical_bytes + SEAL_BYTES;
-        // What follows the cipher, the key id and the nonce.
-        let ciphertext = stored.iter().skip(29).take(EXAMINED_BYTES);
-        let zeros = ciphertext.filter(|byte| **byte == 0).count();
-        header.key == 0
-            || !stored
-                .get(1..)
-                .is_some_and(|rest| rest.starts_with(&header.key.to_le_bytes()))
-            || !has_room
-            || zeros >= ZEROS_OF_PLAINTEXT
+        let has_room = match unit.encoding {
+            UnitEncoding::Plain => unit.stored_bytes == unit.logical_bytes + SEAL_BYTES,
+            UnitEncoding::Grains { .. } => unit.grain_overhead() == Some(SEAL_BYTES as usize),
+            UnitEncoding::Snappy | UnitEncoding::Trimmed => true,
+        };
+        let is_sealed = |stored: &[u8]| {
+            // What follows the cipher, the key id and the nonce.
+            let ciphertext = stored.iter().skip(29).take(EXAMINED_BYTES);
+            let zeros = ciphertext.filter(|byte| **byte == 0).count();
+            let key = header.key.to_le_bytes();
+            stored.get(1..).is_some_and(|rest| rest.starts_with(&key)) && zeros < ZEROS_OF_PLAINTEXT
+        };
+        let mut grains = unit.stored_grains();
+        header.key == 0 || !has_room || !grains.all(|grain| is_sealed(&stored[grain.bytes]))
     })
 }

@@ -441,7 +441,7 @@ impl Plan {
         let mut shape = stream(seed, 1);
         let mut disk = stream(seed, 2);
         let mut policy = draw_policy(&mut disk);
-        let aged = aged::draw_shape(&mut policy, wanted);
+        let aged = aged::draw_shape(seed, &mut policy, wanted);
         let replication_factor = policy.replication_factor;
         let usual = draw_shape(&mut shape, replication_factor);
         let other = aged.or(shape::draw(

@@ -243,6 +243,15 @@ impl Node {
         Ok(std::fs::write(&self.config, text)?)
     }
 
+    /// Gives its pool another capacity.
+    pub(crate) fn set_capacity(&self, capacity: &str) -> anyhow::Result<()> {
+        let text = std::fs::read_to_string(&self.config)?;
+        Ok(std::fs::write(
+            &self.config,
+            text.replace("20GiB", capacity),
+        )?)
+    }
+
     /// Adds `keys` to the top of its file, before any table.
     pub(crate) fn prepend(&self, keys: &str) -> anyhow::Result<()> {
         let text = std::fs::read_to_string(&self.config)?;

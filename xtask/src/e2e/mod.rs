@@ -28,6 +28,7 @@ mod nbd;
 pub(crate) mod nfs;
 mod nodes;
 mod old_store;
+mod overwrite;
 mod pair;
 mod paths;
 mod power;
@@ -227,6 +228,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "memory",
         claim: "nodes with the least `memory` keep to it under fio, qemu and rclone at once",
         tell: memory::tell,
+    },
+    Scenario {
+        name: "overwrite",
+        claim: "fio overwrites and verifies a cluster that is 80 % live, through snapshots and a crash",
+        tell: overwrite::tell,
     },
     Scenario {
         name: "space",

@@ -111,7 +111,7 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "node": "n1", "id": "0000000000000001", "directory": "pool-0", "residence": "hdd",
         "state": "ok", "reason": null, "holds_data": true, "capacity_bytes": 1000,
         "used_bytes": 100, "available_bytes": 700, "used_percent": 12, "file_system_bytes": 1000,
-        "suspect": null, "flash": null,
+        "suspect": null, "flash": null, "space": null,
     });
     assert_eq!(status["pools"].take()[0], pool);
     let members = ["n1", "n2", "0000000000000009"];

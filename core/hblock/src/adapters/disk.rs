@@ -9,6 +9,7 @@
 //! Does not: interpret records or blobs.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -16,13 +17,13 @@ use bytes::{Bytes, BytesMut};
 use hedgerow_disk::journal::{
     AppendError, CLOSED, CopyForward, Journal, Position, Receipt, Record, Stopped, StreamTag,
 };
-use hedgerow_disk::{ReadError, Recovery, Store, StoreError};
+use hedgerow_disk::{ReadError, Recovery, Store, StoreError, WriteClass};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
     AbortOnDrop, BlobName, BoxFuture, ContainerId, ContainerIndex, DiskError, Env, FamilyId,
     GroupId, StoreId, VirtualDiskId,
 };
-use hedgerow_protocol::{BlobHeader, UnitRecord, decode, encode};
+use hedgerow_protocol::{BlobGrains, BlobHeader, UnitRecord, decode, encode};
 
 use super::ReadCache;
 use crate::ports::{BlobStore, ControlKey, ScrubStretch, StoreFault, StoreUsage};
@@ -52,7 +53,6 @@ pub struct DiskStore {
 }
 
 struct Shared {
-    env: Env,
     store: Store,
     records: Mutex<Records>,
 }
@@ -101,7 +101,6 @@ impl DiskStore {
         store.release_control(released);
         let requests = store.copy_forward_requests(StreamTag::HBLOCK);
         let shared = Arc::new(Shared {
-            env: env.clone(),
             store,
             records: Mutex::new(records),
         });
@@ -334,7 +333,37 @@ impl BlobStore for DiskStore {
         header: BlobHeader,
         payload: Bytes,
     ) -> BoxFuture<'static, Result<(), StoreFault>> {
-        Box::pin(put(Arc::clone(&self.shared), header, payload, false))
+        self.put_as(WriteClass::Client, header, payload)
+    }
+
+    fn put_as(
+        &self,
+        class: WriteClass,
+        header: BlobHeader,
+        payload: Bytes,
+    ) -> BoxFuture<'static, Result<(), StoreFault>> {
+        Box::pin(put(
+            self.shared.store.clone(),
+            class,
+            header,
+            payload,
+            false,
+        ))
+    }
+
+    fn enable_trims(&self) -> BoxFuture<'static, Result<(), StoreFault>> {
+        let store = self.shared.store.clone();
+        Box::pin(async move { store.enable_trims().await.map_err(fault) })
+    }
+
+    fn trim(&self, blobs: Vec<BlobGrains>) -> BoxFuture<'static, Result<(), StoreFault>> {
+        let store = self.shared.store.clone();
+        Box::pin(async move {
+            for BlobGrains { blob, grains } in blobs {
+                store.trim_blob(blob, &grains).await.map_err(unreadable)?;
+            }
+            Ok(())
+        })
     }
 
     fn put_direct(
@@ -342,7 +371,8 @@ impl BlobStore for DiskStore {
         header: BlobHeader,
         payload: Bytes,
     ) -> BoxFuture<'static, Result<(), StoreFault>> {
-        Box::pin(put(Arc::clone(&self.shared), header, payload, true))
+        let store = self.shared.store.clone();
+        Box::pin(put(store, WriteClass::Client, header, payload, true))
     }
 
     fn read_units(
@@ -367,11 +397,14 @@ impl BlobStore for DiskStore {
     ) -> BoxFuture<'static, Result<(BlobHeader, Bytes), StoreFault>> {
         let store = self.shared.store.clone();
         Box::pin(async move {
-            let header = header(&store, name).await?;
-            let length =
-                usize::try_from(header.payload_bytes()).map_err(|_| StoreFault::Damaged)?;
-            let payload = store.read_blob(name, 0, length).await.map_err(read_fault)?;
-            Ok((header, payload))
+            let whole = |encoded: &[u8]| {
+                let header = decode::<BlobHeader>(encoded).ok();
+                let length = header.and_then(|one| usize::try_from(one.payload_bytes()).ok());
+                Vec::from_iter(length.map(|length| 0..length))
+            };
+            let (encoded, mut parts) = store.read_ranges(name, &whole).await.map_err(read_fault)?;
+            let header = decode_header(name, Ok(Some(encoded)))?;
+            Ok((header, parts.pop().ok_or(StoreFault::Damaged)?))
         })
     }
 
@@ -461,17 +494,14 @@ impl BlobStore for DiskStore {
 }
 
 async fn put(
-    shared: Arc<Shared>,
+    store: Store,
+    class: WriteClass,
     header: BlobHeader,
     payload: Bytes,
     may_bypass_journal: bool,
 ) -> Result<(), StoreFault> {
-    let Shared { env, store, .. } = &*shared;
-    // The nearer the end of the room, the slower blobs come in.
-    let delay = store.put_delay();
-    if delay > Duration::ZERO {
-        env.sleep(delay).await;
-    }
+    let bytes = payload.len() as u64;
+    store.admit(class, bytes).await.map_err(fault)?;
     let encoded = encode(&header);
     if may_bypass_journal {
         let direct = store.put_direct(header.name, encoded.clone(), payload.clone());
@@ -483,13 +513,16 @@ async fn put(
     let mut waited = false;
     let receipt = loop {
         store.load(header.name).await.map_err(unreadable)?;
-        match store.put_blob(header.name, encoded.clone(), payload.clone()) {
+        match store.put_blob_as(class, header.name, encoded.clone(), payload.clone()) {
             Ok(receipt) => break receipt,
-            Err(StoreError::Full) if !waited => {
+            // Only live data fills a pool. The flush empties a journal.
+            Err(StoreError::Full) if store.is_full_for(class, bytes) => {
+                return Err(StoreFault::Full);
+            }
+            Err(StoreError::Full) if waited => return Err(fault(StoreError::Busy)),
+            Err(StoreError::Full) => {
                 waited = true;
-                if !store.journal_room(JOURNAL_ROOM_WAIT).await {
-                    return Err(fault(StoreError::Full));
-                }
+                store.journal_room(JOURNAL_ROOM_WAIT).await;
             }
             Err(StoreError::Busy) if attempts < QUEUE_ATTEMPTS => {
                 attempts += 1;
@@ -547,38 +580,39 @@ async fn read_from_pool(
     Box::pin(read_units(store, name, units)).await
 }
 
-/// Reads units in the order asked for; neighbours are read together.
+/// The ranges of the payload that hold `units`, with neighbours joined; none if one is not there.
+fn runs_of(header: &BlobHeader, units: &[u16]) -> Option<Vec<Range<usize>>> {
+    let mut runs: Vec<Range<usize>> = Vec::new();
+    for unit in units {
+        let (offset, length) = header.unit_range(*unit)?;
+        let plain_offset = u64::from(*unit) * u64::from(hedgerow_protocol::UNIT_BYTES_MAX);
+        let is_planted = offset != plain_offset && active(Mutant::UnitOffsetIgnoresCompression);
+        let start = usize::try_from(if is_planted { plain_offset } else { offset }).ok()?;
+        match runs.last_mut() {
+            _ if length == 0 => {}
+            Some(run) if run.end == start => run.end += length as usize,
+            _ => runs.push(start..start + length as usize),
+        }
+    }
+    Some(runs)
+}
+
+/// Reads units in the order asked for.
 async fn read_units(
     store: &Store,
     name: BlobName,
     units: &[u16],
 ) -> Result<(Vec<UnitRecord>, Bytes), StoreFault> {
-    let header = header(store, name).await?;
-    let mut records = Vec::with_capacity(units.len());
-    let mut runs: Vec<(u64, u64)> = Vec::new();
-    for unit in units {
-        // A unit that the blob does not have: whoever asks means another blob.
-        let (offset, length) = header.unit_range(*unit).ok_or(StoreFault::Missing)?;
-        let plain_offset = u64::from(*unit) * u64::from(hedgerow_protocol::UNIT_BYTES_MAX);
-        let is_planted = offset != plain_offset && active(Mutant::UnitOffsetIgnoresCompression);
-        let offset = if is_planted { plain_offset } else { offset };
-        records.push(header.units[usize::from(*unit)]);
-        match runs.last_mut() {
-            Some((start, bytes)) if *start + *bytes == offset => *bytes += u64::from(length),
-            _ => runs.push((offset, u64::from(length))),
-        }
-    }
-    let mut parts = Vec::with_capacity(runs.len());
-    for (offset, bytes) in runs {
-        let narrow = |value: u64| usize::try_from(value).map_err(|_| StoreFault::Damaged);
-        let (offset, length) = (narrow(offset)?, narrow(bytes)?);
-        parts.push(
-            store
-                .read_blob(name, offset, length)
-                .await
-                .map_err(read_fault)?,
-        );
-    }
+    let choose = |encoded: &[u8]| {
+        let header = decode::<BlobHeader>(encoded).ok();
+        (header.and_then(|header| runs_of(&header, units))).unwrap_or_default()
+    };
+    let (encoded, mut parts) = store.read_ranges(name, &choose).await.map_err(read_fault)?;
+    let header = decode_header(name, Ok(Some(encoded)))?;
+    let record = |unit: &u16| header.units.get(usize::from(*unit)).copied();
+    // A unit that the blob does not have: whoever asks means another blob.
+    let records: Option<Vec<_>> = units.iter().map(record).collect();
+    let records = records.ok_or(StoreFault::Missing)?;
     if parts.len() == 1 {
         return Ok((records, parts.remove(0)));
     }

@@ -14,7 +14,7 @@ use hedgerow_disk::Store;
 use hedgerow_disk::cache::{CacheConfig, CacheKey, CacheStatus, FlashCache};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ClusterId, Env};
-use hedgerow_protocol::{UnitRecord, digest};
+use hedgerow_protocol::UnitRecord;
 
 use crate::ports::StoreFault;
 
@@ -101,7 +101,7 @@ impl ReadCache {
         let mut parts = Vec::with_capacity(found.len());
         for ((key, record), bytes) in keys.iter().zip(records).zip(found) {
             let is_right = |bytes: &Bytes| {
-                digest(bytes) == record.digest || active(Mutant::ReadCacheUnchecked)
+                record.digest_of(bytes) == record.digest || active(Mutant::ReadCacheUnchecked)
             };
             match bytes {
                 Some(bytes) if is_right(&bytes) => parts.push(bytes),
@@ -125,7 +125,7 @@ impl ReadCache {
             let Some((bytes, rest)) = payload.split_at_checked(record.stored_bytes as usize) else {
                 return;
             };
-            if digest(bytes) == record.digest {
+            if !bytes.is_empty() && record.digest_of(bytes) == record.digest {
                 self.0.flash.insert(key(name, *unit), &[bytes]);
             }
             payload = rest;

@@ -10,7 +10,9 @@ use bytes::{Bytes, BytesMut};
 use hedgerow_disk::Store;
 use hedgerow_env::BlobName;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::{BlobHeader, Digest, Envelope, UNIT_BYTES_MAX, UnitEncoding, UnitRecord};
+use hedgerow_protocol::{
+    BlobHeader, Digest, Envelope, GrainMask, UNIT_BYTES_MAX, UnitEncoding, UnitRecord,
+};
 
 /// Records and stored bytes of `units`, which ascend. `None`: take the path that verifies.
 pub(super) async fn read_unverified(
@@ -118,6 +120,10 @@ impl Fields<'_> {
             encoding: match self.number()? {
                 0 => UnitEncoding::Plain,
                 1 => UnitEncoding::Snappy,
+                2 => UnitEncoding::Grains {
+                    absent: GrainMask(self.number()?.try_into().ok()?),
+                },
+                3 => UnitEncoding::Trimmed,
                 _ => return None,
             },
             digest: Digest(self.number()?),
@@ -140,7 +146,10 @@ mod tests {
         for (at, unit) in (0_u32..).zip(&mut header.units) {
             unit.stored_bytes = at * 256 + 256 - at % 2 * 200;
             unit.digest = Digest(u128::MAX >> (at / 2));
-            unit.encoding = [UnitEncoding::Plain, UnitEncoding::Snappy][at as usize % 2];
+            let absent = GrainMask::of(at / 16);
+            let (grains, gone) = (UnitEncoding::Grains { absent }, UnitEncoding::Trimmed);
+            unit.encoding =
+                [UnitEncoding::Plain, UnitEncoding::Snappy, grains, gone][at as usize % 4];
         }
         header
     }

@@ -153,8 +153,12 @@ impl FileSystem {
         let _busy = self.0.admit().await?;
         let usage = self.0.decide(LIVE, |edit| Ok(edit.state.counters.usage()));
         let ShareUsage { used_bytes, files } = usage.await?;
-        let total_bytes = self.0.host.capacity_bytes();
-        let free_bytes = total_bytes.saturating_sub(used_bytes);
+        let capacity_bytes = self.0.host.capacity_bytes();
+        let unused_bytes = capacity_bytes.saturating_sub(used_bytes);
+        let room = self.0.host.cluster_room_bytes().await;
+        let free_bytes = unused_bytes.min(room.unwrap_or(u64::MAX));
+        // Clients show the difference as used.
+        let total_bytes = capacity_bytes - (unused_bytes - free_bytes);
         let free_files = free_bytes / NAME_COST_BYTES;
         Ok(Statistics {
             total_bytes,

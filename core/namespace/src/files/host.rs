@@ -17,6 +17,11 @@ pub trait ShareHost: Send + Sync {
     /// How much the share may hold now. It is asked for every change that takes space.
     fn capacity_bytes(&self) -> u64;
 
+    /// How much more the cluster can store for it, if that is known.
+    fn cluster_room_bytes(&self) -> hedgerow_env::BoxFuture<'_, Option<u64>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// The number of the share's reverts, as the root had it after the attach.
     fn epoch(&self) -> u64 {
         0

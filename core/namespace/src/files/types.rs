@@ -432,7 +432,7 @@ pub struct Access {
 /// What `df` tells of a share.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Statistics {
-    /// The share's size.
+    /// The share's size, less what the cluster has no room for.
     pub total_bytes: u64,
     /// What it has not used of that.
     pub free_bytes: u64,

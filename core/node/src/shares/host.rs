@@ -6,17 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use hedgerow_env::{Instant, VirtualDiskId, WriterId};
+use hedgerow_env::{BoxFuture, Instant, VirtualDiskId, WriterId};
 use hedgerow_namespace::files::{
     Admitted, FileError, Reply, ShareHost, ShareReader, SnapshotEntry,
 };
 use hedgerow_protocol::{
-    IoKind, QosLimits, RootAnswer, RootQuery, SNAPSHOT_PAGE_MAX, SnapshotAnswer, SnapshotId,
-    SnapshotQuery,
+    DiskRecord, IoKind, QosLimits, RootAnswer, RootQuery, SNAPSHOT_PAGE_MAX, SnapshotAnswer,
+    SnapshotId, SnapshotQuery,
 };
 use hedgerow_proxy::{MeteredRequest, Proxy, Traffic};
 
 use super::reader::Reader;
+use super::room::ClusterRoom;
 use super::{ROOT_TIMEOUT, root_unavailable, unavailable};
 
 /// How long a request waits for QoS limits before its client is told to try again. Clients
@@ -38,6 +39,7 @@ pub(super) struct Host {
     epoch: u64,
     traffic: Arc<Traffic>,
     size_bytes: AtomicU64,
+    room: ClusterRoom,
     /// Held while they are listed.
     snapshots: tokio::sync::Mutex<Option<Snapshots>>,
     /// The number of the newest request for them.
@@ -54,15 +56,11 @@ impl Admitted for Metered<'_> {
 
 impl Host {
     /// It has no room until [`Host::follow`].
-    pub(super) fn new(
-        proxy: Proxy,
-        disk: VirtualDiskId,
-        epoch: u64,
-        traffic: Arc<Traffic>,
-    ) -> Self {
+    pub(super) fn new(proxy: Proxy, disk: &DiskRecord, epoch: u64, traffic: Arc<Traffic>) -> Self {
         Self {
             proxy,
-            disk,
+            disk: disk.disk,
+            room: ClusterRoom::new(disk.policy.replication_factor),
             epoch,
             traffic,
             size_bytes: AtomicU64::new(0),
@@ -143,6 +141,10 @@ fn unexpected() -> FileError {
 impl ShareHost for Host {
     fn capacity_bytes(&self) -> u64 {
         self.size_bytes.load(Ordering::SeqCst)
+    }
+
+    fn cluster_room_bytes(&self) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(self.room.bytes(&self.proxy))
     }
 
     fn epoch(&self) -> u64 {

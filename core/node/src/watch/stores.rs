@@ -15,7 +15,6 @@ use hedgerow_protocol::{
     ClusterState, NodeRecord, REASON_BYTES_MAX, RootCommand, StoreCondition, StoresReport,
 };
 
-use crate::pools::used_bytes;
 use crate::stores::Stores;
 
 /// Between two looks at the stores.
@@ -84,12 +83,12 @@ fn condition(store: &Store) -> Option<StoreCondition> {
         }
         None => None,
     };
-    let usage = store.usage();
-    let used = u128::from(used_bytes(store));
-    let percent = used * 100 / (used + u128::from(usage.available)).max(1);
+    let space = store.space();
+    let used = u128::from(space.used_bytes());
+    let percent = used * 100 / (used + u128::from(space.available_bytes)).max(1);
     Some(StoreCondition {
         store: store.id(),
-        used_percent: match usage.is_full {
+        used_percent: match space.available_bytes == 0 {
             true => 100,
             false => u8::try_from(percent.min(99)).expect("below 100"),
         },

@@ -14,6 +14,8 @@ use crate::{GroupReplica, View};
 
 /// Commands of one round in one proposal; more wait for the next.
 const ROUND_COMMANDS: usize = 256;
+/// Pages of free names in one round: collection has to keep up with every overwrite.
+const COLLECT_STEPS: usize = 16;
 /// Steps of feeds that follow one another in one round, while there is nothing else to do.
 const SWEEP_STEPS: usize = 16;
 
@@ -56,25 +58,32 @@ impl Drivers {
         replica: &Arc<dyn GroupReplica>,
         cursor: &mut Cursor,
     ) -> (bool, bool) {
-        let from_the_beginning = cursor.is_empty();
-        let mut at = std::mem::take(cursor);
-        let ask = move |view: &dyn View, _| {
-            let commands = work::collectable(view, &mut at)?;
-            Ok((commands, at, dedup::work::is_waiting(view)?))
-        };
-        match read_local(replica, ask).await {
-            Ok((commands, at, has_dedup_work)) => {
-                *cursor = at;
-                let whole = from_the_beginning && cursor.is_empty();
-                let rests = whole && commands.is_empty();
-                self.propose_shard(group, commands).await;
-                (rests, has_dedup_work)
+        let (mut rests, mut has_dedup_work) = (cursor.is_empty(), false);
+        for _ in 0..COLLECT_STEPS {
+            let mut at = std::mem::take(cursor);
+            let ask = move |view: &dyn View, _| {
+                let commands = work::collectable(view, &mut at)?;
+                Ok((commands, at, dedup::work::is_waiting(view)?))
+            };
+            let commands;
+            (commands, *cursor, has_dedup_work) = match read_local(replica, ask).await {
+                Ok(found) => found,
+                Err(reason) => {
+                    event!(self.env, Warn, "pages", "{group}: {reason}");
+                    return (false, false);
+                }
+            };
+            rests &= commands.is_empty();
+            for some in commands.chunks(Knob::RoundCommands.of(ROUND_COMMANDS)) {
+                if !self.propose_shard(group, some.to_vec()).await {
+                    return (false, has_dedup_work);
+                }
             }
-            Err(reason) => {
-                event!(self.env, Warn, "pages", "{group}: {reason}");
-                (false, false)
+            if cursor.is_empty() {
+                break;
             }
         }
+        (rests && cursor.is_empty(), has_dedup_work)
     }
 
     /// Whether no feed is being filled.

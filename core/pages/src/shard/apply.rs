@@ -1,5 +1,5 @@
 //! What the commands of one log entry share: the transaction, rows kept until the entry's end, and
-//! the bookkeeping of blobs and feeds.
+//! the bookkeeping of feeds.
 //!
 //! Invariants: a command that is refused has changed nothing; containers and marks are written
 //! back before anything scans them and at the end of the entry; every live blob that a writable
@@ -7,12 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId, Knob, StoreId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{Retention, ShardRefusal};
 
-use super::dedup::index;
-use super::dedup::references::{self, Owner};
+use super::dedup::references::Owner;
 use super::history::retention;
 use super::keys::{self, Position};
 use super::marks::Marks;
@@ -61,6 +59,8 @@ pub(super) struct Apply<'a> {
     /// What a split made of the shard, if one did.
     shard: Option<ShardRow>,
     next_sub: u32,
+    /// The feature level, once it was read.
+    level: Option<u16>,
     containers: BTreeMap<ContainerId, Kept<Option<ContainerRow>>>,
     marks: BTreeMap<(ContainerId, WriterId), Kept<Marks>>,
     floors: BTreeMap<VirtualDiskId, Option<FloorRow>>,
@@ -76,6 +76,7 @@ impl<'a> Apply<'a> {
             entry,
             shard,
             next_sub: 0,
+            level: None,
             containers: BTreeMap::new(),
             marks: BTreeMap::new(),
             floors: BTreeMap::new(),
@@ -86,6 +87,15 @@ impl<'a> Apply<'a> {
     /// The index of the entry, counted on from the log of the shard that this one was split from.
     pub(super) fn index(&self) -> u64 {
         self.entry + self.shard.as_ref().map_or(0, |row| row.base)
+    }
+
+    /// The feature level that the log has committed.
+    pub(super) fn level(&mut self) -> Result<u16, StateError> {
+        if let Some(level) = self.level {
+            return Ok(level);
+        }
+        let level = super::ShardMachine::feature_level(self.view())?;
+        Ok(*self.level.insert(level))
     }
 
     /// What the shard has to do with splits.
@@ -122,6 +132,9 @@ impl<'a> Apply<'a> {
     }
 
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StateError> {
+        if keys::is_feature(key) {
+            self.level = None;
+        }
         self.state.put(key, value)
     }
 
@@ -236,7 +249,7 @@ impl<'a> Apply<'a> {
     ) -> Result<(), StateError> {
         if let Owner::Blob(blob) = owner
             && blob.container != container
-            && super::ShardMachine::feature_level(self.view())? >= hedgerow_protocol::LEVEL_OBJECTS
+            && self.level()? >= hedgerow_protocol::LEVEL_OBJECTS
         {
             self.note_change(blob.container)?;
         }
@@ -301,89 +314,6 @@ impl<'a> Apply<'a> {
         let listed = blob.listed.remove(at);
         self.untell(store, listed.position)?;
         Ok(true)
-    }
-
-    fn mapped_blob(&self, name: BlobName) -> Result<BlobRow, StateError> {
-        tables::blob(&*self.state, name)?.ok_or_else(|| {
-            StateError::Damaged(format!("the map refers to {name}, which has no blob row"))
-        })
-    }
-
-    /// Another entry refers to `blocks` blocks of `owner`: a live blob, or a pin.
-    pub(super) fn share_blocks(&mut self, owner: Owner, blocks: u32) -> Result<(), StateError> {
-        let name = match owner {
-            Owner::Blob(name) => name,
-            Owner::Pin(pin) => return references::share(self, pin, blocks),
-        };
-        let mut blob = self.mapped_blob(name)?;
-        blob.live_blocks = (blob.live_blocks.checked_add(blocks))
-            .expect("a blob has 2,048 blocks, and fewer than two million rows refer to each");
-        self.state.put(&keys::blob(name), &blob.encode())
-    }
-
-    /// `blocks` entries of the map no longer refer to `owner`. At zero a blob is free unless it is
-    /// pinned, and a pin is released.
-    pub(super) fn release_blocks(
-        &mut self,
-        owner: Owner,
-        blocks: u32,
-        collect: bool,
-    ) -> Result<(), StateError> {
-        let name = match owner {
-            Owner::Blob(name) => name,
-            Owner::Pin(pin) => return references::release(self, pin, blocks),
-        };
-        let mut blob = self.mapped_blob(name)?;
-        assert!(
-            blocks <= blob.live_blocks,
-            "{name} has as many live blocks as the map refers to"
-        );
-        blob.live_blocks -= blocks;
-        self.keep_or_free(name, &blob, collect)
-    }
-
-    /// Writes the row of a blob that an entry or a pin keeps; frees any other.
-    pub(super) fn keep_or_free(
-        &mut self,
-        name: BlobName,
-        blob: &BlobRow,
-        collect: bool,
-    ) -> Result<(), StateError> {
-        if blob.live_blocks > 0 && !active(Mutant::BlobFreedTooSoon)
-            || blob.is_pinned() && !active(Mutant::PinnedBlobFreed)
-        {
-            return self.state.put(&keys::blob(name), &blob.encode());
-        }
-        self.forget_blob(name, blob)?;
-        if collect {
-            self.state.put(&keys::free(name), &[])?;
-        }
-        Ok(())
-    }
-
-    /// The blob is dead: it counts no longer, and no feed lists it.
-    fn forget_blob(&mut self, name: BlobName, blob: &BlobRow) -> Result<(), StateError> {
-        self.state.delete(&keys::blob(name))?;
-        for listed in &blob.listed {
-            self.untell(listed.store, listed.position)?;
-        }
-        let mut row = self
-            .container(name.container)?
-            .ok_or_else(|| StateError::Damaged(format!("{name} has no container row")))?;
-        if blob.indexed.is_some() {
-            index::remove(self, name, row.sharing.domain)?;
-        }
-        row.live_blobs -= 1;
-        row.stored_bytes -= u64::from(blob.stored_bytes);
-        if let Some(placement) = &mut row.placement {
-            for member in &mut placement.members {
-                if !blob.is_held_by(member.slot) {
-                    member.lacks_no_more(blob);
-                }
-            }
-        }
-        self.set_container(name.container, Some(row));
-        Ok(())
     }
 
     /// Begins to list anew what `store` lacks of `container`, from its first blob.

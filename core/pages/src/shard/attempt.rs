@@ -6,9 +6,11 @@
 //! members that are members now; who lacks it is counted and told.
 
 use hedgerow_env::{BlobName, PlacementEpoch, Sequence, StoreId, mutants};
-use hedgerow_protocol::{AttemptEnd, ShardRefusal};
+use hedgerow_protocol::{AttemptEnd, LEVEL_GRAINS, ShardRefusal};
 
 use super::apply::{Apply, Stop};
+use super::counting::{Tally, blocks_of};
+use super::grains::{GrainCounts, Span};
 use super::keys;
 use super::marks::Marks;
 use super::rows::{BlobRow, ContainerRow, PlacementRow};
@@ -156,10 +158,15 @@ impl Attempt<'_> {
         apply.set_container(self.name.container, Some(row));
     }
 
-    /// Counts the blob, and tells the members that lack it. With no block that refers to it, it is
-    /// free at once.
-    pub(super) fn add_blob(&self, apply: &mut Apply<'_>, live_blocks: u32) -> Result<(), Stop> {
-        let name = self.name;
+    /// Counts the blob, which holds `written`, and tells the members that lack it. If the map has
+    /// `taken` none of that, it is free at once.
+    pub(super) fn add_blob(
+        &self,
+        apply: &mut Apply<'_>,
+        written: &[Span],
+        taken: &[Span],
+    ) -> Result<(), Stop> {
+        let (name, live_blocks) = (self.name, blocks_of(taken));
         if live_blocks == 0 {
             apply.put(&keys::free(name), &[])?;
             return Ok(());
@@ -175,6 +182,8 @@ impl Attempt<'_> {
             committed: apply.position(),
             holders: Vec::new(),
             indexed: None,
+            grains: (apply.level()? >= LEVEL_GRAINS)
+                .then(|| GrainCounts::new(written, taken, self.stored_bytes)),
             listed: Vec::new(),
         };
         let mut lacking = Vec::new();
@@ -206,7 +215,6 @@ impl Attempt<'_> {
         for store in lacking {
             apply.list(name, &mut blob, store)?;
         }
-        apply.put(&keys::blob(name), &blob.encode())?;
-        Ok(())
+        Ok(apply.keep(name, blob, Tally::default(), true)?)
     }
 }

@@ -3,11 +3,11 @@
 //! Invariants: a CONFIRM counts only under the present epoch and for a present member; only names
 //! that nothing refers to and that can no longer be committed are collected. A collected name is
 //! below its writer's L, or its writer is fenced and has no open range: either is remembered for good, and COMMIT refuses
-//! both.
+//! both. Dead grains are told only of such a name too, so a retry or a recovery finds whole copies.
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId, Knob, PlacementEpoch, Sequence, StoreId, WriterId};
-use hedgerow_protocol::{NAMES_MAX, NameState, ShardOutcome, ShardRefusal};
+use hedgerow_protocol::{BlobGrains, NAMES_MAX, NameState, ShardOutcome, ShardRefusal};
 
 use super::apply::{Apply, Stop};
 use super::keys::{self, Position};
@@ -44,9 +44,20 @@ pub(super) fn confirm(
     if names.len() > NAMES_MAX {
         return Err(too_many_names());
     }
-    let mut known = Vec::with_capacity(names.len());
+    let (mut known, mut trimmed) = (Vec::with_capacity(names.len()), Vec::new());
     for (name, epoch) in names {
-        known.push(confirm_one(apply, store, *name, *epoch)?);
+        known.push(confirm_one(apply, store, (*name, *epoch), &mut trimmed)?);
+    }
+    // The new copies may have grains that died before they came.
+    trimmed.sort_unstable();
+    for names in trimmed.chunk_by(|a, b| (a.container, a.writer) == (b.container, b.writer)) {
+        let news = CollectedRow {
+            container: names[0].container,
+            writer: names[0].writer,
+            sequences: names.iter().map(|name| name.sequence).collect(),
+            is_trim: true,
+        };
+        tell_collected(apply, store, &news)?;
     }
     apply.sweep_step(store)?;
     Ok(ShardOutcome::Confirmed(known))
@@ -55,8 +66,8 @@ pub(super) fn confirm(
 fn confirm_one(
     apply: &mut Apply<'_>,
     store: StoreId,
-    name: BlobName,
-    epoch: PlacementEpoch,
+    (name, epoch): (BlobName, PlacementEpoch),
+    trimmed: &mut Vec<BlobName>,
 ) -> Result<bool, StateError> {
     if !apply.owns(name.container) {
         return Ok(false);
@@ -93,6 +104,9 @@ fn confirm_one(
     apply.set_container(name.container, Some(row));
     apply.unlist(&mut blob, store)?;
     apply.put(&keys::blob(name), &blob.encode())?;
+    if blob.trimmed().is_some() && apply.view().get(&keys::free(name))?.is_none() {
+        trimmed.push(name);
+    }
     Ok(true)
 }
 
@@ -140,17 +154,27 @@ pub(super) fn name_state(
     name: BlobName,
     low_water: Sequence,
 ) -> Result<NameState, StateError> {
-    if tables::blob(view, name)?.is_some() {
-        return Ok(NameState::Live);
-    }
+    Ok(match view.get(&keys::blob(name))? {
+        Some(_) => NameState::Live,
+        None => state_without_blob(floor, row, name, low_water),
+    })
+}
+
+/// The state that `name` has once nothing refers to it.
+pub(super) fn state_without_blob(
+    floor: Option<&FloorRow>,
+    row: Option<&ContainerRow>,
+    name: BlobName,
+    low_water: Sequence,
+) -> NameState {
     if floor.is_some_and(|floor| floor.deleted) {
-        return Ok(NameState::Collected);
+        return NameState::Collected;
     }
     let Some(row) = row else {
-        return Ok(NameState::Unknown);
+        return NameState::Unknown;
     };
     if name.writer > highest_writer(floor, Some(row)) || name.sequence.0 == 0 {
-        return Ok(NameState::Unknown);
+        return NameState::Unknown;
     }
     let admitted = standing_fence(floor, Some(row)).is_some_and(|fence| fence.admits(name.writer));
     let is_staged = (row.open_range()).is_some_and(|range| range.id.writer == name.writer);
@@ -158,9 +182,26 @@ pub(super) fn name_state(
         && name.sequence >= low_water
         && !active(Mutant::PendingNameCollected)
     {
-        return Ok(NameState::Pending);
+        return NameState::Pending;
     }
-    Ok(NameState::Collected)
+    NameState::Collected
+}
+
+/// What is left of those of `names` that live on with dead grains.
+pub(super) fn live_grains(
+    view: &dyn View,
+    names: impl Iterator<Item = BlobName>,
+) -> Result<Vec<BlobGrains>, StateError> {
+    let mut found = Vec::new();
+    for blob in names {
+        if let Some(row) = tables::blob(view, blob)?
+            && let Some(counts) = row.trimmed()
+        {
+            let grains = counts.live();
+            found.push(BlobGrains { blob, grains });
+        }
+    }
+    Ok(found)
 }
 
 /// COLLECT.
@@ -176,25 +217,37 @@ pub(super) fn collect(
     let floor = apply.floor(container.disk)?;
     let row = apply.container(container)?;
     let low_water = apply.marks(container, writer)?.low_water();
-    let mut collected = Vec::new();
+    let (mut collected, mut trimmed) = (Vec::new(), Vec::new());
     for sequence in sequences {
         let name = BlobName {
             container,
             writer,
             sequence: *sequence,
         };
-        let (floor, row) = (floor.as_ref(), row.as_ref());
-        if name_state(apply.view(), floor, row, name, low_water)? == NameState::Collected {
-            apply.delete(&keys::free(name))?;
-            collected.push(*sequence);
+        if state_without_blob(floor.as_ref(), row.as_ref(), name, low_water) != NameState::Collected
+        {
+            continue;
         }
+        let key = keys::free(name);
+        if apply.view().get(&keys::blob(name))?.is_none() {
+            collected.push(*sequence);
+        } else if apply.view().get(&key)?.is_some() {
+            trimmed.push(*sequence);
+        } else {
+            continue;
+        }
+        apply.delete(&key)?;
     }
     let placement = row.and_then(|row| row.placement);
-    if !collected.is_empty() && !active(Mutant::CollectionNotTold) {
+    for (sequences, is_trim) in [(collected.clone(), false), (trimmed, true)] {
+        if sequences.is_empty() || active(Mutant::CollectionNotTold) {
+            continue;
+        }
         let news = CollectedRow {
             container,
             writer,
-            sequences: collected.clone(),
+            sequences,
+            is_trim,
         };
         for member in placement.iter().flat_map(|placement| &placement.members) {
             tell_collected(apply, member.store, &news)?;

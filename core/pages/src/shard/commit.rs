@@ -4,8 +4,6 @@
 //!
 //! A commit of holes and references alone has no blob, so neither placement nor acknowledgements concern it.
 
-use std::collections::BTreeMap;
-
 use hedgerow_env::{BlobName, ContainerId, LayerId, Sequence, WriterId, mutants};
 use hedgerow_protocol::{
     AttemptEnd, Commit, CommitTarget, EXTENTS_MAX, MapTarget, Reference, ShardOutcome,
@@ -14,8 +12,9 @@ use hedgerow_protocol::{
 
 use super::apply::{Apply, Stop};
 use super::attempt::{Attempt, check_sequence, malformed};
-use super::dedup::references::Owner;
+use super::counting::by_owner;
 use super::fence::{check_admitted, check_not_deleted};
+use super::grains::Span;
 use super::keys;
 use super::map::{Entry, LayerAt, let_holes_vanish, overwrite};
 use super::rows::{ContainerRow, Fence};
@@ -127,17 +126,17 @@ pub(super) fn enact(
     attempt.check_name(apply, &marks)?;
 
     attempt.record(apply, marks, row);
-    let live_blocks = change_map(apply, commit)?;
+    let (written, taken) = change_map(apply, commit)?;
     add_references(apply, commit, references)?;
     if has_data {
         // None live: every block of it was written by a later sequence before.
-        attempt.add_blob(apply, live_blocks)?;
+        attempt.add_blob(apply, &written, &taken)?;
     }
     Ok(None)
 }
 
-/// Overwrites the map; answers how many blocks now refer to the commit's blob.
-fn change_map(apply: &mut Apply<'_>, commit: &Commit) -> Result<u32, Stop> {
+/// Overwrites the map; answers the blocks of the commit's blob, and those that the map now refers to.
+fn change_map(apply: &mut Apply<'_>, commit: &Commit) -> Result<(Vec<Span>, Vec<Span>), Stop> {
     let at = LayerAt {
         family: commit.container.family,
         index: commit.container.index,
@@ -147,8 +146,7 @@ fn change_map(apply: &mut Apply<'_>, commit: &Commit) -> Result<u32, Stop> {
         writer: commit.writer,
         sequence: commit.sequence,
     };
-    let mut live_blocks = 0;
-    let mut released = BTreeMap::<Owner, u32>::new();
+    let (mut written, mut taken, mut released) = (Vec::new(), Vec::new(), Vec::new());
     for extent in &commit.extents {
         let target = match extent.target {
             CommitTarget::Hole => MapTarget::Hole,
@@ -171,18 +169,17 @@ fn change_map(apply: &mut Apply<'_>, commit: &Commit) -> Result<u32, Stop> {
             pinned_by: None,
         };
         let done = overwrite(apply, commit.container, at, &entry)?;
-        if target != MapTarget::Hole {
-            if live_blocks > 0 && mutants::active(mutants::Mutant::OnlyLastExtentLive) {
-                live_blocks = 0;
+        if let Some(span) = entry.span() {
+            if !taken.is_empty() && mutants::active(mutants::Mutant::OnlyLastExtentLive) {
+                taken.clear();
             }
-            live_blocks += done.taken;
+            written.push(span);
+            taken.extend(done.taken.iter().filter_map(Entry::span));
         }
-        for (owner, blocks) in done.released {
-            *released.entry(owner).or_default() += blocks;
-        }
+        released.extend(done.released);
     }
-    release(apply, commit.container, released)?;
-    Ok(live_blocks)
+    release(apply, commit.container, &released)?;
+    Ok((written, taken))
 }
 
 /// Overwrites the map with entries that use the pins of the commit's name. A pin that gets no block
@@ -193,7 +190,7 @@ fn add_references(
     references: &[Reference],
 ) -> Result<(), Stop> {
     let at = LayerAt::of(commit.container, commit.layer);
-    let (mut taken, mut released) = (BTreeMap::<Owner, u32>::new(), BTreeMap::<Owner, u32>::new());
+    let (mut taken, mut released) = (Vec::new(), Vec::new());
     for one in references {
         let entry = Entry {
             first_block: one.first_block,
@@ -211,25 +208,18 @@ fn add_references(
             pinned_by: Some(name_of(commit)),
         };
         let done = overwrite(apply, commit.container, at, &entry)?;
-        let owner = entry.owner().expect("a reference has data");
-        *taken.entry(owner).or_default() += done.taken;
-        for (owner, blocks) in done.released {
-            *released.entry(owner).or_default() += blocks;
-        }
+        taken.extend(done.taken);
+        released.extend(done.released);
     }
-    for (owner, blocks) in taken {
-        apply.share_blocks(owner, blocks)?;
+    for (owner, spans) in by_owner(&taken) {
+        apply.share_blocks(owner, &spans)?;
     }
-    release(apply, commit.container, released)
+    release(apply, commit.container, &released)
 }
 
-fn release(
-    apply: &mut Apply<'_>,
-    container: ContainerId,
-    released: BTreeMap<Owner, u32>,
-) -> Result<(), Stop> {
-    for (owner, blocks) in released {
-        apply.release_blocks(owner, blocks, true)?;
+fn release(apply: &mut Apply<'_>, container: ContainerId, released: &[Entry]) -> Result<(), Stop> {
+    for (owner, spans) in by_owner(released) {
+        apply.release_blocks(owner, &spans, true)?;
         apply.note_release(container, owner)?;
     }
     Ok(())

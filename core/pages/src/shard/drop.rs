@@ -113,10 +113,10 @@ fn release(
     stays: bool,
     entry: &Entry,
 ) -> Result<(), Stop> {
-    if let Some(owner) = entry.owner() {
+    if let Some((owner, span)) = entry.owned_span() {
         // The container's own names are freed with it, unless it stays; those of others are collected.
         let own = owner.container() == container;
-        apply.release_blocks(owner, entry.blocks, stays || !own)?;
+        apply.release_blocks(owner, &[span], stays || !own)?;
         if !own {
             apply.note_change(owner.container())?;
         }

@@ -1,14 +1,14 @@
 //! Finding garbage: which containers have changed, and how much of one is reclaimable.
 //!
 //! Invariant: one call reads a bounded number of rows and says where the next goes on.
-//! Does not: keep counters or any other state, so it also finds data of earlier feature levels.
+//! Does not: count dead grains as garbage. Stores drop those themselves.
 
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob};
 use hedgerow_protocol::{GarbageCount, ShardReply};
 
 use super::fence::admits_compactor;
 use super::history::retention;
-use super::query::{SPARSE_PERCENT, is_sparse_below};
+use super::query::SPARSE_PERCENT;
 use super::rows::{BlobRow, ContainerRow};
 use super::split::{self, Stage};
 use super::{keys, tables};
@@ -17,6 +17,44 @@ use crate::{StateError, View};
 
 /// Rows read for one answer: a few milliseconds in which the replica applies nothing.
 pub const GARBAGE_PAGE_ROWS: usize = 4096;
+
+/// Uncompressed grains are partly dead only after writes or deletions below 4 KiB, such as those of
+/// small objects. They are rewritten at this share, so that deleting half of them frees their space.
+const PARTIAL_GRAINS_PERCENT: u8 = 60;
+/// A container that wastes at most one block in so many has no garbage worth a search.
+const WASTE_SHARE: u64 = 64;
+
+/// The stored bytes that rewriting `blob` would free, if at most `live_percent` of what its holders keep
+/// is live. A pinned blob has none: it would stay beside its copy.
+pub(super) fn garbage_bytes(blob: &BlobRow, live_percent: u8) -> Option<u64> {
+    let stored = u64::from(blob.stored_bytes);
+    let (live, kept, percent) = match &blob.grains {
+        _ if blob.is_pinned() => return None,
+        // Its plain size is not known, so less must be left of a compressed one.
+        None => {
+            let live = u64::from(blob.live_blocks) * BLOCK_UNIT_BYTES;
+            (live, stored, live_percent)
+        }
+        Some(grains) => {
+            let kept = u64::from(grains.kept_blocks());
+            let least = u8::from(!grains.is_compressed) * PARTIAL_GRAINS_PERCENT;
+            (kept - grains.wasted_blocks(), kept, live_percent.max(least))
+        }
+    };
+    let is_sparse = live * 100 <= kept * u64::from(percent.min(100));
+    is_sparse.then(|| (stored * (kept - live)).div_ceil(kept.max(1)))
+}
+
+/// The sums of a container that has no garbage by its counters.
+fn count_of_clean(row: &ContainerRow) -> Option<GarbageCount> {
+    let sums = row.counted;
+    let is_clean =
+        sums.blobs == row.live_blobs && sums.wasted_blocks * WASTE_SHARE <= sums.kept_blocks;
+    is_clean.then(|| GarbageCount {
+        live_bytes: sums.live_blocks * BLOCK_UNIT_BYTES,
+        garbage_bytes: 0,
+    })
+}
 
 /// Sums the blobs of `container` that follow `after`.
 ///
@@ -43,16 +81,19 @@ pub fn count_below(
     let first = keys::blobs_of(container);
     let end = after_prefix(&first);
     let after = after.filter(|name| name.container == container);
+    if after.is_none()
+        && let Some(row) = tables::container(view, container)?
+        && let Some(count) = count_of_clean(&row)
+    {
+        return Ok(ShardReply::Garbage { count, next: None });
+    }
     let from = after.map_or(first, |name| after_prefix(&keys::blob(name)));
     let rows = view.scan(&from, &end, Knob::GarbagePage.of(GARBAGE_PAGE_ROWS))?;
     let mut count = GarbageCount::default();
     for (_, value) in &rows {
         let blob = BlobRow::decode(value)?;
-        let live_bytes = u64::from(blob.live_blocks) * BLOCK_UNIT_BYTES;
-        count.live_bytes += live_bytes;
-        if is_sparse_below(&blob, live_percent) {
-            count.garbage_bytes += u64::from(blob.stored_bytes) - live_bytes;
-        }
+        count.live_bytes += u64::from(blob.live_blocks) * BLOCK_UNIT_BYTES;
+        count.garbage_bytes += garbage_bytes(&blob, live_percent).unwrap_or(0);
     }
     let last = rows
         .last()

@@ -5,9 +5,9 @@
 //! | 1 container | family, index, disk | fence, placement, counters |
 //! | 2 floor | disk | generation, writers, layer, deleted |
 //! | 3 map | family, index, layer, first block | extent -> blob or hole, version |
-//! | 4 blob | container, writer, sequence | live blocks, bytes, holders, feed rows |
+//! | 4 blob | container, writer, sequence | live blocks, bytes, holders, grains, feed rows |
 //! | 5 marks | container, writer | L, applied and void sequences above it |
-//! | 6 free | container, writer, sequence | nothing: to be collected |
+//! | 6 free | container, writer, sequence | nothing: it or some grains are to be collected |
 //! | 7 hole | container, writer, sequence, layer, first block | nothing: may vanish |
 //! | 8 feed | store, log index, sub | placed, incomplete or retire |
 //! | 9 collected feed | store, log index, sub | container, writer, sequences |
@@ -22,7 +22,7 @@
 //! | 18 row history | family, index, layer, escaped key, overwriter | as a row |
 //! | 19 manifest | blob | its chunks |
 //! | 20 hook | pseudo family, bucket, slot | hook, blob |
-//! | 21 pin | blob, write | nothing |
+//! | 21 pin | blob, write | its grains, if the blob counts them |
 //! | 22 reference | write, blob | blocks that use the pin |
 //! | 23 unconfirmed pin | blob, write | position at which it was made |
 //! | 24 unpin | write, blob | nothing: to be sent to the blob's shard |
@@ -389,6 +389,10 @@ pub(super) fn sweep_of_key(key: &[u8]) -> Result<(StoreId, ContainerId), StateEr
     let container = take.container()?;
     take.end()?;
     Ok((store, container))
+}
+
+pub(super) fn is_feature(key: &[u8]) -> bool {
+    key == [FEATURE]
 }
 
 pub(super) fn feature() -> Vec<u8> {

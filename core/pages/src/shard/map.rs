@@ -13,6 +13,7 @@ use hedgerow_protocol::{Digest, MapExtent, MapTarget, Pin, Version};
 use super::apply::Apply;
 use super::dedup::references::Owner;
 use super::dedup::rows::{put_name, take_name};
+use super::grains::Span;
 use super::history::retention;
 use super::history::row::HistoryRow;
 use super::keys::{self, HoleKey};
@@ -60,6 +61,26 @@ impl Entry {
             (MapTarget::Data { blob, .. }, None) => Some(Owner::Blob(blob)),
             (MapTarget::Data { blob, .. }, Some(by)) => Some(Owner::Pin(Pin { blob, by })),
         }
+    }
+
+    /// The blocks of its unit that it refers to; none for a hole.
+    pub(super) fn span(&self) -> Option<Span> {
+        match self.target {
+            MapTarget::Hole => None,
+            MapTarget::Data {
+                unit,
+                unit_offset_blocks,
+                ..
+            } => Some(Span {
+                unit,
+                offset_blocks: unit_offset_blocks,
+                blocks: self.blocks,
+            }),
+        }
+    }
+
+    pub(super) fn owned_span(&self) -> Option<(Owner, Span)> {
+        self.owner().zip(self.span())
     }
 
     pub(super) fn end(&self) -> u32 {
@@ -268,10 +289,10 @@ pub(super) fn page_from(
 /// What an overwrite did.
 #[derive(Debug, Default)]
 pub(super) struct Overwritten {
-    /// Blocks that now refer to the new target.
-    pub(super) taken: u32,
-    /// Blobs and pins that lost blocks, each with how many.
-    pub(super) released: Vec<(Owner, u32)>,
+    /// The parts of the new entry that stand in the map.
+    pub(super) taken: Vec<Entry>,
+    /// The parts of old entries that are gone.
+    pub(super) released: Vec<Entry>,
 }
 
 pub(super) fn put_entry(
@@ -345,10 +366,10 @@ pub(super) fn overwrite(
             let entry = old.part(first, end);
             let overwriter = retention::first_peer(apply, container, overwriter)?;
             HistoryRow { entry, overwriter }.put(apply, at)?;
-        } else if let Some(owner) = old.owner() {
+        } else {
             let lost = mutants::active(mutants::Mutant::OverwriteLosesTail);
             let end = if lost { old.end() } else { end };
-            done.released.push((owner, end - first));
+            done.released.push(old.part(first, end));
         }
     }
     if unwritten < new.end() {
@@ -356,12 +377,10 @@ pub(super) fn overwrite(
     }
     let leaves_no_trace = new.target == MapTarget::Hole
         && mutants::active(mutants::Mutant::UnmapWithoutVersionedHole);
-    for piece in pieces {
-        done.taken += piece.blocks;
-        if !leaves_no_trace {
-            put_entry(apply, container, at, &piece)?;
-        }
+    for piece in pieces.iter().filter(|_| !leaves_no_trace) {
+        put_entry(apply, container, at, piece)?;
     }
+    done.taken = pieces;
     // In production, too: nothing else would ever tell that an older write took the place of a later
     // one, and it costs one look at entries that were just written.
     assert!(

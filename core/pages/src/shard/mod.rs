@@ -6,7 +6,7 @@
 //! `work` finds what the leader's driver has to propose, `survey` reads containers for the
 //! reconciler, and `forget` clears what a removed store leaves behind. `garbage` finds what
 //! is to be compacted, `history` keeps what snapshots see, `partition` holds a disk's rows, and `dedup`
-//! what disks share.
+//! what disks share. `counting` keeps the rows of blobs, with the counts of their `grains`.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, nodes' liveness, Raft or the network.
@@ -17,12 +17,15 @@ mod blobs;
 mod commit;
 mod condition;
 pub(crate) mod copies;
+mod counting;
 pub mod dedup;
 mod drop;
 pub(crate) mod feeds;
 mod fence;
 pub(crate) mod forget;
 pub mod garbage;
+mod grain_audit;
+mod grains;
 pub mod history;
 pub mod inspect;
 mod keys;

@@ -132,7 +132,9 @@ pub fn refusal_of(
             query.containers()
         }
         // Without names it asks for a sign of life alone.
-        ShardRequest::Names { names, .. } => names.iter().map(|name| name.container).collect(),
+        ShardRequest::Names { names, .. } | ShardRequest::LiveGrains(names) => {
+            names.iter().map(|name| name.container).collect()
+        }
         _ if matches!(row.stage, Stage::Receives { .. }) => {
             return Ok(Some(ShardRefusal::NotServing));
         }

@@ -16,7 +16,8 @@ use hedgerow_protocol::{
 };
 
 use super::attempt::malformed;
-use super::blobs::name_state;
+use super::blobs::{live_grains, name_state};
+use super::garbage::garbage_bytes;
 use super::keys::{self, Position};
 use super::map::{self, Entry, LayerAt};
 use super::moving::Own;
@@ -36,6 +37,9 @@ pub const PULL_CHANGES_MAX: u32 = 4096;
 /// The former name of `PULL_CHANGES_MAX`.
 #[deprecated(note = "renamed to `PULL_CHANGES_MAX`")]
 pub const MAXIMUM_PULL_CHANGES: u32 = PULL_CHANGES_MAX;
+
+/// A pull ends with the log index that brings it to so many trimmed blobs: each has its row read.
+const PULL_TRIMS: usize = 4096;
 
 /// Containers in one answer: some 200 bytes each.
 pub const CONTAINERS_PAGE: usize = 1024;
@@ -144,20 +148,6 @@ pub(super) fn view_of(
     })
 }
 
-/// Whether the blob costs far more than what of it is still referred to. Plain bytes are compared
-/// with stored ones: of a compressed blob less must be left.
-pub(super) fn is_sparse(blob: &BlobRow) -> bool {
-    is_sparse_below(blob, SPARSE_PERCENT)
-}
-
-/// As [`is_sparse`], if at most `live_percent` of the stored bytes are live. A pinned blob
-/// never is: relocating it would free nothing.
-pub(super) fn is_sparse_below(blob: &BlobRow, live_percent: u8) -> bool {
-    let live = u64::from(blob.live_blocks) * BLOCK_UNIT_BYTES;
-    !blob.is_pinned()
-        && live * 100 <= u64::from(blob.stored_bytes) * u64::from(live_percent.min(100))
-}
-
 /// Answers which ranges of a layer, from `first_block` on, refer to mostly dead blobs of the
 /// container itself: as many as one relocation can move, after a bounded number of entries.
 ///
@@ -204,7 +194,7 @@ pub fn sparse_below(
             None => {
                 let blob = tables::blob(view, name)?;
                 let is_dead = name.container == container
-                    && blob.is_some_and(|blob| is_sparse_below(&blob, live_percent));
+                    && blob.is_some_and(|blob| garbage_bytes(&blob, live_percent).is_some());
                 known.insert(name, is_dead);
                 is_dead
             }
@@ -266,15 +256,26 @@ pub fn pull(
     let behind = !goes_on && position < tables::store(view, store)?.dropped;
     let full = goes_on || behind;
     let from = if behind { 0 } else { position + 1 };
-    let (rows, end) = feed_page(view, store, from, limit.clamp(1, PULL_CHANGES_MAX))?;
+    let (rows, mut end) = feed_page(view, store, from, limit.clamp(1, PULL_CHANGES_MAX))?;
     let own = Own::of(view)?;
     let mut changes = Vec::with_capacity(rows.len());
+    let (mut trims, mut last) = (0, 0);
     for (key, value) in rows {
+        let at = keys::feed_position(&key)?.index;
+        if trims >= Knob::NamesPage.of(PULL_TRIMS) && at > last {
+            end = Some(last);
+            break;
+        }
+        last = at;
         // Its new shard tells all of it, and more by now: two tales would come in any order.
         if !own.has_row(&key, &value)? {
             continue;
         }
-        changes.extend(resolve(view, store, &key, &value)?);
+        let change = resolve(view, store, &key, &value)?;
+        if let Some(Change::Trimmed(blobs)) = &change {
+            trims += blobs.len();
+        }
+        changes.extend(change);
     }
     let next = match end {
         Some(end) if full => end | FULL_LISTING,
@@ -342,6 +343,15 @@ fn resolve(
 ) -> Result<Option<Change>, StateError> {
     if keys::is_collected(key) {
         let row = CollectedRow::decode(value)?;
+        if row.is_trim {
+            let names = row.sequences.iter().map(|sequence| BlobName {
+                container: row.container,
+                writer: row.writer,
+                sequence: *sequence,
+            });
+            let blobs = live_grains(view, names)?;
+            return Ok((!blobs.is_empty()).then_some(Change::Trimmed(blobs)));
+        }
         return Ok(Some(Change::Collected {
             container: row.container,
             writer: row.writer,
@@ -395,6 +405,20 @@ pub fn names(view: &dyn View, names: &[BlobName]) -> Result<ShardReply, StateErr
         states.push(state);
     }
     Ok(ShardReply::Names(states))
+}
+
+/// Answers what is left of those of `names` that have dead grains, unless the feed is about to tell.
+pub(crate) fn trimmed(view: &dyn View, names: &[BlobName]) -> Result<ShardReply, StateError> {
+    if names.len() > NAMES_MAX {
+        return Ok(refused(format!("more than {NAMES_MAX} names")));
+    }
+    let mut told = Vec::new();
+    for one in live_grains(view, names.iter().copied())? {
+        if view.get(&keys::free(one.blob))?.is_none() {
+            told.push(one);
+        }
+    }
+    Ok(ShardReply::LiveGrains(told))
 }
 
 /// The containers of a disk that anybody has touched, in order: also those with holes only, whose

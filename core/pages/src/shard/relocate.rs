@@ -10,8 +10,6 @@
 //! Does not: know whether the new unit has the same bytes as the old one. Who relocates has read
 //! them under the old digest, and every later reader checks the new one.
 
-use std::collections::BTreeMap;
-
 use hedgerow_env::BlobName;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
@@ -20,8 +18,9 @@ use hedgerow_protocol::{
 
 use super::apply::{Apply, Stop};
 use super::attempt::{Attempt, malformed};
-use super::dedup::references::Owner;
+use super::counting::by_owner;
 use super::fence::{check_admitted, check_not_deleted};
+use super::grains::Span;
 use super::map::{Entry, LayerAt, replace_parts};
 use super::tables::{self, standing_fence};
 use crate::StateError;
@@ -86,7 +85,7 @@ pub(super) fn relocate(apply: &mut Apply<'_>, command: &Relocate) -> Result<Shar
 pub(super) fn apply_once(
     apply: &mut Apply<'_>,
     command: &Relocate,
-    change: impl FnOnce(&mut Apply<'_>, BlobName) -> Result<u32, Stop>,
+    change: impl FnOnce(&mut Apply<'_>, BlobName) -> Result<Vec<Span>, Stop>,
 ) -> Result<ShardOutcome, Stop> {
     let (attempt, has_blob) = (attempt_of(command), !command.moves.is_empty());
     attempt.check_shape()?;
@@ -107,26 +106,66 @@ pub(super) fn apply_once(
     attempt.record(apply, marks, row);
     let moved = change(apply, attempt.name)?;
     if has_blob {
-        attempt.add_blob(apply, moved)?;
+        let whole = |one: &Move| new_span(one, one.first_block, one.blocks);
+        let written: Vec<Span> = command.moves.iter().map(whole).collect();
+        attempt.add_blob(apply, &written, &moved)?;
     }
     Ok(ShardOutcome::Committed {
         index: apply.index(),
     })
 }
 
-/// Moves what may be moved; answers how many blocks refer to the new blob now.
+/// The blocks of the new blob that `one` has for `blocks` addresses from `first_block` on.
+fn new_span(one: &Move, first_block: u32, blocks: u32) -> Span {
+    let skipped = u16::try_from(first_block - one.first_block);
+    Span {
+        unit: one.unit,
+        offset_blocks: one.unit_offset_blocks + skipped.expect("a move lies within a unit"),
+        blocks,
+    }
+}
+
+/// The rows that a command has moved so far.
+#[derive(Default)]
+pub(super) struct Moved {
+    /// As they were.
+    replaced: Vec<Entry>,
+    /// What they refer to now.
+    taken: Vec<Span>,
+}
+
+impl Moved {
+    /// `one` has moved the `parts`, which are as they were.
+    pub(super) fn add(&mut self, one: &Move, parts: impl IntoIterator<Item = Entry>) {
+        for part in parts {
+            self.taken
+                .push(new_span(one, part.first_block, part.blocks));
+            self.replaced.push(part);
+        }
+    }
+
+    /// Takes their blocks from the old blobs; returns those of the new one that are referred to.
+    pub(super) fn release(self, apply: &mut Apply<'_>) -> Result<Vec<Span>, Stop> {
+        for (owner, spans) in by_owner(&self.replaced) {
+            apply.release_blocks(owner, &spans, true)?;
+        }
+        Ok(self.taken)
+    }
+}
+
+/// Moves what may be moved; answers the blocks of the new blob that the map refers to now.
 pub(super) fn change_map(
     apply: &mut Apply<'_>,
     command: &Relocate,
     name: BlobName,
-) -> Result<u32, Stop> {
-    let mut replaced = Vec::new();
+) -> Result<Vec<Span>, Stop> {
+    let mut moved = Moved::default();
     for one in &command.moves {
         if !is_pinned(apply, one.from)? {
-            replaced.extend(move_entries(apply, command, one, name)?);
+            moved.add(one, move_entries(apply, command, one, name)?);
         }
     }
-    release(apply, &replaced)
+    moved.release(apply)
 }
 
 /// Whether `blob` has a pin. It may have got one since it was listed.
@@ -147,20 +186,6 @@ pub(super) fn move_entries(
     let change = |part: &Entry| moved_part(part, one, name);
     let range = (one.first_block, one.blocks);
     replace_parts(apply, command.container, at, range, &change)
-}
-
-/// Takes the blocks of the `replaced` parts from their old blobs; returns how many they are.
-pub(super) fn release(apply: &mut Apply<'_>, replaced: &[Entry]) -> Result<u32, Stop> {
-    let mut released = BTreeMap::<Owner, u32>::new();
-    for part in replaced {
-        if let Some(owner) = part.owner() {
-            *released.entry(owner).or_default() += part.blocks;
-        }
-    }
-    for (owner, blocks) in released {
-        apply.release_blocks(owner, blocks, true)?;
-    }
-    Ok(replaced.iter().map(|part| part.blocks).sum())
 }
 
 /// What becomes of a part of an entry that lies within the range of `one`; none when it stays.

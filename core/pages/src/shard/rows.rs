@@ -9,7 +9,9 @@ use hedgerow_env::{
 };
 use hedgerow_protocol::{Layout, MemberState, Placement, PlacementMember};
 
+use super::counting::Tally;
 use super::dedup::rows::{Indexed, SharingRow};
+use super::grains::GrainCounts;
 use super::keys::Position;
 use super::staging::Staging;
 use crate::StateError;
@@ -18,6 +20,9 @@ use crate::fields::{Put, Take};
 /// Set beside a container's *fenced* and a blob's count of holders when fields of deduplication
 /// follow. Only commands of feature level 8 set it.
 const HAS_DEDUP: u8 = 0x80;
+/// The same when fields of grains follow, from feature level 12 on.
+const HAS_GRAINS: u8 = 0x40;
+const FLAGS: u8 = HAS_DEDUP | HAS_GRAINS;
 
 /// Who may commit, and to which layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -239,6 +244,7 @@ pub(super) struct ContainerRow {
     pub(super) fence: Option<Fence>,
     pub(super) placement: Option<PlacementRow>,
     pub(super) sharing: SharingRow,
+    pub(super) counted: Tally,
     pub(super) staging: Option<Staging>,
 }
 
@@ -250,13 +256,15 @@ impl ContainerRow {
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let shares = self.sharing != SharingRow::default();
+        let counts = self.counted != Tally::default();
+        let flags = (u8::from(shares) * HAS_DEDUP) | (u8::from(counts) * HAS_GRAINS);
         let mut put = Put::value()
             .u64(self.last_change)
             .u64(self.live_blobs)
             .u64(self.stored_bytes)
             .u64(self.highest_writer.0)
             .u32(self.next_slot)
-            .u8(u8::from(self.fence.is_some()) | if shares { HAS_DEDUP } else { 0 })
+            .u8(u8::from(self.fence.is_some()) | flags)
             .u8(u8::from(self.placement.is_some()));
         if let Some(fence) = &self.fence {
             put = fence.put(put);
@@ -275,6 +283,9 @@ impl ContainerRow {
         if shares {
             put = self.sharing.put(put);
         }
+        if counts {
+            put = self.counted.put(put);
+        }
         if let Some(staging) = &self.staging {
             put = staging.put(put);
         }
@@ -292,11 +303,12 @@ impl ContainerRow {
             fence: None,
             placement: None,
             sharing: SharingRow::default(),
+            counted: Tally::default(),
             staging: None,
         };
         let flags = take.u8()?;
         let placed = take.u8()? != 0;
-        if flags & !HAS_DEDUP != 0 {
+        if flags & !FLAGS != 0 {
             row.fence = Some(Fence::take(&mut take)?);
         }
         if placed {
@@ -314,6 +326,9 @@ impl ContainerRow {
         }
         if flags & HAS_DEDUP != 0 {
             row.sharing = SharingRow::take(&mut take)?;
+        }
+        if flags & HAS_GRAINS != 0 {
+            row.counted = Tally::take(&mut take)?;
         }
         if !take.clone().rest().is_empty() {
             row.staging = Some(Staging::take(&mut take)?);
@@ -336,6 +351,7 @@ pub(super) struct BlobRow {
     /// Blocks of map entries and history rows that refer to it. After a revert, several may refer
     /// to one of its blocks. Those that refer through a pin do not count.
     pub(super) live_blocks: u32,
+    /// Without the dead grains, where those are counted.
     pub(super) stored_bytes: u32,
     /// When it was committed.
     pub(super) committed: Position,
@@ -343,6 +359,8 @@ pub(super) struct BlobRow {
     pub(super) holders: Vec<u32>,
     /// Present if it has a manifest.
     pub(super) indexed: Option<Indexed>,
+    /// Present if it was committed at feature level 12 or later. Any other blob dies only whole.
+    pub(super) grains: Option<GrainCounts>,
     /// Where stores' feeds say that they lack it.
     pub(super) listed: Vec<Listed>,
 }
@@ -356,19 +374,29 @@ impl BlobRow {
         self.indexed.is_some_and(|indexed| indexed.pins > 0)
     }
 
+    /// Its counts, if some grain is dead.
+    pub(super) fn trimmed(&self) -> Option<&GrainCounts> {
+        self.grains.as_ref().filter(|grains| grains.is_trimmed)
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let holders = u8::try_from(self.holders.len()).expect("at most the members");
+        let flags =
+            self.indexed.map_or(0, |_| HAS_DEDUP) | self.grains.as_ref().map_or(0, |_| HAS_GRAINS);
         let mut put = Put::value()
             .u32(self.live_blocks)
             .u32(self.stored_bytes)
             .u64(self.committed.index)
             .u32(self.committed.sub)
-            .u8(holders | self.indexed.map_or(0, |_| HAS_DEDUP));
+            .u8(holders | flags);
         for slot in &self.holders {
             put = put.u32(*slot);
         }
         if let Some(indexed) = self.indexed {
             put = put.u32(indexed.plain_blocks).u64(indexed.pins);
+        }
+        if let Some(grains) = &self.grains {
+            put = grains.put(put);
         }
         for listed in &self.listed {
             put = put
@@ -390,10 +418,11 @@ impl BlobRow {
             },
             holders: Vec::new(),
             indexed: None,
+            grains: None,
             listed: Vec::new(),
         };
         let holders = take.u8()?;
-        for _ in 0..holders & !HAS_DEDUP {
+        for _ in 0..holders & !FLAGS {
             row.holders.push(take.u32()?);
         }
         if holders & HAS_DEDUP != 0 {
@@ -401,6 +430,9 @@ impl BlobRow {
                 plain_blocks: take.u32()?,
                 pins: take.u64()?,
             });
+        }
+        if holders & HAS_GRAINS != 0 {
+            row.grains = Some(GrainCounts::take(&mut take)?);
         }
         while !take.clone().rest().is_empty() {
             row.listed.push(Listed {
@@ -461,11 +493,16 @@ pub(super) struct CollectedRow {
     pub(super) container: ContainerId,
     pub(super) writer: WriterId,
     pub(super) sequences: Vec<Sequence>,
+    /// The blobs live on, and some of their grains are dead. Stored as a first sequence of 2^64 - 1.
+    pub(super) is_trim: bool,
 }
 
 impl CollectedRow {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut put = Put::value().container(self.container).u64(self.writer.0);
+        if self.is_trim {
+            put = put.u64(u64::MAX);
+        }
         for sequence in &self.sequences {
             put = put.u64(sequence.0);
         }
@@ -478,9 +515,13 @@ impl CollectedRow {
             container: take.container()?,
             writer: WriterId(take.u64()?),
             sequences: Vec::new(),
+            is_trim: false,
         };
         while !take.clone().rest().is_empty() {
-            row.sequences.push(Sequence(take.u64()?));
+            match take.u64()? {
+                u64::MAX if row.sequences.is_empty() => row.is_trim = true,
+                sequence => row.sequences.push(Sequence(sequence)),
+            }
         }
         Ok(row)
     }

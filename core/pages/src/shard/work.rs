@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use hedgerow_env::{ContainerId, Knob, PlacementEpoch, Sequence, StoreId, WriterId};
 use hedgerow_protocol::{Layout, MemberState, NAMES_MAX, NameState, PlacementMember, ShardCommand};
 
-use super::blobs::name_state;
+use super::blobs::state_without_blob;
 use super::keys;
 use super::moving::Own;
 use super::rows::{ContainerRow, MemberRow, PlacementRow};
@@ -42,25 +42,30 @@ pub(super) fn page(
     Ok(rows)
 }
 
-/// COLLECT commands for names that are free and settled.
+/// COLLECT commands for names that are settled, and free or with newly dead grains.
 ///
 /// # Errors
 /// [`StateError`].
 pub fn collectable(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<ShardCommand>, StateError> {
     let own = Own::of(view)?;
     let mut found = BTreeMap::<(ContainerId, WriterId), Vec<Sequence>>::new();
-    for (key, _) in page(view, keys::FREE, cursor, Knob::CollectPage.of(STEP_ROWS))? {
-        let name = keys::name_of_key(&key)?;
-        if !own.has(name.container) {
+    let rows = page(view, keys::FREE, cursor, Knob::CollectPage.of(STEP_ROWS))?;
+    let names = rows.iter().map(|(key, _)| keys::name_of_key(key));
+    let names = names.collect::<Result<Vec<_>, _>>()?;
+    for names in names.chunk_by(|a, b| (a.container, a.writer) == (b.container, b.writer)) {
+        let (container, writer) = (names[0].container, names[0].writer);
+        if !own.has(container) {
             continue;
         }
-        let floor = tables::floor(view, name.container.disk)?;
-        let row = tables::container(view, name.container)?;
-        let low_water = tables::marks(view, name.container, name.writer)?.low_water();
-        let state = name_state(view, floor.as_ref(), row.as_ref(), name, low_water)?;
-        if state == NameState::Collected {
-            let writer = (name.container, name.writer);
-            found.entry(writer).or_default().push(name.sequence);
+        let floor = tables::floor(view, container.disk)?;
+        let row = tables::container(view, container)?;
+        let low_water = tables::marks(view, container, writer)?.low_water();
+        for name in names {
+            let state = state_without_blob(floor.as_ref(), row.as_ref(), *name, low_water);
+            if state == NameState::Collected {
+                let sequences = found.entry((container, writer)).or_default();
+                sequences.push(name.sequence);
+            }
         }
     }
     let mut commands = Vec::new();

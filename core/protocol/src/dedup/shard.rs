@@ -6,7 +6,7 @@
 use hedgerow_env::{BlobName, ContainerId, StoreId};
 use serde::{Deserialize, Serialize};
 
-use crate::{Commit, Digest, DomainId, Hook, Manifest, OrphanUsage, Placement};
+use crate::{Commit, Digest, DomainId, GrainSet, Hook, Manifest, OrphanUsage, Placement};
 
 /// Most blobs, pins or hooks in one command or query: about the work of a large commit.
 pub const DEDUP_ITEMS_MAX: usize = 1024;
@@ -107,6 +107,9 @@ pub enum DedupCommand {
     Hooks(Vec<HookChange>),
     /// Takes blobs off the queue whose hooks were added (true) or removed (false).
     Hooked(Vec<(BlobName, bool)>),
+    /// From a proxy: as `Pin`, for these grains of each blob, as far as they are live. A second one adds
+    /// to the pin. Answered [`crate::ShardOutcome::PinnedGrains`]. Since feature level 12.
+    PinGrains(Box<PinBlobs>, Vec<GrainSet>),
 }
 
 impl DedupCommand {
@@ -114,7 +117,9 @@ impl DedupCommand {
     #[must_use]
     pub fn containers(&self) -> Vec<ContainerId> {
         match self {
-            Self::Pin(pin) => pin.blobs.iter().map(|blob| blob.container).collect(),
+            Self::Pin(pin) | Self::PinGrains(pin, _) => {
+                pin.blobs.iter().map(|blob| blob.container).collect()
+            }
             Self::Commit(write) => vec![write.commit.container],
             Self::Index(all) => all.iter().map(|one| one.blob.container).collect(),
             Self::Unpin(pins) => pins.iter().map(|pin| pin.blob.container).collect(),
@@ -130,6 +135,7 @@ impl DedupCommand {
     pub fn weight(&self) -> usize {
         match self {
             Self::Pin(pin) => 40 * pin.blobs.len(),
+            Self::PinGrains(_, grains) => grains.iter().map(|one| 40 + one.weight()).sum(),
             Self::Commit(write) => 40 * write.commit.extents.len() + 80 * write.references.len(),
             Self::Index(all) => all.iter().map(|one| 50 + 20 * one.manifest.items()).sum(),
             Self::Unpin(pins) | Self::Unpinned(pins) => 80 * pins.len(),

@@ -192,6 +192,17 @@ pub enum HistoryQuery {
         /// The end of the container.
         end_block: u32,
     },
+    /// As `Sparse`, with another threshold. Since protocol version 14.
+    SparseBelow {
+        /// The container.
+        container: ContainerId,
+        /// Its disk's layer.
+        layer: LayerId,
+        /// Where the page begins.
+        from: crate::RowPosition,
+        /// For blobs of which at most this share is live.
+        live_percent: u8,
+    },
 }
 
 impl HistoryQuery {
@@ -202,6 +213,7 @@ impl HistoryQuery {
             Self::Lookup { container, .. }
             | Self::Diff { container, .. }
             | Self::Sparse { container, .. }
+            | Self::SparseBelow { container, .. }
             | Self::Inherited { container, .. }
             | Self::Space { container, .. } => Some(*container),
             Self::Indices { .. } => None,

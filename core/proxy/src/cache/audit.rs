@@ -7,12 +7,13 @@
 use std::sync::Mutex;
 
 use hedgerow_env::BoxFuture;
-use hedgerow_protocol::MapTarget;
+use hedgerow_protocol::{GrainMask, MapTarget};
 
 use super::DiskCache;
 use super::map::with_saved;
 use crate::attachment::container::{Container, known_extents};
 use crate::attachment::disk::{Attachment, VirtualDisk};
+use crate::compaction::pack::bytes_of;
 use crate::metacache::KnownExtent;
 use crate::metacache::saved::blocks_of;
 use crate::metrics::Trace;
@@ -93,12 +94,19 @@ impl Attachment {
         let stored = stored.await.ok()?;
         for extent in current {
             if let MapTarget::Data {
-                blob, unit, digest, ..
+                blob,
+                unit,
+                unit_offset_blocks,
+                digest,
             } = extent.target
-                && let Some(cached) = fetcher.cached_unit(cache, blob, unit, digest).await
+                && let first = u32::from(unit_offset_blocks)
+                && let wanted = (digest, GrainMask::of_blocks(first, extent.blocks))
+                && let Some(cached) = fetcher.cached_unit(cache, blob, unit, wanted).await
             {
                 audit.units += 1;
-                if stored.get(&(blob, unit)) != Some(&cached) {
+                let within = bytes_of(first)..bytes_of(first + extent.blocks);
+                let stored = stored.get(&(blob, unit));
+                if stored.and_then(|unit| unit.get(within.clone())) != cached.get(within) {
                     let text = format!("{blob} unit {unit}: the cache has other bytes");
                     audit.differences.push(text);
                 }

@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes};
 use hedgerow_disk::cache::CacheKey;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
-use hedgerow_protocol::{Digest, Move, UnitEncoding, UnitRecord, digest};
+use hedgerow_protocol::{Digest, GrainMask, Move, UnitEncoding, UnitRecord};
 
 use super::DiskCache;
 use crate::attachment::disk::Attachment;
@@ -27,11 +27,16 @@ impl DiskCache {
 
     /// Queues a unit that was verified or written here.
     pub(crate) fn insert(&self, blob: BlobName, unit: u16, record: &UnitRecord, stored: &[u8]) {
-        let encoding = match record.encoding {
-            UnitEncoding::Plain => 0_u8,
-            UnitEncoding::Snappy => 1,
+        let encoding: &[u8] = match record.encoding {
+            UnitEncoding::Plain => &[0],
+            UnitEncoding::Snappy => &[1],
+            UnitEncoding::Grains { absent } => {
+                let [low, high] = absent.0.to_le_bytes();
+                &[2, low, high]
+            }
+            UnitEncoding::Trimmed => return,
         };
-        let parts: [&[u8]; 3] = [&record.logical_bytes.to_le_bytes(), &[encoding], stored];
+        let parts: [&[u8]; 3] = [&record.logical_bytes.to_le_bytes(), encoding, stored];
         self.node.flash.insert(self.key(blob, unit), &parts);
     }
 
@@ -77,17 +82,20 @@ fn parse(mut value: Bytes, expected: Digest) -> Option<(UnitRecord, Bytes)> {
     let encoding = match value.try_get_u8().ok()? {
         0 => UnitEncoding::Plain,
         1 => UnitEncoding::Snappy,
+        2 => UnitEncoding::Grains {
+            absent: GrainMask(value.try_get_u16_le().ok()?),
+        },
         _ => return None,
     };
-    let record = UnitRecord {
+    let mut record = UnitRecord {
         logical_bytes,
         stored_bytes: u32::try_from(value.len()).ok()?,
         encoding,
-        digest: match active(Mutant::CacheHitUnchecked) {
-            true => digest(&value),
-            false => expected,
-        },
+        digest: expected,
     };
+    if active(Mutant::CacheHitUnchecked) {
+        record.digest = record.digest_of(&value);
+    }
     Some((record, value))
 }
 

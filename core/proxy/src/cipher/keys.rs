@@ -1,20 +1,24 @@
 //! [`Keys`]: a disk's unwrapped keys, and the only place where units are sealed and opened.
 //!
 //! Invariants: with the keys of an encrypted disk no unit is stored or accepted without a seal; a
-//! unit opens only under the blob name and number that it was sealed for, and with the encoding and
+//! unit or grain opens only under the blob name and number that it was sealed for, and with the encoding and
 //! length that it had (docs/format/sealed-units.md).
 
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, Env, Secret};
-use hedgerow_protocol::{Digest, Encryption, Policy, SEAL_BYTES, UnitEncoding, UnitRecord, digest};
+use hedgerow_protocol::{
+    Digest, Encryption, GrainMask, Policy, SEAL_BYTES, UnitEncoding, UnitRecord,
+};
 
 use super::aead::{Aead, Cipher, KEY_BYTES, NONCE_BYTES, Nonce, Payload, TAG_BYTES};
-use crate::unit::{UnitError, check_digest, compress_units, decompress, encode_units};
+use crate::unit::{Format, UnitError, check, compress_units, decompress, join_grains};
 use crate::write::write_piece::Encoded;
 
 const SEAL: usize = SEAL_BYTES as usize;
 const _: () = assert!(SEAL == 1 + size_of::<u32>() + NONCE_BYTES + TAG_BYTES);
+
+static ZEROS: [u8; hedgerow_protocol::GRAIN_BYTES as usize] = [0; _];
 
 /// The keys of one disk.
 pub(crate) struct Keys {
@@ -63,12 +67,9 @@ impl Keys {
         u32::try_from(newest).expect("a secret has at most 32 keys")
     }
 
-    /// As [`encode_units`], for [`Keys::seal`]. The records' digests are valid only after that.
-    pub(crate) fn encode(&self, data: &Bytes, compression: bool) -> Encoded {
-        match self.cipher {
-            None => encode_units(data, compression),
-            Some(_) => compress_units(data, compression, |_| Digest::default()),
-        }
+    /// Cuts `data` into units for [`Keys::seal`]. The records' digests are valid only after that.
+    pub(crate) fn encode(&self, data: &Bytes, format: Format) -> Encoded {
+        compress_units(data, format, self.cipher.is_none())
     }
 
     /// Turns encoded units into the stored ones of the blob `name`, with one copy of their bytes.
@@ -85,22 +86,28 @@ impl Keys {
 
     fn seal_with(&self, first: Nonce, name: BlobName, (mut records, payload): Encoded) -> Encoded {
         let sealer = self.sealer(Payload::Unit, &first);
-        let mut stored = Vec::with_capacity(payload.len() + records.len() * SEAL);
+        let seals: usize = records.iter().map(|one| one.stored_grains().count()).sum();
+        let mut stored = Vec::with_capacity(payload.len() + seals * SEAL);
         let mut rest = &payload[..];
         for (unit, record) in (0_u16..).zip(&mut records) {
             let (plain, later) = rest.split_at(record.stored_bytes as usize);
             let (start, mut nonce) = (stored.len(), first);
-            // Units share the subkey, and differ in the end of the nonce.
-            nonce[NONCE_BYTES - 2..].copy_from_slice(&unit.to_le_bytes());
-            sealer.append(&mut stored, &nonce, &associated(name, unit, record), plain);
-            record.stored_bytes += SEAL_BYTES;
-            record.digest = digest(&stored[start..]);
+            for (grain, part) in (0..).zip(record.stored_grains()) {
+                // They share the subkey, and differ in the end of the nonce.
+                let number = sealed_number(unit, grain);
+                nonce[NONCE_BYTES - 2..].copy_from_slice(&number.to_le_bytes());
+                let associated = associated(name, number, record);
+                sealer.append(&mut stored, &nonce, &associated, &plain[part.bytes]);
+            }
+            record.stored_bytes = u32::try_from(stored.len() - start).expect("about 64 KiB");
+            record.digest = record.digest_of(&stored[start..]);
             rest = later;
         }
         (records, stored.into())
     }
 
-    /// The plain bytes of a stored unit, checked against the digest that the map names.
+    /// The plain bytes of a stored unit, checked against the digest that the map names. Only the
+    /// `needed` grains are sure to be more than zeros.
     ///
     /// # Errors
     /// [`UnitError`]: read another copy.
@@ -109,17 +116,26 @@ impl Keys {
         (name, unit): (BlobName, u16),
         record: &UnitRecord,
         stored: Bytes,
-        expected: Digest,
+        (expected, needed): (Digest, GrainMask),
     ) -> Result<Bytes, UnitError> {
-        check_digest(record, &stored, expected)?;
-        let encoded = match self.cipher {
-            None => stored,
-            Some(_) => {
-                let opened = self.unseal(Payload::Unit, &associated(name, unit, record), &stored);
-                opened.ok_or(UnitError::Seal)?
-            }
+        check(record, &stored, expected, needed)?;
+        let unseal = |grain, sealed: Bytes| {
+            let associated = associated(name, sealed_number(unit, grain), record);
+            (self.unseal(Payload::Unit, &associated, &sealed)).ok_or(UnitError::Seal)
         };
-        decompress(record, encoded)
+        match (self.cipher, record.encoding) {
+            (None, _) => decompress(record, stored),
+            (Some(_), UnitEncoding::Grains { .. }) => {
+                let unseal_needed = |grain, sealed| match needed.intersects(GrainMask::of(grain)) {
+                    true => unseal(grain, sealed),
+                    false => Ok(Bytes::from_static(
+                        &ZEROS[..record.plain_range(grain).len()],
+                    )),
+                };
+                join_grains(record, &stored, unseal_needed)
+            }
+            (Some(_), _) => decompress(record, unseal(0, stored)?),
+        }
     }
 
     /// Seals `plain` under a nonce that is a keyed hash of it and `associated`. Only equal inputs
@@ -188,6 +204,11 @@ fn random_nonce(env: &Env) -> Nonce {
     bytes.try_into().expect("as many bytes as were asked for")
 }
 
+/// What tells the seals of one blob apart. A blob has at most 1,024 units.
+fn sealed_number(unit: u16, grain: u32) -> u16 {
+    unit | u16::try_from(grain << 12).expect("a unit has 16 grains")
+}
+
 /// What a unit's seal authenticates beside its bytes.
 fn associated(name: BlobName, unit: u16, record: &UnitRecord) -> [u8; 44] {
     let (name, unit) = match active(Mutant::SealIgnoresPlace) {
@@ -205,6 +226,7 @@ fn associated(name: BlobName, unit: u16, record: &UnitRecord) -> [u8; 44] {
     bytes[39] = match record.encoding {
         UnitEncoding::Plain => 0,
         UnitEncoding::Snappy => 1,
+        UnitEncoding::Grains { .. } | UnitEncoding::Trimmed => 2,
     };
     bytes[40..].copy_from_slice(&record.logical_bytes.to_le_bytes());
     bytes
@@ -214,6 +236,8 @@ fn associated(name: BlobName, unit: u16, record: &UnitRecord) -> [u8; 44] {
 mod tests {
     use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, Sequence, VirtualDiskId, WriterId};
     use hedgerow_net::testing::MemoryNetwork;
+
+    use hedgerow_protocol::{BlobHeader, Version, digest};
 
     use super::super::aead::tests::{counting, hex};
     use super::*;
@@ -238,7 +262,7 @@ mod tests {
 
     /// One unit of 512 sevens in blob 5.
     fn sevens(keys: &Keys) -> (UnitRecord, Bytes) {
-        let encoded = keys.encode(&vec![7; 512].into(), false);
+        let encoded = keys.encode(&vec![7; 512].into(), Format::default());
         let (records, stored) = keys.seal_with(counting(0x40), name(5), encoded);
         (records[0], stored)
     }
@@ -250,8 +274,9 @@ mod tests {
         record: UnitRecord,
         stored: &[u8],
     ) -> Result<Bytes, UnitError> {
-        let (digest, stored) = (digest(stored), Bytes::copy_from_slice(stored));
-        keys.open(place, &UnitRecord { digest, ..record }, stored, digest)
+        let (digest, stored) = (record.digest_of(stored), Bytes::copy_from_slice(stored));
+        let record = UnitRecord { digest, ..record };
+        keys.open(place, &record, stored, (digest, GrainMask::ALL))
     }
 
     #[test]
@@ -283,18 +308,75 @@ mod tests {
             .flat_map(|one| [(one, false), (one, true)])
         {
             let keys = keys(cipher, 0);
-            let (records, mut payload) = keys.seal(&env, name(5), keys.encode(&data, compression));
+            let grains = cipher == CIPHERS[0];
+            let encoded = keys.encode(
+                &data,
+                Format {
+                    compression,
+                    grains,
+                },
+            );
+            let (records, mut payload) = keys.seal(&env, name(5), encoded);
             assert_eq!(payload.len() < data.len(), compression);
             let mut joined = Vec::new();
             for (unit, record) in (0..).zip(&records) {
                 let stored = payload.split_to(record.stored_bytes as usize);
-                assert!(nonces.insert(stored.slice(5..29)));
+                for grain in record.stored_grains() {
+                    assert!(nonces.insert(stored.slice(grain.bytes).slice(5..29)));
+                }
                 joined.extend(
-                    keys.open((name(5), unit), record, stored, record.digest)
-                        .unwrap(),
+                    keys.open(
+                        (name(5), unit),
+                        record,
+                        stored,
+                        (record.digest, GrainMask::ALL),
+                    )
+                    .unwrap(),
                 );
             }
             assert!(joined == data && payload.is_empty());
+        }
+    }
+
+    #[test]
+    fn what_a_store_has_left_of_a_unit_opens_and_a_dropped_or_swapped_grain_does_not() {
+        let data = Bytes::from_iter((0..3).flat_map(|grain| [grain + 1; 4096]));
+        for cipher in [Encryption::None, CIPHERS[0], CIPHERS[1]] {
+            let (keys, place) = (keys(cipher, 0), (name(5), 0));
+            let (compression, grains) = (false, true);
+            let mut encoded = keys.encode(
+                &data,
+                Format {
+                    compression,
+                    grains,
+                },
+            );
+            if keys.is_sealing() {
+                encoded = keys.seal_with(counting(0x40), name(5), encoded);
+                let (record, mut swapped) = (encoded.0[0], encoded.1.to_vec());
+                swapped.rotate_left(4096 + SEAL);
+                assert_eq!(open(&keys, place, record, &swapped), Err(UnitError::Seal));
+            }
+            let whole = BlobHeader {
+                name: name(5),
+                layer: hedgerow_env::LayerId(1),
+                first_block: 0,
+                version: Version {
+                    writer: WriterId(4),
+                    sequence: Sequence(5),
+                },
+                units: encoded.0,
+                key: keys.key_id(),
+                moved: Vec::new(),
+            };
+            let (left, stored) = whole.trim(&encoded.1, &[false, true, false]).unwrap();
+            let open = |needed| {
+                let wanted = (whole.units[0].digest, GrainMask(needed));
+                keys.open(place, &left.units[0], stored.clone().into(), wanted)
+            };
+            let plain = open(0b101).unwrap();
+            assert!(plain[..4096] == data[..4096] && plain[8192..] == data[8192..]);
+            assert_eq!(open(0b011), Err(UnitError::Trimmed));
         }
     }
 

@@ -18,7 +18,7 @@ pub(crate) enum Crowding {
     Tight,
     /// From 89 % on.
     Scarce,
-    /// From 93 % on: writers wait until as much is freed as they write.
+    /// From 93 % on.
     Critical,
 }
 
@@ -59,7 +59,7 @@ impl Crowding {
             Self::Crowded => live_bytes / 4,
             Self::Tight => live_bytes / 8,
             Self::Scarce => live_bytes / 32,
-            Self::Critical => 0,
+            Self::Critical => live_bytes / 128,
         }
     }
 }

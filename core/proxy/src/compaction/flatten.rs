@@ -105,7 +105,7 @@ impl Attachment {
             return Ok(None);
         };
         let extents: Vec<_> = read.iter().map(|at| listed[*at].clone()).collect();
-        let (packed, moves) = pack(&extents, &units, self.policy().compression);
+        let (packed, moves) = pack(&extents, &units, self.format());
         let transferred = packed.payload.len() + units.values().map(Bytes::len).sum::<usize>();
         drop(units);
         let step = FlattenStep {

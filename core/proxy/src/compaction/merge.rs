@@ -149,7 +149,7 @@ impl Attachment {
             Some((read, _)) if read.len() < extents.len() => {
                 return Ok(Merged::Unreadable { next });
             }
-            Some((_, units)) => pack(&extents, &units, self.policy().compression),
+            Some((_, units)) => pack(&extents, &units, self.format()),
         };
         let blocks: u32 = extents.iter().map(|extent| extent.blocks).sum();
         let bytes = u64::from(blocks) * BLOCK_UNIT_BYTES;

@@ -246,8 +246,8 @@ impl Attachment {
         })
     }
 
-    /// Tells the pacer how full the stores are. A disk with history keeps the usual threshold, since
-    /// the listing of its rows has no other.
+    /// Tells the pacer how full the stores are. Below feature level 12 a disk with history keeps the
+    /// usual threshold, since the listing of its rows has no other.
     fn update_crowding(&self, now: Instant) {
         let is_due = self.compaction.with(|state| state.crowding_due <= now);
         if !is_due || !can_merge(&self.env, &self.groups) {
@@ -257,7 +257,7 @@ impl Attachment {
         let containers = self.known_containers();
         let placements = containers.iter().filter_map(|one| one.placement());
         let crowding = placements.map(|one| Crowding::of(&cluster, &one)).max();
-        let crowding = crowding.filter(|_| self.lineage().is_none());
+        let crowding = crowding.filter(|_| self.lineage().is_none() || self.has_grains());
         self.compaction.with(|state| {
             state.pacer.set_crowding(crowding.unwrap_or_default());
             state.crowding_due = now + CROWDING_PERIOD;

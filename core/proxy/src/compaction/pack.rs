@@ -12,7 +12,7 @@ use hedgerow_protocol::{MapTarget, Move, MovedRange, UNIT_BYTES_MAX, UnitRecord}
 
 use crate::metacache::KnownExtent;
 use crate::read::fetch::{Units, unit_to_copy};
-use crate::unit::encode_units;
+use crate::unit::{Format, compress_units};
 
 /// A new blob put together from pieces of others, under no name yet.
 pub(crate) struct Packed {
@@ -30,7 +30,7 @@ struct Source {
     blocks: Range<u32>,
 }
 
-fn bytes_of(blocks: u32) -> usize {
+pub(crate) fn bytes_of(blocks: u32) -> usize {
     usize::try_from(u64::from(blocks) * BLOCK_UNIT_BYTES).expect("a blob is at most 1 MiB")
 }
 
@@ -73,11 +73,7 @@ fn copy(sources: &[Source], units: &Units) -> (Vec<BytesMut>, Vec<(u16, u16)>) {
 }
 
 /// Packs the data of `extents`, which ascend by first block. Also returns a move for each.
-pub(crate) fn pack(
-    extents: &[KnownExtent],
-    units: &Units,
-    compression: bool,
-) -> (Packed, Vec<Move>) {
+pub(crate) fn pack(extents: &[KnownExtent], units: &Units, format: Format) -> (Packed, Vec<Move>) {
     let (mut sources, mut wanted) = (Vec::new(), Vec::new());
     for extent in extents {
         let (
@@ -102,7 +98,7 @@ pub(crate) fn pack(
     let mut payload = BytesMut::new();
     let plain: Vec<Bytes> = plain.into_iter().map(BytesMut::freeze).collect();
     for unit in &plain {
-        let (record, stored) = encode_units(unit, compression);
+        let (record, stored) = compress_units(unit, format, true);
         records.extend(record);
         payload.extend_from_slice(&stored);
     }
@@ -170,7 +166,7 @@ mod tests {
             missing: None,
         };
         let rows = [(2, 4), (2, 2), (4, 6), (20, 1)].map(row);
-        let (packed, moves) = pack(&rows, &units, false);
+        let (packed, moves) = pack(&rows, &units, Format::default());
         let stored: Vec<u8> = packed.payload.iter().step_by(512).copied().collect();
         assert_eq!(stored, [2, 3, 4, 5, 6, 7, 8, 9, 20]);
         let offsets: Vec<u16> = moves.iter().map(|one| one.unit_offset_blocks).collect();

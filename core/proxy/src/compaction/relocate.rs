@@ -42,8 +42,8 @@ pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A relocation that has not ended by then is made void: nobody waits for it, and while it is open it
 /// keeps the low-water mark down.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Ranges read at once. Each may need a whole unit, so that 2 MiB are ahead of clients' reads.
-const RANGES_AT_ONCE: usize = 32;
+/// Units read at once, so that 2 MiB are ahead of clients' reads.
+const UNITS_AT_ONCE: usize = 32;
 
 /// One page of the rows that refer to mostly dead blobs.
 struct Sparse {
@@ -128,7 +128,7 @@ impl Attachment {
         if extents.is_empty() {
             return Ok((moved, 0));
         }
-        let (packed, moves) = pack(&extents, &units, self.policy().compression);
+        let (packed, moves) = pack(&extents, &units, self.format());
         let transferred = packed.payload.len() + units.values().map(Bytes::len).sum::<usize>();
         drop(units);
         let blobs: BTreeSet<BlobName> = moves.iter().map(|one| one.from).collect();
@@ -193,10 +193,16 @@ impl Attachment {
         // Under a stale placement an intact blob would seem to have no copy.
         let is_fresh = self.locate(container, &mut listed, Freshness::Fresh).await;
         let (mut read, mut units) = (Vec::new(), Units::new());
-        for positions in
-            Vec::from_iter(0..listed.len()).chunks(Knob::RelocateRanges.of(RANGES_AT_ONCE))
-        {
-            let mut positions = positions.to_vec();
+        // A unit is read once, with all grains that are needed of it.
+        let unit_of = |at: &usize| match listed[*at].target {
+            MapTarget::Data { blob, unit, .. } => Some((blob, unit)),
+            MapTarget::Hole => None,
+        };
+        let mut sorted = Vec::from_iter(0..listed.len());
+        sorted.sort_by_key(unit_of);
+        let by_unit = Vec::from_iter(sorted.chunk_by(|one, next| unit_of(one) == unit_of(next)));
+        for some in by_unit.chunks(Knob::RelocateRanges.of(UNITS_AT_ONCE)) {
+            let mut positions = some.concat();
             let fetched = loop {
                 let some: Vec<_> = positions.iter().map(|at| listed[*at].clone()).collect();
                 let (lacking, trace) = (Mutex::default(), Trace::default());
@@ -216,6 +222,7 @@ impl Attachment {
             units.extend(fetched);
             read.extend(positions);
         }
+        read.sort_unstable();
         Some((read, units))
     }
 
@@ -239,6 +246,14 @@ impl Attachment {
                 layer,
                 first_block: from.first_block,
             },
+            Some(_) if crowding > Crowding::Roomy && self.has_grains() => {
+                ShardRequest::History(HistoryQuery::SparseBelow {
+                    container: container.id,
+                    layer,
+                    from,
+                    live_percent: crowding.live_percent(),
+                })
+            }
             Some(_) => ShardRequest::History(HistoryQuery::Sparse {
                 container: container.id,
                 layer,

@@ -85,7 +85,7 @@ impl Dedup {
             return;
         }
         locked(&self.credit).refill();
-        for indexed in matches.blobs().into_values() {
+        for (indexed, _) in matches.blobs().into_values() {
             let next = locked(&indexed.read_ahead).take();
             if let Some(next) = next.filter(|next| !self.pool.cache.has(*next))
                 && let Some(loading) = self.begin_loading()

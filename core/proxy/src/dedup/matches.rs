@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hedgerow_env::BlobName;
-use hedgerow_protocol::{DomainId, Fingerprint};
+use hedgerow_protocol::{CHUNK_BLOCKS, DomainId, Fingerprint, GrainMask, GrainSet};
 
 use super::cache::{DedupCache, Indexed, Source};
 use super::chunks::{Chunk, Chunks};
@@ -23,6 +23,13 @@ pub(super) struct Matches {
     pub(super) sources: Vec<Option<Source>>,
     /// Blobs that this write could not pin.
     refused: BTreeSet<BlobName>,
+}
+
+/// The unit of `source`, and its grains there.
+fn grains_of(source: &Source) -> (u16, GrainMask) {
+    let chunk = source.chunk();
+    let grains = GrainMask::of_blocks(chunk.unit_offset_blocks.into(), CHUNK_BLOCKS);
+    (chunk.unit, grains)
 }
 
 impl Matches {
@@ -61,13 +68,29 @@ impl Matches {
         all.filter_map(|(chunk, source)| chunk.fingerprint().filter(|_| source.is_none()))
     }
 
-    /// The blobs that the sources are in.
-    pub(super) fn blobs(&self) -> BTreeMap<BlobName, Arc<Indexed>> {
+    /// The blobs that the sources are in, each with the grains that they take.
+    pub(super) fn blobs(&self) -> BTreeMap<BlobName, (Arc<Indexed>, GrainSet)> {
         let mut blobs = BTreeMap::new();
-        for Source { indexed, .. } in self.sources.iter().flatten() {
-            blobs.entry(indexed.blob).or_insert_with(|| indexed.clone());
+        for source in self.sources.iter().flatten() {
+            let first = || (source.indexed.clone(), GrainSet::default());
+            let (_, wanted) = blobs.entry(source.indexed.blob).or_insert_with(first);
+            let (unit, grains) = grains_of(source);
+            wanted.add(unit, grains);
         }
         blobs
+    }
+
+    /// Gives up every source whose grains are not all `granted`.
+    pub(super) fn keep_granted(&mut self, granted: &BTreeMap<BlobName, GrainSet>) {
+        for source in &mut self.sources {
+            source.take_if(|source| {
+                let (unit, grains) = grains_of(source);
+                let has = granted
+                    .get(&source.indexed.blob)
+                    .map(|set| set.of_unit(unit));
+                grains.without(has.unwrap_or_default()) != GrainMask::NONE
+            });
+        }
     }
 
     /// Gives `blob` up as a source.

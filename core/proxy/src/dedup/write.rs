@@ -226,16 +226,12 @@ impl Attachment {
         let mut pins = Pins {
             by,
             copies: self.policy().replication_factor,
-            granted: BTreeSet::new(),
+            granted: std::collections::BTreeMap::new(),
             located: Located::default(),
         };
         let pinning = mixed.dedup.pin(&mut matches, &mut pins);
         self.unless_ended(operation, pinning).await;
-        for blob in matches.blobs().into_keys() {
-            if !pins.granted.contains(&blob) {
-                matches.refuse(blob);
-            }
-        }
+        matches.keep_granted(&pins.granted);
         (Layout::of(&matches), pins.located)
     }
 

@@ -15,7 +15,7 @@ use hedgerow_net::{CallOptions, Message, ServiceId};
 use hedgerow_protocol::{
     BlobHeader, Commit, CommitExtent, ConditionCause, HBlockRefusal, HBlockReply, HBlockRequest,
     Liveness, Placement, Quorum, SERVICE_HBLOCK, Seal, SealPage, ShardCommand, ShardOutcome,
-    ShardRefusal, StagingCommand, UnitRecord, Unrecovered, decode, digest, encode,
+    ShardRefusal, StagingCommand, UnitRecord, Unrecovered, decode, encode,
 };
 
 use super::audit::{self, StagingStep};
@@ -51,6 +51,8 @@ impl From<IoError> for Unfinished {
 enum Unread {
     NoAnswer,
     NoIntactCopy,
+    /// It has lost grains, so it is committed already.
+    Trimmed,
 }
 
 /// One try to recover a range.
@@ -195,8 +197,9 @@ impl Recovery<'_> {
         };
         let read = match &copies.header {
             Some(header) => {
-                // A relocation is acknowledged to nobody.
-                let Some(extents) = extents_of_header(header) else {
+                // A relocation is acknowledged to nobody, and what has lost grains is committed.
+                let extents = Some(header).filter(|header| !header.is_trimmed());
+                let Some(extents) = extents.and_then(extents_of_header) else {
                     return Ok(false);
                 };
                 let fetched = self.fetch(header, &copies.holders).await;
@@ -212,6 +215,7 @@ impl Recovery<'_> {
                 }
                 format!("too few stores can take {name}")
             }
+            Err(Unread::Trimmed) => return Ok(false),
             Err(Unread::NoAnswer) => format!("no holder of {name} answers"),
             Err(Unread::NoIntactCopy) => {
                 let reason = format!("no copy of {name} is intact");
@@ -239,6 +243,11 @@ impl Recovery<'_> {
                 };
                 match self.ask(store, request, Bytes::new()).await {
                     Some((HBlockReply::Blobs(found), _)) if found == [None] => {}
+                    Some((HBlockReply::Blobs(found), _))
+                        if found.iter().flatten().any(BlobHeader::is_trimmed) =>
+                    {
+                        return Err(Unread::Trimmed);
+                    }
                     Some((HBlockReply::Blobs(_), payload)) if is_intact(header, &payload) => {
                         return Ok(payload);
                     }
@@ -325,7 +334,16 @@ impl Recovery<'_> {
                 generation: attachment.generation(),
                 epoch: placement.epoch,
             };
-            (store, self.ask(store, request, payload.clone()).await)
+            let answer = self.ask(store, request.clone(), payload.clone()).await;
+            let is_full = matches!(
+                answer,
+                Some((HBlockReply::Refused(HBlockRefusal::NoRoom { .. }), _))
+            );
+            // A store opens its reserve to the blobs of a writer that it was sealed against.
+            match is_full && Box::pin(self.seal(store)).await.is_some() {
+                true => (store, self.ask(store, request, payload.clone()).await),
+                false => (store, answer),
+            }
         };
         let mut answers: FuturesUnordered<_> = stores.into_iter().map(storing).collect();
         let mut acknowledged = BTreeSet::new();
@@ -407,7 +425,7 @@ fn no_answer() -> Unfinished {
 fn is_intact(header: &BlobHeader, mut payload: &[u8]) -> bool {
     let is_next = |unit: &UnitRecord| {
         let stored = payload.split_off(..unit.stored_bytes as usize);
-        stored.is_some_and(|stored| digest(stored) == unit.digest)
+        stored.is_some_and(|stored| unit.digest_of(stored) == unit.digest)
     };
     header.units.iter().all(is_next) && payload.is_empty()
 }

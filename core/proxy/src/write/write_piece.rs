@@ -116,9 +116,21 @@ impl Attachment {
         }
     }
 
+    /// Whether the cluster is known to be at the feature level that has grains.
+    pub(crate) fn has_grains(&self) -> bool {
+        self.groups.directory().view().state.feature_level >= hedgerow_protocol::LEVEL_GRAINS
+    }
+
+    pub(crate) fn format(&self) -> crate::unit::Format {
+        crate::unit::Format {
+            compression: self.policy().compression,
+            grains: self.has_grains(),
+        }
+    }
+
     pub(crate) fn encode(&self, plain: &Bytes) -> Payload {
         Payload {
-            encoded: self.keys.encode(plain, self.policy().compression),
+            encoded: self.keys.encode(plain, self.format()),
             chunks: Vec::new(),
         }
     }

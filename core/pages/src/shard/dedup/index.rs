@@ -11,6 +11,7 @@ use super::rows::{self, HookRow, Indexed, QueuedHooks, key_of_name};
 use crate::StateError;
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
+use crate::shard::grains::GrainCounts;
 use crate::shard::{keys, tables};
 
 /// INDEX.
@@ -36,8 +37,12 @@ fn add_one(apply: &mut Apply<'_>, one: &IndexBlob) -> Result<(), StateError> {
         Some(domain) if domain == one.domain => {}
         Some(_) => return Ok(()),
     }
+    let kept_blocks = blob
+        .grains
+        .as_ref()
+        .map_or(u32::MAX, GrainCounts::kept_blocks);
     blob.indexed = Some(Indexed {
-        plain_blocks: one.manifest.plain_blocks(),
+        plain_blocks: one.manifest.plain_blocks().min(kept_blocks),
         pins: 0,
     });
     apply.put(&keys::blob(name), &blob.encode())?;

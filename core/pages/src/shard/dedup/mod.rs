@@ -30,7 +30,8 @@ pub(super) fn apply(apply: &mut Apply<'_>, command: &DedupCommand) -> Result<Sha
         return Err(refusal.into());
     }
     match command {
-        DedupCommand::Pin(wanted) => return pins::pin(apply, wanted),
+        DedupCommand::Pin(wanted) => return pins::pin(apply, wanted, None),
+        DedupCommand::PinGrains(wanted, grains) => return pins::pin(apply, wanted, Some(grains)),
         DedupCommand::Commit(write) => {
             references::check_shape(write)?;
             return commit::commit(apply, &write.commit, &write.references);

@@ -36,7 +36,7 @@ pub(super) fn key_at_write(kind: u8, pin: Pin) -> Vec<u8> {
 }
 
 /// Reads either kind of key.
-pub(super) fn pin_of_key(key: &[u8]) -> Result<Pin, StateError> {
+pub(in crate::shard) fn pin_of_key(key: &[u8]) -> Result<Pin, StateError> {
     let mut take = Take::new(key, "pin key");
     let kind = take.u8()?;
     let (first, second) = (take_name(&mut take)?, take_name(&mut take)?);
@@ -109,6 +109,7 @@ impl SharingRow {
 /// What the row of a blob with a manifest adds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::shard) struct Indexed {
+    /// Without the dead grains, where those are counted.
     pub(in crate::shard) plain_blocks: u32,
     /// Its rows in the table of pins.
     pub(in crate::shard) pins: u64,

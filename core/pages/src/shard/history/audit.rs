@@ -14,7 +14,7 @@ use crate::shard::map::{Entry, LayerAt};
 use crate::shard::moving::Own;
 use crate::shard::rows::BlobRow;
 use crate::shard::tables::walk;
-use crate::shard::{dedup, keys, partition};
+use crate::shard::{dedup, grain_audit, keys, partition};
 use crate::{StateError, View};
 
 /// A history row. The snapshot at T sees it if `writer < T <= overwriter`.
@@ -95,7 +95,8 @@ pub fn retentions(view: &dyn View) -> Result<Vec<(VirtualDiskId, Retention)>, St
 
 /// One sentence for each violation of these: a blob's live blocks are those that map entries and
 /// history rows refer to; every such blob exists; the versions of a block, and those of a
-/// partition's row, have disjoint lifetimes; pins, references and manifests agree with their counters.
+/// partition's row, have disjoint lifetimes; pins, references, manifests and grains agree with their
+/// counters.
 ///
 /// # Errors
 /// [`StateError`].
@@ -140,6 +141,7 @@ pub fn audit(view: &dyn View) -> Result<Vec<String>, StateError> {
     let layers = rows.chunk_by(|one, other| one.layer_at() == other.layer_at());
     violations.extend(layers.filter_map(first_overlap));
     violations.extend(partition::audit::violations(view)?);
+    violations.extend(grain_audit::violations(view)?);
     Ok(violations)
 }
 

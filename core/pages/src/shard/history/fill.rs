@@ -15,9 +15,10 @@ use super::chain::{self, Seen};
 use super::retention;
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
+use crate::shard::grains::Span;
 use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::query::view_of;
-use crate::shard::relocate::{apply_once, check_move, move_entries, release};
+use crate::shard::relocate::{Moved, apply_once, check_move, move_entries};
 use crate::shard::{ShardMachine, partition};
 use crate::{StateError, View};
 
@@ -109,7 +110,7 @@ pub(super) fn fill(apply: &mut Apply<'_>, fill: &Fill) -> Result<ShardOutcome, S
     let container = fill.relocate.container;
     apply_once(apply, &fill.relocate, |apply, name| {
         retention::record(apply, container.disk, fill.retention)?;
-        let live_blocks = copy_data(apply, fill, name)?;
+        let taken = copy_data(apply, fill, name)?;
         for hole in &fill.holes {
             let entry = Entry {
                 first_block: hole.first_block,
@@ -120,20 +121,20 @@ pub(super) fn fill(apply: &mut Apply<'_>, fill: &Fill) -> Result<ShardOutcome, S
             };
             fill_gaps(apply, fill, &entry)?;
         }
-        Ok(live_blocks)
+        Ok(taken)
     })
 }
 
-/// Returns how many blocks refer to the new blob.
-fn copy_data(apply: &mut Apply<'_>, fill: &Fill, name: BlobName) -> Result<u32, Stop> {
-    let (mut filled, mut replaced) = (0, Vec::new());
+/// Returns the blocks of the new blob that the map refers to.
+fn copy_data(apply: &mut Apply<'_>, fill: &Fill, name: BlobName) -> Result<Vec<Span>, Stop> {
+    let (mut filled, mut replaced) = (Vec::new(), Moved::default());
     for (one, version) in fill.relocate.moves.iter().zip(&fill.versions) {
         let moved = move_entries(apply, &fill.relocate, one, name)?;
         if let Some(owner) = moved.first().and_then(Entry::owner) {
             // What is left of the ancestor's blob may now be worth compacting.
             apply.note_change(owner.container())?;
         }
-        replaced.extend(moved);
+        replaced.add(one, moved);
         let entry = Entry {
             first_block: one.first_block,
             blocks: one.blocks,
@@ -146,22 +147,24 @@ fn copy_data(apply: &mut Apply<'_>, fill: &Fill, name: BlobName) -> Result<u32, 
             version: *version,
             pinned_by: None,
         };
-        filled += fill_gaps(apply, fill, &entry)?;
+        filled.extend(fill_gaps(apply, fill, &entry)?);
     }
-    Ok(filled + release(apply, &replaced)?)
+    filled.extend(replaced.release(apply)?);
+    Ok(filled)
 }
 
-/// Puts the parts of `new` where the clone's map has no entry; returns their blocks.
-fn fill_gaps(apply: &mut Apply<'_>, fill: &Fill, new: &Entry) -> Result<u32, StateError> {
+/// Puts the parts of `new` where the clone's map has no entry; returns what they refer to.
+fn fill_gaps(apply: &mut Apply<'_>, fill: &Fill, new: &Entry) -> Result<Vec<Span>, StateError> {
     let container = fill.relocate.container;
     let at = LayerAt::of(container, fill.relocate.layer);
     let entries = map::overlapping(apply.view(), at, new.first_block, new.end())?;
     let taken = entries.iter().map(|old| (old.first_block, old.end()));
-    let (mut next, mut filled) = (new.first_block, 0);
+    let (mut next, mut filled) = (new.first_block, Vec::new());
     for (first, end) in taken.chain([(new.end(), new.end())]) {
         if next < first {
-            map::put_entry(apply, container, at, &new.part(next, first))?;
-            filled += first - next;
+            let part = new.part(next, first);
+            map::put_entry(apply, container, at, &part)?;
+            filled.extend(part.span());
         }
         next = end;
     }

@@ -207,10 +207,10 @@ fn prune_map(
 
 /// Releases the blocks of a removed row. What is left of the blob may now be worth compacting.
 fn release(apply: &mut Apply<'_>, entry: &Entry) -> Result<(), StateError> {
-    if let Some(owner) = entry.owner()
+    if let Some((owner, span)) = entry.owned_span()
         && !active(Mutant::PruneLeaksBlocks)
     {
-        apply.release_blocks(owner, entry.blocks, true)?;
+        apply.release_blocks(owner, &[span], true)?;
         apply.note_change(owner.container())?;
     }
     Ok(())

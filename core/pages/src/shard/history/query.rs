@@ -73,7 +73,19 @@ fn try_answer(view: &dyn View, index: u64, query: &HistoryQuery) -> Result<Histo
             container,
             layer,
             from,
-        } => Ok(relocate::sparse(view, index, *container, *layer, *from)?),
+        } => {
+            let (at, percent) = ((*container, *layer), crate::shard::query::SPARSE_PERCENT);
+            Ok(relocate::sparse(view, index, at, *from, percent)?)
+        }
+        HistoryQuery::SparseBelow {
+            container,
+            layer,
+            from,
+            live_percent,
+        } => {
+            let at = (*container, *layer);
+            Ok(relocate::sparse(view, index, at, *from, *live_percent)?)
+        }
         HistoryQuery::Inherited {
             container,
             chain,

@@ -15,11 +15,10 @@ use hedgerow_protocol::{
 use super::row::{self, DATA_CLASS, HistoryRow};
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
+use crate::shard::garbage::garbage_bytes;
 use crate::shard::map::{self, Entry, LayerAt};
-use crate::shard::query::{SPARSE_STEP_ROWS, is_sparse, view_of};
-use crate::shard::relocate::{
-    apply_once, check_move, is_pinned, move_entries, moved_part, release,
-};
+use crate::shard::query::{SPARSE_STEP_ROWS, view_of};
+use crate::shard::relocate::{Moved, apply_once, check_move, is_pinned, move_entries, moved_part};
 use crate::shard::tables;
 use crate::{StateError, View};
 
@@ -72,9 +71,9 @@ fn page(
 pub(super) fn sparse(
     view: &dyn View,
     index: u64,
-    container: ContainerId,
-    layer: LayerId,
+    (container, layer): (ContainerId, LayerId),
     from: RowPosition,
+    live_percent: u8,
 ) -> Result<HistoryAnswer, StateError> {
     let (rows, mut next) = page(view, LayerAt::of(container, layer), from)?;
     let mut known = BTreeMap::<BlobName, bool>::new();
@@ -86,7 +85,8 @@ pub(super) fn sparse(
         };
         if name.container == container && !known.contains_key(&name) {
             let blob = tables::blob(view, name)?;
-            known.insert(name, blob.as_ref().is_some_and(is_sparse));
+            let garbage = blob.and_then(|blob| garbage_bytes(&blob, live_percent));
+            known.insert(name, garbage.is_some());
         }
         if known.get(&name) != Some(&true) {
             continue;
@@ -137,15 +137,15 @@ pub(super) fn relocate(
     let relocate = &command.relocate;
     let at = LayerAt::of(relocate.container, relocate.layer);
     apply_once(apply, relocate, |apply, name| {
-        let mut replaced = Vec::new();
+        let mut moved = Moved::default();
         for (one, overwritten) in relocate.moves.iter().zip(&command.overwritten) {
             match *overwritten {
                 _ if is_pinned(apply, one.from)? => {}
-                None => replaced.extend(move_entries(apply, relocate, one, name)?),
-                Some(overwriter) => replaced.extend(move_row(apply, at, one, overwriter, name)?),
+                None => moved.add(one, move_entries(apply, relocate, one, name)?),
+                Some(overwriter) => moved.add(one, move_row(apply, at, one, overwriter, name)?),
             }
         }
-        release(apply, &replaced)
+        moved.release(apply)
     })
 }
 

@@ -198,13 +198,13 @@ fn restore(
     at: LayerAt,
     entry: &Entry,
 ) -> Result<(), StateError> {
-    if let Some(owner) = entry.owner() {
-        apply.share_blocks(owner, entry.blocks)?;
+    if let Some((owner, span)) = entry.owned_span() {
+        apply.share_blocks(owner, &[span])?;
     }
     let done = map::overwrite(apply, container, at, entry)?;
-    assert_eq!(done.taken, entry.blocks, "a revert has one sequence");
-    for (owner, blocks) in done.released {
-        apply.release_blocks(owner, blocks, true)?;
+    assert_eq!(done.taken, [*entry], "a revert has one sequence");
+    for (owner, span) in done.released.iter().filter_map(Entry::owned_span) {
+        apply.release_blocks(owner, &[span], true)?;
         apply.note_release(container, owner)?;
     }
     // Every earlier writer is fenced, so only a clone needs the hole: it hides the parent's data.

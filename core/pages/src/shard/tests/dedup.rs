@@ -439,3 +439,36 @@ fn a_blob_that_a_split_moves_is_not_pinned_by_the_old_shard() {
     assert_eq!(refusal, ShardRefusal::Moved { epoch });
     assert_eq!(work::hooks(&shard.state, &mut Vec::new()), Ok(Vec::new()));
 }
+
+#[test]
+fn a_pin_keeps_only_its_grains_and_gets_no_dead_one() {
+    use super::grains::of_first_unit;
+    let mut shard = Shard::ready();
+    shard.count_grains();
+    shard.in_turn(write(1, 0, 64));
+    shard.run(index(1, manifest(1)));
+    shard.run(fence_other(1, 2));
+    shard.in_turn(unmap(2, 0, 8));
+    assert!(!shard.pins(pinning(pin_by(1), DOMAIN, 3)), "not whole");
+    let mut pin = |mask| {
+        let wanted = Box::new(PinBlobs {
+            by: pin_by(1).by,
+            domain: DOMAIN,
+            copies: 3,
+            blobs: vec![blob(1, 1)],
+        });
+        let command = DedupCommand::PinGrains(wanted, vec![of_first_unit(mask)]);
+        match shard.run(ShardCommand::Dedup(command)) {
+            ShardOutcome::PinnedGrains(_, mut pinned) => Some(pinned.pop()?.grains.of_unit(0).0),
+            other => panic!("expected pins, got {other:?}"),
+        }
+    };
+    let granted = [0b001, 0b011, 0b011, 0b100].map(&mut pin);
+    assert_eq!(granted, [None, Some(0b010), Some(0b010), Some(0b110)]);
+    shard.run(commit_of(referring(1)));
+    shard.run(drop_first());
+    assert_eq!((shard.told_live(1), shard.stored()), (Some(0b110), 8192));
+    shard.committed(other_unmap(2, 0, 16));
+    shard.drive();
+    assert!(!shard.is_live(blob(1, 1)));
+}

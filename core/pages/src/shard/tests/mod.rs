@@ -8,6 +8,7 @@ mod compactors;
 mod dedup;
 mod feeds;
 mod fences;
+mod grains;
 mod history;
 mod merges;
 mod model;

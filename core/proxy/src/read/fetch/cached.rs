@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use hedgerow_env::BlobName;
-use hedgerow_protocol::{Digest, MapTarget, UnitRecord};
+use hedgerow_protocol::{Digest, GrainMask, MapTarget, UnitRecord};
 
 use super::assemble::{Plain, Reply};
 use super::{FetchError, Fetcher, Wanted, wanted};
@@ -63,8 +63,8 @@ impl Fetcher {
     /// Those units of `want` that the cache has.
     async fn find(&self, cache: &DiskCache, want: &Wanted) -> Reply {
         let mut reads = Vec::with_capacity(want.units.len());
-        for (unit, digest) in &want.units {
-            reads.push(self.cached_unit(cache, want.blob, *unit, *digest));
+        for (unit, wanted) in &want.units {
+            reads.push(self.cached_unit(cache, want.blob, *unit, *wanted));
         }
         let found = want.units.iter().zip(join_all(reads).await);
         let found =
@@ -82,11 +82,11 @@ impl Fetcher {
         cache: &DiskCache,
         blob: BlobName,
         unit: u16,
-        digest: Digest,
+        (digest, needed): (Digest, GrainMask),
     ) -> Option<Bytes> {
         let open = |record: &UnitRecord, stored| {
             self.keys
-                .open((blob, unit), record, stored, record.digest)
+                .open((blob, unit), record, stored, (record.digest, needed))
                 .ok()
         };
         cache.get((blob, unit, digest), open).await

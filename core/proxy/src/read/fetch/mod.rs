@@ -20,8 +20,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, Env, Instant, NodeId, Phase, StoreId, event};
 use hedgerow_net::{CallOptions, GroupClient, Message, Peer, Rpc, ServiceId};
 use hedgerow_protocol::{
-    Digest, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, MapTarget, PlacementMember,
-    SERVICE_HBLOCK, UnitEncoding, decode, encode,
+    Digest, GrainMask, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, MapTarget,
+    PlacementMember, SERVICE_HBLOCK, decode, encode,
 };
 
 use self::assemble::{Plain, Reply, assemble};
@@ -33,6 +33,7 @@ use crate::metrics::Trace;
 use crate::read::hedge::{EarlyHedges, HedgeDelay, SizeClass};
 use crate::read::nearest::Nearest;
 use crate::read::suspects::{Lacking, suspects};
+use crate::unit::{UnitError, is_stored_plain};
 
 /// How long peers are asked for a newer shard table and topology.
 pub(crate) const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -53,7 +54,7 @@ pub(crate) enum FetchError {
     NoIntactCopy(BlobName),
 }
 
-/// The plain bytes of units, by (blob, unit).
+/// The plain bytes of units, by (blob, unit). Grains that no extent named may be zeros.
 pub(crate) type Units = BTreeMap<(BlobName, u16), Bytes>;
 
 /// Since when each blob that one read's fresh look-ups name has had no intact copy.
@@ -288,7 +289,7 @@ impl Fetcher {
                 *error = FetchError::Unreachable;
                 event!(self.env, Debug, "proxy", "{name}: no answer from {store}");
             }
-            Fetched::Missing | Fetched::Damaged | Fetched::Units(_) => {}
+            Fetched::Missing | Fetched::Trimmed | Fetched::Damaged | Fetched::Units(_) => {}
         }
     }
 
@@ -348,14 +349,15 @@ impl Fetcher {
         };
         let mut at = 0;
         let mut decoded = Vec::with_capacity(records.len());
-        for ((unit, digest), record) in wanted.iter().zip(&records) {
+        for ((unit, wanted), record) in wanted.iter().zip(&records) {
             let end = at + record.stored_bytes as usize;
             if end > reply.payload.len() {
                 return Fetched::Nothing;
             }
             let stored = reply.payload.slice(at..end);
-            match self.keys.open((name, *unit), record, stored, *digest) {
-                Ok(_) if record.encoding == UnitEncoding::Plain && !self.keys.is_sealing() => {
+            match self.keys.open((name, *unit), record, stored, *wanted) {
+                Err(UnitError::Trimmed) => return Fetched::Trimmed,
+                Ok(_) if is_stored_plain(record) && !self.keys.is_sealing() => {
                     decoded.push((*unit, Plain::Stored(at..end)));
                 }
                 Ok(plain) => decoded.push((*unit, Plain::Decompressed(plain))),
@@ -433,6 +435,8 @@ enum Fetched {
     Units(Reply),
     /// It does not have the blob.
     Missing,
+    /// It has dropped a grain as dead: the extents are out of date.
+    Trimmed,
     /// Its copy is damaged.
     Damaged,
     /// No answer, or none that says anything about its copy.
@@ -442,8 +446,8 @@ enum Fetched {
 /// What is wanted of one blob.
 struct Wanted {
     blob: BlobName,
-    /// Ascending.
-    units: Vec<(u16, Digest)>,
+    /// Ascending, each with its digest and the grains that are needed.
+    units: Vec<(u16, (Digest, GrainMask))>,
     blocks: u32,
     missing: BTreeSet<StoreId>,
     hedges_early: bool,
@@ -461,7 +465,10 @@ fn wanted(extents: &[KnownExtent], hedges_early: bool) -> Vec<Wanted> {
     let mut wanted: Vec<Wanted> = Vec::with_capacity(1);
     for extent in extents {
         let MapTarget::Data {
-            blob, unit, digest, ..
+            blob,
+            unit,
+            unit_offset_blocks,
+            digest,
         } = extent.target
         else {
             continue;
@@ -480,8 +487,13 @@ fn wanted(extents: &[KnownExtent], hedges_early: bool) -> Vec<Wanted> {
             at
         });
         let want = &mut wanted[at];
-        if let Err(at) = want.units.binary_search_by_key(&unit, |(unit, _)| *unit) {
-            want.units.insert(at, (unit, digest));
+        let grains = GrainMask::of_blocks(unit_offset_blocks.into(), extent.blocks);
+        match want.units.binary_search_by_key(&unit, |(unit, _)| *unit) {
+            Ok(at) => {
+                let (_, (_, needed)) = &mut want.units[at];
+                *needed = needed.with(grains);
+            }
+            Err(at) => want.units.insert(at, (unit, (digest, grains))),
         }
         want.blocks += extent.blocks;
         want.missing

@@ -1,0 +1,165 @@
+//! The cleaner: copies what lives in the emptiest segment to the open one, without its dead grains.
+//!
+//! Invariants: bytes are verified before they are copied; an index entry moves only if it is still where
+//! the copy was read; a segment is removed only after the journal has noted its copies; an entry that
+//! cannot be read is as damaged as one that reads wrong.
+//! Does not: need anything but its own pool. It runs in the worker's rounds (`maintenance`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use hedgerow_env::{DiskError, Phase};
+
+use crate::blocking_file::Io;
+use crate::codec::{narrow, wide};
+use crate::extent::{FetchError, Meta, Place, chunks_match};
+use crate::index::{Garbage, Index, Location};
+use crate::maintenance::{
+    await_note, batch_limits, kill_doomed, lose_and_tell, note_progress, referenced, spill_index,
+};
+use crate::room::WriteClass;
+use crate::store::Inner;
+
+/// A live entry of the segment that is being cleaned.
+type Live = (Location, Place, Arc<Meta>);
+
+/// How short of free space a pool is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Shortage {
+    None,
+    /// Writers are paced.
+    Low,
+    /// They are about to stop.
+    Acute,
+}
+
+fn shortage(inner: &Inner) -> Shortage {
+    let (room, wanted) = (inner.room(), &inner.admission.wanted_bytes);
+    let free = room.free(WriteClass::Client);
+    if free < wanted.load(Ordering::Relaxed).max(room.low_water() / 4) {
+        return Shortage::Acute;
+    }
+    wanted.store(0, Ordering::Relaxed);
+    match free < room.low_water() {
+        true => Shortage::Low,
+        false => Shortage::None,
+    }
+}
+
+/// Cleans up to `segments` segments, and asks for another round if more are worth it.
+pub(crate) async fn clean(inner: &Inner, segments: u64) -> Result<(), DiskError> {
+    let (config, mut emptied, mut kept) = (&inner.config.extent, 0, BTreeSet::new());
+    loop {
+        let shortage = shortage(inner);
+        let dead_percent = match shortage {
+            Shortage::None => config.compact_dead_percent,
+            Shortage::Low => config.compact_dead_percent_when_full,
+            Shortage::Acute => 1,
+        };
+        let victim = inner.extents.to_compact(dead_percent, &kept);
+        inner.capacity().is_stuck = victim.is_none() && shortage == Shortage::Acute;
+        let Some(segment) = victim else {
+            return Ok(());
+        };
+        if emptied >= segments || emptied > 0 && inner.is_flush_due(&inner.index()) {
+            inner.work.notify_one();
+            return Ok(());
+        }
+        let before = inner.extents.progress();
+        let cleaned = clean_segment(inner, segment).await;
+        if inner.extents.progress() != before {
+            await_note(inner).await?;
+        }
+        kill_doomed(inner);
+        inner.extents.remove_dead().await?;
+        inner.admission.copied_bytes.store(0, Ordering::Relaxed);
+        cleaned?;
+        // Damaged entries keep it until they are repaired, which may be never: the others do not wait for
+        // that. So do, until a later round, those that nothing refers to and that are not dead yet.
+        emptied += u64::from(!inner.extents.has_live_entries(segment));
+        kept.insert(segment);
+    }
+}
+
+async fn clean_segment(inner: &Inner, segment: u64) -> Result<(), DiskError> {
+    let _phase = inner.env.phase(Phase::Compaction);
+    let Some(live) = inner.index.live_entries(segment).await else {
+        return Ok(());
+    };
+    let (bytes_max, count_max) = batch_limits(inner);
+    let mut batch: Vec<Live> = Vec::new();
+    for (ordinal, name) in live {
+        let Some(entry) = referenced(inner, segment, ordinal, name).await else {
+            continue;
+        };
+        let end = entry.1.offset + u64::from(entry.1.bytes);
+        // The names of a segment with a damaged footer come in any order.
+        let is_beyond = |first: &Live| !(1..=bytes_max).contains(&end.wrapping_sub(first.1.offset));
+        if batch.len() >= count_max || batch.first().is_some_and(is_beyond) {
+            move_batch(inner, std::mem::take(&mut batch)).await?;
+        }
+        batch.push(entry);
+    }
+    move_batch(inner, batch).await
+}
+
+/// The payloads of `batch`, from one sequential read; `None` where that does not show them intact.
+async fn read_together(inner: &Inner, batch: &[Live]) -> Vec<Option<Bytes>> {
+    let places = || batch.iter().map(|(_, place, _)| *place);
+    let Some(first) = places().min() else {
+        return Vec::new();
+    };
+    let ends = places().map(|place| place.offset + u64::from(place.bytes));
+    let span = first.offset..ends.max().unwrap_or(first.offset);
+    let read = inner.extents.read_span(first.segment, span).await;
+    let payload = |(_, place, meta): &Live| {
+        let start = narrow(place.offset - first.offset) + meta.encoded_bytes();
+        let end = start + narrow(meta.payload_bytes.into());
+        let payload = read
+            .as_ref()
+            .filter(|read| end <= read.len())?
+            .slice(start..end);
+        chunks_match(&payload, &meta.sums).then_some(payload)
+    };
+    batch.iter().map(payload).collect()
+}
+
+async fn move_batch(inner: &Inner, batch: Vec<Live>) -> Result<(), DiskError> {
+    let (mut moves, mut outgoing) = (Vec::new(), Vec::new());
+    let payloads = read_together(inner, &batch).await;
+    for ((from, place, meta), payload) in batch.into_iter().zip(payloads) {
+        let length = narrow(meta.payload_bytes.into());
+        let read = match payload {
+            Some(payload) => Ok(payload),
+            None => inner.extents.read(place, &meta, 0, length).await,
+        };
+        match read {
+            Ok(payload) => {
+                let (moving, copy) = inner.begin_move(&meta, from, payload);
+                moves.push(moving);
+                outgoing.push(copy);
+            }
+            Err(FetchError::Moved) => {}
+            // A sector that cannot be read must not stop the pool, at every start anew: other
+            // members have the blob.
+            Err(FetchError::Damaged | FetchError::Disk(_)) => {
+                lose_and_tell(inner, &meta, Location::Extent(place)).await;
+            }
+        }
+    }
+    let copied = outgoing.iter().map(|copy| wide(copy.payload.len())).sum();
+    (inner.admission.copied_bytes).fetch_add(copied, Ordering::Relaxed);
+    let (places, appended) = inner.extents.append(&outgoing).await;
+    note_progress(inner);
+    for ((moving, to), copy) in moves.iter().zip(places).zip(outgoing) {
+        let name = copy.meta.name;
+        let switch = |index: &mut Index| inner.end_move(index, moving, copy.meta, to);
+        let garbage = inner.index.with(name, Io::Async, switch).await;
+        // An index that cannot be read keeps the blob where it is.
+        inner.discard(garbage.unwrap_or(Some(Garbage::Extent(to))));
+    }
+    appended?;
+    spill_index(inner).await
+}

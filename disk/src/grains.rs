@@ -1,0 +1,183 @@
+//! Dead parts of live blobs: how a pool learns of them, and leaves them behind when it copies a blob.
+//!
+//! A blob whose header is a [`BlobHeader`] has *grains*. A trim marks some as dead, in the memtable or in
+//! the segment. Flush and cleaner then write an ordinary entry with another header and a shorter payload.
+//!
+//! Invariants: a blob keeps its name, its origin and the bytes of every grain that no trim called dead; a
+//! trim that arrives during a copy passes to the new entry; no entry has grain numbers before the
+//! superblock keeps older builds out.
+//! Does not: make a trim durable before it returns. The owner repeats those that a crash has lost.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BlobName, DiskError};
+use hedgerow_protocol::{BlobHeader, GrainSet, LEVEL_GRAINS, decode, encode};
+
+use crate::blocking_file::Io;
+use crate::codec::word;
+use crate::extent::{Meta, Outgoing, Place, chunk_sums};
+use crate::index::{Entry, Garbage, Index, Location};
+use crate::store::{Inner, Store, StoreError};
+
+/// The header of a blob that has grains.
+fn header_of(meta: &Meta) -> Option<BlobHeader> {
+    let header: BlobHeader = decode(&meta.header).ok()?;
+    (header.payload_bytes() == u64::from(meta.payload_bytes)).then_some(header)
+}
+
+fn sizes(header: &BlobHeader) -> Vec<u32> {
+    let grains = header.stored_grains();
+    grains.map(|(_, grain)| word(grain.bytes.len())).collect()
+}
+
+/// The stored bytes of each grain of a blob.
+pub(crate) fn grain_sizes(meta: &Meta) -> Vec<u32> {
+    header_of(meta).as_ref().map(sizes).unwrap_or_default()
+}
+
+/// A blob on its way to the open segment.
+pub(crate) struct Moving {
+    from: Location,
+    /// Of its grains at `from`.
+    sizes: Vec<u32>,
+    /// Those of them that the copy lacks.
+    dropped: Vec<bool>,
+}
+
+impl Store {
+    /// Lets blobs that reach a segment from now on lose grains. No build below feature level 12 opens the
+    /// pool afterwards.
+    ///
+    /// # Errors
+    /// [`StoreError::Stopped`]: the superblock could not be written, which stops the pool.
+    pub async fn enable_trims(&self) -> Result<(), StoreError> {
+        let (inner, level) = (&self.inner, u32::from(LEVEL_GRAINS));
+        if inner.extents.numbers_grains() {
+            return Ok(());
+        }
+        let raise = move |content: &mut crate::SuperblockContent| {
+            content.feature_level = content.feature_level.max(level);
+        };
+        if let Err(error) = inner.superblock.update(raise).await {
+            inner.journal.stop(&error.to_string());
+            return Err(inner.journal.stopped().await.into());
+        }
+        inner.extents.number_grains();
+        Ok(())
+    }
+
+    /// Only the grains `live` of a blob are still needed, if it is here. The others can be read until it is
+    /// copied. It has no effect before [`Store::enable_trims`], or if it would leave nothing.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub async fn trim_blob(&self, name: BlobName, live: &GrainSet) -> Result<(), DiskError> {
+        let inner = &self.inner;
+        let trim = |index: &mut Index| {
+            let entry = index.get(name).filter(|_| inner.extents.numbers_grains())?;
+            let header = header_of(&entry.meta)?;
+            let grains = header.stored_grains();
+            let dead = grains.map(|(unit, grain)| !live.of_unit(unit).intersects(grain.mask));
+            let dead: Vec<bool> = dead.collect();
+            (dead.contains(&true) && dead.contains(&false)).then_some(())?;
+            match entry.location {
+                Location::Journal => {
+                    index.trim_unflushed(entry.meta.origin, &sizes(&header), &dead)
+                }
+                other => inner.extents.trim(other.place()?, &sizes(&header), &dead),
+            }
+            Some(())
+        };
+        inner.index.with(name, Io::Async, trim).await.map(drop)
+    }
+}
+
+impl Inner {
+    /// The blob `name` is about to be deleted or replaced. The caller holds the index.
+    pub(crate) fn forget_trims(&self, index: &Index, name: BlobName) {
+        if let Some(Entry { meta, location }) = index.get(name)
+            && let Some(place) = location.place().filter(|place| place.first_grain > 0)
+        {
+            self.extents.take_trims(place, &grain_sizes(&meta));
+        }
+    }
+
+    /// What is to be written of a blob at `from`, whose verified bytes are `payload`.
+    pub(crate) fn begin_move(
+        &self,
+        meta: &Meta,
+        from: Location,
+        payload: Bytes,
+    ) -> (Moving, Outgoing) {
+        let header = self.extents.numbers_grains().then(|| header_of(meta));
+        let header = header.flatten();
+        let sizes = header.as_ref().map(sizes).unwrap_or_default();
+        let mut dropped = match from.place() {
+            Some(place) => self.extents.trimmed(place, sizes.len()),
+            None => self.index().unflushed_trims(meta.origin, sizes.len()),
+        };
+        let shrinks = header.filter(|_| dropped.contains(&true) && dropped.contains(&false));
+        let outgoing = match shrinks.and_then(|header| header.trim(&payload, &dropped)) {
+            Some((header, payload)) => Outgoing {
+                meta: Meta {
+                    header: encode(&header),
+                    sums: chunk_sums(&payload),
+                    payload_bytes: word(payload.len()),
+                    ..*meta
+                },
+                grains: dropped.iter().filter(|is_dropped| !**is_dropped).count(),
+                payload: payload.into(),
+            },
+            None => {
+                dropped.fill(false);
+                Outgoing {
+                    meta: meta.clone(),
+                    grains: sizes.len(),
+                    payload,
+                }
+            }
+        };
+        let moving = Moving {
+            from,
+            sizes,
+            dropped,
+        };
+        (moving, outgoing)
+    }
+
+    /// Switches the index to the copy `meta` at `to`, unless the blob has changed. The caller holds it.
+    pub(crate) fn end_move(
+        &self,
+        index: &mut Index,
+        moving: &Moving,
+        meta: Meta,
+        to: Place,
+    ) -> Option<Garbage> {
+        let (name, origin, count) = (meta.name, meta.origin, moving.sizes.len());
+        let unflushed = index.unflushed_trims(origin, count);
+        let garbage = index.relocate(name, origin, moving.from, Location::Extent(to));
+        if garbage == Some(Garbage::Extent(to)) {
+            return garbage;
+        }
+        if moving.dropped.contains(&true) {
+            index.set_meta(Arc::new(meta));
+        }
+        let dead = match moving.from.place() {
+            Some(from) => self.extents.take_trims(from, &moving.sizes),
+            None => unflushed,
+        };
+        let grains = moving.sizes.iter().zip(dead).zip(&moving.dropped);
+        let kept = grains.filter(|(_, dropped)| !**dropped || active(Mutant::TrimMarksShifted));
+        let (sizes, dead): (Vec<u32>, Vec<bool>) = kept.map(|(grain, _)| grain).unzip();
+        if dead.contains(&true) {
+            self.extents.trim(to, &sizes, &dead);
+        }
+        garbage
+    }
+}
+
+#[cfg(test)]
+#[path = "grains_tests.rs"]
+mod tests;

@@ -1,0 +1,223 @@
+//! Blobs lose their dead grains, and keep the others through flushes, cleaning and crashes.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use hedgerow_env::{Env, LayerId, Random, Sequence, WriterId};
+use hedgerow_protocol::{Digest, GrainMask, UnitEncoding, UnitRecord, Version};
+
+use super::*;
+use crate::store::tests::{config, name, open};
+use crate::testing::World;
+use crate::{StoreConfig, WriteClass};
+
+const GRAINS: u32 = 8;
+const ALL: u16 = (1 << GRAINS) - 1;
+const GRAIN: usize = 4096;
+
+/// The live grains of each blob that was acknowledged.
+type Live = BTreeMap<u64, u16>;
+
+fn payload(sequence: u64) -> Bytes {
+    let mut bytes = vec![0; GRAINS as usize * GRAIN];
+    Random::from_seed(sequence).fill(&mut bytes);
+    bytes.into()
+}
+
+fn header(sequence: u64) -> BlobHeader {
+    let (absent, bytes) = (GrainMask::NONE, GRAINS * 4096);
+    let mut unit = UnitRecord {
+        logical_bytes: bytes,
+        stored_bytes: bytes,
+        encoding: UnitEncoding::Grains { absent },
+        digest: Digest(0),
+    };
+    unit.digest = unit.digest_of(&payload(sequence));
+    BlobHeader {
+        name: name(sequence),
+        layer: LayerId(1),
+        first_block: 0,
+        version: Version {
+            writer: WriterId(3),
+            sequence: Sequence(sequence),
+        },
+        units: vec![unit],
+        key: 0,
+        moved: Vec::new(),
+    }
+}
+
+/// False if live data leaves it no room.
+async fn put(env: &Env, store: &Store, sequence: u64) -> bool {
+    let (header, payload) = (encode(&header(sequence)), payload(sequence));
+    loop {
+        match store.admit(WriteClass::Client, payload.len() as u64).await {
+            Err(StoreError::Full) => return false,
+            admitted => admitted.unwrap(),
+        }
+        match store.put_blob(name(sequence), header.clone(), payload.clone()) {
+            Ok(receipt) => return receipt.durable().await.is_ok(),
+            Err(StoreError::Busy | StoreError::Full) => env.sleep(Duration::from_millis(5)).await,
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+async fn keep(store: &Store, sequence: u64, grains: u16) {
+    if grains == 0 {
+        let deleted = store.delete_blob(name(sequence)).unwrap();
+        return deleted.durable().await.unwrap();
+    }
+    let mut live = GrainSet::default();
+    live.add(0, GrainMask(grains));
+    store.trim_blob(name(sequence), &live).await.unwrap();
+}
+
+/// Requires the `grains`, and the blob's first digest. Returns the stored bytes.
+async fn check(store: &Store, sequence: u64, grains: u16) -> usize {
+    let whole = |encoded: &[u8]| {
+        let header: BlobHeader = decode(encoded).unwrap();
+        Vec::from_iter(std::iter::once(0..header.units[0].stored_bytes as usize))
+    };
+    let (encoded, parts) = store.read_ranges(name(sequence), &whole).await.unwrap();
+    let (unit, expected) = (
+        decode::<BlobHeader>(&encoded).unwrap().units[0],
+        payload(sequence),
+    );
+    assert!(
+        unit.holds(GrainMask(grains)),
+        "blob {sequence} needs {grains:#b}: {unit:?}"
+    );
+    assert_eq!(unit.digest_of(&parts[0]), header(sequence).units[0].digest);
+    for grain in unit.stored_grains() {
+        let plain = unit.plain_range(grain.mask.0.trailing_zeros());
+        assert!(parts[0][grain.bytes] == expected[plain], "blob {sequence}");
+    }
+    parts[0].len()
+}
+
+/// Takes one grain of a random blob out of `live`, and returns what is left of that blob.
+fn overwrite_one(live: &mut Live, random: &mut Random) -> (u64, u16) {
+    loop {
+        let (sequence, grains) = live.iter().nth(random.index(live.len())).unwrap();
+        let (sequence, left) = (*sequence, grains & !(1 << random.below(GRAINS.into())));
+        if left != *grains {
+            live.insert(sequence, left);
+            live.retain(|_, grains| *grains != 0);
+            return (sequence, left);
+        }
+    }
+}
+
+#[test]
+fn dead_grains_are_dropped_by_the_flush_and_by_the_cleaner() {
+    let world = World::new(1);
+    let env = world.env();
+    world.run(async move {
+        let (store, _) = open(&env).await;
+        store.enable_trims().await.unwrap();
+        assert!(put(&env, &store, 1).await);
+        keep(&store, 1, 0b0110_0110).await;
+        store.flush().await.unwrap();
+        assert_eq!(check(&store, 1, 0b0110_0110).await, 4 * GRAIN + 4 * 8);
+        for sequence in 2..40 {
+            assert!(put(&env, &store, sequence).await);
+        }
+        store.flush().await.unwrap();
+        let before = store.usage();
+        for sequence in 1..40 {
+            keep(&store, sequence, 0b100).await;
+        }
+        assert!(store.space().live_bytes < 40 * GRAIN as u64);
+        for _ in 0..20 {
+            store.flush().await.unwrap();
+        }
+        assert!(store.usage().used < before.used - before.live / 2);
+        assert_eq!(check(&store, 1, 0b100).await, GRAIN + 7 * 8);
+    });
+}
+
+#[test]
+fn a_pool_that_is_four_fifths_live_is_overwritten_three_times_and_refuses_only_when_full() {
+    let world = World::new(2);
+    let env = world.env();
+    world.run(async move {
+        let config = StoreConfig {
+            capacity_bytes: Some(6 << 20),
+            ..config()
+        };
+        let (store, _) = Store::open(&env, "pool", config).await.unwrap();
+        store.enable_trims().await.unwrap();
+        let blobs = store.space().available_bytes * 4 / 5 / (u64::from(GRAINS) * 4096);
+        let (mut live, mut random) = (Live::new(), Random::from_seed(2));
+        for sequence in 1..=4 * blobs {
+            assert!(put(&env, &store, sequence).await, "{:?}", store.space());
+            live.insert(sequence, ALL);
+            for _ in 0..GRAINS * u32::from(sequence > blobs) {
+                let (sequence, left) = overwrite_one(&mut live, &mut random);
+                keep(&store, sequence, left).await;
+            }
+            assert!(store.usage().used <= 6 << 20);
+        }
+        let mut more = 0;
+        while put(&env, &store, 4 * blobs + more + 1).await {
+            more += 1;
+        }
+        assert!(
+            (blobs / 8..=blobs / 4).contains(&more),
+            "{more} beside {blobs}"
+        );
+        for (sequence, grains) in live {
+            check(&store, sequence, grains).await;
+        }
+    });
+}
+
+/// Puts blobs while another task lets their grains die, also in the middle of a copy.
+async fn churn(env: Env, seed: u64, live: Arc<Mutex<Live>>) {
+    let (store, _) = open(&env).await;
+    store.enable_trims().await.unwrap();
+    let writing = async {
+        for step in 0..60 {
+            let sequence = seed << 8 | step;
+            assert!(put(&env, &store, sequence).await);
+            live.lock().unwrap().insert(sequence, ALL);
+            store.flush().await.unwrap();
+        }
+    };
+    let trimming = async {
+        let mut random = Random::from_seed(seed);
+        loop {
+            let next = Some(&mut *live.lock().unwrap())
+                .filter(|live| live.len() > 12)
+                .map(|live| overwrite_one(live, &mut random));
+            if let Some((sequence, left)) = next {
+                keep(&store, sequence, left).await;
+            }
+            env.sleep(Duration::from_micros(random.below(400))).await;
+        }
+    };
+    futures_util::future::select(std::pin::pin!(writing), std::pin::pin!(trimming)).await;
+}
+
+#[test]
+fn a_crash_at_any_call_and_a_trim_during_a_copy_keep_every_live_grain() {
+    for seed in 0..24 {
+        let (world, live) = (World::new(seed), Arc::<Mutex<Live>>::default());
+        for round in 0..3 {
+            world.disk().crash_in((seed * 67 + round * 311) % 1500 + 60);
+            world.run_or_crash(churn(world.env(), seed * 4 + round + 1, Arc::clone(&live)));
+            world.power_cut();
+            let (env, live) = (world.env(), live.lock().unwrap().clone());
+            world.run(async move {
+                let (store, recovery) = open(&env).await;
+                assert!(recovery.damaged_blobs.is_empty(), "seed {seed}");
+                for (sequence, grains) in live {
+                    check(&store, sequence, grains).await;
+                }
+            });
+            world.power_cut();
+        }
+    }
+}
