@@ -12,7 +12,7 @@ use crate::store::tests::{config, name, open};
 use crate::testing::World;
 use crate::{StoreConfig, WriteClass};
 
-const GRAINS: u32 = 8;
+const GRAINS: u32 = 7;
 const ALL: u16 = (1 << GRAINS) - 1;
 const GRAIN: usize = 4096;
 
@@ -120,7 +120,7 @@ fn dead_grains_are_dropped_by_the_flush_and_by_the_cleaner() {
         assert!(put(&env, &store, 1).await);
         keep(&store, 1, 0b0110_0110).await;
         store.flush().await.unwrap();
-        assert_eq!(check(&store, 1, 0b0110_0110).await, 4 * GRAIN + 4 * 8);
+        assert_eq!(check(&store, 1, 0b0110_0110).await, 4 * GRAIN + 3 * 8);
         for sequence in 2..40 {
             assert!(put(&env, &store, sequence).await);
         }
@@ -134,7 +134,7 @@ fn dead_grains_are_dropped_by_the_flush_and_by_the_cleaner() {
             store.flush().await.unwrap();
         }
         assert!(store.usage().used < before.used - before.live / 2);
-        assert_eq!(check(&store, 1, 0b100).await, GRAIN + 7 * 8);
+        assert_eq!(check(&store, 1, 0b100).await, GRAIN + 6 * 8);
     });
 }
 

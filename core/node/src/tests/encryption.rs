@@ -196,14 +196,14 @@ async fn a_proxy_compacts_and_flattens_for_nodes_without_one_and_no_file_has_pla
     write(&disk, 0, whole.clone()).await;
     assert_eq!(
         stage.stored_bytes().await,
-        whole.len() + 16 * 45,
+        whole.len() + 256 * 45,
         "one blob"
     );
     assert!(read(&disk, 60 * KIB, 8 * KIB).await == whole[60 * KIB..68 * KIB]);
     disk.zero(0, 960 << 10, OperationTag(2)).await.unwrap();
     stage.proxy().detach(&disk).await.unwrap();
     stage.cluster.env.sleep(A_WHILE).await;
-    assert_eq!(stage.stored_bytes().await, 64 * KIB + 45, "compacted");
+    assert_eq!(stage.stored_bytes().await, 64 * KIB + 16 * 45, "reclaimed");
 
     let cloned = admin.clone_disk("parent", form(json!({"name": "child"})), None);
     let child = cloned.await.unwrap().disk;

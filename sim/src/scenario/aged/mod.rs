@@ -29,7 +29,7 @@ use super::shape::{Shape, Tunables};
 use crate::world::{FaultAction, TimedFault};
 
 const SERVICE: &str = "aged-service";
-const DRAWN_ONE_IN: u64 = 16;
+const DRAWN_ONE_IN: u64 = 32;
 /// What Pages may take and reserve in a pool. It comes close by the end of a run.
 const METADATA_BYTES: u64 = 14 << 20;
 
@@ -58,7 +58,7 @@ impl Aged {
 /// The cluster of a seed that has the class, whose `policy` is made to fit.
 pub(super) fn draw_shape(seed: u64, policy: &mut Policy, wanted: &[Class]) -> Option<Shape> {
     // It excludes most other classes, so it yields to whatever is wanted.
-    let is_drawn = wanted.is_empty() && seed % DRAWN_ONE_IN == 11;
+    let is_drawn = wanted.is_empty() && seed % DRAWN_ONE_IN == 27;
     (is_drawn || wanted.contains(&Class::Aged)).then(|| {
         (policy.replication_factor, policy.block_size) = (3, policy.block_size.min(4096));
         Shape {

@@ -132,6 +132,13 @@ impl Workload {
         rooms.min()
     }
 
+    /// What takes the space of each pool that runs.
+    pub(super) fn spaces(&self) -> Vec<hedgerow_protocol::PoolSpace> {
+        let nodes = self.cluster.nodes().into_iter();
+        let stores = nodes.flat_map(|(_, node)| node.stores());
+        stores.map(|store| store.space()).collect()
+    }
+
     /// What the plan's own clients may keep.
     fn first_disk_bytes(&self) -> u64 {
         let plan = self.cluster.plan();

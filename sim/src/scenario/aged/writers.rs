@@ -152,7 +152,10 @@ async fn change(workload: &Workload, blocks: Range<u64>, tag: u64) -> bool {
             (Some(Err(IoError::NoRoom { .. })), Some((live, room))) if !workload.has_faults() => {
                 let since_ns = *refused_since_ns.get_or_insert(world.now_ns());
                 if world.now_ns() >= since_ns + nanoseconds(SPACE_TIMEOUT) {
-                    let text = format!("no space, with {live} bytes live in a room of {room}");
+                    let text = format!(
+                        "no space, with {live} bytes live in a room of {room}: {:?}",
+                        workload.spaces()
+                    );
                     workload.fail("space", text);
                     return false;
                 }

@@ -27,9 +27,12 @@ async fn a_server_exports_the_configured_shares_and_names_their_clients() {
     let root = client.mount("/home").await.unwrap();
     assert_eq!(client.statistics(root).await.unwrap().total_bytes, 64 * MIB);
     // The reply to a change comes after every server has heard of it.
-    resize(&admin, "home", 128 * MIB).await.unwrap();
+    resize(&admin, "home", 96 * MIB).await.unwrap();
     let resized = client.statistics(root).await.unwrap();
-    assert_eq!(resized.total_bytes, 128 * MIB);
+    assert_eq!(resized.total_bytes, 96 * MIB);
+    resize(&admin, "home", 1024 * MIB).await.unwrap();
+    let free_bytes = client.statistics(root).await.unwrap().free_bytes;
+    assert!((96 * MIB..128 * MIB).contains(&free_bytes), "a pool's room");
     let clients = admin.show_disk("home").await.unwrap().clients;
     assert_eq!(clients.unwrap().len(), 1);
     let mounted = admin.delete_unattached_disk(&home).await;

@@ -47,7 +47,7 @@ async fn a_clone_has_its_parents_files_size_and_exports_also_once_it_is_flattene
     let clone = |spec| admin.clone_disk("home", form(spec), None);
     let small = clone(json!({"name": "copy", "size_bytes": MIB})).await;
     assert_eq!(code(small), ErrorCode::Invalid);
-    let copy = clone(json!({"name": "copy", "size_bytes": 128 * MIB}));
+    let copy = clone(json!({"name": "copy", "size_bytes": 96 * MIB}));
     let copy = copy.await.unwrap();
     assert_eq!(copy.access.exports[0].clients, "10.0.0.0/8");
     let frozen = json!({"name": "frozen", "snapshot": "s", "read_only": true});
@@ -57,7 +57,7 @@ async fn a_clone_has_its_parents_files_size_and_exports_also_once_it_is_flattene
     mount.write("a", "own").await;
     parent.write("b", "new").await;
     assert_eq!(parent.read("a").await, "old");
-    assert_eq!(mount.total_bytes().await, 128 * MIB);
+    assert_eq!(mount.total_bytes().await, 96 * MIB);
     let frozen = Mount::of(&n1, "frozen").await;
     assert_eq!(frozen.read("b").await, "old");
     assert_eq!(

@@ -230,7 +230,7 @@ async fn a_deleted_disk_is_compacted_down_to_what_its_clone_sees() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_blob_is_compacted_although_a_reverted_clone_refers_to_it() {
+async fn dead_grains_are_freed_although_a_reverted_clone_refers_to_their_blob() {
     let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
     let client = n1.admin();
     let disk = uncompressed(&client, "disk").await;
@@ -251,8 +251,8 @@ async fn a_blob_is_compacted_although_a_reverted_clone_refers_to_it() {
 
     client.delete_disk(&disk).await.unwrap();
     cluster.env.sleep(A_WHILE).await;
-    // Two blocks for the parent's snapshot, two for the clone's rows, and the clone's own.
-    assert_eq!(stored_bytes(&n1).await, 5 * BLOCK);
+    // Two blocks for the parent's snapshot and the clone's rows, and the clone's own.
+    assert_eq!(stored_bytes(&n1).await, 3 * BLOCK);
     assert_eq!(host.read(0, 3).await, [1, 8, 0]);
     assert_eq!(read(&client, &second, 0, 3).await, [1, 2, 0]);
 }
