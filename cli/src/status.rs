@@ -88,6 +88,10 @@ fn totals(status: &ClusterStatus) -> String {
         ("capacity", ByteCount(status.capacity_bytes).to_string()),
         ("used", used),
         ("available", size(status.available_bytes)),
+        (
+            "snapshots (one copy)",
+            size(status.savings.and_then(|savings| savings.snapshot_bytes)),
+        ),
         ("saved (one copy)", saved.unwrap_or("unknown".into())),
     ]);
     if !status.silent_groups.is_empty() {

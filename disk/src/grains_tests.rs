@@ -174,6 +174,34 @@ fn a_pool_that_is_four_fifths_live_is_overwritten_three_times_and_refuses_only_w
     });
 }
 
+#[test]
+fn the_trims_of_a_blob_whose_deletion_is_replayed_count_once() {
+    let world = World::new(3);
+    let env = world.env();
+    let dead = world.run(async move {
+        let (store, _) = open(&env).await;
+        store.enable_trims().await.unwrap();
+        for sequence in 1..9 {
+            assert!(put(&env, &store, sequence).await);
+        }
+        store.flush().await.unwrap();
+        keep(&store, 1, 1).await;
+        store.flush().await.unwrap();
+        keep(&store, 1, 0).await;
+        store.usage().dead
+    });
+    world.power_cut();
+    let env = world.env();
+    world.run(async move {
+        let found = open(&env).await.0.usage().dead;
+        let blob = u64::from(GRAINS) * 4096;
+        assert!(
+            (blob..blob + 8192).contains(&found),
+            "{found}, {dead} before"
+        );
+    });
+}
+
 /// Puts blobs while another task lets their grains die, also in the middle of a copy.
 async fn churn(env: Env, seed: u64, live: Arc<Mutex<Live>>) {
     let (store, _) = open(&env).await;

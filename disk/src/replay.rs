@@ -15,7 +15,8 @@ use hedgerow_env::{BlobName, DiskError, Env};
 
 use crate::blob_record::{DELETE, PUT, decode_put, name_of};
 use crate::blocking_file::Io;
-use crate::extent::{Extents, Found, Listing, Meta, Progress};
+use crate::extent::{Extents, Found, Listing, Meta, Place, Progress};
+use crate::grains::grain_sizes;
 use crate::incarnation::Tombstones;
 use crate::index::{DiskIndex, Garbage, Index, Location};
 use crate::journal::{DamagedRange, Position, RecoveredRecord, StreamTag};
@@ -25,6 +26,8 @@ use crate::progress_log::ProgressLog;
 #[derive(Default)]
 pub(crate) struct Replay {
     pub(crate) garbage: Vec<Garbage>,
+    /// The sizes of the grains of those extent entries among it that may have trims.
+    pub(crate) trimmed: Vec<(Place, Vec<u32>)>,
     pub(crate) tombstones: Tombstones,
     lost: BTreeSet<BlobName>,
     /// A deletion is known from the second copy of its header only.
@@ -88,12 +91,30 @@ impl Replay {
             self.has_copies |= same;
             present.meta.origin > found.meta.origin || same && found.bad
         });
+        match is_worse {
+            true => self.note_trims(found.place, &found.meta),
+            false => self.note_replaced(index, found.meta.name),
+        }
         let garbage = match (is_worse, found.bad) {
             (true, _) => index.hide_garbage(Some(Garbage::Extent(found.place))),
             (_, true) => index.insert(Arc::new(found.meta), Location::Lost(Some(found.place))),
             (_, false) => index.insert(Arc::new(found.meta), Location::Extent(found.place)),
         };
         self.garbage.extend(garbage);
+    }
+
+    fn note_trims(&mut self, place: Place, meta: &Meta) {
+        if place.first_grain > 0 {
+            self.trimmed.push((place, grain_sizes(meta)));
+        }
+    }
+
+    fn note_replaced(&mut self, index: &Index, name: BlobName) {
+        if let Some(entry) = index.get(name)
+            && let Some(place) = entry.location.place()
+        {
+            self.note_trims(place, &entry.meta);
+        }
     }
 
     pub(crate) async fn journal_records(
@@ -169,6 +190,7 @@ impl Replay {
             return;
         }
         self.lost.remove(&meta.name);
+        self.note_replaced(index, meta.name);
         self.garbage
             .extend(index.insert(Arc::new(meta), Location::Journal));
     }
@@ -177,6 +199,7 @@ impl Replay {
         self.lost.remove(&name);
         let present = index.get(name);
         if present.is_some_and(|present| present.meta.origin < position) {
+            self.note_replaced(index, name);
             self.garbage.extend(index.remove(name));
         }
     }

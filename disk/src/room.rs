@@ -6,7 +6,7 @@
 //! Invariants: no write takes the cleaner's two segments, or what the pool's other users need next,
 //! except that recovery may take half of both; nothing here reads or writes.
 
-use hedgerow_protocol::PoolSpace;
+use hedgerow_protocol::{BLOB_BYTES_MAX, PoolSpace};
 
 /// Clients leave one part in so many of the capacity. With less dead data than that, the cleaner would
 /// copy over ten bytes for each that it frees.
@@ -135,12 +135,15 @@ impl Room {
         } = self.contents;
         let kept = stored.saturating_sub(dead);
         let live_bytes = live_bytes.min(kept);
+        // A pool that refuses large writes is full, though small ones may use up the rest.
+        let blob_bytes = u64::from(BLOB_BYTES_MAX).min(self.size() / FREE_SHARE);
+        let available = self.available(WriteClass::Client);
         let mut space = PoolSpace {
             live_bytes,
             metadata_bytes: kept - live_bytes + self.capacity.others.used_bytes,
             journal_bytes: journal,
             reserve_bytes: 0,
-            available_bytes: self.available(WriteClass::Client),
+            available_bytes: available * u64::from(available >= blob_bytes),
             reclaimable_bytes: dead,
         };
         let counted = space.used_bytes() + space.available_bytes;
@@ -219,5 +222,11 @@ mod tests {
             reclaimable_bytes: 1400,
         };
         assert_eq!((room.space(3900), room.reserve()), (expected, 700));
+    }
+
+    #[test]
+    fn a_pool_without_room_for_a_large_write_shows_none() {
+        let space = room(4950, 0).space(4950);
+        assert_eq!((space.available_bytes, space.reserve_bytes), (0, 750));
     }
 }

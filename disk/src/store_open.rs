@@ -242,6 +242,9 @@ async fn settle(
     if replay.has_copies || index.has_runs() {
         note_copies(journal, extents, noted).await?;
     }
+    for (place, sizes) in &replay.trimmed {
+        extents.take_trims(*place, sizes);
+    }
     for place in &replay.garbage {
         match *place {
             Garbage::Journal(position) => journal.release(position),

@@ -14,6 +14,8 @@ pub struct Savings {
     pub provisioned_bytes: u64,
     /// The data of disks, buckets and snapshots. What a clone inherits counts at its parent.
     pub logical_bytes: u64,
+    /// The part of that which only snapshots keep. Only the cluster's figures have it.
+    pub snapshot_bytes: Option<u64>,
     /// What that data takes, with garbage that is not compacted yet.
     pub stored_bytes: u64,
     /// Saved by thin provisioning: provisioned bytes for which a disk holds no data.
@@ -34,6 +36,7 @@ impl Savings {
         Some(Self {
             provisioned_bytes: space.provisioned_bytes,
             logical_bytes: space.logical_bytes,
+            snapshot_bytes: report.snapshot_bytes(),
             stored_bytes: space.stored_bytes,
             thin_provisioning_bytes: space.thin_saved_bytes,
             deduplication_bytes: space.deduplication_saved_bytes(),

@@ -195,6 +195,8 @@ knobs! {
     OpenChunks = ("open-chunks", 16),
     /// Chunks that a truncation trims in its own transaction.
     TrimmedChunks = ("trimmed-chunks", 1),
+    /// Rows in one step of a large commit of a replica's state.
+    PieceRows = ("piece-rows", 16),
 }
 
 #[cfg(feature = "mutants")]

@@ -569,6 +569,8 @@ catalogue! {
     TrimMarksShifted = "trim-marks-shifted",
     /// A grain that a store has dropped reads as zeros.
     TrimmedGrainReadsAsZeros = "trimmed-grain-reads-as-zeros",
+    /// A state opens without the rest of a commit in steps.
+    RedoTableIgnored = "redo-table-ignored",
 }
 
 #[cfg(feature = "mutants")]

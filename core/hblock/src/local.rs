@@ -175,7 +175,7 @@ impl LocalStore {
         }
         drop(state);
         let append = proceed.then(|| {
-            let append = Arc::clone(self).append(header.clone(), payload.clone());
+            let append = Arc::clone(self).append(header.clone(), payload.clone(), Sender::Proxy);
             Box::pin(append) as BoxFuture<'static, ()>
         });
         let storing = Storing {
@@ -227,7 +227,7 @@ impl LocalStore {
             state.waiters.entry(name).or_default().push(sender);
             receiver
         };
-        let append = Arc::clone(self).append(header, payload);
+        let append = Arc::clone(self).append(header, payload, Sender::Member);
         self.env.spawn("hblock-append-copy", append);
         if !active(Mutant::CopyHeldBeforeSync) {
             waiter
@@ -239,9 +239,9 @@ impl LocalStore {
     }
 
     /// Appends a pending name and tells everybody who waits for it.
-    async fn append(self: Arc<Self>, header: BlobHeader, payload: Bytes) {
+    async fn append(self: Arc<Self>, header: BlobHeader, payload: Bytes, sender: Sender) {
         let name = header.name;
-        let mut outcome = self.place(header, payload).await;
+        let mut outcome = self.place(header, payload, sender).await;
         let unwanted = match self.with_member(|member| member.finish(name)) {
             Finished::Kept => None,
             Finished::Collected => Some(HBlockRefusal::Collected),
@@ -262,7 +262,7 @@ impl LocalStore {
     }
 
     /// Puts the bytes in place unless the same are there and sound.
-    async fn place(&self, header: BlobHeader, payload: Bytes) -> StoreResult {
+    async fn place(&self, header: BlobHeader, payload: Bytes, sender: Sender) -> StoreResult {
         let name = header.name;
         match self.store.read_header(name).await {
             Ok(held) if !held.agrees_with(&header) => {
@@ -276,7 +276,7 @@ impl LocalStore {
         {
             self.enable_trims().await?;
         }
-        let put = match self.class_of(&header) {
+        let put = match self.class_of(&header, sender) {
             WriteClass::Client if self.may_bypass_journal(header.payload_bytes()) => {
                 self.store.put_direct(header, payload)
             }
@@ -290,13 +290,13 @@ impl LocalStore {
         Ok(())
     }
 
-    fn class_of(&self, header: &BlobHeader) -> WriteClass {
+    fn class_of(&self, header: &BlobHeader, sender: Sender) -> WriteClass {
         // Ranges of a deduplicated write have the sequence 0, and those of a batch the header's version.
         let is_moved = |range: &hedgerow_protocol::MovedRange| {
             range.version != header.version && range.version.sequence != Sequence(0)
         };
         let state = self.lock();
-        if state.member.is_recovered(header.name) {
+        if sender == Sender::Proxy && state.member.is_recovered(header.name) {
             WriteClass::Recovery
         } else if header.moved.iter().any(is_moved) || state.repair_queue.contains(header.name) {
             WriteClass::Rewrite
@@ -693,6 +693,13 @@ fn identity_of(header: &BlobHeader) -> Digest {
 }
 
 /// Whether no build below feature level 12 can read `header`.
+/// Where a blob comes from. Only a proxy sends what a recovery needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Sender {
+    Proxy,
+    Member,
+}
+
 fn has_grains(header: &BlobHeader) -> bool {
     let is_older =
         |unit: &UnitRecord| matches!(unit.encoding, UnitEncoding::Plain | UnitEncoding::Snappy);

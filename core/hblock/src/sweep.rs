@@ -18,7 +18,7 @@ use hedgerow_protocol::{NAMES_MAX, NameState, ShardReply, ShardRequest};
 use crate::context::Context;
 use crate::local::LocalStore;
 
-/// From the start to the first sweep, at most.
+/// From the start until a store first learns of trims, at most.
 const FIRST_PAUSE: Duration = Duration::from_secs(20);
 
 /// What to do with a name after its shard answered.
@@ -56,15 +56,17 @@ pub(crate) fn same_container(names: &[BlobName]) -> &[BlobName] {
 /// Sweeps over one store again and again, for as long as the task lives.
 pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
     let interval = context.config.sweep_interval;
-    let mut pause = interval.min(FIRST_PAUSE);
+    let (mut pause, mut frees) = (interval.min(FIRST_PAUSE), interval <= FIRST_PAUSE);
     loop {
         let wanted = std::pin::pin!(local.sweep_wanted());
         let is_wanted = matches!(
             select(wanted, context.env.sleep(pause)).await,
             Either::Left(_)
         );
-        sweep(&context, &local, is_wanted || pause == interval).await;
-        pause = interval;
+        frees |= is_wanted;
+        sweep(&context, &local, frees).await;
+        pause = if frees { interval } else { interval - pause };
+        frees = true;
     }
 }
 

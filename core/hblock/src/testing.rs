@@ -269,6 +269,22 @@ impl BlobStore for StoreHandle {
         self.0.contents().lost_records
     }
 
+    /// A full store still has the reserve of a recovery.
+    fn put_as(
+        &self,
+        class: hedgerow_disk::WriteClass,
+        header: BlobHeader,
+        payload: Bytes,
+    ) -> BoxFuture<'static, Result<(), StoreFault>> {
+        let is_full = self.0.contents().full;
+        if is_full && class == hedgerow_disk::WriteClass::Recovery {
+            let mut contents = self.0.contents();
+            contents.blobs.insert(header.name, (header, payload));
+            return Box::pin(std::future::ready(Ok(())));
+        }
+        self.put(header, payload)
+    }
+
     fn put(
         &self,
         header: BlobHeader,

@@ -168,7 +168,11 @@ impl ShardCommand {
             Self::History(_) => LEVEL_SNAPSHOTS,
             Self::Rows(_) => LEVEL_OBJECTS,
             Self::Staging(_) | Self::Merge(_) => LEVEL_STAGING,
-            Self::Dedup(crate::DedupCommand::PinGrains(..)) => LEVEL_GRAINS,
+            Self::Dedup(
+                crate::DedupCommand::PinGrains(..)
+                | crate::DedupCommand::Narrow(_)
+                | crate::DedupCommand::Narrowed(_),
+            ) => LEVEL_GRAINS,
             Self::Dedup(_) => LEVEL_SERVICES,
             Self::CommitIf(_) => LEVEL_CLUSTERED,
         }

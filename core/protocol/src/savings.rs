@@ -136,8 +136,25 @@ pub struct SavingsReport {
     pub space: Option<Space>,
     /// How long ago that measurement began.
     pub age_ms: u64,
-    /// Later fields; none is defined.
+    /// Later fields: [`TAG_KEPT_BY_SNAPSHOTS`].
     pub extensions: Extensions,
+}
+
+/// The field of the cluster's [`SavingsReport`] that says how much only snapshots keep.
+pub const TAG_KEPT_BY_SNAPSHOTS: u16 = 161;
+
+impl SavingsReport {
+    /// The logical bytes that only snapshots keep, if they were measured.
+    #[must_use]
+    pub fn snapshot_bytes(&self) -> Option<u64> {
+        let field = self.extensions.get(TAG_KEPT_BY_SNAPSHOTS)?;
+        field.try_into().ok().map(u64::from_le_bytes)
+    }
+
+    /// Sets [`SavingsReport::snapshot_bytes`].
+    pub fn set_snapshot_bytes(&mut self, bytes: u64) {
+        (self.extensions).set(TAG_KEPT_BY_SNAPSHOTS, bytes.to_le_bytes().to_vec());
+    }
 }
 
 envelope! { Sharing = 186 v 1 }

@@ -127,7 +127,9 @@ impl DiskIndex {
         copies.sort_by_key(|copy| (copy.meta.origin, copy.location.place()));
         let Some(best) = copies.pop() else { return };
         for older in copies {
-            self.extents.kill(index.hide(&older));
+            let place = index.hide(&older);
+            (self.extents).take_trims(place, &crate::grains::grain_sizes(&older.meta));
+            self.extents.kill(place);
         }
         index.fetch(best);
     }

@@ -520,6 +520,8 @@ impl Plan {
             self,
             &[wanted, &[Class::Aged]].concat(),
         );
+        // Older levels do not promise what its oracle asks.
+        upgrades::complete_roll(self);
         super::services::draw(&mut stream(seed, 211), self, wanted);
         self.tuning = Some(tuning::draw(&mut stream(seed, 201), self));
         small_limits::draw(&mut stream(seed, 271), self, wanted);

@@ -129,6 +129,35 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     plan.operators.sort_by_key(|action| action.at_ns);
 }
 
+/// Has the plan's upgrade end with every node at the newest release; drops one that cannot.
+pub(super) fn complete_roll(plan: &mut Plan) {
+    let nodes = (0..plan.nodes).map(NodeIndex);
+    if !nodes.clone().all(|node| may_restart(plan, node)) {
+        plan.release = Release::Newest;
+    }
+    let restart = |action: &OperatorAction| match action.deed {
+        OperatorOp::Restart { node, release, .. } => Some((node, release)),
+        _ => None,
+    };
+    let has_roll = plan.release != Release::Newest;
+    plan.operators.retain(|action| {
+        restart(action).is_none_or(|(_, release)| has_roll && release == Release::Newest)
+    });
+    let end_ns = u64::try_from(plan.safety.as_nanos()).expect("a run is short");
+    for node in nodes.filter(|_| has_roll) {
+        if !(plan.operators.iter().filter_map(restart)).any(|(other, _)| other == node) {
+            let deed = OperatorOp::Restart {
+                node,
+                release: Release::Newest,
+                in_order: true,
+            };
+            let at_ns = end_ns / 8 * (5 + u64::from(node.0) % 3);
+            plan.operators.push(OperatorAction { at_ns, deed });
+        }
+    }
+    plan.operators.sort_by_key(|action| action.at_ns);
+}
+
 /// Whether an operator may end the incarnation of `node` at any time.
 fn may_restart(plan: &Plan, node: NodeIndex) -> bool {
     !deep_damage::may_lose_writes(&plan.faults, node)

@@ -39,7 +39,7 @@ pub(super) struct Ceph {
     radosgw: Option<(Process, Gateway)>,
     /// The monitor and the OSDs.
     daemons: Vec<Process>,
-    folder: Folder,
+    pub(super) folder: Folder,
     profile: Option<&'static str>,
 }
 
@@ -51,6 +51,25 @@ impl Ceph {
 
     /// Starts the cluster, and fills what the plan's protocols are compared with.
     pub(super) fn start(parent: &Path, plan: &Plan) -> anyhow::Result<Ceph> {
+        let (mut ceph, gateway_port) = Ceph::start_empty(parent, Ceph::osd_bytes(plan))?;
+        if plan.has_blocks() {
+            ceph.fill_image(plan.size_bytes)?;
+        }
+        if plan.protocols.contains(&Protocol::S3) {
+            ceph.start_gateway(gateway_port)?;
+        }
+        Ok(ceph)
+    }
+
+    /// Starts a cluster that has only a full image.
+    pub(super) fn with_image(parent: &Path, osd_bytes: u64, bytes: u64) -> anyhow::Result<Ceph> {
+        let (ceph, _) = Ceph::start_empty(parent, osd_bytes)?;
+        ceph.fill_image(bytes)?;
+        Ok(ceph)
+    }
+
+    /// Also returns the port for a gateway.
+    fn start_empty(parent: &Path, osd_bytes: u64) -> anyhow::Result<(Ceph, u16)> {
         let mut ceph = Ceph {
             radosgw: None,
             daemons: Vec::new(),
@@ -59,19 +78,17 @@ impl Ceph {
         };
         let ports = free_ports(2)?;
         ceph.start_monitor(ports[0], ports[1])?;
-        ceph.start_osds(Ceph::osd_bytes(plan))?;
-        if plan.has_blocks() {
-            let mebibytes = plan.size_bytes >> 20;
-            ceph.tool("ceph osd pool create rbd 32 32")?;
-            ceph.tool(&format!(
-                "rbd create rbd/bench --size {mebibytes} --image-feature layering"
-            ))?;
-            image().fill(&ceph.folder, plan.size_bytes)?;
-        }
-        if plan.protocols.contains(&Protocol::S3) {
-            ceph.start_gateway(ports[1])?;
-        }
-        Ok(ceph)
+        ceph.start_osds(osd_bytes)?;
+        Ok((ceph, ports[1]))
+    }
+
+    fn fill_image(&self, bytes: u64) -> anyhow::Result<()> {
+        let mebibytes = bytes >> 20;
+        self.tool("ceph osd pool create rbd 32 32")?;
+        self.tool(&format!(
+            "rbd create rbd/bench --size {mebibytes} --image-feature layering"
+        ))?;
+        image().fill(&self.folder, bytes)
     }
 
     /// Such as `16.2.15`.
@@ -261,7 +278,7 @@ fn command(line: &str) -> Command {
     command
 }
 
-fn image() -> Disk {
+pub(super) fn image() -> Disk {
     let image = ["--clientname=admin", "--pool=rbd", "--rbdname=bench"];
     let mut disk = Disk::new(&[&["--ioengine=rbd"], &image[..]].concat());
     disk.environment = &ENVIRONMENT;

@@ -20,7 +20,7 @@ use crate::e2e::cluster::{free_ports, whole};
 pub(super) const NODES: usize = 3;
 /// What each pool preallocates.
 pub(super) const JOURNAL_BYTES: u64 = 1 << 30;
-const DISK: &str = "bench";
+pub(super) const DISK: &str = "bench";
 const KEY_FILE: &str = "master.keys";
 /// A socket's path is short, and qemu wants it absolute. Both ends run in the cluster's directory.
 const BRIDGE_SOCKET: &str = "/proc/self/cwd/bridge.sock";

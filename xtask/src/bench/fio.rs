@@ -98,11 +98,21 @@ impl Disk {
     }
 }
 
-/// Reads fio's JSON, before which some engines print lines of their own.
-pub(super) fn parse(output: &str) -> anyhow::Result<Outcome> {
+/// fio's JSON, before which some engines print lines of their own.
+fn json_of(output: &str) -> anyhow::Result<Value> {
     let start = output.find("{\n").context("fio printed no result")?;
     let mut values = serde_json::Deserializer::from_str(&output[start..]).into_iter::<Value>();
-    let report = values.next().context("fio printed no result")??;
+    Ok(values.next().context("fio printed no result")??)
+}
+
+/// The time that the slowest write took.
+pub(super) fn longest_write_s(output: &str) -> Option<f64> {
+    Some(json_of(output).ok()?["jobs"][0]["write"]["lat_ns"]["max"].as_f64()? / 1e9)
+}
+
+/// Reads what fio has printed.
+pub(super) fn parse(output: &str) -> anyhow::Result<Outcome> {
+    let report = json_of(output)?;
     let job = &report["jobs"][0];
     let code = job["error"].as_i64().context("fio reported no job")?;
     let cause = std::io::Error::from_raw_os_error(code.try_into()?);

@@ -18,6 +18,7 @@ mod meter;
 mod needs;
 mod options;
 mod os;
+mod overwrite;
 mod page;
 mod plot;
 mod process;
@@ -51,8 +52,14 @@ use crate::run::shown;
 pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     let plan = Plan::new(options)?;
     ensure!(
-        !plan.workloads.is_empty() || (!options.peers && options.perf_file().is_none()),
-        "--peers and --profile FILE apply to workloads, not to scenarios: add --workloads"
+        !plan.workloads.is_empty() || options.perf_file().is_none(),
+        "--profile FILE applies to workloads, not to scenarios: add --workloads"
+    );
+    ensure!(
+        !plan.workloads.is_empty()
+            || !options.peers
+            || options.scenario.contains(&options::Scenario::Overwrite),
+        "--peers applies to workloads and to the scenario overwrite: add one of them"
     );
     let parent = options.dir.clone();
     let parent = parent.unwrap_or_else(|| repository::target().join("bench"));
@@ -168,7 +175,7 @@ fn measure(
         let recorded = perf.map_or(Ok(()), Process::interrupt);
         outcome.and(recorded)?;
     }
-    for &scenario in &options.scenario {
+    for scenario in options.scenarios() {
         for build in builds {
             if let Err(error) = scenarios::run(scenario, options, build, folder.path(), report) {
                 ensure!(!os::is_interrupted(), "interrupted");

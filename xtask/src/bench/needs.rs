@@ -18,7 +18,7 @@ use crate::run::expected;
 const OTHER_BYTES: u64 = 512 << 20;
 
 pub(super) fn check_programs(options: &Options, plan: &Plan) -> anyhow::Result<()> {
-    let has_peers = options.peers && !plan.workloads.is_empty();
+    let has_peers = options.peers;
     let has_s3 = plan.protocols.contains(&Protocol::S3) && !plan.workloads.is_empty();
     let has_images = options.scenario.contains(&Scenario::Duplicates);
     let programs = [
@@ -77,8 +77,8 @@ fn needed_bytes(options: &Options, plan: &Plan, builds: usize) -> u64 {
     let clusters = builds + usize::from(plan.protocols.contains(&Protocol::Proxy));
     let ceph = u64::from(options.peers) * OSDS * Ceph::osd_bytes(plan);
     let workloads = (clusters * NODES) as u64 * pool_bytes(plan) + ceph + plan.size_bytes;
-    let scenarios = options.scenario.iter();
-    let scenarios = scenarios.map(|&one| NODES as u64 * scenarios::pool_bytes(one, options));
+    let scenarios = options.scenarios().into_iter();
+    let scenarios = scenarios.map(|one| NODES as u64 * scenarios::pool_bytes(one, options));
     let workloads = (!plan.workloads.is_empty()).then_some(workloads);
     scenarios.chain(workloads).max().unwrap_or(0)
 }

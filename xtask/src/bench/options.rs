@@ -30,7 +30,7 @@ pub(crate) struct Options {
     /// One short round instead of three
     #[arg(long)]
     pub(super) quick: bool,
-    /// Also measure Ceph, in alternating rounds
+    /// Also measure Ceph, in alternating rounds; without a selection, also in the scenario overwrite
     #[arg(long)]
     pub(super) peers: bool,
     /// Also measure a cluster with this [tuning] switch off; repeatable
@@ -71,9 +71,12 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(5..=DAY_S))]
     overwrite_seconds: Option<u64>,
     /// How full the pools are in the scenario overwrite
-    #[arg(long, value_name = "PERCENT", default_value_t = 70)]
+    #[arg(long, value_name = "PERCENT", default_value_t = 80)]
     #[arg(value_parser = value_parser!(u64).range(10..=95))]
     pub(super) full: u64,
+    /// In the scenario overwrite, replace a snapshot of the disk this often
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=DAY_S))]
+    pub(super) snapshot_seconds: Option<u64>,
     /// The entries of the large directory in the scenario files [default: 1000000; 20000 with
     /// --quick]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=100_000_000))]
@@ -127,6 +130,13 @@ pub(super) enum AwaitFlush {
 impl Options {
     fn compares(&self) -> bool {
         self.peers || self.baseline.is_some() || !self.without.is_empty() || !self.with.is_empty()
+    }
+
+    pub(super) fn scenarios(&self) -> Vec<Scenario> {
+        match self.peers && self.scenario.is_empty() && self.workloads.is_empty() {
+            true => vec![Scenario::Overwrite],
+            false => self.scenario.clone(),
+        }
     }
 
     pub(super) fn protocols(&self) -> Vec<Protocol> {

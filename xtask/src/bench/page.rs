@@ -84,7 +84,13 @@ fn scenario_plot(finding: &Finding) -> String {
     let role = Role::Subject;
     let bar = |label: String, value| Bar { label, role, value };
     match &finding.outcome {
-        Outcome::Overwrite(run) => time_line(&run.operations_per_s, run.fresh_operations_per_s),
+        Outcome::Overwrite(run) => {
+            let ceph = run
+                .ceph
+                .as_ref()
+                .map_or(&[][..], |ceph| &ceph.operations_per_s);
+            time_line(&run.rate.operations_per_s, run.fresh_operations_per_s, ceph)
+        }
         Outcome::AgedRead(run) => {
             let rates = [
                 ("fresh", run.fresh_bytes_per_s),

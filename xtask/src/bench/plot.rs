@@ -46,13 +46,13 @@ pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
     html + "</figure>\n"
 }
 
-/// The rate in each second, with a dashed line at `fresh`.
-pub(super) fn time_line(rates: &[f64], fresh: f64) -> String {
+/// The rate in each second, with a dashed line at `fresh`, and Ceph's if there is one.
+pub(super) fn time_line(rates: &[f64], fresh: f64, ceph: &[f64]) -> String {
     let (left, width, top, height) = (60.0, 820.0, 24.0, 220.0);
     let step = rates.len().div_ceil(POINTS).max(1);
     let mean = |chunk: &[f64]| chunk.iter().sum::<f64>() / chunk.len() as f64;
-    let means: Vec<f64> = rates.chunks(step).map(mean).collect();
-    let highest = means.iter().copied().fold(fresh, f64::max);
+    let means = [rates, ceph].map(|rates| Vec::from_iter(rates.chunks(step).map(mean)));
+    let highest = means.iter().flatten().copied().fold(fresh, f64::max);
     let x = |second: f64| left + width * second / rates.len() as f64;
     let y = |rate: f64| top + height * (1.0 - rate / (highest * 1.05));
     let line = |class: &str, rate: f64| {
@@ -77,12 +77,17 @@ pub(super) fn time_line(rates: &[f64], fresh: f64) -> String {
     }
     svg += &line("fresh", fresh);
     svg += &text(left + width + 6.0, y(fresh) + 4.0, "start", "fresh");
-    svg += "<polyline points=\"";
-    for (index, rate) in means.iter().enumerate() {
-        let second = ((index as f64 + 0.5) * step as f64).min(rates.len() as f64);
-        svg += &format!("{:.1},{:.1} ", x(second), y(*rate));
+    for (means, (class, name)) in means.iter().zip([("own", ""), ("ceph", "Ceph")]) {
+        let Some(last) = means.last() else { continue };
+        svg += &text(left + width + 6.0, y(*last) + 4.0, "start", name);
+        svg += &format!("<polyline class=\"{class}\" points=\"");
+        for (index, rate) in means.iter().enumerate() {
+            let second = ((index as f64 + 0.5) * step as f64).min(rates.len() as f64);
+            svg += &format!("{:.1},{:.1} ", x(second), y(*rate));
+        }
+        svg += "\"/>";
     }
-    svg + "\"/></svg>\n"
+    svg + "</svg>\n"
 }
 
 /// Up to seven round whole numbers from zero to at most `highest`.

@@ -8,6 +8,7 @@ use super::dev::Idle;
 use super::figures::{Metric, Role, Series, Spread, number};
 use super::meter::QUIET_CORES;
 use super::options::{AwaitFlush, Options};
+use super::overwrite::{Lasting, Overwrite};
 use super::rounds::Plan;
 use super::scenarios::{Finding, Outcome};
 use super::table::Table;
@@ -269,18 +270,30 @@ impl Report {
     }
 }
 
+fn overwrite_rows(run: &Overwrite, row: &mut impl FnMut(&str, String)) {
+    let (fresh, last) = (run.fresh_operations_per_s, run.rate.final_operations_per_s);
+    row("fresh, ops/s", number(fresh));
+    row("last tenth of the run, ops/s", number(last));
+    row("ratio (aim: 0.7 or more)", number(last / fresh));
+    let longest = |run: &Lasting| run.longest_write_s.map_or("-".into(), number);
+    row("longest write, s (aim: 0.5 at most)", longest(&run.rate));
+    if let Some(ceph) = &run.ceph {
+        let theirs = ceph.final_operations_per_s;
+        row("Ceph's last tenth, ops/s", number(theirs));
+        row("ratio (aim: 4 or more)", number(last / theirs));
+        row("Ceph's longest write, s", longest(ceph));
+    }
+    row("most space used, %", number(run.peak_used_percent));
+}
+
 pub(super) fn scenario_table(finding: &Finding) -> Table {
     let megabytes = |rate: Spread| rate.shown(Metric::Throughput).to_string();
     let mut rows: Vec<(String, String)> = Vec::new();
     let mut row = |name: &str, figure: String| rows.push((name.to_owned(), figure));
     let title = match &finding.outcome {
         Outcome::Overwrite(run) => {
-            let (fresh, last) = (run.fresh_operations_per_s, run.final_operations_per_s);
-            row("fresh, ops/s", number(fresh));
-            row("last tenth of the run, ops/s", number(last));
-            row("ratio (aim: 0.7 or more)", number(last / fresh));
-            row("most space used, %", number(run.peak_used_percent));
-            let (seconds, full) = (run.operations_per_s.len(), run.full_percent);
+            overwrite_rows(run, &mut row);
+            let (seconds, full) = (run.rate.operations_per_s.len(), run.full_percent);
             format!("{seconds} s of random overwrites at {full} % full")
         }
         Outcome::AgedRead(run) => {

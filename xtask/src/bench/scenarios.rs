@@ -7,17 +7,17 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use serde::Serialize;
 
 use super::cluster::{Build, Cluster, JOURNAL_BYTES};
 use super::duplicates::{self, Duplicates};
-use super::figures::{Spread, number};
+use super::figures::{Role, Spread, number};
 use super::files::{self, Files};
-use super::fio::{self, Disk};
 use super::meter::await_quiet;
 use super::options::{Options, Scenario};
 use super::os;
+use super::overwrite::{self, Overwrite};
 use super::process::{COMMAND_TIMEOUT, wait_for};
 use super::report::Report;
 use super::rounds::System as _;
@@ -25,13 +25,7 @@ use super::workload::Workload;
 
 /// Longer than a node's flush interval and than the pauses of compaction.
 const SETTLED: Duration = Duration::from_secs(12);
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The fresh rate is taken over one flush interval.
-const FRESH_S: u64 = 10;
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
-/// What a pool keeps for Pages and in reserve. It does not grow with the pool, so it would crowd only a
-/// small one like this.
-const RESERVED_BYTES: u64 = 512 << 20;
+pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// What a node stores for an empty file, with room to spare.
 const ENTRY_BYTES: u64 = 2048;
 /// The second size of `restart`, as a multiple of the first.
@@ -57,20 +51,6 @@ pub(super) enum Outcome {
 }
 
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct Overwrite {
-    pub(super) full_percent: u64,
-    pub(super) fresh_operations_per_s: f64,
-    /// The mean of the last tenth of the run.
-    pub(super) final_operations_per_s: f64,
-    /// One for each second.
-    pub(super) operations_per_s: Vec<f64>,
-    /// The highest that `status` showed.
-    pub(super) peak_used_percent: f64,
-    /// Whether the client ended early with an error.
-    pub(super) failed: bool,
-}
-
-#[derive(Debug, Clone, Serialize)]
 pub(super) struct AgedRead {
     pub(super) fresh_bytes_per_s: Spread,
     pub(super) aged_bytes_per_s: Spread,
@@ -88,7 +68,7 @@ pub(super) struct Restart {
 /// The most that a pool will hold in `scenario`.
 pub(super) fn pool_bytes(scenario: Scenario, options: &Options) -> u64 {
     let data_bytes = match scenario {
-        Scenario::Overwrite => options.overwrite_bytes() * 100 / options.full + RESERVED_BYTES,
+        Scenario::Overwrite => return overwrite::pool_bytes(options),
         Scenario::AgedRead => options.size_bytes() * 4,
         Scenario::Restart => options.size_bytes() * (GROWTH + 1),
         Scenario::Duplicates => options.image_bytes() * 3,
@@ -112,9 +92,18 @@ pub(super) fn run(
         _ => (options.size_bytes(), pool_bytes * 4),
     };
     let has_nfs = scenario == Scenario::Files;
-    let cluster = &mut Cluster::start(parent, build, capacity_bytes, has_nfs)?;
+    let mut running = Cluster::start(parent, build, capacity_bytes, has_nfs)?;
+    let cluster = &mut running;
     let outcome = match scenario {
-        Scenario::Overwrite => Outcome::Overwrite(overwrite(cluster, options, report)?),
+        Scenario::Overwrite => {
+            let mut found = overwrite::run(cluster, options, report)?;
+            drop(running);
+            if options.peers && build.role == Role::Subject {
+                let ceph = overwrite::run_ceph(parent, options, report).context("Ceph");
+                found.ceph = ceph.map_err(|error| report.fail(format!("{error:#}"))).ok();
+            }
+            Outcome::Overwrite(found)
+        }
         Scenario::AgedRead => Outcome::AgedRead(aged_read(cluster, options, report)?),
         Scenario::Duplicates => Outcome::Duplicates(duplicates::run(cluster, size_bytes, report)?),
         Scenario::Files => Outcome::Files(Box::new(files::run(cluster, options, report)?)),
@@ -131,65 +120,6 @@ pub(super) fn run(
         outcome,
     });
     Ok(())
-}
-
-fn overwrite(
-    cluster: &mut Cluster,
-    options: &Options,
-    report: &mut Report,
-) -> anyhow::Result<Overwrite> {
-    let (bytes, seconds) = (options.overwrite_bytes(), options.overwrite_seconds());
-    cluster.create_disk(bytes)?;
-    let disk = Disk::nbd(&cluster.nbd_url());
-    let writes = |bytes, seconds| disk.client(Workload::SMALL_WRITES, bytes, seconds).command;
-
-    report.progress("overwrite: the fresh rate, on a quarter of the disk");
-    cluster.pass(Workload::LARGE_WRITE, bytes / 4)?;
-    await_quiet(&cluster.daemons()?, Duration::from_secs(1), SETTLE_TIMEOUT)?;
-    let fresh = &mut writes(bytes / 4, seconds.min(FRESH_S));
-    let fresh = fio::parse(&cluster.folder.run(fresh)?)?;
-    report.progress("overwrite: filling the pools");
-    cluster.pass(Workload::LARGE_WRITE, bytes)?;
-    settle(cluster)?;
-
-    // fio does not log its last, incomplete interval.
-    let mut command = writes(bytes, seconds + 2);
-    command.args(["--write_iops_log=rate", "--log_avg_msec=1000"]);
-    let mut client = cluster.folder.spawn("client", &mut command)?;
-    let (began, mut due, mut peak_used_percent) = (Instant::now(), Duration::ZERO, 0.0_f64);
-    let limit = Duration::from_secs(seconds) + COMMAND_TIMEOUT;
-    wait_for("the client to end", limit, || {
-        if began.elapsed() >= due {
-            // A cluster in trouble may not answer, which is no reason to stop.
-            let status = cluster.ask(&["status"]).unwrap_or_default();
-            let used = status["used_percent"].as_f64().unwrap_or(f64::NAN);
-            peak_used_percent = peak_used_percent.max(used);
-            let at = due.as_secs();
-            report.progress(&format!("overwrite: {at}/{seconds} s, {used:.0} % used"));
-            due += PROGRESS_INTERVAL;
-        }
-        Ok(client.has_ended().unwrap_or(true).then_some(()))
-    })?;
-    cluster.daemons()?;
-    let error = fio::parse(&client.output()).err();
-    if let Some(error) = &error {
-        let at = began.elapsed().as_secs();
-        report.fail(format!("overwrite ended after {at} s: {error:#}"));
-    }
-    let rates = fio::rates(&cluster.folder.read("rate_iops.1.log")?, seconds)?;
-    Ok(Overwrite {
-        full_percent: options.full,
-        fresh_operations_per_s: fresh.operations / fresh.seconds,
-        final_operations_per_s: last_tenth(&rates),
-        operations_per_s: rates,
-        peak_used_percent,
-        failed: error.is_some(),
-    })
-}
-
-fn last_tenth(rates: &[f64]) -> f64 {
-    let count = rates.len().div_ceil(10);
-    rates.iter().rev().take(count).sum::<f64>() / count as f64
 }
 
 fn aged_read(
@@ -224,7 +154,7 @@ fn aged_read(
 }
 
 /// Returns the seconds until background work ended; none if it did not.
-fn settle(cluster: &mut Cluster) -> anyhow::Result<Option<f64>> {
+pub(super) fn settle(cluster: &mut Cluster) -> anyhow::Result<Option<f64>> {
     let began = Instant::now();
     let is_settled = await_quiet(&cluster.daemons()?, SETTLED, SETTLE_TIMEOUT)?;
     Ok(is_settled.then(|| began.elapsed().saturating_sub(SETTLED).as_secs_f64()))
@@ -296,23 +226,4 @@ fn qemu_io(cluster: &Cluster, operation: &str) -> Command {
 
 pub(super) fn spread(values: Vec<f64>) -> Spread {
     Spread::of(values).expect("there is at least one round")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_data_fills_the_stated_share_of_a_pool_beside_its_journal_and_reserve() {
-        let options = crate::parse::<Options>(&["--size", "7GiB"]).unwrap();
-        let bytes = pool_bytes(Scenario::Overwrite, &options);
-        assert_eq!(bytes, (11 << 30) + (512 << 20));
-    }
-
-    #[test]
-    fn the_final_rate_is_the_mean_of_the_last_tenth() {
-        let rates: Vec<f64> = (1..=20).map(f64::from).collect();
-        assert_eq!(last_tenth(&rates), 19.5);
-        assert_eq!(last_tenth(&rates[..5]), 5.0);
-    }
 }

@@ -12,6 +12,8 @@ use crate::repository;
 
 /// The seeds that every change has to pass.
 const USUAL_SEEDS: Range<u64> = 0..20;
+/// Those that run with the class `aged` too, which none of them draws. The second has an upgrade.
+const AGED_SEEDS: Range<u64> = 1..3;
 /// The seeds of `--long`, within which each sampled mutant has to die. One that one seed in eight
 /// kills survives them with a probability of (7/8)^100, about 2e-6.
 pub(crate) const SEEDS: Range<u64> = 0..100;
@@ -118,7 +120,12 @@ pub(super) fn sweep() -> anyhow::Result<Tally> {
     if !counted.context("hedgerow-sim: is it built?")?.success() {
         bail!("seeds {seeds} do not draw every feature: choose others in xtask/src/ci/seeds.rs");
     }
-    all_pass("ci-seeds", USUAL_SEEDS, &[])
+    let usual = all_pass("ci-seeds", USUAL_SEEDS, &[])?;
+    let aged = all_pass("ci-aged", AGED_SEEDS, &["--with", "aged"])?;
+    Ok(Tally {
+        passed: usual.passed + aged.passed,
+        failed: usual.failed + aged.failed,
+    })
 }
 
 /// The seeds of `--long`.

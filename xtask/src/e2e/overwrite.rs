@@ -123,6 +123,15 @@ fn start(folder: &Path) -> anyhow::Result<(Vec<Node>, String)> {
         nodes.push(node);
     }
     let status = || ask_node(&addresses[0], &["status"]);
-    wait_until(FORM_TIMEOUT, status, |status| whole(status, 3))?;
+    // A pool learns within seconds what Pages keeps in it.
+    let has_metadata = |pool: &Value| pool["space"]["metadata_bytes"].as_u64() > Some(16 << 20);
+    wait_until(FORM_TIMEOUT, status, |status| {
+        whole(status, 3)?;
+        status["pools"]
+            .as_array()?
+            .iter()
+            .all(has_metadata)
+            .then_some(())
+    })?;
     Ok((nodes, nbd))
 }

@@ -56,6 +56,24 @@ async fn a_seal_lists_the_append_in_flight_and_refuses_later_ones_after_a_restar
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_full_store_gives_its_reserve_to_a_recovery_and_not_to_catch_up() {
+    let cluster = Cluster::start(2).await;
+    cluster.store(1).set_full(true);
+    seal(&cluster, 0).await;
+    assert_eq!(
+        cluster.offer(2, blob(1, 1), 1, 1).await,
+        HBlockReply::Stored
+    );
+    (cluster.shard).tell(StoreId(1), super::driver::incomplete(1, 1, &[2]));
+    cluster.sleep(5_000).await;
+    assert_eq!(
+        cluster.offer(1, blob(2, 1), 2, 1).await,
+        HBlockReply::Stored
+    );
+    assert_eq!(cluster.store(1).held(), [name(2)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_seal_lists_page_by_page_and_names_damaged_copies() {
     let cluster = Cluster::start(1).await;
     let last = SEAL_PAGE_BLOBS as u64 + 3;

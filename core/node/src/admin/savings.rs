@@ -45,6 +45,8 @@ struct State {
     next_at: Option<Instant>,
     /// The figure, and when its measurement began.
     last: Option<(Space, Instant)>,
+    /// The part of its logical bytes that only snapshots keep.
+    snapshot_bytes: Option<u64>,
 }
 
 impl SavingsCache {
@@ -123,22 +125,30 @@ impl AdminService {
             let this = Arc::clone(self);
             self.env.spawn("measure-savings", async move {
                 let began = this.env.now();
-                let space = this.measure_cluster().await.ok();
-                this.savings.state().end(space, began, this.env.now());
+                let found = this.measure_cluster().await.ok();
+                let mut state = this.savings.state();
+                state.snapshot_bytes = found.map_or(state.snapshot_bytes, |(_, bytes)| bytes);
+                state.end(found.map(|(space, _)| space), began, this.env.now());
+                drop(state);
                 this.savings.measured.notify_waiters();
             });
             self.env.timeout(WAIT, measured).await.ok();
         }
         let last = self.savings.state().last;
         let age = last.map_or(Duration::ZERO, |(_, began)| self.env.now().since(began));
-        SavingsReport {
+        let mut report = SavingsReport {
             space: last.map(|(space, _)| space),
             age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
             ..SavingsReport::default()
+        };
+        if let Some(bytes) = self.savings.state().snapshot_bytes {
+            report.set_snapshot_bytes(bytes);
         }
+        report
     }
 
-    async fn measure_cluster(&self) -> Result<Space, AdminError> {
+    /// Also returns what only snapshots keep, if that could be measured.
+    async fn measure_cluster(&self) -> Result<(Space, Option<u64>), AdminError> {
         let mut entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
         let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         if view.state.has_retained() {
@@ -155,13 +165,32 @@ impl AdminService {
             sum.stored_bytes = orphans.stored_bytes;
         }
         let spaces = stream::iter(entries)
-            .map(|entry| self.measure_space(entry, BACKGROUND_TIMEOUT))
+            .map(|entry| self.measure_with_history(entry))
             .buffer_unordered(DISKS_AT_ONCE);
-        let add = |mut sum: Space, space| async move {
+        let add = |(mut sum, kept): (Space, Option<u64>), (space, own): (Space, Option<u64>)| async move {
             sum += space;
-            Ok(sum)
+            Ok((sum, kept.zip(own).map(|(kept, own)| kept + own)))
         };
-        spaces.try_fold(sum, add).await
+        spaces.try_fold((sum, Some(0)), add).await
+    }
+
+    async fn measure_with_history(
+        &self,
+        entry: DiskEntry,
+    ) -> Result<(Space, Option<u64>), AdminError> {
+        let (record, has_history) = (entry.record.clone(), entry.ancestry().has_history);
+        let space = self.measure_space(entry, BACKGROUND_TIMEOUT).await?;
+        let snapshot_bytes = match (has_history, record.state) {
+            (false, _) => Some(0),
+            (true, DiskState::Ready) => {
+                let measured = Box::pin(self.measure_snapshots(&record));
+                let measured = self.env.timeout(BACKGROUND_TIMEOUT, measured).await;
+                measured.ok().and_then(Result::ok)
+            }
+            // A deleted disk is kept for the snapshots that have clones.
+            (true, _) => Some(space.logical_bytes),
+        };
+        Ok((space, snapshot_bytes))
     }
 
     async fn measure_space(

@@ -76,11 +76,18 @@ impl Drivers {
 
 impl Pass<'_> {
     async fn unpin(mut self) {
-        while let Some(pins) = self.next_page(work::unpins).await {
+        while let Some(queued) = self.next_page(work::shrunk_pins).await {
+            let (unused, used): (Vec<_>, Vec<_>) =
+                queued.into_iter().partition(|one| one.1.is_empty());
+            let pins: Vec<Pin> = unused.into_iter().map(|(pin, _)| pin).collect();
             let request = |pins: &[Pin]| propose(vec![DedupCommand::Unpin(pins.to_vec())]);
             let answered = self.ask(&pins, |pin| pin.blob.container, request).await;
             let removed: Vec<Pin> = answered.into_iter().flat_map(|(pins, _)| pins).collect();
             self.record(DedupCommand::Unpinned(removed)).await;
+            let request = |pins: &[_]| propose(vec![DedupCommand::Narrow(pins.to_vec())]);
+            let answered = self.ask(&used, |one| one.0.blob.container, request).await;
+            let told = answered.into_iter().flat_map(|(pins, _)| pins).collect();
+            self.record(DedupCommand::Narrowed(told)).await;
         }
     }
 
@@ -143,7 +150,7 @@ impl Pass<'_> {
 
     /// Sends each shard one request about the items whose `home` it has; returns those that were
     /// answered, with the reply.
-    async fn ask<T: Copy>(
+    async fn ask<T: Clone>(
         &mut self,
         items: &[T],
         home: fn(&T) -> ContainerId,
@@ -157,7 +164,7 @@ impl Pass<'_> {
             if let Some(shard) = table.shard_of(home.family, home.index)
                 && !self.silent.contains(&shard.group)
             {
-                by_shard.entry(shard.group).or_default().push(*item);
+                by_shard.entry(shard.group).or_default().push(item.clone());
             }
         }
         let mut asked = Vec::new();

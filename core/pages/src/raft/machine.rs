@@ -62,7 +62,7 @@ impl StateHandle {
         store: StateStore,
         machine: Arc<dyn Machine>,
     ) -> Self {
-        let store = Arc::new(store);
+        let store = Arc::new(store.of(Arc::clone(&machine)));
         if let Some(grant) = store.grant() {
             grant.register(&store);
         }

@@ -5,6 +5,7 @@
 //! Env (`runtime`). What is durable when: `docs/protocol/raft.md`.
 
 mod backend;
+mod changes;
 mod channels;
 mod counters;
 mod describe;

@@ -9,12 +9,9 @@
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 
-use hedgerow_env::mutants::{Mutant, active};
-use redb::Table;
-
-use super::backend::Health;
+use super::changes::Changes;
 use super::row_key::RowKey;
-use super::views::{Reading, state_error};
+use super::views::Reading;
 use crate::state::Pair;
 use crate::{StateError, Update, View};
 
@@ -52,36 +49,6 @@ enum Status {
     Changed,
 }
 
-/// What one commit writes, in the order of the keys. A key without a value is deleted.
-#[derive(Default)]
-pub(super) struct Changes {
-    bytes: Vec<u8>,
-    lengths: Vec<(usize, Option<usize>)>,
-}
-
-impl Changes {
-    /// Writes them to the table itself.
-    pub(super) fn write_to(
-        &self,
-        table: &mut Table<'_, &'static [u8], &'static [u8]>,
-        health: &Health,
-    ) -> Result<(), StateError> {
-        let mut rest = &self.bytes[..];
-        for (key_bytes, value_bytes) in &self.lengths {
-            let (key, value);
-            (key, rest) = rest.split_at(*key_bytes);
-            (value, rest) = rest.split_at(value_bytes.unwrap_or(0));
-            let written = match value_bytes {
-                Some(_) => table.insert(key, value).map(drop),
-                None if active(Mutant::DeletedRowReturns) => Ok(()),
-                None => table.remove(key).map(drop),
-            };
-            written.map_err(|error| state_error(health, error))?;
-        }
-        Ok(())
-    }
-}
-
 impl Rows {
     /// None that changed, above `table`; the whole of it if that is no more than `whole_bytes_max`.
     pub(super) fn above(table: &Reading, whole_bytes_max: usize) -> Result<Self, StateError> {
@@ -112,10 +79,7 @@ impl Rows {
         for (key, row) in &mut self.rows {
             if row.status == Status::Changed {
                 row.status = Status::Committing;
-                let key_bytes = key.append_to(&mut changes.bytes);
-                let value = row.value.as_deref();
-                changes.bytes.extend_from_slice(value.unwrap_or_default());
-                changes.lengths.push((key_bytes, value.map(<[u8]>::len)));
+                changes.push(|bytes| key.append_to(bytes), row.value.as_deref());
             }
         }
         changes

@@ -1,8 +1,8 @@
 //! One replica's state: redb's tables, with the last applied log id in the same transaction, and above them
 //! the rows that changed since.
 //!
-//! Invariants: state and last applied log id and membership change in one transaction, an entry is
-//! applied once and in order; what [`StateStore::durable`] says survives any crash; a snapshot is
+//! Invariants: state and last applied log id and membership change in one transaction (`changes` says
+//! how a large one does), an entry is applied once and in order; what [`StateStore::durable`] says survives any crash; a snapshot is
 //! installed in one durable transaction; once a call failed every later one fails.
 //! What entries change gathers in memory ([`Rows`]), where readers see it: a commit for each would cost more
 //! than applying it, and nothing is lost with memory that a commit without a sync would keep. It is committed
@@ -20,13 +20,14 @@ use bytes::Bytes;
 use hedgerow_disk::VerifiedFile;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, Knob};
-use hedgerow_protocol::{decode, encode};
+use hedgerow_protocol::{LEVEL_GRAINS, decode, encode};
 use openraft::EntryPayload;
 use redb::{Database, Durability, ReadableDatabase, ReadableTableMetadata, TableHandle};
 
 use super::backend::{Backend, Health};
+use super::changes::{Changes, redo_piece};
 use super::memory::Grant;
-use super::rows::{Applying, Changes, Present, Rows};
+use super::rows::{Applying, Present, Rows};
 use super::types::{Entry, LogId, Outcomes, StoredApplied, StoredMembership};
 use super::views::{Definition, Reading, state_error};
 use crate::{Machine, StateError, Update, View};
@@ -91,6 +92,8 @@ pub(crate) struct StateStore {
     /// The replica has stopped, so nobody else may begin a commit for it.
     is_closed: AtomicBool,
     grant: Option<Grant>,
+    /// Tells the feature level of the state.
+    machine: Option<Arc<dyn Machine>>,
 }
 
 /// A consistent view and what it reflects.
@@ -131,7 +134,14 @@ impl StateStore {
             committing: Mutex::new(()),
             is_closed: AtomicBool::new(false),
             grant: None,
+            machine: None,
         })
+    }
+
+    /// Writes large commits in steps, once `machine` finds a level in the table that keeps older builds out.
+    pub(crate) fn of(mut self, machine: Arc<dyn Machine>) -> Self {
+        self.machine = Some(machine);
+        self
     }
 
     /// Counts its rows against the node's memory from now on.
@@ -261,13 +271,31 @@ impl StateStore {
         applied: &Applied,
         durability: Durability,
     ) -> Result<Reading, StateError> {
-        let transaction = self.begin(durability)?;
-        {
-            let mut table = self.check(transaction.open_table(STATE))?;
-            changes.write_to(&mut table, &self.health)?;
-        }
+        let Some(rows) = self.piece_rows(changes)? else {
+            let transaction = self.begin(durability)?;
+            self.check(changes.write(&transaction))?;
+            self.commit_applied(transaction, applied)?;
+            return self.reading(STATE);
+        };
+        let transaction = self.begin(Durability::None)?;
+        self.check(changes.defer(rows, &transaction))?;
         self.commit_applied(transaction, applied)?;
+        while self.check(redo_piece(&self.database))? {
+            // The rows in memory hide what it lacks. The former one keeps pages that are free now.
+            let table = self.reading(STATE)?;
+            self.write(|now| Ok(std::mem::replace(&mut now.table, table)))?;
+        }
         self.reading(STATE)
+    }
+
+    /// The rows of each step, if `changes` are to be written in several.
+    fn piece_rows(&self, changes: &Changes) -> Result<Option<usize>, StateError> {
+        let reading = self.reading(STATE)?;
+        let rows = changes.piece_rows(self.check(reading.table.len())?);
+        match &self.machine {
+            Some(machine) if rows.is_some() && machine.level(&reading)? >= LEVEL_GRAINS => Ok(rows),
+            _ => Ok(None),
+        }
     }
 
     /// What was applied last.
@@ -526,8 +554,9 @@ impl StateStore {
     }
 }
 
-/// Makes the tables, and forgets a snapshot that was not installed.
+/// Makes the tables, finishes a commit in steps, and forgets a snapshot that was not installed.
 fn prepare(database: &Database) -> Result<(), redb::Error> {
+    while !active(Mutant::RedoTableIgnored) && redo_piece(database)? {}
     if is_prepared(database)? {
         return Ok(());
     }

@@ -97,7 +97,7 @@ impl Apply<'_> {
     pub(super) fn share_blocks(&mut self, owner: Owner, spans: &[Span]) -> Result<(), StateError> {
         let name = match owner {
             Owner::Blob(name) => name,
-            Owner::Pin(pin) => return references::share(self, pin, blocks_of(spans)),
+            Owner::Pin(pin) => return references::share(self, pin, spans),
         };
         let mut blob = self.mapped_blob(name)?;
         let before = Tally::of(&blob);
@@ -120,7 +120,7 @@ impl Apply<'_> {
     ) -> Result<(), StateError> {
         let name = match owner {
             Owner::Blob(name) => name,
-            Owner::Pin(pin) => return references::release(self, pin, blocks_of(spans)),
+            Owner::Pin(pin) => return references::release(self, pin, spans),
         };
         let mut blob = self.mapped_blob(name)?;
         let before = Tally::of(&blob);

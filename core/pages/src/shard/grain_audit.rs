@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use hedgerow_env::{BlobName, ContainerId};
+use hedgerow_env::ContainerId;
 
 use super::counting::Tally;
-use super::dedup::references::Owner;
+use super::dedup::references::{Owner, ReferenceRow};
 use super::dedup::rows::pin_of_key;
 use super::grains::{Span, decode_set};
 use super::history::row::HistoryRow;
@@ -21,7 +21,7 @@ use crate::{StateError, View};
 /// The count of each live grain, by its number.
 type Counts = BTreeMap<u32, u64>;
 
-/// One sentence for each blob whose counts are not those of the entries, history rows and pins that refer
+/// One sentence for each blob or reference whose counts are not those of the entries, history rows and pins that refer
 /// to it, and for each container whose sums are not those of its blobs.
 pub(super) fn violations(view: &dyn View) -> Result<Vec<String>, StateError> {
     let own = Own::of(view)?;
@@ -44,7 +44,14 @@ pub(super) fn violations(view: &dyn View) -> Result<Vec<String>, StateError> {
         }
         Ok(true)
     })?;
-    if blobs.is_empty() {
+    let mut pins = Vec::new();
+    walk(view, &keys::kind(keys::REFERENCE), None, |(key, value)| {
+        let (pin, grains) = (pin_of_key(key)?, ReferenceRow::decode(value)?.grains);
+        let grains = grains.filter(|_| own.has(pin.by.container));
+        pins.extend(grains.map(|grains| (Owner::Pin(pin), grains)));
+        Ok(true)
+    })?;
+    if blobs.is_empty() && pins.is_empty() {
         return Ok(found);
     }
     let mut referred = referred(view)?;
@@ -52,30 +59,33 @@ pub(super) fn violations(view: &dyn View) -> Result<Vec<String>, StateError> {
         let (blob, pinned) = (pin_of_key(key)?.blob, decode_set(value)?);
         let grains = blobs.get(&blob).into_iter().flat_map(|one| one.all());
         for grain in grains.filter(|grain| grain.is_in(&pinned)) {
-            let counts = referred.entry(blob).or_default();
+            let counts = referred.entry(Owner::Blob(blob)).or_default();
             *counts.entry(grain.number).or_default() += u64::from(grain.blocks);
         }
         Ok(true)
     })?;
-    for (name, grains) in blobs {
+    let blobs = blobs
+        .into_iter()
+        .map(|(name, grains)| (Owner::Blob(name), grains));
+    for (name, grains) in blobs.chain(pins) {
         let live = grains.all().iter().filter(|grain| grain.count > 0);
         let counted: Counts = live.map(|grain| (grain.number, grain.count)).collect();
         let referred = referred.remove(&name).unwrap_or_default();
         if counted != referred {
             found.push(format!(
-                "{name} counts the grains {counted:?}, and rows refer to {referred:?}"
+                "{name:?} counts the grains {counted:?}, and rows refer to {referred:?}"
             ));
         }
     }
     Ok(found)
 }
 
-/// What entries and history rows refer to without a pin.
-fn referred(view: &dyn View) -> Result<BTreeMap<BlobName, Counts>, StateError> {
-    let mut referred = BTreeMap::<BlobName, Counts>::new();
+/// What entries and history rows refer to.
+fn referred(view: &dyn View) -> Result<BTreeMap<Owner, Counts>, StateError> {
+    let mut referred = BTreeMap::<Owner, Counts>::new();
     let mut add = |owned: Option<(Owner, Span)>| {
-        if let Some((Owner::Blob(name), span)) = owned {
-            let counts = referred.entry(name).or_default();
+        if let Some((owner, span)) = owned {
+            let counts = referred.entry(owner).or_default();
             for (number, blocks) in span.parts() {
                 *counts.entry(number).or_default() += u64::from(blocks);
             }

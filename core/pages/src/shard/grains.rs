@@ -106,6 +106,13 @@ impl GrainCounts {
         counts
     }
 
+    /// Of the grains that one write refers to through a pin.
+    pub(super) fn of_references(taken: &[Span]) -> Self {
+        let mut counts = Self::new(taken, taken, u32::MAX);
+        counts.drop_dead();
+        counts
+    }
+
     fn find(&mut self, number: u32) -> Option<&mut Grain> {
         let at = self.grains.binary_search_by_key(&number, |one| one.number);
         Some(&mut self.grains[at.ok()?])

@@ -110,6 +110,10 @@ pub enum DedupCommand {
     /// From a proxy: as `Pin`, for these grains of each blob, as far as they are live. A second one adds
     /// to the pin. Answered [`crate::ShardOutcome::PinnedGrains`]. Since feature level 12.
     PinGrains(Box<PinBlobs>, Vec<GrainSet>),
+    /// These pins need no other grains than these any more. Since feature level 12, like the next.
+    Narrow(Vec<(Pin, GrainSet)>),
+    /// Takes them off the queue, unless they have lost more since.
+    Narrowed(Vec<(Pin, GrainSet)>),
 }
 
 impl DedupCommand {
@@ -125,6 +129,8 @@ impl DedupCommand {
             Self::Unpin(pins) => pins.iter().map(|pin| pin.blob.container).collect(),
             Self::ConfirmPins(pins) => pins.iter().map(|(pin, _)| pin.blob.container).collect(),
             Self::Unpinned(pins) => pins.iter().map(|pin| pin.by.container).collect(),
+            Self::Narrow(pins) => pins.iter().map(|(pin, _)| pin.blob.container).collect(),
+            Self::Narrowed(pins) => pins.iter().map(|(pin, _)| pin.by.container).collect(),
             Self::Hooks(all) => all.iter().map(|one| one.hook.home(one.domain)).collect(),
             Self::Hooked(blobs) => blobs.iter().map(|(blob, _)| blob.container).collect(),
         }
@@ -139,6 +145,9 @@ impl DedupCommand {
             Self::Commit(write) => 40 * write.commit.extents.len() + 80 * write.references.len(),
             Self::Index(all) => all.iter().map(|one| 50 + 20 * one.manifest.items()).sum(),
             Self::Unpin(pins) | Self::Unpinned(pins) => 80 * pins.len(),
+            Self::Narrow(pins) | Self::Narrowed(pins) => {
+                pins.iter().map(|(_, one)| 80 + one.weight()).sum()
+            }
             Self::ConfirmPins(pins) => 90 * pins.len(),
             Self::Hooks(all) => 70 * all.len(),
             Self::Hooked(blobs) => 40 * blobs.len(),

@@ -67,6 +67,26 @@ impl AdminService {
         Ok(self.tally(&source, Tally::new(Vec::new())).await?.space)
     }
 
+    /// The bytes that only its snapshots keep. The caller sets the time-out.
+    pub(in crate::admin) async fn measure_snapshots(
+        &self,
+        disk: &DiskRecord,
+    ) -> Result<u64, AdminError> {
+        let kept = self.kept_snapshots(disk.disk).await?;
+        if kept.is_empty() {
+            return Ok(0);
+        }
+        let source = self.disk_source(None, &disk.name).await?;
+        if source.disk.disk != disk.disk {
+            return Err(no_such_disk(&disk.name));
+        }
+        Ok(self
+            .tally(&source, Tally::new(kept))
+            .await?
+            .space
+            .snapshot_bytes)
+    }
+
     /// The blobs of a disk that has never had a snapshot or a parent tell all, in fewer requests.
     async fn tally_blobs(&self, disk: &DiskRecord) -> Result<Tally, AdminError> {
         let usage = self.groups.disk_usage(disk, MEASURE_TIMEOUT).await?;

@@ -132,6 +132,50 @@ fn crash_at_any_call(rows_bytes_max: usize) {
     }
 }
 
+/// Sets 10,000 rows to the entry's index.
+struct Wide;
+
+impl Machine for Wide {
+    fn apply(&self, state: &mut dyn Update, index: u64, _: &[u8]) -> Result<Bytes, StateError> {
+        for row in 0..10_000_u16 {
+            state.put(&row.to_be_bytes(), &index.to_be_bytes())?;
+        }
+        Ok(Bytes::new())
+    }
+
+    fn check_level(&self, _state: &dyn View) -> Result<(), StateError> {
+        Ok(())
+    }
+
+    fn level(&self, _state: &dyn View) -> Result<u16, StateError> {
+        Ok(hedgerow_protocol::LEVEL_GRAINS)
+    }
+}
+
+#[test]
+fn a_crash_between_the_steps_of_a_large_commit_loses_no_row() {
+    for crash_at in (0..).step_by(23) {
+        let world = World::new(crash_at);
+        let env = world.env();
+        world.run(async move { drop(open(&env).await.unwrap()) });
+        world.disk().crash_in(crash_at);
+        let env = world.env();
+        world.run_or_crash(async move {
+            let store = open_with(&env, 0).await.ok()?.of(Arc::new(Wide));
+            store.apply(&[entry(1)], &Wide).ok()?;
+            store.make_durable().ok()
+        });
+        let crashed = world.disk().is_crashed();
+        world.power_cut();
+        let env = world.env();
+        let (applied, pairs) = world.run(async move { contents(&open(&env).await.unwrap()) });
+        assert_eq!(pairs.len() as u64, 10_000 * applied, "crash at {crash_at}");
+        if !crashed {
+            return assert_eq!(applied, 1);
+        }
+    }
+}
+
 /// Fails at the second entry that it is given.
 struct Breaks;
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hedgerow_env::{BlobName, ContainerId};
 use hedgerow_protocol::{DomainId, Pin};
 
+use super::references::ReferenceRow;
 use super::rows::{self, HookRow, SharingRow};
 use crate::shard::keys;
 use crate::shard::moving::{Own, home_of};
@@ -94,14 +95,20 @@ pub fn shared(view: &dyn View) -> Result<Shared, StateError> {
     let mut shared = Shared {
         pins: keys_of(view, keys::PIN, rows::pin_of_key)?,
         unconfirmed: keys_of(view, keys::UNCONFIRMED_PIN, rows::pin_of_key)?,
-        unpins: keys_of(view, keys::UNPIN, rows::pin_of_key)?,
         manifests: keys_of(view, keys::MANIFEST, keys::name_of_key)?,
         queued: keys_of(view, keys::HOOK_QUEUE, keys::name_of_key)?,
         ..Shared::default()
     };
     for (key, value) in own_rows(view, keys::REFERENCE)? {
         let pin = rows::pin_of_key(&key)?;
-        shared.references.insert(pin, rows::number(&value)?);
+        shared
+            .references
+            .insert(pin, ReferenceRow::decode(&value)?.blocks);
+    }
+    for (key, value) in own_rows(view, keys::UNPIN)? {
+        if value.is_empty() {
+            shared.unpins.insert(rows::pin_of_key(&key)?);
+        }
     }
     for (_, value) in own_rows(view, keys::HOOK)? {
         shared.hooked.insert(HookRow::decode(&value)?.blob);

@@ -17,6 +17,7 @@ use hedgerow_protocol::{DEDUP_ITEMS_MAX, DedupCommand, ShardOutcome, ShardRefusa
 
 use super::apply::{Apply, Stop};
 use super::attempt::malformed;
+use super::grains::encode_set;
 use super::{commit, keys};
 
 pub use query::answer;
@@ -42,6 +43,15 @@ pub(super) fn apply(apply: &mut Apply<'_>, command: &DedupCommand) -> Result<Sha
         DedupCommand::Unpinned(removed) => {
             for pin in removed {
                 apply.delete(&rows::key_at_write(keys::UNPIN, *pin))?;
+            }
+        }
+        DedupCommand::Narrow(needed) => pins::narrow(apply, needed)?,
+        DedupCommand::Narrowed(told) => {
+            for (pin, grains) in told {
+                let key = rows::key_at_write(keys::UNPIN, *pin);
+                if !grains.is_empty() && apply.view().get(&key)? == Some(encode_set(grains)) {
+                    apply.delete(&key)?;
+                }
             }
         }
         DedupCommand::Hooks(changes) => index::change_hooks(apply, changes)?,

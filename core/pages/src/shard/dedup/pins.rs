@@ -1,4 +1,4 @@
-//! PIN, UNPIN and CONFIRM PINS, in the shard that has the blob.
+//! PIN, NARROW, UNPIN and CONFIRM PINS, in the shard that has the blob.
 //!
 //! Invariants: only live blobs and grains are pinned, and they stay live; every pin is unconfirmed until
 //! its write's shard has said, after the pin was made, that it will send the unpin.
@@ -127,6 +127,26 @@ pub(super) fn unpin(apply: &mut Apply<'_>, released: &[Pin]) -> Result<(), Stop>
             apply.delete(&key_at_blob(keys::UNCONFIRMED_PIN, *pin))?;
             lose_pin(apply, pin.blob, &decode_set(&value)?)?;
         }
+    }
+    Ok(())
+}
+
+/// NARROW. A pin of a blob whose grains are not counted has none to lose.
+pub(super) fn narrow(apply: &mut Apply<'_>, needed: &[(Pin, GrainSet)]) -> Result<(), StateError> {
+    for (pin, needed) in needed {
+        let (name, key) = (pin.blob, key_at_blob(keys::PIN, *pin));
+        let has = decode_set(apply.view().get(&key)?.as_deref().unwrap_or_default())?;
+        let lost = has.without(needed);
+        if lost.is_empty() {
+            continue;
+        }
+        let damaged = || StateError::Damaged(format!("{name} has a pin that no row counts"));
+        let mut blob = tables::blob(apply.view(), name)?.ok_or_else(damaged)?;
+        let before = Tally::of(&blob);
+        let unpinned = blob.grains.as_mut().and_then(|counts| counts.unpin(&lost));
+        unpinned.ok_or_else(damaged)?;
+        apply.put(&key, &encode_set(&has.without(&lost)))?;
+        apply.keep(name, blob, before, true)?;
     }
     Ok(())
 }

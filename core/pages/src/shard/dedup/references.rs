@@ -2,19 +2,21 @@
 //!
 //! Invariants: a reference row counts the blocks of all entries and history rows that use its pin;
 //! once it is gone, or its write has ended without one, it never exists again; the step that removes
-//! it queues the unpin.
+//! it queues the unpin, and one that ends the use of a grain queues what is left.
 //! Does not: check that the pin exists. The writer was told so before it committed.
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId};
 use hedgerow_protocol::{
-    EXTENTS_MAX, Pin, PinState, ReferenceCommit, ShardRefusal, UNIT_BYTES_MAX,
+    EXTENTS_MAX, LEVEL_GRAINS, Pin, PinState, ReferenceCommit, ShardRefusal, UNIT_BYTES_MAX,
 };
 
-use super::rows::{self, key_at_write};
-use crate::fields::Put;
+use super::rows::key_at_write;
+use crate::fields::{Put, Take};
 use crate::shard::apply::Apply;
 use crate::shard::attempt::malformed;
+use crate::shard::counting::blocks_of;
+use crate::shard::grains::{GrainCounts, Span, encode_set};
 use crate::shard::keys;
 use crate::shard::tables::{self, highest_writer, standing_fence};
 use crate::{StateError, View};
@@ -67,42 +69,100 @@ pub(super) fn check_shape(write: &ReferenceCommit) -> Result<(), ShardRefusal> {
     Ok(())
 }
 
-fn blocks_of(view: &dyn View, pin: Pin) -> Result<u64, StateError> {
-    let value = view.get(&key_at_write(keys::REFERENCE, pin))?;
-    value.map_or(Ok(0), |value| rows::number(&value))
+/// What refers through one pin.
+pub(in crate::shard) struct ReferenceRow {
+    pub(in crate::shard) blocks: u64,
+    /// `None` if the write was committed before feature level 12.
+    pub(in crate::shard) grains: Option<GrainCounts>,
 }
 
-/// `blocks` more blocks refer through `pin`.
+impl ReferenceRow {
+    pub(in crate::shard) fn decode(value: &[u8]) -> Result<Self, StateError> {
+        let mut take = Take::new(value, "reference");
+        let blocks = take.u64()?;
+        let has_grains = !take.clone().rest().is_empty();
+        let grains = has_grains
+            .then(|| GrainCounts::take(&mut take))
+            .transpose()?;
+        take.end()?;
+        Ok(Self { blocks, grains })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let put = Put::value().u64(self.blocks);
+        self.grains
+            .iter()
+            .fold(put, |put, grains| grains.put(put))
+            .done()
+    }
+
+    fn read(view: &dyn View, pin: Pin) -> Result<Option<Self>, StateError> {
+        let value = view.get(&key_at_write(keys::REFERENCE, pin))?;
+        value.as_deref().map(Self::decode).transpose()
+    }
+}
+
+fn miscounted(pin: Pin) -> StateError {
+    StateError::Damaged(format!("the references of {pin:?} are miscounted"))
+}
+
+/// More entries refer to `spans` through `pin`.
 pub(in crate::shard) fn share(
     apply: &mut Apply<'_>,
     pin: Pin,
-    blocks: u32,
+    spans: &[Span],
 ) -> Result<(), StateError> {
-    count(apply, pin, i64::from(blocks))
+    let mut row = match ReferenceRow::read(apply.view(), pin)? {
+        Some(mut row) => {
+            if let Some(grains) = &mut row.grains {
+                let shared = spans.iter().try_for_each(|span| grains.share(*span));
+                shared.ok_or_else(|| miscounted(pin))?;
+            }
+            row
+        }
+        None => ReferenceRow {
+            blocks: 0,
+            grains: (apply.level()? >= LEVEL_GRAINS).then(|| GrainCounts::of_references(spans)),
+        },
+    };
+    count(apply, pin, &mut row, i64::from(blocks_of(spans)))
 }
 
-/// `blocks` fewer blocks refer through `pin`.
+/// Entries no longer refer to `spans` through `pin`.
 pub(in crate::shard) fn release(
     apply: &mut Apply<'_>,
     pin: Pin,
-    blocks: u32,
+    spans: &[Span],
 ) -> Result<(), StateError> {
-    count(apply, pin, -i64::from(blocks))
+    let mut row = ReferenceRow::read(apply.view(), pin)?.ok_or_else(|| miscounted(pin))?;
+    if let Some(grains) = &mut row.grains {
+        let released = spans.iter().try_for_each(|span| grains.release(*span));
+        released.ok_or_else(|| miscounted(pin))?;
+        if grains.drop_dead() && !grains.all().is_empty() {
+            apply.put(&key_at_write(keys::UNPIN, pin), &encode_set(&grains.live()))?;
+        }
+    }
+    count(apply, pin, &mut row, -i64::from(blocks_of(spans)))
 }
 
-fn count(apply: &mut Apply<'_>, pin: Pin, change: i64) -> Result<(), StateError> {
+fn count(
+    apply: &mut Apply<'_>,
+    pin: Pin,
+    row: &mut ReferenceRow,
+    change: i64,
+) -> Result<(), StateError> {
     if change == 0 {
         return Ok(());
     }
-    let damaged = || StateError::Damaged(format!("the references of {pin:?} are miscounted"));
+    let damaged = || miscounted(pin);
     let changed = |blocks: u64| blocks.checked_add_signed(change).ok_or_else(damaged);
-    let blocks = changed(blocks_of(apply.view(), pin)?)?;
-    let mut row = apply.container(pin.by.container)?.ok_or_else(damaged)?;
-    row.sharing.referenced_blocks = changed(row.sharing.referenced_blocks)?;
-    apply.set_container(pin.by.container, Some(row));
+    row.blocks = changed(row.blocks)?;
+    let mut home = apply.container(pin.by.container)?.ok_or_else(damaged)?;
+    home.sharing.referenced_blocks = changed(home.sharing.referenced_blocks)?;
+    apply.set_container(pin.by.container, Some(home));
     let key = key_at_write(keys::REFERENCE, pin);
-    if blocks > 0 {
-        return apply.put(&key, &Put::value().u64(blocks).done());
+    if row.blocks > 0 {
+        return apply.put(&key, &row.encode());
     }
     if !active(Mutant::UnpinNotQueued) {
         apply.put(&key_at_write(keys::UNPIN, pin), &[])?;
@@ -113,7 +173,7 @@ fn count(apply: &mut Apply<'_>, pin: Pin, change: i64) -> Result<(), StateError>
 /// What has become of the write of `pin`. A commit with references is never staged, so a fence ends
 /// it whether or not its writer has an open range.
 pub(super) fn state(view: &dyn View, pin: Pin) -> Result<PinState, StateError> {
-    if blocks_of(view, pin)? > 0 {
+    if view.get(&key_at_write(keys::REFERENCE, pin))?.is_some() {
         return Ok(PinState::Referenced);
     }
     let by = pin.by;

@@ -4,9 +4,10 @@
 //! says where the next goes on.
 
 use hedgerow_env::{BlobName, Knob};
-use hedgerow_protocol::{DEDUP_ITEMS_MAX, HookChange, Pin};
+use hedgerow_protocol::{DEDUP_ITEMS_MAX, GrainSet, HookChange, Pin};
 
 use super::rows::{self, QueuedHooks};
+use crate::shard::grains::decode_set;
 use crate::shard::keys;
 use crate::shard::moving::Own;
 use crate::shard::work::{Cursor, page};
@@ -29,11 +30,21 @@ pub fn is_waiting(view: &dyn View) -> Result<bool, StateError> {
 /// # Errors
 /// [`StateError`].
 pub fn unpins(view: &dyn View, cursor: &mut Cursor) -> Result<Vec<Pin>, StateError> {
+    let queued = shrunk_pins(view, cursor)?.into_iter();
+    let unused = queued.filter(|(_, needed)| needed.is_empty());
+    Ok(unused.map(|(pin, _)| pin).collect())
+}
+
+/// Pins of which entries use fewer grains than their blobs' shards know, with the grains that are left.
+pub(crate) fn shrunk_pins(
+    view: &dyn View,
+    cursor: &mut Cursor,
+) -> Result<Vec<(Pin, GrainSet)>, StateError> {
     let (own, mut pins) = (Own::of(view)?, Vec::new());
-    for (key, _) in page(view, keys::UNPIN, cursor, Knob::PinPage.of(DEDUP_ITEMS_MAX))? {
+    for (key, value) in page(view, keys::UNPIN, cursor, Knob::PinPage.of(DEDUP_ITEMS_MAX))? {
         let pin = rows::pin_of_key(&key)?;
         if own.has(pin.by.container) {
-            pins.push(pin);
+            pins.push((pin, decode_set(&value)?));
         }
     }
     Ok(pins)

@@ -468,7 +468,19 @@ fn a_pin_keeps_only_its_grains_and_gets_no_dead_one() {
     shard.run(commit_of(referring(1)));
     shard.run(drop_first());
     assert_eq!((shard.told_live(1), shard.stored()), (Some(0b110), 8192));
-    shard.committed(other_unmap(2, 0, 16));
+    shard.committed(other_unmap(2, 0, 4));
+    assert_eq!(
+        work::shrunk_pins(&shard.state, &mut Vec::new()),
+        Ok(Vec::new())
+    );
+    shard.committed(other_unmap(3, 4, 4));
+    let left = work::shrunk_pins(&shard.state, &mut Vec::new()).unwrap();
+    for _repeated in 0..2 {
+        shard.dedup(DedupCommand::Narrow(left.clone()));
+        assert_eq!((shard.told_live(1), shard.stored()), (Some(0b100), 4096));
+    }
+    shard.committed(other_unmap(4, 0, 16));
+    shard.dedup(DedupCommand::Narrowed(left));
     shard.drive();
     assert!(!shard.is_live(blob(1, 1)));
 }
