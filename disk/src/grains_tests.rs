@@ -143,10 +143,12 @@ fn a_pool_that_is_four_fifths_live_is_overwritten_three_times_and_refuses_only_w
     let world = World::new(2);
     let env = world.env();
     world.run(async move {
-        let config = StoreConfig {
-            capacity_bytes: Some(6 << 20),
+        let mut config = StoreConfig {
+            capacity_bytes: Some(16 << 20),
             ..config()
         };
+        // A segment has 20 KiB of its own.
+        config.extent.segment_bytes = 1 << 20;
         let (store, _) = Store::open(&env, "pool", config).await.unwrap();
         store.enable_trims().await.unwrap();
         let blobs = store.space().available_bytes * 4 / 5 / (u64::from(GRAINS) * 4096);
@@ -158,7 +160,7 @@ fn a_pool_that_is_four_fifths_live_is_overwritten_three_times_and_refuses_only_w
                 let (sequence, left) = overwrite_one(&mut live, &mut random);
                 keep(&store, sequence, left).await;
             }
-            assert!(store.usage().used <= 6 << 20);
+            assert!(store.usage().used <= 16 << 20);
         }
         let mut more = 0;
         while put(&env, &store, 4 * blobs + more + 1).await {
@@ -202,7 +204,29 @@ fn the_trims_of_a_blob_whose_deletion_is_replayed_count_once() {
     });
 }
 
-/// Puts blobs while another task lets their grains die, also in the middle of a copy.
+#[test]
+fn a_trim_during_a_copy_passes_to_the_same_grain() {
+    let world = World::new(4);
+    let env = world.env();
+    world.run(async move {
+        let (store, _) = open(&env).await;
+        store.enable_trims().await.unwrap();
+        assert!(put(&env, &store, 1).await);
+        store.flush().await.unwrap();
+        keep(&store, 1, ALL & !0b1).await;
+        let inner = &store.inner;
+        let entry = inner.index().get(name(1)).unwrap();
+        let (moving, copy) = inner.begin_move(&entry.meta, entry.location, payload(1));
+        let (places, appended) = inner.extents.append(std::slice::from_ref(&copy)).await;
+        appended.unwrap();
+        keep(&store, 1, ALL & !0b101).await;
+        inner.end_move(&mut inner.index(), &moving, copy.meta, places[0]);
+        let dead = inner.extents.trimmed(places[0], 6);
+        assert_eq!(dead, [false, true, false, false, false, false]);
+    });
+}
+
+/// Puts blobs while another task lets their grains die.
 async fn churn(env: Env, seed: u64, live: Arc<Mutex<Live>>) {
     let (store, _) = open(&env).await;
     store.enable_trims().await.unwrap();
@@ -230,7 +254,7 @@ async fn churn(env: Env, seed: u64, live: Arc<Mutex<Live>>) {
 }
 
 #[test]
-fn a_crash_at_any_call_and_a_trim_during_a_copy_keep_every_live_grain() {
+fn a_crash_at_any_call_keeps_every_live_grain() {
     for seed in 0..24 {
         let (world, live) = (World::new(seed), Arc::<Mutex<Live>>::default());
         for round in 0..3 {

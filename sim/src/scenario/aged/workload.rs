@@ -1,5 +1,6 @@
 //! [`Workload`]: the aged disk, what its blocks may hold, and how much of the pools is live.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -132,11 +133,24 @@ impl Workload {
         rooms.min()
     }
 
-    /// What takes the space of each pool that runs.
-    pub(super) fn spaces(&self) -> Vec<hedgerow_protocol::PoolSpace> {
-        let nodes = self.cluster.nodes().into_iter();
-        let stores = nodes.flat_map(|(_, node)| node.stores());
-        stores.map(|store| store.space()).collect()
+    /// What takes the space of each pool that runs, and its blobs' count and bytes by disk.
+    pub(super) async fn spaces(&self) -> String {
+        let mut text = String::new();
+        for (_, node) in self.cluster.nodes() {
+            for store in node.stores() {
+                let listing = async move {
+                    let mut disks = BTreeMap::<_, (u64, u64)>::new();
+                    for name in store.list(None, usize::MAX).await.unwrap_or_default() {
+                        let (blobs, bytes) = disks.entry(name.container.disk).or_default();
+                        *blobs += 1;
+                        *bytes += u64::from(store.blob_length(name).unwrap_or(0));
+                    }
+                    format!("\n{:?} {disks:?}", store.space())
+                };
+                text.extend(self.console.run_on(&node, PATIENCE, listing).await);
+            }
+        }
+        text
     }
 
     /// What the plan's own clients may keep.

@@ -153,8 +153,8 @@ async fn change(workload: &Workload, blocks: Range<u64>, tag: u64) -> bool {
                 let since_ns = *refused_since_ns.get_or_insert(world.now_ns());
                 if world.now_ns() >= since_ns + nanoseconds(SPACE_TIMEOUT) {
                     let text = format!(
-                        "no space, with {live} bytes live in a room of {room}: {:?}",
-                        workload.spaces()
+                        "no space, with {live} bytes live in a room of {room}:{}",
+                        workload.spaces().await
                     );
                     workload.fail("space", text);
                     return false;

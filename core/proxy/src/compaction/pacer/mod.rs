@@ -246,6 +246,8 @@ impl Pacer {
             account.pass.is_some() || !account.is_unchanged || is_recount_due
         };
         let may_try = |account: &Account| account.retry_at.is_none_or(|at| at <= now);
+        // A nearly full store tolerates no garbage, however little each disk has.
+        let may_hurry = is_idle || self.crowding == Crowding::Critical;
         let due = self.accounts.iter();
         let due = due.filter(|(_, account)| has_work(account) && may_try(account));
         let ranked = due.map(|(index, account)| {
@@ -261,7 +263,7 @@ impl Pacer {
             let pace = match pass.map(|pass| pass.step) {
                 // The count and the first move are one turn.
                 Some(FIRST_MOVE) => pressure.max(Pace::Brisk),
-                Some(Step::Move { .. }) if is_idle && !account.is_uncounted => {
+                Some(Step::Move { .. }) if may_hurry && !account.is_uncounted => {
                     pressure.max(Pace::Brisk)
                 }
                 _ => pressure,

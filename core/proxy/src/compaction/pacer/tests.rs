@@ -268,6 +268,30 @@ fn passes(pacer: &mut Pacer, now: Instant, live_bytes: u64, garbage_bytes: u64) 
     passes
 }
 
+#[test]
+fn little_garbage_is_moved_briskly_only_on_a_nearly_full_store() {
+    let (mut pacer, now) = (Pacer::default(), Instant::default());
+    pacer.know(FIRST);
+    pacer.begin(FIRST);
+    let count = GarbageCount {
+        live_bytes: MIB,
+        garbage_bytes: MIB,
+    };
+    pacer.end(FIRST, Outcome::Counted { count, next: None }, now);
+    pacer.begin(FIRST);
+    let mut next = Cursor::FIRST;
+    next.row.first_block = 8;
+    let moved = Outcome::Moved {
+        bytes: BLOCK,
+        next: Some(next),
+        skipped: false,
+    };
+    pacer.end(FIRST, moved, now);
+    assert_eq!(pacer.plan(now, false), Some((FIRST, Pace::Gentle)));
+    pacer.set_crowding(Crowding::Critical);
+    assert_eq!(pacer.plan(now, false), Some((FIRST, Pace::Brisk)));
+}
+
 /// A reverted clone can refer to a mostly dead blob of its parent.
 #[test]
 fn garbage_that_no_move_frees_costs_one_pass_and_keeps_no_writer_waiting() {
