@@ -89,7 +89,7 @@ fn totals(status: &ClusterStatus) -> String {
         ("used", used),
         ("available", size(status.available_bytes)),
         (
-            "snapshots (one copy)",
+            "in snapshots",
             size(status.savings.and_then(|savings| savings.snapshot_bytes)),
         ),
         ("saved (one copy)", saved.unwrap_or("unknown".into())),

@@ -13,7 +13,9 @@ use super::step;
 use crate::run::Background;
 
 /// Most of it goes to the journal and the reserve.
-const CAPACITY: &str = "1400MiB";
+const CAPACITY: &str = "1480MiB";
+/// What a busy shard's page log, and the reserve for its growth, take of a new pool's room.
+const METADATA_BYTES: u64 = 48 << 20;
 const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 const PASS_TIMEOUT: Duration = Duration::from_secs(300);
 /// A snapshot keeps what is overwritten while it lives, so it lives only so long.
@@ -23,7 +25,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let (mut nodes, nbd) = step("start three small nodes", || start(folder))?;
     let address = nodes[0].address.clone();
     let ask = |arguments: &[&str]| ask_node(&address, arguments);
-    let room = least_room(&ask(&["status"])?)?;
+    let room = least_room(&ask(&["status"])?)? - METADATA_BYTES;
     let mebibytes = (room * 4 / 5) >> 20;
     let pass = |pattern: &str, block: &str, seed: u32| {
         let mut command = Command::new("fio");
