@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use hedgerow_env::{GroupId, Knob, NodeId, Phase, VirtualDiskId, event};
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
@@ -335,8 +335,12 @@ impl Drivers {
         let shards = table.distinct().into_iter();
         let unseen = shards.filter(|shard| !alive.contains(&shard.group));
         let started = join_all(unseen.map(|shard| async {
-            let group = self.start_shard(shard, &topology, &table).await?;
-            self.raise_level(group, level).await.then_some(group)
+            // A new shard serves as soon as it has a leader, and is to have its level by then.
+            let raise = || self.raise_level(shard.group, level);
+            let starting = self.start_shard(shard, &topology, &table);
+            let (group, is_raised) = join(starting, raise()).await;
+            let is_raised = is_raised || raise().await;
+            group.filter(|_| is_raised)
         }));
         alive.extend(started.await.into_iter().flatten());
         table

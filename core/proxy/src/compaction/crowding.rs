@@ -20,6 +20,8 @@ pub(crate) enum Crowding {
     Scarce,
     /// From 93 % on.
     Critical,
+    /// Clients are refused. Moves are kept small, since they have only a part of the reserve.
+    Full,
 }
 
 impl Crowding {
@@ -31,7 +33,8 @@ impl Crowding {
             75..85 => Self::Crowded,
             85..89 => Self::Tight,
             89..93 => Self::Scarce,
-            93.. => Self::Critical,
+            93..100 => Self::Critical,
+            100.. => Self::Full,
         }
     }
 
@@ -42,7 +45,7 @@ impl Crowding {
             Self::Crowded => 50,
             Self::Tight => 70,
             Self::Scarce => 80,
-            Self::Critical => 90,
+            Self::Critical | Self::Full => 90,
         }
     }
 
@@ -59,7 +62,7 @@ impl Crowding {
             Self::Crowded => live_bytes / 4,
             Self::Tight => live_bytes / 8,
             Self::Scarce => live_bytes / 32,
-            Self::Critical => live_bytes / 128,
+            Self::Critical | Self::Full => live_bytes / 128,
         }
     }
 }

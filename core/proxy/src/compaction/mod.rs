@@ -33,7 +33,6 @@ use crate::attachment::disk::{Attachment, IoError};
 use crate::attachment::inflight::Operation;
 use crate::compaction::budget::Budget;
 use crate::compaction::crowding::Crowding;
-use crate::compaction::merge::can_merge;
 use crate::compaction::merge_plan::MergePlan;
 use crate::compaction::pacer::{Changed, Outcome, Pace, Pacer, Step};
 use crate::compaction::relocate::count_garbage;
@@ -250,10 +249,13 @@ impl Attachment {
     /// usual threshold, since the listing of its rows has no other.
     fn update_crowding(&self, now: Instant) {
         let is_due = self.compaction.with(|state| state.crowding_due <= now);
-        if !is_due || !can_merge(&self.env, &self.groups) {
+        if !is_due {
             return;
         }
         let cluster = self.groups.directory().view().state;
+        if cluster.feature_level < hedgerow_protocol::LEVEL_STAGING {
+            return;
+        }
         let containers = self.known_containers();
         let placements = containers.iter().filter_map(|one| one.placement());
         let crowding = placements.map(|one| Crowding::of(&cluster, &one)).max();

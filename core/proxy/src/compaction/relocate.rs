@@ -42,6 +42,8 @@ pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A relocation that has not ended by then is made void: nobody waits for it, and while it is open it
 /// keeps the low-water mark down.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// What one step moves on a full store, unless a single blob has more: 128 KiB.
+const FULL_MOVE_BLOCKS: u32 = 256;
 /// Units read at once, so that 2 MiB are ahead of clients' reads.
 const UNITS_AT_ONCE: usize = 32;
 
@@ -51,6 +53,31 @@ struct Sparse {
     /// For each extent, the overwriter of its history row. `None`: the disk has no history.
     overwritten: Option<Vec<Option<WriterId>>>,
     next: Option<RowPosition>,
+}
+
+impl Sparse {
+    /// Keeps the rows of its first blob, and of further ones up to [`FULL_MOVE_BLOCKS`]. True if it had more.
+    fn keep_first_blobs(&mut self) -> bool {
+        let (mut kept, mut blocks) = (BTreeSet::new(), 0);
+        for blob in self.extents.iter().map(blob_of) {
+            if !kept.contains(&blob) {
+                let rows = self.extents.iter().filter(|one| blob_of(one) == blob);
+                blocks += rows.map(|one| one.blocks).sum::<u32>();
+                if blocks > FULL_MOVE_BLOCKS && !kept.is_empty() {
+                    break;
+                }
+                kept.insert(blob);
+            }
+        }
+        let is_kept = |extent: &KnownExtent| kept.contains(&blob_of(extent));
+        if let Some(overwritten) = &mut self.overwritten {
+            let mut extents = self.extents.iter();
+            overwritten.retain(|_| extents.next().is_some_and(is_kept));
+        }
+        let before = self.extents.len();
+        self.extents.retain(is_kept);
+        self.extents.len() < before
+    }
 }
 
 /// The blob that an extent refers to.
@@ -108,9 +135,10 @@ impl Attachment {
         from: Cursor,
     ) -> Result<(Outcome, u64), IoError> {
         self.ensure_fenced(container).await?;
-        let Some(listed) = self.ask_sparse(container, from).await? else {
+        let Some(mut listed) = self.ask_sparse(container, from).await? else {
             return Ok((Outcome::Failed, 0));
         };
+        let is_cut = self.compaction.crowding() == Crowding::Full && listed.keep_first_blobs();
         let Some(next) = self.cursor_after(container, from, &listed).await else {
             return Ok((Outcome::Failed, 0));
         };
@@ -123,7 +151,7 @@ impl Attachment {
         let moved = Outcome::Moved {
             bytes: u64::from(blocks) * BLOCK_UNIT_BYTES,
             next,
-            skipped: extents.len() < listed.extents.len(),
+            skipped: is_cut || extents.len() < listed.extents.len(),
         };
         if extents.is_empty() {
             return Ok((moved, 0));

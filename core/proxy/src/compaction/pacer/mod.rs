@@ -100,6 +100,8 @@ struct Account {
     pass: Option<Pass>,
     /// Nothing has changed since the newest pass began.
     is_unchanged: bool,
+    /// The last count, at the present threshold, found no garbage.
+    is_clean: bool,
     /// As last counted.
     live_bytes: u64,
     debt_bytes: u64,
@@ -144,6 +146,7 @@ impl Account {
             return;
         }
         self.is_uncounted = false;
+        self.is_clean = pass.counted.garbage_bytes == 0;
         if self.live_bytes != pass.counted.live_bytes {
             self.recounts = 0;
         }
@@ -209,7 +212,7 @@ impl Pacer {
     pub(crate) fn set_crowding(&mut self, crowding: Crowding) {
         if crowding > std::mem::replace(&mut self.crowding, crowding) {
             for account in self.accounts.values_mut() {
-                account.is_unchanged = false;
+                (account.is_unchanged, account.is_clean) = (false, false);
             }
         }
     }
@@ -247,7 +250,7 @@ impl Pacer {
         };
         let may_try = |account: &Account| account.retry_at.is_none_or(|at| at <= now);
         // A nearly full store tolerates no garbage, however little each disk has.
-        let may_hurry = is_idle || self.crowding == Crowding::Critical;
+        let is_critical = self.crowding >= Crowding::Critical;
         let due = self.accounts.iter();
         let due = due.filter(|(_, account)| has_work(account) && may_try(account));
         let ranked = due.map(|(index, account)| {
@@ -263,7 +266,10 @@ impl Pacer {
             let pace = match pass.map(|pass| pass.step) {
                 // The count and the first move are one turn.
                 Some(FIRST_MOVE) => pressure.max(Pace::Brisk),
-                Some(Step::Move { .. }) if may_hurry && !account.is_uncounted => {
+                Some(Step::Move { .. }) if is_idle && !account.is_uncounted => {
+                    pressure.max(Pace::Brisk)
+                }
+                _ if is_critical && !account.is_clean && !account.is_uncounted => {
                     pressure.max(Pace::Brisk)
                 }
                 _ => pressure,
