@@ -30,6 +30,8 @@ use crate::world::{FaultAction, TimedFault};
 
 const SERVICE: &str = "aged-service";
 const DRAWN_ONE_IN: u64 = 32;
+/// A segment has 20 KiB of its own, which would take much of the room from smaller ones.
+const SEGMENT_BYTES_MIN: u64 = 256 << 10;
 /// What Pages may take and reserve in a pool. It comes close by the end of a run.
 const METADATA_BYTES: u64 = 14 << 20;
 
@@ -71,6 +73,9 @@ pub(super) fn draw_shape(seed: u64, policy: &mut Policy, wanted: &[Class]) -> Op
 
 /// Call it in the place of the draws of other workloads.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan) {
+    if let Some(Tunables { limits, .. }) = &mut plan.tunables {
+        limits.extent_bytes = limits.extent_bytes.max(SEGMENT_BYTES_MIN);
+    }
     let journal_bytes = plan.tunables.unwrap_or(Tunables::USUAL).journal_bytes();
     plan.aged = Some(Aged {
         pool_bytes: journal_bytes + METADATA_BYTES + ((4 + random.below(5)) << 20),

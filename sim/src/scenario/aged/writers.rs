@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join;
@@ -21,6 +22,8 @@ const WRITERS: u64 = 4;
 const RUN_BLOCKS: u64 = 32;
 /// How often the disk is overwritten in all, at least.
 const OVERWRITES_MIN: u64 = 3;
+/// Overwriting ends early once so many writes did not fit: each waits seconds for its refusal.
+const REFUSALS_MAX: u64 = 24;
 /// The lengths of overwrites, in blocks.
 const LENGTHS: [u64; 6] = [1, 1, 1, 2, 4, 12];
 const PAUSE_MS_MAX: u64 = 100;
@@ -53,17 +56,17 @@ pub(super) async fn age(workload: Arc<Workload>) {
 pub(super) async fn finish(workload: Arc<Workload>) {
     let written = || workload.with(|state| state.written_blocks);
     let end = (written() + workload.blocks()).max((1 + OVERWRITES_MIN) * workload.blocks());
+    let refusals = AtomicU64::new(0);
+    let goes_on = || written() < end && refusals.load(Ordering::Relaxed) < REFUSALS_MAX;
     let writers = parts(&workload).map(async |part| {
         let mut random = workload.random();
-        while written() < end {
-            write(&workload, any_blocks(&part, &mut random)).await;
+        while goes_on() {
+            if !write(&workload, any_blocks(&part, &mut random)).await {
+                refusals.fetch_add(1, Ordering::Relaxed);
+            }
         }
     });
-    join(
-        all_of(writers),
-        rotation::rotate(&workload, || written() < end),
-    )
-    .await;
+    join(all_of(writers), rotation::rotate(&workload, goes_on)).await;
     read_all(&workload).await;
     rotation::end(&workload).await;
     let (half, quarter) = (workload.blocks() / 2, workload.blocks() / 4);
@@ -114,11 +117,13 @@ fn contents(block: u64, tag: u64) -> Vec<u8> {
     words.collect()
 }
 
-/// Where the data does not fit, the blocks are discarded instead.
-async fn write(workload: &Workload, blocks: Range<u64>) {
-    if !change(workload, blocks.clone(), workload.number()).await {
+/// Where the data does not fit, the blocks are discarded instead, and it returns false.
+async fn write(workload: &Workload, blocks: Range<u64>) -> bool {
+    let is_written = change(workload, blocks.clone(), workload.number()).await;
+    if !is_written {
         change(workload, blocks, 0).await;
     }
+    is_written
 }
 
 /// Writes `blocks`, or unmaps them if `tag` is 0, until that succeeds. False if a write is refused
