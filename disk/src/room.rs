@@ -4,7 +4,8 @@
 //! metadata leave less than the cleaner's slack. Below that, writers are paced to the cleaner.
 //!
 //! Invariants: no write takes the cleaner's two segments, or what the pool's other users need next,
-//! except that recovery may take half of both; nothing here reads or writes.
+//! except that recovery may take half of both; a rewrite keeps its room when those users grow; nothing
+//! here reads or writes.
 
 use hedgerow_protocol::{BLOB_BYTES_MAX, PoolSpace};
 
@@ -49,6 +50,9 @@ pub(crate) struct Capacity {
     /// Space was short in the last round, and the cleaner found nothing to free.
     pub(crate) is_stuck: bool,
     pub(crate) others: Others,
+    /// How far their growth has pushed live data into the reserve. It is not held against rewrites and
+    /// recoveries, which would else be refused just when a pool needs them.
+    pub(crate) overrun_bytes: u64,
 }
 
 /// What a pool holds, in bytes.
@@ -86,7 +90,22 @@ impl Room {
             let reserve = 2 * capacity.segment_bytes + growth;
             limit.saturating_sub(reserve >> u8::from(class == WriteClass::Recovery))
         };
-        less(configured, part).min(less(ceiling, growth))
+        let limit = less(configured, part).min(less(ceiling, growth));
+        if class == WriteClass::Client {
+            return limit;
+        }
+        let most = ceiling.saturating_sub(2 * capacity.segment_bytes);
+        (limit + capacity.overrun_bytes).min(most).max(limit)
+    }
+
+    /// The overrun once the pool's other users have changed from `before` to what they are now.
+    pub(crate) fn overrun_since(self, before: Others) -> u64 {
+        let total = |others: Others| others.used_bytes + others.growth_bytes;
+        let grown = total(self.capacity.others).saturating_sub(total(before));
+        let live = self.contents.stored.saturating_sub(self.contents.dead);
+        let wanted = live + self.size() / SLACK_SHARE;
+        let excess = wanted.saturating_sub(self.limit(WriteClass::Client));
+        excess.min(self.capacity.overrun_bytes + grown)
     }
 
     /// The capacity, or what the file system can give if that is less.
@@ -208,6 +227,23 @@ mod tests {
         small.capacity.ceiling_bytes = 2500;
         assert_eq!(small.free(WriteClass::Client), 1300);
         assert_eq!(small.available(WriteClass::Client), 1300 - 3200 / 16);
+    }
+
+    #[test]
+    fn a_rewrite_keeps_its_room_when_metadata_grows_in_a_full_pool() {
+        let mut room = room(5000, 0);
+        let look = |room: &mut Room, used_bytes| {
+            let before = room.capacity.others;
+            room.capacity.others.used_bytes = used_bytes;
+            room.capacity.overrun_bytes = room.overrun_since(before);
+            CLASSES.map(|class| room.available(class))
+        };
+        assert_eq!(look(&mut room, 900), [0, 200, 550]);
+        room.contents.stored += 150;
+        assert_eq!(look(&mut room, 900), [0, 50, 400], "it is given once");
+        room.contents.dead = 1000;
+        assert_eq!(look(&mut room, 900), [250, 450, 800]);
+        assert_eq!(room.capacity.overrun_bytes, 0);
     }
 
     #[test]

@@ -591,10 +591,12 @@ impl Store {
     pub async fn observe_room(&self, others: Others) -> Result<(), hedgerow_env::DiskError> {
         let inner = &self.inner;
         let free_bytes = inner.env.disk().free_bytes(&inner.directory).await?;
-        inner.capacity().others = others;
+        let before = std::mem::replace(&mut inner.capacity().others, others);
         let spare_bytes = &inner.index.spare_bytes;
         spare_bytes.store(others.growth_bytes, Ordering::Relaxed);
         inner.see_free(free_bytes);
+        let overrun_bytes = inner.room().overrun_since(before);
+        inner.capacity().overrun_bytes = overrun_bytes;
         Ok(())
     }
 

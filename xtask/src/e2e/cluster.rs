@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 
 use crate::ci::PROFILE;
@@ -281,6 +281,16 @@ impl Node {
             .as_ref()
             .map(Background::tail)
             .unwrap_or_default()
+    }
+
+    /// Waits until its log has `text`. A client can have its answer before the line is read here.
+    pub(crate) fn wait_for_log(&self, text: &str) -> anyhow::Result<()> {
+        let end = Instant::now() + READY_TIMEOUT;
+        while !self.tail().contains(text) {
+            ensure!(Instant::now() < end, "no {text:?} in:{}", self.tail());
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        Ok(())
     }
 
     pub(crate) fn start(&mut self) -> anyhow::Result<()> {

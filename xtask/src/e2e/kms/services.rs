@@ -82,11 +82,7 @@ pub(super) fn kmip(folder: &Path, python: &Path) -> anyhow::Result<()> {
     let attach = qemu::io(&site.url("idle")?, &["read 0 4k"]);
     ensure!(attach.is_err(), "a disk was attached without the server");
     let reason = "the key service (KMS) is unavailable";
-    ensure!(
-        site.nodes[0].tail().contains(reason),
-        "{}",
-        site.nodes[0].tail()
-    );
+    site.nodes[0].wait_for_log(reason)?;
     site.refused(
         "disk create new 1MiB --encryption --replication-factor 1",
         reason,
