@@ -273,10 +273,14 @@ impl Cluster {
         let mut process = self.nodes[node].spawn(&self.old)?;
         let ended = process.finish(REFUSAL_TIMEOUT).err();
         let text = ended.context("it exited with code 0")?.to_string();
+        let halts = text.contains(&format!("exit status: {EXIT_HALTED}"))
+            && text.contains("upgrade this node");
+        // A pool that has reclaimed grains keeps it out before it reads any metadata.
+        let is_kept_out =
+            text.contains("exit status: 1") && text.contains("written by format version");
         ensure!(
-            text.contains(&format!("exit status: {EXIT_HALTED}"))
-                && text.contains("upgrade this node"),
-            "it should exit with code {EXIT_HALTED} and ask for an upgrade: {text}"
+            halts || is_kept_out,
+            "it should name the newer format: {text}"
         );
         Ok(())
     }
