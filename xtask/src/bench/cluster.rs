@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::figures::{Figures, Role, Target};
 use super::fio::Disk;
 use super::meter::measure;
+use super::options::Scenario;
 use super::process::{COMMAND_TIMEOUT, Folder, Process, sleep, wait_for};
 use super::rounds::{Plan, System};
 use super::s3::Gateway;
@@ -77,13 +78,13 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes, each with a pool of `capacity_bytes`, without waiting for them. NFS is
-    /// optional, since a baseline may lack it.
+    /// Starts the nodes, each with a pool of `capacity_bytes`, without waiting for them. Only the
+    /// scenario that needs NFS gets it, since a baseline may lack it.
     pub(super) fn start(
         parent: &Path,
         build: &Build,
         capacity_bytes: u64,
-        has_nfs: bool,
+        scenario: Option<Scenario>,
     ) -> anyhow::Result<Cluster> {
         let ports = free_ports(NODES + 4)?;
         let mut cluster = Cluster {
@@ -95,7 +96,7 @@ impl Cluster {
                 iscsi: ports[0],
                 nbd: ports[1],
                 s3: ports[2],
-                nfs: has_nfs.then_some(ports[3]),
+                nfs: (scenario == Some(Scenario::Files)).then_some(ports[3]),
                 rpc: ports[4..].try_into()?,
             },
             gateway: None,
@@ -106,7 +107,10 @@ impl Cluster {
         }
         for node in 0..NODES {
             let data = cluster.folder.path().join(format!("node-{node}"));
-            let text = configuration(build, &cluster.ports, node, &data, capacity_bytes);
+            let mut text = configuration(build, &cluster.ports, node, &data, capacity_bytes);
+            if scenario == Some(Scenario::Scale) {
+                text.insert_str(0, "shards = 1\n");
+            }
             cluster.folder.write(&format!("node-{node}.toml"), text)?;
         }
         cluster.start_nodes()?;
@@ -189,17 +193,22 @@ impl Cluster {
             Disk::nbd(&self.nbd_url()).fill(&self.folder, plan.size_bytes)?;
         }
         if plan.protocols.contains(&Protocol::S3) {
-            let key = self.ask(&["key", "create", "bench"])?;
-            let text = |name: &str| key[name].as_str().context("`key create` printed no key");
-            let gateway = Gateway {
-                address: format!("127.0.0.1:{}", self.ports.s3),
-                access_key: text("id")?.to_owned(),
-                secret_key: text("secret")?.to_owned(),
-            };
+            let gateway = self.gateway()?;
             gateway.fill(&self.folder)?;
             self.gateway = Some(gateway);
         }
         Ok(())
+    }
+
+    /// Creates a key for S3.
+    pub(super) fn gateway(&self) -> anyhow::Result<Gateway> {
+        let key = self.ask(&["key", "create", "bench"])?;
+        let text = |name: &str| key[name].as_str().context("`key create` printed no key");
+        Ok(Gateway {
+            address: format!("127.0.0.1:{}", self.ports.s3),
+            access_key: text("id")?.to_owned(),
+            secret_key: text("secret")?.to_owned(),
+        })
     }
 
     /// Runs `workload` through NBD once over the first `bytes`. Returns bytes a second.

@@ -79,6 +79,14 @@ impl Disk {
         }
     }
 
+    /// Writes blocks of the first `bytes` slowly until it is interrupted, and reads each back.
+    pub(super) fn verifying_writer(&self, bytes: u64) -> Command {
+        let mut command = self.command(Workload::SMALL_WRITES, bytes);
+        command.args(["--iodepth=4", "--rate_iops=200"]);
+        command.args(["--verify=crc32c", "--verify_backlog=64", "--verify_fatal=1"]);
+        command
+    }
+
     /// Writes the first `bytes` and reads them back, since not every system caches what it writes.
     pub(super) fn fill(&self, folder: &Folder, bytes: u64) -> anyhow::Result<()> {
         self.pass(folder, Workload::LARGE_WRITE, bytes)?;

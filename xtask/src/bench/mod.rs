@@ -26,6 +26,7 @@ mod raw;
 mod report;
 mod rounds;
 mod s3;
+mod scale;
 mod scenarios;
 mod table;
 mod workload;
@@ -204,7 +205,7 @@ fn start_systems(
     for build in builds {
         report.progress(&format!("{}: starting and filling", build.name));
         // Far from full, so that no write is slowed for lack of space.
-        let mut cluster = Cluster::start(parent, build, needs::pool_bytes(&plan) * 8, false)?;
+        let mut cluster = Cluster::start(parent, build, needs::pool_bytes(&plan) * 8, None)?;
         cluster.prepare(&plan)?;
         systems.push(Box::new(cluster));
     }

@@ -21,6 +21,7 @@ pub(super) fn check_programs(options: &Options, plan: &Plan) -> anyhow::Result<(
     let has_peers = options.peers;
     let has_s3 = plan.protocols.contains(&Protocol::S3) && !plan.workloads.is_empty();
     let has_images = options.scenario.contains(&Scenario::Duplicates);
+    let has_objects = options.scenario.contains(&Scenario::Scale);
     let programs = [
         (true, "fio", "fio"),
         (true, "qemu-nbd", QEMU),
@@ -28,7 +29,7 @@ pub(super) fn check_programs(options: &Options, plan: &Plan) -> anyhow::Result<(
         (has_images, "qemu-img", QEMU),
         (has_images, "ss", "iproute2"),
         (has_s3, "wrk", "wrk"),
-        (has_s3, "curl", "curl"),
+        (has_s3 || has_objects, "curl", "curl"),
         (options.perf_file().is_some(), "perf", "linux-perf"),
         (has_peers, "ceph", "ceph-common"),
         (has_peers, "monmaptool", "ceph-base"),

@@ -81,6 +81,9 @@ pub(crate) struct Options {
     /// --quick]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=100_000_000))]
     entries: Option<u64>,
+    /// The rows of the smaller map in the scenario scale [default: 500000; 20000 with --quick]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1000..=100_000_000))]
+    rows: Option<u64>,
     /// Measure this binary, and build nothing
     #[arg(long, value_name = "PATH")]
     pub(super) binary: Option<PathBuf>,
@@ -117,6 +120,8 @@ pub(super) enum Scenario {
     Duplicates,
     /// NFS: random I/O beside a block disk, small files, and look-ups in a large directory
     Files,
+    /// Writes, status, listings, deleting a snapshot and restarts, with one and ten times the metadata
+    Scale,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -184,6 +189,10 @@ impl Options {
 
     pub(super) fn entries(&self) -> u64 {
         (self.entries).unwrap_or(self.by_mode(20_000, 1_000_000, 1_000_000))
+    }
+
+    pub(super) fn rows(&self) -> u64 {
+        self.rows.unwrap_or(self.by_mode(20_000, 500_000, 500_000))
     }
 
     /// Small enough that the default rounds overwrite it more than once.

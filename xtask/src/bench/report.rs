@@ -337,6 +337,10 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
             rows = run.rows();
             "Files over NFSv3".into()
         }
+        Outcome::Scale(run) => {
+            rows = run.rows();
+            "Ten times the metadata (aim: within 1.5 ×)".into()
+        }
     };
     let title = format!(
         "{title}: {}, {} MiB",

@@ -28,13 +28,48 @@ pub(super) struct Gateway {
 }
 
 impl Gateway {
-    /// Creates the bucket and its objects, and the files that wrk needs.
-    pub(super) fn fill(&self, folder: &Folder) -> anyhow::Result<()> {
-        let now = folder.run(Command::new("date").args(["-u", "+%Y%m%dT%H%M%SZ"]))?;
-        let sign = |method, path: &str| self.presign(method, path, now.trim(), EXPIRES_S);
-        let bucket = sign("PUT", &format!("/{BUCKET}"));
+    pub(super) fn create_bucket(&self, folder: &Folder) -> anyhow::Result<()> {
+        let bucket = self.presign("PUT", &format!("/{BUCKET}"), &now(folder)?, EXPIRES_S);
         let bucket = format!("http://{}{bucket}", self.address);
         folder.run(curl().args(["--request", "PUT", "--data", "", &bucket]))?;
+        Ok(())
+    }
+
+    /// Stores an empty object under each of `keys`, which must need no escaping.
+    pub(super) fn put_empty(
+        &self,
+        folder: &Folder,
+        keys: impl Iterator<Item = String>,
+    ) -> anyhow::Result<()> {
+        let (now, mut uploads) = (now(folder)?, String::new());
+        for key in keys {
+            let put = self.presign("PUT", &format!("/{BUCKET}/{key}"), &now, EXPIRES_S);
+            writeln!(uploads, "url = \"http://{}{put}\"", self.address)?;
+        }
+        folder.write("uploads", uploads)?;
+        let mut command = curl();
+        command.args(["--request", "PUT", "--data", "", "--config", "uploads"]);
+        folder.run(command.args(["--parallel", "--parallel-max", "64"]))?;
+        Ok(())
+    }
+
+    /// The seconds that a page of up to 1,000 keys after `key` takes.
+    pub(super) fn list(&self, folder: &Folder, key: &str) -> anyhow::Result<f64> {
+        let path = format!("/{BUCKET}?list-type=2&start-after={key}");
+        let path = self.presign("GET", &path, &now(folder)?, EXPIRES_S);
+        let mut command = curl();
+        command.args(["--output", "listing", "--write-out", "%{time_total}"]);
+        let seconds = folder.run(command.arg(format!("http://{}{path}", self.address)))?;
+        let listing = folder.read("listing")?;
+        ensure!(listing.contains("<Key>"), "an empty listing: {listing}");
+        Ok(seconds.trim().parse()?)
+    }
+
+    /// Creates the bucket and its objects, and the files that wrk needs.
+    pub(super) fn fill(&self, folder: &Folder) -> anyhow::Result<()> {
+        self.create_bucket(folder)?;
+        let now = now(folder)?;
+        let sign = |method, path: &str| self.presign(method, path, &now, EXPIRES_S);
         let mut uploads = String::new();
         for (bytes, keys) in OBJECTS {
             let mut content = Vec::new();
@@ -73,13 +108,16 @@ impl Gateway {
         }
     }
 
-    /// `path` with its query. It must need no escaping; `time` is like `20130524T000000Z`.
-    fn presign(&self, method: &str, path: &str, time: &str, expires_s: u32) -> String {
+    /// `target` with the signature in its query. It must need no escaping, and its own parameters
+    /// must be in lower case and sorted. `time` is like `20130524T000000Z`.
+    fn presign(&self, method: &str, target: &str, time: &str, expires_s: u32) -> String {
+        let (path, own) = target.split_at(target.find('?').unwrap_or(target.len()));
+        let own = own.replace('?', "&");
         let day = time.split('T').next().unwrap_or_default();
         let scope = [day, REGION, "s3", "aws4_request"];
         let query = format!(
             "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}%2F{}&X-Amz-Date={time}\
-             &X-Amz-Expires={expires_s}&X-Amz-SignedHeaders=host",
+             &X-Amz-Expires={expires_s}&X-Amz-SignedHeaders=host{own}",
             self.access_key,
             scope.join("%2F")
         );
@@ -91,6 +129,11 @@ impl Gateway {
         let signature = scope.into_iter().chain([&*text]).fold(secret, hmac);
         format!("{path}?{query}&X-Amz-Signature={}", hex(&signature))
     }
+}
+
+fn now(folder: &Folder) -> anyhow::Result<String> {
+    let now = folder.run(Command::new("date").args(["-u", "+%Y%m%dT%H%M%SZ"]))?;
+    Ok(now.trim().to_owned())
 }
 
 /// Ignores the user's settings and proxies. It retries, since a new key takes a moment to spread.

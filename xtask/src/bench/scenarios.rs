@@ -21,15 +21,16 @@ use super::overwrite::{self, Overwrite};
 use super::process::{COMMAND_TIMEOUT, wait_for};
 use super::report::Report;
 use super::rounds::System as _;
-use super::workload::Workload;
+use super::scale::{self, Scale};
+use super::workload::{SMALL_BYTES, Workload};
 
 /// Longer than a node's flush interval and than the pauses of compaction.
 const SETTLED: Duration = Duration::from_secs(12);
 pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// What a node stores for an empty file, with room to spare.
 const ENTRY_BYTES: u64 = 2048;
-/// The second size of `restart`, as a multiple of the first.
-const GROWTH: u64 = 10;
+/// The second size of `restart` and `scale`, as a multiple of the first.
+pub(super) const GROWTH: u64 = 10;
 
 /// What a scenario found for one build.
 #[derive(Debug, Clone, Serialize)]
@@ -48,6 +49,7 @@ pub(super) enum Outcome {
     Restart { sizes: Vec<Restart> },
     Duplicates(Duplicates),
     Files(Box<Files>),
+    Scale(Box<Scale>),
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -73,6 +75,7 @@ pub(super) fn pool_bytes(scenario: Scenario, options: &Options) -> u64 {
         Scenario::Restart => options.size_bytes() * (GROWTH + 1),
         Scenario::Duplicates => options.image_bytes() * 3,
         Scenario::Files => options.size_bytes() * 8 + options.entries() * ENTRY_BYTES,
+        Scenario::Scale => scale::data_bytes(options),
     };
     JOURNAL_BYTES + data_bytes
 }
@@ -89,10 +92,10 @@ pub(super) fn run(
     let (size_bytes, capacity_bytes) = match scenario {
         Scenario::Overwrite => (options.overwrite_bytes(), pool_bytes),
         Scenario::Duplicates => (options.image_bytes(), pool_bytes * 4),
+        Scenario::Scale => (options.rows() * GROWTH * SMALL_BYTES, pool_bytes * 4),
         _ => (options.size_bytes(), pool_bytes * 4),
     };
-    let has_nfs = scenario == Scenario::Files;
-    let mut running = Cluster::start(parent, build, capacity_bytes, has_nfs)?;
+    let mut running = Cluster::start(parent, build, capacity_bytes, Some(scenario))?;
     let cluster = &mut running;
     let outcome = match scenario {
         Scenario::Overwrite => {
@@ -107,6 +110,7 @@ pub(super) fn run(
         Scenario::AgedRead => Outcome::AgedRead(aged_read(cluster, options, report)?),
         Scenario::Duplicates => Outcome::Duplicates(duplicates::run(cluster, size_bytes, report)?),
         Scenario::Files => Outcome::Files(Box::new(files::run(cluster, options, report)?)),
+        Scenario::Scale => Outcome::Scale(Box::new(scale::run(cluster, options, report)?)),
         Scenario::Restart => {
             cluster.create_disk(size_bytes * GROWTH)?;
             let small = restart(cluster, size_bytes, report)?;
@@ -218,7 +222,7 @@ fn restart(cluster: &mut Cluster, bytes: u64, report: &Report) -> anyhow::Result
     })
 }
 
-fn qemu_io(cluster: &Cluster, operation: &str) -> Command {
+pub(super) fn qemu_io(cluster: &Cluster, operation: &str) -> Command {
     let mut command = Command::new("qemu-io");
     command.args(["-f", "raw", "-c", operation, &cluster.nbd_url()]);
     command
