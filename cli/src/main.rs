@@ -32,6 +32,7 @@ mod log;
 mod node_command;
 mod out;
 mod pki;
+mod pool;
 mod process;
 mod process_metrics;
 mod production;
@@ -218,6 +219,13 @@ enum Command {
         #[arg(long, conflicts_with = "undo")]
         wait: bool,
     },
+    /// List, add, drain and remove the pools of nodes, one for each drive
+    Pool {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: pool::PoolCommand,
+    },
     /// Set up, secure or upgrade the cluster, change its settings, or add, maintain or remove a node
     Cluster {
         #[command(flatten)]
@@ -303,6 +311,7 @@ impl Command {
             | Self::Top { options, .. }
             | Self::Why { options, .. }
             | Self::Drain { options, .. }
+            | Self::Pool { options, .. }
             | Self::Cluster { options, .. }
             | Self::Scrub { options, .. }
             | Self::Task { options, .. }
@@ -420,6 +429,7 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
             true => lifecycle::drain_and_wait(&open(options)?, &node).await,
             false => lifecycle::drain(&open(options)?, &node, !undo).await,
         },
+        Command::Pool { options, command } => pool::run(&open(options)?, command).await,
         Command::Cluster { options, command } => cluster::run(command, options, logging).await,
         Command::Proxy { options, command } => proxy::run(&open(options)?, command).await,
         Command::Scrub { options, scrub } => scrub::run(&open(options)?, scrub).await,

@@ -266,7 +266,7 @@ fn time_left(seconds: u64) -> String {
 }
 
 /// A row starts with the pool, so that a script which looks for a node's row finds only one.
-fn pools(pools: &[Pool]) -> String {
+pub(crate) fn pools(pools: &[Pool]) -> String {
     let columns = [
         Left("POOL", 16),
         Left("NODE", 9),
@@ -282,6 +282,7 @@ fn pools(pools: &[Pool]) -> String {
             pool.node.clone(),
             match pool.suspect {
                 Some(_) if pool.state == PoolState::Ok => "suspect".into(),
+                _ if pool.draining && pool.state == PoolState::Ok => "draining".into(),
                 _ => word(pool.state),
             },
             ByteCount(pool.capacity_bytes).to_string(),
@@ -302,6 +303,7 @@ fn space(pools: &[Pool]) -> Option<String> {
         Right("JOURNAL", 10),
         Right("RESERVE", 10),
         Right("RECLAIMABLE", 11),
+        Left("SCRUBBED", 20),
     ];
     let row = |pool: &Pool| {
         let (space, text) = (pool.space.as_ref()?, |bytes| ByteCount(bytes).to_string());
@@ -312,10 +314,25 @@ fn space(pools: &[Pool]) -> Option<String> {
             text(space.journal_bytes),
             text(space.reserve_bytes),
             text(space.reclaimable_bytes),
+            pool.scrub.as_ref().map(scrubbed).unwrap_or_default(),
         ])
     };
     let rows: Vec<_> = pools.iter().filter_map(row).collect();
     (!rows.is_empty()).then(|| render::table(columns, rows))
+}
+
+fn scrubbed(scrub: &hedgerow_admin::PoolScrub) -> String {
+    let last = scrub.age_seconds.map(|age| match age {
+        0..3600 => format!("{} min ago", age / 60),
+        3600..172_800 => format!("{} h ago", age / 3600),
+        _ => format!("{} days ago", age / 86_400),
+    });
+    match (last, scrub.percent) {
+        (Some(last), Some(percent)) => format!("{last}, {percent}% now"),
+        (Some(last), None) => last,
+        (None, Some(percent)) => format!("{percent}% now"),
+        (None, None) => "not yet".into(),
+    }
 }
 
 /// What HDD pools keep on flash, if any does.

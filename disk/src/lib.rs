@@ -29,6 +29,7 @@ mod ranged_read;
 mod read_around;
 mod replay;
 mod room;
+mod scrub;
 mod store;
 mod store_config;
 mod store_lookup;

@@ -1,13 +1,12 @@
-//! What a pool does in the background: flush, dead maps, cleaning (`cleaner`), removal, scrub.
+//! What a pool does in the background: flush, dead maps, cleaning (`cleaner`), removal.
 //!
 //! One worker does all of it, one thing after the other.
 //!
 //! Invariants: bytes are verified before they are copied; a deletion's record is released only
 //! after a dead-map sync that began after its kill; a full disk pauses the flush, and what was moved
 //! before it was met stays moved; any disk failure but that of a read stops the pool.
-//! Does not: decide what is deleted, or rate-limit scrubbing (the caller gives the budget).
+//! Does not: decide what is deleted.
 
-use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,14 +19,12 @@ use tokio::sync::mpsc;
 
 use crate::blocking_file::Io;
 use crate::cleaner;
-use crate::codec::word;
-use crate::extent::{FetchError, Meta, Place, chunks_match};
+use crate::extent::{Meta, Place, chunks_match};
 use crate::incarnation::Tombstones;
 use crate::index::{Index, Location};
 use crate::journal::{CopyForward, JournalReadError, Position};
 use crate::room::WriteClass;
-use crate::store::{Inner, ScrubReport, StoreError};
-use crate::store_config::copy_batch_bytes;
+use crate::store::{Inner, StoreError};
 
 /// Segments compacted in a round that flushed nothing, so that a flush never waits long.
 const COMPACTIONS_PER_ROUND: u64 = 4;
@@ -43,10 +40,7 @@ const IDLE_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) struct Worker {
     /// When the last round began that flushed and wrote the dead maps.
     flushed: Instant,
-    scrub_segment: u64,
-    scrub_ordinal: u32,
-    /// The entries of that segment from there on.
-    scrub_entries: VecDeque<(u32, BlobName)>,
+    pub(crate) scrub: crate::scrub::Cursor,
 }
 
 /// The background task. `unchecked` are the segments whose footers the open did not read.
@@ -103,7 +97,7 @@ fn flushes(inner: &Inner, worker: &Worker) -> bool {
         || room.capacity.refused
         || inner.env.now().since(worker.flushed) >= inner.config.flush_interval
         || inner.is_flush_due(&inner.index())
-        || inner.tombstones().len() >= inner.index.budget.deletions() / 3
+        || inner.tombstones().len() >= inner.index.budget().deletions() / 3
         || inner.journal.usage().pressure
 }
 
@@ -236,8 +230,8 @@ async fn flush(inner: &Inner) -> Result<(), DiskError> {
 
 /// The payload, and the number, of blobs that are copied and synced at once.
 pub(crate) fn batch_limits(inner: &Inner) -> (u64, usize) {
-    let bytes = copy_batch_bytes(inner.env.tuning());
-    (bytes, inner.index.budget.batch_entries())
+    let bytes = (inner.copy_batch_bytes).load(std::sync::atomic::Ordering::Relaxed);
+    (bytes, inner.index.budget().batch_entries())
 }
 
 /// Before the first copies of what was appended to the extents are let go: if the last entries there got
@@ -333,58 +327,4 @@ pub(crate) async fn referenced(
     let place = entry.location.place()?;
     let is_named = (place.segment, place.ordinal) == (segment, ordinal);
     is_named.then_some((entry.location, place, entry.meta))
-}
-
-/// The next live entry in disk order. A segment whose names cannot be read now is left to the next pass.
-async fn next_to_scrub(inner: &Inner, worker: &mut Worker) -> Option<(u64, u32, BlobName)> {
-    loop {
-        while let Some((ordinal, name)) = worker.scrub_entries.pop_front() {
-            worker.scrub_ordinal = ordinal + 1;
-            if inner.extents.is_live(worker.scrub_segment, ordinal) {
-                return Some((worker.scrub_segment, ordinal, name));
-            }
-        }
-        let (segment, entries) = inner.extents.next_segment(worker.scrub_segment)?;
-        if segment != worker.scrub_segment {
-            (worker.scrub_segment, worker.scrub_ordinal) = (segment, 0);
-        }
-        if worker.scrub_ordinal < word(entries) {
-            let mut live = inner.index.live_entries(segment).await.unwrap_or_default();
-            live.retain(|(ordinal, _)| *ordinal >= worker.scrub_ordinal);
-            worker.scrub_entries = live.into();
-        }
-        if worker.scrub_entries.is_empty() {
-            (worker.scrub_segment, worker.scrub_ordinal) = (segment + 1, 0);
-        }
-    }
-}
-
-/// Verifies stored blobs in disk order until the budget is used.
-pub(crate) async fn scrub(inner: &Inner, budget_bytes: u64) -> Result<ScrubReport, StoreError> {
-    let _phase = inner.env.phase(Phase::Scrub);
-    let mut worker = inner.worker.lock().await;
-    if let Some(stopped) = inner.journal.is_stopped() {
-        return Err(stopped.into());
-    }
-    let mut report = ScrubReport::default();
-    while report.bytes < budget_bytes {
-        let Some((segment, ordinal, name)) = next_to_scrub(inner, &mut worker).await else {
-            (worker.scrub_segment, worker.scrub_ordinal) = (0, 0);
-            report.wrapped = true;
-            return Ok(report);
-        };
-        let Some((_, place, meta)) = referenced(inner, segment, ordinal, name).await else {
-            continue;
-        };
-        report.bytes += meta.entry_bytes();
-        match inner.extents.verify(place, &meta).await {
-            Ok(()) | Err(FetchError::Moved) => {}
-            // A sector that cannot be read is as bad as one that reads wrong.
-            Err(FetchError::Damaged | FetchError::Disk(_)) => {
-                lose(inner, &meta, Location::Extent(place)).await;
-                report.bad.push(name);
-            }
-        }
-    }
-    Ok(report)
 }

@@ -234,6 +234,7 @@ impl OsDisk {
         Ok(self.root.join(path))
     }
 
+    /// Runs `job` on a file, within the share of its directory.
     fn run<T, J>(
         &self,
         path: &str,
@@ -244,9 +245,38 @@ impl OsDisk {
         T: Send + 'static,
         J: FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
     {
+        self.run_within(self.shares.of(path), path, operation, job)
+    }
+
+    /// Runs `job` on a directory, within its own share: it may be a mount point.
+    fn run_in<T, J>(
+        &self,
+        directory: &str,
+        operation: &'static str,
+        job: J,
+    ) -> BoxFuture<'static, Result<T, DiskError>>
+    where
+        T: Send + 'static,
+        J: FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
+    {
+        let share = self.shares.of(&format!("{directory}/"));
+        self.run_within(share, directory, operation, job)
+    }
+
+    fn run_within<T, J>(
+        &self,
+        share: Share,
+        path: &str,
+        operation: &'static str,
+        job: J,
+    ) -> BoxFuture<'static, Result<T, DiskError>>
+    where
+        T: Send + 'static,
+        J: FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
+    {
         let resolved = self.resolve(path);
         let root = Arc::clone(&self.root);
-        let (name, share) = (path.to_owned(), self.shares.of(path));
+        let name = path.to_owned();
         Box::pin(async move {
             let resolved = resolved?;
             blocking(share, name, operation, move || job(&root, &resolved)).await
@@ -283,6 +313,15 @@ impl OsDisk {
 }
 
 impl Disk for OsDisk {
+    fn is_in_use(&self, directory: &str) -> bool {
+        !self.shares.below(directory).is_empty()
+    }
+
+    fn is_stalled(&self, directory: &str, time: Duration) -> bool {
+        let shares = self.shares.below(directory);
+        shares.iter().any(|share| share.is_stalled_for(time))
+    }
+
     fn open(
         &self,
         path: &str,
@@ -315,7 +354,7 @@ impl Disk for OsDisk {
     }
 
     fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<String>, DiskError>> {
-        self.run(directory, "list", |_, path| {
+        self.run_in(directory, "list", |_, path| {
             let mut names = Vec::new();
             let entries = match std::fs::read_dir(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(names),
@@ -333,19 +372,19 @@ impl Disk for OsDisk {
 
     fn sync_directory(&self, directory: &str) -> BoxFuture<'static, Result<(), DiskError>> {
         let durable = Arc::clone(&self.durable);
-        self.run(directory, "sync directory", move |root, path| {
+        self.run_in(directory, "sync directory", move |root, path| {
             durable.sync(root, path, sync_directory)
         })
     }
 
     fn free_bytes(&self, directory: &str) -> BoxFuture<'static, Result<u64, DiskError>> {
-        self.run(directory, "statvfs", |_, path| {
+        self.run_in(directory, "statvfs", |_, path| {
             Ok(file_systems::space(path)?.free_bytes)
         })
     }
 
     fn total_bytes(&self, directory: &str) -> BoxFuture<'static, Result<Option<u64>, DiskError>> {
-        self.run(directory, "statvfs", |_, path| {
+        self.run_in(directory, "statvfs", |_, path| {
             // Some FUSE file systems report no size.
             Ok(Some(file_systems::space(path)?.total_bytes).filter(|bytes| *bytes > 0))
         })
@@ -355,7 +394,7 @@ impl Disk for OsDisk {
         &self,
         directory: &str,
     ) -> BoxFuture<'static, Result<Option<String>, DiskError>> {
-        self.run(directory, "find mount point", |_, path| {
+        self.run_in(directory, "find mount point", |_, path| {
             file_systems::mount_point(path)
         })
     }

@@ -193,7 +193,10 @@ pub(crate) struct Inner {
     pub(crate) index: DiskIndex,
     pub(crate) capacity: Mutex<Capacity>,
     pub(crate) admission: Admission,
+    /// The payload that flush and compaction copy at once.
+    pub(crate) copy_batch_bytes: std::sync::atomic::AtomicU64,
     pub(crate) worker: tokio::sync::Mutex<Worker>,
+    pub(crate) scrubbed: Mutex<crate::scrub::Bookmark>,
     /// Wakes the background task before its time.
     pub(crate) work: Notify,
     /// Damaged blobs that flush and compaction have met, until the owner has heard of them.
@@ -232,7 +235,7 @@ impl Inner {
 
     /// Whether unflushed blobs, or deletions that the dead maps lack, have used up their memory.
     fn is_index_full(&self) -> bool {
-        let budget = self.index.budget;
+        let budget = self.index.budget();
         let unflushed = self.index().unflushed_memory_bytes();
         unflushed >= budget.unflushed_bytes() || self.tombstones().len() >= budget.deletions()
     }
@@ -310,7 +313,7 @@ impl Inner {
     /// Whether enough blobs wait in the journal for a flush to begin before its time.
     pub(crate) fn is_flush_due(&self, index: &Index) -> bool {
         index.unflushed_bytes() >= self.config.flush_bytes
-            || index.unflushed_memory_bytes() >= self.index.budget.unflushed_bytes() / 3
+            || index.unflushed_memory_bytes() >= self.index.budget().unflushed_bytes() / 3
     }
 
     /// Payload of live blobs, without their dead grains.
@@ -413,7 +416,7 @@ impl Store {
             header: encode_put(&meta),
             payload,
         };
-        let memory_max = inner.index.budget.unflushed_bytes();
+        let memory_max = inner.index.budget().unflushed_bytes();
         // The index is locked over the append: the order of one name's records is its history.
         let append = |index: &mut Index| {
             inner.direct.check_idle(name)?;
@@ -463,7 +466,7 @@ impl Store {
             header: encode_delete(name),
             payload: Bytes::new(),
         };
-        let (waiting, waiting_max) = (inner.tombstones().len(), inner.index.budget.deletions());
+        let (waiting, waiting_max) = (inner.tombstones().len(), inner.index.budget().deletions());
         if waiting >= waiting_max / 3 {
             inner.work.notify_one();
         }
@@ -614,7 +617,19 @@ impl Store {
     /// # Errors
     /// [`StoreError::Disk`] when the device fails a read.
     pub async fn scrub(&self, budget_bytes: u64) -> Result<ScrubReport, StoreError> {
-        maintenance::scrub(&self.inner, budget_bytes).await
+        crate::scrub::stretch(&self.inner, budget_bytes).await
+    }
+
+    /// Lowers the pool's memory to its shares of `tuning`, and its open segment files to `files`, so that
+    /// another pool can have the rest.
+    pub fn limit_resources(&self, tuning: &hedgerow_env::Tuning, files: usize) {
+        let (inner, mut config) = (&self.inner, self.inner.config.clone());
+        config.limit_memory(tuning);
+        inner.journal.limit_memory(&config.journal);
+        inner.index.limit_memory(tuning);
+        inner.extents.limit_open_files(files);
+        let batch_bytes = crate::store_config::copy_batch_bytes(tuning);
+        (inner.copy_batch_bytes).fetch_min(batch_bytes, Ordering::Relaxed);
     }
 
     /// Stops in order: everything queued is durable and the journal's closing mark is written.

@@ -22,6 +22,41 @@ async fn filled(env: &Env) -> Store {
 }
 
 #[test]
+fn a_scrub_goes_on_after_a_restart_and_ends_beside_writers() {
+    let world = World::new(6);
+    let env = world.env();
+    world.run(async move {
+        let (store, _) = open(&env).await;
+        for sequence in 0..300 {
+            put(&env, &store, sequence, 0).await;
+            store.flush().await.unwrap();
+        }
+        let live = store.usage().live;
+        store.scrub(live / 4 * 3).await.unwrap();
+        store.close().await;
+        drop(store);
+        let (store, _) = open(&env).await;
+        let progress = store.scrub_progress();
+        assert!(progress.began_seconds_ago.is_some() && progress.ended_seconds_ago.is_none());
+        let mut bytes = 0;
+        for sequence in 300.. {
+            put(&env, &store, sequence, 0).await;
+            store.flush().await.unwrap();
+            let report = store.scrub(1).await.unwrap();
+            bytes += report.bytes;
+            assert!(bytes < live / 4 * 3, "it began anew, or follows the writer");
+            if report.wrapped {
+                break;
+            }
+        }
+        store.close().await;
+        drop(store);
+        let progress = open(&env).await.0.scrub_progress();
+        assert!(progress.began_seconds_ago.is_none() && progress.ended_seconds_ago.is_some());
+    });
+}
+
+#[test]
 fn scrub_finds_rot_and_a_new_put_heals_it() {
     let world = World::new(5);
     let (env, disk) = (world.env(), world.disk().clone());

@@ -27,7 +27,7 @@ use crate::maintenance::{self, Worker};
 use crate::replay::Replay;
 use crate::room::Capacity;
 use crate::store::{Inner, Store, StoreError};
-use crate::store_config::StoreConfig;
+use crate::store_config::{StoreConfig, copy_batch_bytes};
 use crate::superblock::{Superblock, SuperblockContent};
 
 /// What an open found.
@@ -131,6 +131,8 @@ impl Store {
                     ..Capacity::default()
                 }),
                 admission: Admission::default(),
+                copy_batch_bytes: copy_batch_bytes(env.tuning()).into(),
+                scrubbed: Mutex::default(),
                 env: env.clone(),
                 directory: directory.to_owned(),
                 superblock,
@@ -153,6 +155,7 @@ impl Store {
                 config,
             });
             inner.see_free(free_bytes);
+            crate::scrub::load(&inner).await;
             report(&inner, &recovery);
             leave_life(&inner);
             let store = Self::start(inner, requests, found.note, replay.unchecked);
@@ -204,9 +207,11 @@ async fn open_extents(
     if superblock.content().feature_level >= hedgerow_protocol::LEVEL_GRAINS.into() {
         extents.number_grains();
     }
+    (extents.load_dead_log(superblock.content().start_count)).await?;
     let extents = Arc::new(extents);
     let index = DiskIndex::new(env, Arc::clone(&extents), journal.clone());
     let replay = Replay::of_extents(env, &extents, &index, listing, noted).await?;
+    extents.end_opening().await?;
     Ok((extents, index, replay))
 }
 
@@ -352,7 +357,8 @@ async fn open_superblock(
     .await?;
     let content = superblock.content();
     let expected_node = config.node.unwrap_or(content.node);
-    let is_own = (content.node, content.pool) == (expected_node, config.pool);
+    // A data pool may take another's place in the node's list.
+    let is_own = (content.node, content.pool == 0) == (expected_node, config.pool == 0);
     if !is_own && !active(Mutant::ForeignPoolServed) {
         return Err(StoreError::Foreign {
             directory: directory.to_owned(),

@@ -218,6 +218,26 @@ impl Superblock {
         Ok(names.iter().any(|name| name == FILE_NAME))
     }
 
+    /// What the superblock in `directory` holds. Writes nothing.
+    ///
+    /// # Errors
+    /// See [`SuperblockError`].
+    pub async fn read(env: &Env, directory: &str) -> Result<SuperblockContent, SuperblockError> {
+        let path = format!("{directory}/{FILE_NAME}");
+        let file = descriptors::open(env, &path, OpenMode::Existing).await?;
+        Ok(read_best(&*file, &path).await?.2)
+    }
+
+    /// Whether it has a value under `key`.
+    ///
+    /// # Panics
+    /// Never: nobody panics while holding the lock.
+    #[must_use]
+    pub fn has_value(&self, key: &[u8]) -> bool {
+        let content = self.open.content.lock().expect("no panic under this lock");
+        content.values.contains_key(key)
+    }
+
     /// Its file, of which no device loses all.
     pub(crate) fn file(&self) -> Arc<dyn File> {
         Arc::clone(&self.open.file)

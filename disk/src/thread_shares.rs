@@ -54,6 +54,16 @@ impl ThreadShares {
         shares.insert(directory.to_owned(), Arc::downgrade(&share));
         Share(share)
     }
+
+    /// The shares of `directory` and of those below it that an open file or a call has.
+    pub(crate) fn below(&self, directory: &str) -> Vec<Share> {
+        let shares = self.0.lock().expect("no panic under this lock");
+        let is_below = |name: &str| std::path::Path::new(name).starts_with(directory);
+        let below = shares.iter().filter(|(name, _)| is_below(name));
+        below
+            .filter_map(|(_, share)| share.upgrade().map(Share))
+            .collect()
+    }
 }
 
 impl Share {
@@ -69,8 +79,12 @@ impl Share {
 
     /// Whether calls are in flight and none has ended for [`STALL_TIME`].
     pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled_for(STALL_TIME)
+    }
+
+    pub(crate) fn is_stalled_for(&self, time: Duration) -> bool {
         let progress = Duration::from_millis(self.0.progress_ms.load(Ordering::Relaxed));
-        !self.0.is_idle() && self.0.created.elapsed() > progress + STALL_TIME
+        !self.0.is_idle() && self.0.created.elapsed() > progress + time
     }
 }
 
@@ -110,6 +124,9 @@ mod tests {
         assert!(hung.is_stalled() && !idle.is_stalled());
         assert!(begin("pool-1/extents/another").is_none());
         assert!(begin("pool-0/extents/0").is_some());
+        let in_use =
+            ["pool-1", "pool-1/extents", "pool-10", "pool"].map(|it| shares.below(it).len());
+        assert_eq!(in_use, [1, 1, 0, 0]);
         hanging.pop();
         assert!(begin("pool-1/extents/another").is_some());
     }

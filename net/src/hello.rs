@@ -35,9 +35,10 @@ impl VersionRange {
     /// - 12: it knows feature level 10.
     /// - 13: it knows feature level 11.
     /// - 14: it knows feature level 12.
+    /// - 15: it knows feature level 13.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 14,
+        newest: 15,
     };
 }
 

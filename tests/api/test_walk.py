@@ -316,6 +316,20 @@ def test_a_drain_can_be_cancelled():
     assert admin.finish(drain)["state"] == "cancelled"
 
 
+def test_a_pool_is_drained_and_what_is_no_drive_is_refused():
+    directory = admin.get("/nodes/node-2")["pools"][0]["directory"]
+    pool = f"/nodes/node-2/pools/{directory}"
+    assert admin.expect(200, "PUT", pool, {}).body["system"]
+    assert admin.expect(200, "POST", f"{pool}/drain").body["draining"]
+    assert "first pool" in admin.refused(422, "invalid", "DELETE", pool)
+    admin.expect(204, "DELETE", f"{pool}/drain")
+    assert not admin.get(pool)["draining"]
+    missing = "/nodes/node-2/pools/drives%2F7"
+    refusal = admin.refused(422, "invalid", "PUT", missing, {"capacity_bytes": 10 * GIB})
+    assert "mount the drive" in refusal
+    admin.refused(404, "not_found", "DELETE", missing)
+
+
 def test_settings_and_maintenance():
     change = {"rebuild_after_ms": 60_000, "split_after_blobs": None}
     before = admin.get("/settings")["settings"]

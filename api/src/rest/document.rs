@@ -23,7 +23,7 @@ use crate::problem::{PROBLEM_JSON, ProblemBody};
         (name = "disks", description = "Virtual disks."),
         (name = "snapshots", description = "Snapshots, clones, changed blocks and raw images."),
         (name = "buckets", description = "Buckets, their objects, and access keys."),
-        (name = "nodes", description = "Nodes and proxies: drain, maintenance and removal."),
+        (name = "nodes", description = "Nodes, pools and proxies: drain, maintenance and removal."),
         (name = "cluster", description = "Settings, upgrades, scrubs, shards and master keys."),
         (name = "tenants", description = "Owners of disks, and their quotas."),
         (name = "classes", description = "Classes of service: named policies and QoS limits."),

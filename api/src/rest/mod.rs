@@ -21,6 +21,7 @@ mod page;
 mod pairs;
 mod paths;
 mod pki;
+mod pools;
 mod reply;
 mod reservation;
 mod schedule;

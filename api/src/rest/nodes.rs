@@ -31,6 +31,7 @@ pub(super) fn routes() -> OpenApiRouter {
         .routes(routes!(drain_node, cancel_drain))
         .routes(routes!(begin_maintenance, end_maintenance))
         .routes(routes!(list_proxies))
+        .merge(super::pools::routes())
 }
 
 #[derive(Deserialize, IntoParams)]

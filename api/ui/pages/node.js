@@ -11,10 +11,12 @@ import {
   Page,
   statusBadge,
 } from "../components/layout.js";
+import { Menu } from "../components/menu.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { report } from "../components/toasts.js";
 import { DrainNode, RemoveNode, StartMaintenance } from "../dialogs/node.js";
+import { AddPool, DrainPool, RemovePool, ReopenPool } from "../dialogs/pool.js";
 import { hasCode, path, send } from "../lib/api.js";
 import { UNKNOWN, bytes, capitalise, count, words } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -24,6 +26,7 @@ import { link } from "../lib/router.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
+/** @import { View } from "../lib/html.js" */
 /** @import { Status } from "../lib/labels.js" */
 /** @import { Resource } from "../lib/resource.js" */
 
@@ -63,8 +66,45 @@ function usage({ used_bytes: used, available_bytes: available, used_percent: per
     <${Meter} label="Space used" percent=${percent} />`;
 }
 
+/**
+ * @param {Api.Pool} pool
+ * @returns {Status}
+ */
+function poolStatus(pool) {
+  if (pool.state !== "ok" || !pool.draining) return POOL_STATES[pool.state];
+  return { tone: "info", label: pool.containers === 0 ? "Drained" : "Draining" };
+}
+
+/**
+ * The menu with what applies to a pool in its state.
+ * @param {Api.Node} node
+ * @param {Api.Pool} pool
+ */
+function poolActions(node, { directory, state, draining, system, containers }) {
+  if (directory == null) return null;
+  /** @type {(icon: string, label: string, dialog: (props: any) => View, kind?: string) => View} */
+  const entry = (icon, label, dialog, kind) => html`<${Button} icon=${icon} kind=${kind}
+    onClick=${() => openDialog(dialog, { node, directory })}>${label}<//>`;
+  const route = path`/nodes/${node.id}/pools/${directory}/drain`;
+  const stop = () => report(send("DELETE", route), `Ended the drain of ${directory}.`);
+  const hasFailed = state === "failed";
+  const isAdmin = may("administer");
+  const isEmpty = hasFailed || (draining && containers === 0);
+  const entries = [
+    hasFailed && isAdmin && entry("undo", "Open again", ReopenPool),
+    !hasFailed && !draining && entry("drain", "Drain", DrainPool),
+    !hasFailed && draining && html`<${Button} icon="undo" onClick=${stop}>Stop draining<//>`,
+    isEmpty && isAdmin && !system && entry("trash", "Remove", RemovePool, "danger"),
+  ].filter(Boolean);
+  return entries.length > 0 && html`<${Menu} label="Actions on ${directory}">${entries}<//>`;
+}
+
 /** @param {Api.NodeDetails} node */
 function details(node) {
+  const isUp = node.state === "up";
+  const add = html`<${Button} icon="plus" onClick=${() => openDialog(AddPool, { node })}>
+    Add pool
+  <//>`;
   const label = (/** @type {Api.Pool} */ pool) => pool.directory ?? pool.id ?? "";
   const note = (/** @type {Api.Pool} */ pool) =>
     pool.reason ?? pool.suspect ?? (!pool.holds_data && "Metadata only");
@@ -73,16 +113,23 @@ function details(node) {
   const reason = node.suspect ?? (node.state !== "up" && node.reason);
   return html`
     ${reason && html`<${Notice} tone=${tone}>${capitalise(reason)}<//>`}
-    <${Card} title="Storage pools">
+    <${Card} title="Storage pools" actions=${isUp && may("administer") && add}>
       ${
         node.pools.length === 0
           ? html`<${Empty} icon="disk" title="This node has no pools" />`
           : table("Storage pools", node.pools, label, [
               { title: "Directory", cell: (pool) => twoLines(label(pool), note(pool)) },
-              { title: "State", cell: (pool) => statusBadge(POOL_STATES[pool.state]) },
+              { title: "State", cell: (pool) => statusBadge(poolStatus(pool)) },
               { title: "Device", cell: (pool) => RESIDENCES[pool.residence] },
               { title: "Capacity", cell: (pool) => bytes(pool.capacity_bytes) },
+              { title: "Containers", kind: "number", cell: (pool) => count(pool.containers) },
               { title: "Space", kind: "wide", cell: usage },
+              isUp &&
+                may("operate") && {
+                  title: "Actions",
+                  kind: "actions",
+                  cell: (pool) => poolActions(node, pool),
+                },
             ])
       }
     <//>

@@ -30,7 +30,7 @@ pub(crate) struct Layout {
     /// Holds everything that it stores [default: /var/lib/hedgerow]
     #[arg(long, value_name = "DIR")]
     data_directory: Option<PathBuf>,
-    /// A pool below the data directory, such as pool-0:2TiB:flash; up to four. The capacity is 90 %
+    /// A pool below the data directory, such as pool-0:2TiB:flash; up to 64. The capacity is 90 %
     /// of its file system by default [default: pool-0]
     #[arg(long, value_name = "DIR[:SIZE][:flash|hdd]")]
     pool: Vec<String>,

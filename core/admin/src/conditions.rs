@@ -131,6 +131,7 @@ pub(crate) fn apply(conditions: &ClusterConditions, status: &mut ClusterStatus) 
     status
         .alerts
         .extend(conditions.conditions.iter().map(alert));
+    status.catching_up = hedgerow_protocol::CatchingUp::attached_to(&conditions.extensions).0;
     let affected = conditions.disks.iter();
     let affected: BTreeMap<u64, bool> = affected.map(|(disk, is)| (disk.0, *is)).collect();
     for disk in status.disk_health.iter_mut().flatten() {

@@ -48,6 +48,8 @@ pub fn roll_obstacle(status: &ClusterStatus, pairs: &[Pair]) -> Option<String> {
         Some(format!("shard {shard} has no leader"))
     } else if let Some(alert) = status.alerts.iter().find(is_lag) {
         Some(format!("a metadata replica on node {} lags", alert.subject))
+    } else if let Some(node) = status.catching_up.first() {
+        Some(format!("the metadata on node {node} is catching up"))
     } else if status.under_replicated_bytes > in_flight_bytes || status.damaged > 0 {
         Some("some data lacks a copy".into())
     } else {

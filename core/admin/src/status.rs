@@ -184,11 +184,18 @@ pub struct Pool {
     pub file_system_bytes: Option<u64>,
     /// What takes its space; `null` from a node of an earlier release.
     pub space: Option<crate::PoolSpace>,
+    /// When its data was last verified; `null` from a node of an earlier release.
+    pub scrub: Option<crate::PoolScrub>,
     /// What it keeps on flash, if anything.
     pub flash: Option<crate::PoolFlash>,
-    /// Whether its node is being drained, so that its free space is of no use.
-    #[serde(skip)]
-    pub(crate) draining: bool,
+    /// Whether it or its node is being drained, so that its free space is of no use.
+    pub draining: bool,
+    /// Whether it is its node's first pool, which holds the node's identity and Raft logs.
+    pub system: bool,
+    /// The containers that have a copy in it; `null` unless every shard has reported.
+    pub containers: Option<u64>,
+    /// Those of them in which no other pool can take its place.
+    pub blocked_containers: Option<u64>,
 }
 
 impl Pool {
@@ -198,6 +205,7 @@ impl Pool {
             (None, Some(0)) => PoolState::Full,
             (None, _) => PoolState::Ok,
         };
+        let record = node.stores.iter().find(|it| Some(it.store) == report.store);
         Self {
             node: node.name.clone(),
             id: report.store.map(|store| format!("{:016x}", store.0)),
@@ -213,8 +221,13 @@ impl Pool {
             used_percent: used_percent(report.used_bytes, report.available_bytes),
             file_system_bytes: report.file_system_bytes,
             space: report.space().map(Into::into),
+            scrub: report.scrub().map(Into::into),
             flash: report.flash().map(Into::into),
-            draining: node.state == NodeState::Draining,
+            draining: node.state == NodeState::Draining
+                || record.is_some_and(StoreRecord::is_draining),
+            system: record.is_some_and(|record| record.system),
+            containers: None,
+            blocked_containers: None,
         }
     }
 
@@ -235,8 +248,12 @@ impl Pool {
             used_percent: None,
             file_system_bytes: None,
             space: None,
+            scrub: None,
             flash: None,
-            draining: node.state == NodeState::Draining,
+            draining: node.state == NodeState::Draining || record.is_draining(),
+            system: record.system,
+            containers: None,
+            blocked_containers: None,
         }
     }
 
@@ -301,6 +318,8 @@ pub struct ClusterStatus {
     pub shards: Vec<ShardSummary>,
     /// The split in progress.
     pub split: Option<Split>,
+    /// The nodes on which a voting replica of the metadata is behind its group.
+    pub catching_up: Vec<String>,
 }
 
 /// The pools of every node that has not been replaced.
@@ -356,6 +375,14 @@ impl From<HealthReport> for ClusterStatus {
         let activities = report.replication.activities.iter();
         status.activities = activities.map(Into::into).collect();
         if report.unreported.is_empty() {
+            let holdings = report.replication.stores.iter();
+            let holdings = holdings.map(|holding| (format!("{:016x}", holding.store.0), holding));
+            let holdings = std::collections::BTreeMap::from_iter(holdings);
+            for pool in &mut status.pools {
+                let own = pool.id.as_ref().and_then(|id| holdings.get(id));
+                pool.containers = Some(own.map_or(0, |own| own.containers));
+                pool.blocked_containers = Some(own.map_or(0, |own| own.blocked_containers));
+            }
             let disks = report.disks.iter().map(|(disk, name)| NamedDiskHealth {
                 name: name.clone(),
                 id: disk.0,
@@ -410,6 +437,7 @@ impl ClusterStatus {
             available_bytes,
             used_percent: used_percent(used_bytes, available_bytes),
             savings: None,
+            catching_up: Vec::new(),
             pools,
             nodes,
             shards: shards.map(|shard| ShardSummary::new(shard, name)).collect(),

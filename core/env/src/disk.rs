@@ -123,6 +123,17 @@ pub trait Disk: Send + Sync {
     ) -> BoxFuture<'static, Result<Option<String>, DiskError>> {
         Box::pin(async { Ok(None) })
     }
+    /// Whether a file in or below `directory` is open, or a call there is in flight; false when unknown.
+    fn is_in_use(&self, _directory: &str) -> bool {
+        false
+    }
+
+    /// Whether calls in or below `directory` are in flight and none has ended for `time`; true when
+    /// unknown.
+    fn is_stalled(&self, _directory: &str, _time: std::time::Duration) -> bool {
+        true
+    }
+
     /// How many descriptors the whole process may have open; `None` when there is no known limit.
     fn descriptor_limit(&self) -> Option<u64> {
         None

@@ -197,6 +197,14 @@ knobs! {
     TrimmedChunks = ("trimmed-chunks", 1),
     /// Rows in one step of a large commit of a replica's state.
     PieceRows = ("piece-rows", 16),
+    /// Rows from which a state is spooled for a transfer, and its log archived for absent followers.
+    LargeStateRows = ("large-state-rows", 1),
+    /// Rows that one step counts of a shard from before feature level 13.
+    CountStep = ("count-step", 16),
+    /// Segments from which a pool keeps a dead log.
+    DeadLogSegments = ("dead-log-segments", 1),
+    /// Rows that the state of a replica must have lost before its file is compacted.
+    CompactedRows = ("compacted-rows", 16),
 }
 
 #[cfg(feature = "mutants")]

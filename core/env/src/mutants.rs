@@ -571,6 +571,26 @@ catalogue! {
     TrimmedGrainReadsAsZeros = "trimmed-grain-reads-as-zeros",
     /// A state opens without the rest of a commit in steps.
     RedoTableIgnored = "redo-table-ignored",
+    /// A leader keeps no purged entry for a follower that receives a snapshot.
+    PurgedEntriesNotArchived = "purged-entries-not-archived",
+    /// A row that is deleted while a split copies stays in the new shard.
+    SplitKeepsDeletedRow = "split-keeps-deleted-row",
+    /// What the entry that freezes a split has changed before is not copied.
+    SplitMissesLastEntry = "split-misses-last-entry",
+    /// Rows that share bytes after a revert are each counted.
+    SharedRowsCountedTwice = "shared-rows-counted-twice",
+    /// The step that counts an older shard's rows makes no index of their history.
+    OldHistoryNotIndexed = "old-history-not-indexed",
+    /// A start believes a dead log that the start before it did not keep.
+    OldDeadLogCounts = "old-dead-log-counts",
+    /// Dead maps are written to their segments alone, though the pool has a dead log.
+    DeadMapNotLogged = "dead-map-not-logged",
+    /// A pool that returns while its node serves is used before any peer has judged it.
+    ReturningPoolUnjudged = "returning-pool-unjudged",
+    /// A pool is removed while containers have members in it.
+    PoolRemovedUndrained = "pool-removed-undrained",
+    /// The data of a pool that an operator drains stays there.
+    PoolDrainIgnored = "pool-drain-ignored",
 }
 
 #[cfg(feature = "mutants")]

@@ -40,15 +40,15 @@ pub struct HBlockConfig {
     pub fetch_bytes_per_second: u64,
     /// The reading of feeds.
     pub feed: FeedConfig,
-    /// From the start to the first sweep over names, and from the end of one to the next.
+    /// From the start to the sweep over all names, and from the end of a sweep to the next, over new ones.
     pub sweep_interval: Duration,
     /// Pause between two questions of a sweep.
     pub sweep_pause: Duration,
     /// From the start to the first scrub: a node that just started has better things to do.
     pub scrub_delay: Duration,
-    /// Rate of the periodic scrub, for each store.
+    /// The least rate of the periodic scrub, for each store.
     pub scrub_bytes_per_second: u64,
-    /// From the end of one scrub of a store to the next.
+    /// From the end of one scrub of a store to the next; and the time within which one is to end.
     pub scrub_interval: Duration,
     /// How long [`crate::HBlock::shutdown`] lets writes finish.
     pub drain_limit: Duration,

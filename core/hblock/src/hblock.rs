@@ -5,11 +5,11 @@
 //! Does not: open stores, or decide anything.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, Env, GroupId, Instant, StoreId, TaskHandle, event};
+use hedgerow_env::{AbortOnDrop, BoxFuture, Env, GroupId, Instant, StoreId, TaskHandle, event};
 use hedgerow_protocol::{
     CodecError, HBlockReply, HBlockRequest, ScrubAction, ScrubProgress, decode,
 };
@@ -22,7 +22,7 @@ use crate::member::{ContainerRecord, Member};
 use crate::ports::{BlobStore, ControlKey, Members, Shards, StoreFault, StoreUsage};
 use crate::pull::{FeedRecord, Place, Reader};
 use crate::scrub_now::Scrubber;
-use crate::service::{Front, Locals};
+use crate::service::Front;
 use crate::{HBlockConfig, repair, scrub, sweep};
 
 /// How often the shard table is looked at for new shards.
@@ -73,8 +73,13 @@ pub struct HBlock(Arc<Inner>);
 struct Inner {
     context: Arc<Context>,
     front: Front,
-    scrubbers: BTreeMap<StoreId, Arc<Scrubber>>,
-    tasks: Mutex<Vec<TaskHandle>>,
+    loops: Mutex<BTreeMap<StoreId, Loops>>,
+}
+
+/// The background work of one store, which ends when this is dropped.
+struct Loops {
+    scrubber: Arc<Scrubber>,
+    _tasks: Vec<AbortOnDrop>,
 }
 
 /// An HBlock that this does not keep alive.
@@ -114,42 +119,36 @@ impl HBlock {
         config: HBlockConfig,
     ) -> BoxFuture<'static, Result<Self, HBlockError>> {
         Box::pin(async move {
-            let context = Context::new(env.clone(), config, members, shards);
-            let mut locals = Locals::new();
-            let mut positions = BTreeMap::new();
+            let context = Context::new(env, config, members, shards);
+            let mut recovered = Vec::new();
             for store in stores {
-                let id = store.id();
-                let (member, handled) = recover(store.as_ref()).await?;
-                let local =
-                    LocalStore::new(env.clone(), store, Arc::clone(&context.shards), member);
-                local.doubt.load(local.store().has_lost_records(), &handled);
-                for name in local.store().damaged() {
-                    local.wound(name);
-                }
-                drop_what_came_back(&env, &local).await;
-                positions.insert(id, handled);
-                locals.insert(id, local);
+                recovered.push(recover_local(&context, store).await?);
             }
-            let mut tasks = Vec::new();
-            let mut scrubbers = BTreeMap::new();
-            for (id, local) in &locals {
-                let handled = positions.remove(id).unwrap_or_default();
-                tasks.extend(start_store(&context, local, handled));
-                let scrubber = Scrubber::new(Arc::clone(&context), Arc::clone(local));
-                tasks.push(env.spawn("hblock-scrub-now", Arc::clone(&scrubber).run()));
-                scrubbers.insert(*id, scrubber);
-            }
-            let front = Front {
-                context: Arc::clone(&context),
-                locals,
-            };
-            Ok(Self(Arc::new(Inner {
+            let inner = Inner {
+                front: Front::new(Arc::clone(&context)),
                 context,
-                front,
-                scrubbers,
-                tasks: Mutex::new(tasks),
-            })))
+                loops: Mutex::default(),
+            };
+            recovered.into_iter().for_each(|store| inner.start(store));
+            Ok(Self(Arc::new(inner)))
         })
+    }
+
+    /// Recovers the records of one more store, and serves it.
+    ///
+    /// # Errors
+    /// [`HBlockError`]: the other stores go on.
+    pub async fn add_store(&self, store: Arc<dyn BlobStore>) -> Result<(), HBlockError> {
+        let recovered: BoxFuture<'_, _> = Box::pin(recover_local(&self.0.context, store));
+        self.0.start(recovered.await?);
+        Ok(())
+    }
+
+    /// Refuses new requests for `store`, and ends its background work. It stays open.
+    pub fn remove_store(&self, store: StoreId) {
+        self.0.front.remove(store);
+        let loops = self.0.loops().remove(&store);
+        drop(loops);
     }
 
     /// Answers one request.
@@ -165,7 +164,7 @@ impl HBlock {
     /// What each store tells of itself, by id.
     #[must_use]
     pub fn status(&self) -> Vec<StoreStatus> {
-        let locals = self.0.front.locals.values();
+        let locals = self.0.front.locals().into_iter();
         locals
             .map(|local| {
                 let repair_queue = local.wound_counters();
@@ -185,7 +184,7 @@ impl HBlock {
     /// `None` if there has been no such scrub since this HBlock started.
     #[must_use]
     pub fn scrub(&self, store: StoreId, action: ScrubAction) -> Option<ScrubProgress> {
-        self.0.scrubbers.get(&store)?.answer(action)
+        self.0.loops().get(&store)?.scrubber.answer(action)
     }
 
     /// The scheduler of this node's background work.
@@ -209,7 +208,7 @@ impl HBlock {
     /// What each store promises in this life.
     #[must_use]
     pub fn promises(&self) -> Vec<(StoreId, Arc<StorePromises>)> {
-        let locals = self.0.front.locals.values();
+        let locals = self.0.front.locals().into_iter();
         locals.map(|local| (local.id(), local.promises())).collect()
     }
 
@@ -249,18 +248,43 @@ impl HBlock {
 }
 
 impl Inner {
+    fn loops(&self) -> MutexGuard<'_, BTreeMap<StoreId, Loops>> {
+        self.loops.lock().expect("no panic under this lock")
+    }
+
+    fn start(&self, (local, handled): Recovered) {
+        let context = &self.context;
+        let mut tasks = start_store(context, &local, handled);
+        let scrubber = Scrubber::new(Arc::clone(context), Arc::clone(&local));
+        let scrubbing = Arc::clone(&scrubber).run();
+        tasks.push(context.env.spawn("hblock-scrub-now", scrubbing));
+        let _tasks = tasks.into_iter().map(TaskHandle::abort_on_drop).collect();
+        self.loops().insert(local.id(), Loops { scrubber, _tasks });
+        self.front.insert(local);
+    }
+
     fn end_tasks(&self) {
-        let mut tasks = self.tasks.lock().expect("no panic under this lock");
-        for task in tasks.drain(..) {
-            task.abort();
-        }
+        let loops = std::mem::take(&mut *self.loops());
+        drop(loops);
     }
 }
 
-impl Drop for Inner {
-    fn drop(&mut self) {
-        self.end_tasks();
+/// A store that is ready to serve, and how far each feed was handled.
+type Recovered = (Arc<LocalStore>, BTreeMap<GroupId, u64>);
+
+async fn recover_local(
+    context: &Context,
+    store: Arc<dyn BlobStore>,
+) -> Result<Recovered, HBlockError> {
+    let (member, handled) = recover(store.as_ref()).await?;
+    let shards = Arc::clone(&context.shards);
+    let local = LocalStore::new(context.env.clone(), store, shards, member);
+    local.doubt.load(local.store().has_lost_records(), &handled);
+    for name in local.store().damaged() {
+        local.wound(name);
     }
+    drop_what_came_back(&context.env, &local).await;
+    Ok((local, handled))
 }
 
 /// What a store's records say: its member core, and how far each feed was handled.

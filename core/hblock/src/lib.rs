@@ -45,6 +45,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod unswept;
 mod verify;
 mod write;
 

@@ -26,6 +26,7 @@ use crate::member::{Finished, Member, RecordVersion, StoreDecision, TRIMMED_IDEN
 use crate::ports::{BlobStore, ControlKey, Shards, StoreFault};
 use crate::recent_writes::RecentWrites;
 use crate::repair_queue::{RepairCounters, RepairQueue};
+use crate::unswept::Unswept;
 use crate::verify::{BlobFault, verify_blob, verify_units};
 
 /// Stripes of locks that keep the writes of one container's record in order.
@@ -43,6 +44,7 @@ struct State {
     waiters: BTreeMap<BlobName, Vec<oneshot::Sender<StoreResult>>>,
     quarantined: BTreeSet<BlobName>,
     recent_writes: RecentWrites,
+    unswept: Unswept,
     /// Wakes the reader of each feed.
     feed_bells: BTreeMap<GroupId, Weak<Notify>>,
     stopped: Option<String>,
@@ -284,6 +286,7 @@ impl LocalStore {
         };
         put.await.map_err(|fault| self.refusal(fault))?;
         let mut state = self.lock();
+        state.unswept.note(name);
         if state.repair_queue.contains(name) {
             state.repair_queue.repaired(name);
         }
@@ -592,6 +595,16 @@ impl LocalStore {
     /// Every name that is held is to be asked after soon.
     pub(crate) fn sweep_soon(&self) {
         self.sweep.notify_one();
+    }
+
+    /// The next sweep is to ask about these too.
+    pub(crate) fn sweep_again(&self, names: impl IntoIterator<Item = BlobName>) {
+        let mut state = self.lock();
+        names.into_iter().for_each(|name| state.unswept.note(name));
+    }
+
+    pub(crate) fn take_unswept(&self) -> Unswept {
+        std::mem::take(&mut self.lock().unswept)
     }
 
     /// Completes when a sweep was asked for since the last time.

@@ -182,6 +182,10 @@ pub trait BlobStore: Send + Sync {
     fn records(&self) -> BoxFuture<'static, Result<Vec<(ControlKey, Bytes)>, StoreFault>>;
     /// Checks the next stretch of the store, at most about `bytes`.
     fn scrub(&self, bytes: u64) -> BoxFuture<'static, Result<ScrubStretch, StoreFault>>;
+    /// How far those stretches have come, also before a restart.
+    fn scrub_progress(&self) -> hedgerow_protocol::PeriodicScrub {
+        hedgerow_protocol::PeriodicScrub::default()
+    }
     /// Reads the copy of a blob from the device, past any copy in the store's memory, and checks it.
     fn verify(&self, name: BlobName) -> BoxFuture<'static, Result<(), StoreFault>> {
         let read = self.read_blob(name);

@@ -1,7 +1,8 @@
 //! The periodic scrub: reads everything that a store holds, on a budget, and lists what is damaged, as well as
 //! what the store meets by itself.
 //!
-//! Invariant: reading is spaced by the configured rate, and scheduled like all background work.
+//! Invariant: reading is spaced so that a pass ends within its period, also across restarts, and is
+//! scheduled like all background work.
 //! Does not: check digests (the store does) or repair.
 
 use std::sync::Arc;
@@ -9,9 +10,10 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use hedgerow_env::event;
+use hedgerow_protocol::PeriodicScrub;
 
 use crate::background::Direction;
-use crate::budget::Budget;
+use crate::config::HBlockConfig;
 use crate::context::Context;
 use crate::local::LocalStore;
 
@@ -20,6 +22,36 @@ const STRETCH_BYTES: u64 = 1 << 20;
 
 /// Pause after a device failed a read; the stretch is read again then.
 const FAULT_PAUSE: Duration = Duration::from_secs(60);
+
+/// A pass that is behind its time goes at most so many times as fast as one that is not.
+const CATCH_UP_FACTOR: u32 = 4;
+
+/// The pause before the first stretch after a start.
+fn first_pause(config: &HBlockConfig, progress: &PeriodicScrub) -> Duration {
+    let ended = (progress.ended_seconds_ago).filter(|_| progress.began_seconds_ago.is_none());
+    let left = ended.map(|ago| {
+        config
+            .scrub_interval
+            .saturating_sub(Duration::from_secs(ago))
+    });
+    config.scrub_delay.max(left.unwrap_or_default())
+}
+
+/// The time that a stretch of `bytes` may take.
+fn time_for(config: &HBlockConfig, progress: &PeriodicScrub, bytes: u64) -> Duration {
+    let share = |time: Duration, of_bytes: u64| {
+        let nanoseconds = time.as_nanos() * u128::from(bytes) / u128::from(of_bytes.max(1));
+        Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX))
+    };
+    let (period, ago) = (config.scrub_interval, progress.began_seconds_ago);
+    let left = period.saturating_sub(Duration::from_secs(ago.unwrap_or(0)));
+    let in_time = share(
+        left,
+        progress.live_bytes.saturating_sub(progress.done_bytes),
+    );
+    let least = share(period / CATCH_UP_FACTOR, progress.live_bytes);
+    (in_time.max(least)).min(share(Duration::from_secs(1), config.scrub_bytes_per_second))
+}
 
 /// Looks for damage in one store, for as long as the task lives.
 pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
@@ -36,9 +68,13 @@ async fn listen(local: &LocalStore) {
 
 async fn scrub(context: &Context, local: &LocalStore) {
     let env = &context.env;
-    env.sleep(context.config.scrub_delay).await;
-    let mut budget = Budget::new(context.config.scrub_bytes_per_second, env.now());
+    env.sleep(first_pause(
+        &context.config,
+        &local.store().scrub_progress(),
+    ))
+    .await;
     loop {
+        let began = env.now();
         let background = &context.background;
         let step = background
             .step(Direction::Local, STRETCH_BYTES, false)
@@ -63,7 +99,41 @@ async fn scrub(context: &Context, local: &LocalStore) {
         } else {
             // A stretch without bytes costs a page, so that an odd store cannot make this spin.
             let bytes = stretch.bytes.max(4096);
-            env.sleep_until(budget.spend(env.now(), bytes)).await;
+            let time = time_for(&context.config, &local.store().scrub_progress(), bytes);
+            env.sleep_until(began + time).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: u64 = 86_400;
+
+    #[test]
+    fn a_pass_is_paced_to_end_within_its_period() {
+        let rate = |live_bytes: u64, done_bytes, days| {
+            let mut progress = PeriodicScrub::default();
+            (progress.live_bytes, progress.done_bytes) = (live_bytes, done_bytes);
+            progress.began_seconds_ago = Some(days * DAY);
+            let time = time_for(&HBlockConfig::default(), &progress, 1_000_000);
+            1_000_000 / time.as_micros()
+        };
+        let full = 8_000_000_000_000;
+        assert_eq!(rate(1 << 30, 0, 0), 4, "the least rate, in MB/s");
+        assert_eq!(rate(full, 0, 0), 13);
+        assert_eq!(rate(full, full / 2, 5), 23, "the node was down for a while");
+        assert_eq!(rate(full, full / 2, 30), 52);
+    }
+
+    #[test]
+    fn a_restart_neither_repeats_a_pass_nor_puts_one_off() {
+        let (config, mut progress) = (HBlockConfig::default(), PeriodicScrub::default());
+        assert_eq!(first_pause(&config, &progress), config.scrub_delay);
+        progress.ended_seconds_ago = Some(2 * DAY);
+        assert_eq!(first_pause(&config, &progress).as_secs(), 5 * DAY);
+        progress.began_seconds_ago = Some(DAY);
+        assert_eq!(first_pause(&config, &progress), config.scrub_delay);
     }
 }

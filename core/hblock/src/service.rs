@@ -6,7 +6,7 @@
 //! Does not: decode (the adapter does), or judge.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,18 +25,36 @@ use crate::verify::{UNITS_MAX, verify_blob};
 /// Left of a caller's deadline for the answer's way back, as a divisor: a tenth.
 const ANSWER_SHARE: u32 = 10;
 
-/// The stores of this node, by id.
-pub(crate) type Locals = BTreeMap<StoreId, Arc<LocalStore>>;
-
 /// Answers the requests to one node's HBlock.
 pub(crate) struct Front {
     pub(crate) context: Arc<Context>,
-    pub(crate) locals: Locals,
+    locals: RwLock<BTreeMap<StoreId, Arc<LocalStore>>>,
 }
 
 type Answer = Result<(HBlockReply, Bytes), HBlockRefusal>;
 
 impl Front {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        let locals = RwLock::default();
+        Self { context, locals }
+    }
+
+    /// The stores of this node, by id.
+    pub(crate) fn locals(&self) -> Vec<Arc<LocalStore>> {
+        let locals = self.locals.read().expect("no panic under this lock");
+        locals.values().cloned().collect()
+    }
+
+    pub(crate) fn insert(&self, local: Arc<LocalStore>) {
+        let mut locals = self.locals.write().expect("no panic under this lock");
+        locals.insert(local.id(), local);
+    }
+
+    pub(crate) fn remove(&self, store: StoreId) {
+        let mut locals = self.locals.write().expect("no panic under this lock");
+        locals.remove(&store);
+    }
+
     /// Answers one request.
     pub(crate) async fn answer(
         &self,
@@ -113,7 +131,7 @@ impl Front {
         let now = context.env.now();
         let left = deadline.since(now);
         let wait = context.config.quorum_wait.min(left - left / ANSWER_SHARE);
-        let begun = coordinate::begin(context, local, write, now + wait, permit)?;
+        let begun = coordinate::begin(context, &local, write, now + wait, permit)?;
         match begun.await {
             Ok(reply) => Ok((reply, Bytes::new())),
             Err(_) => Err(HBlockRefusal::TooFew {
@@ -197,12 +215,12 @@ impl Front {
         let _step = fetch::wait_for_turn(&self.context, bytes, urgent, deadline).await?;
         let _room = self.context.read_room(bytes).await?;
         let _permit = self.read_permit().await?;
-        fetch::read_many(&self.context.env, local, names, deadline).await
+        fetch::read_many(&self.context.env, &local, names, deadline).await
     }
 
     async fn seal(&self, seal: hedgerow_protocol::Seal) -> Answer {
         let group = self.context.shards.shard_of(seal.container);
-        let page = crate::seal::seal(self.local(seal.store)?, group, seal).await?;
+        let page = crate::seal::seal(&*self.local(seal.store)?, group, seal).await?;
         Ok((HBlockReply::Sealed(page), Bytes::new()))
     }
 
@@ -222,11 +240,12 @@ impl Front {
         }
     }
 
-    fn local(&self, store: StoreId) -> Result<&Arc<LocalStore>, HBlockRefusal> {
-        let local = self.locals.get(&store).ok_or(HBlockRefusal::NoSuchStore)?;
+    fn local(&self, store: StoreId) -> Result<Arc<LocalStore>, HBlockRefusal> {
+        let locals = self.locals.read().expect("no panic under this lock");
+        let local = locals.get(&store).ok_or(HBlockRefusal::NoSuchStore)?;
         match local.stopped() {
             Some(reason) => Err(HBlockRefusal::Stopped { reason }),
-            None => Ok(local),
+            None => Ok(Arc::clone(local)),
         }
     }
 

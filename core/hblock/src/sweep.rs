@@ -1,7 +1,8 @@
 //! Name reconciliation: asks the shards what became of the blobs that a store holds.
 //!
-//! A blob whose write was given up may never be named by its shard's feed. A slow sweep over all
-//! names finds it. It also learns anew which grains are dead, since a crash loses the latest trims.
+//! A blob whose write was given up may never be named by its shard's feed. A slow sweep finds it:
+//! over all names once after a start or when a feed has overflowed, and else over the new ones
+//! (`unswept`). It also learns anew which grains are dead, since a crash loses the latest trims.
 //!
 //! Invariants: a sweep proposes, the shard decides: only what it calls collected is deleted; what
 //! it does not know is kept, counted, and named in the log.
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, Knob, Phase, event};
+use hedgerow_env::{BlobName, Knob, Phase, Sequence, event};
 use hedgerow_protocol::{NAMES_MAX, NameState, ShardReply, ShardRequest};
 
 use crate::context::Context;
@@ -57,6 +58,7 @@ pub(crate) fn same_container(names: &[BlobName]) -> &[BlobName] {
 pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
     let interval = context.config.sweep_interval;
     let (mut pause, mut frees) = (interval.min(FIRST_PAUSE), interval <= FIRST_PAUSE);
+    let mut is_all_due = true;
     loop {
         let wanted = std::pin::pin!(local.sweep_wanted());
         let is_wanted = matches!(
@@ -64,7 +66,21 @@ pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
             Either::Left(_)
         );
         frees |= is_wanted;
-        sweep(&context, &local, frees).await;
+        let mut sweep = Sweep {
+            context: &context,
+            local: &local,
+            frees,
+            freed: 0,
+        };
+        if is_all_due || is_wanted {
+            is_all_due = !sweep.all().await;
+        } else {
+            sweep.unswept().await;
+        }
+        if sweep.freed > 0 {
+            let text = format!("{}: a sweep freed {} blobs", local.id(), sweep.freed);
+            event!(context.env, Info, "hblock", "{text}");
+        }
         pause = if frees { interval } else { interval - pause };
         frees = true;
     }
@@ -73,48 +89,76 @@ pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
 /// Tells `local` which grains of `names`, all of one shard, are dead. A failure is left to the next sweep.
 pub(crate) async fn learn_trims(context: &Context, local: &LocalStore, names: &[BlobName]) {
     let shards = &context.shards;
-    let group = (names.first()).and_then(|name| shards.shard_of(name.container));
-    let Some(group) = group.filter(|_| local.has_level_of_grains()) else {
+    let Some(first) = names.first().filter(|_| local.has_level_of_grains()) else {
         return;
     };
-    let request = ShardRequest::LiveGrains(names.to_vec());
-    let asked = shards.ask(group, request, context.config.shard_timeout);
-    if let Ok(ShardReply::LiveGrains(blobs)) = asked.await {
-        let _later = local.trim(blobs).await;
+    if let Some(group) = shards.shard_of(first.container) {
+        let request = ShardRequest::LiveGrains(names.to_vec());
+        let asked = shards.ask(group, request, context.config.shard_timeout);
+        if let Ok(ShardReply::LiveGrains(blobs)) = asked.await
+            && local.trim(blobs).await.is_ok()
+        {
+            return;
+        }
     }
+    local.sweep_again(names.iter().copied());
 }
 
-/// Without `frees` it only learns of trims.
-async fn sweep(context: &Context, local: &LocalStore, frees: bool) {
-    if !frees && !local.has_level_of_grains() {
-        return;
-    }
-    let _phase = context.env.phase(Phase::Collection);
-    let mut after = None;
-    let mut freed = 0_usize;
-    // What cannot be listed now is left to the next sweep.
-    while let Ok(names) = local
-        .store()
-        .list(after, Knob::NamesPage.of(NAMES_MAX))
-        .await
-    {
-        let asked = same_container(&names);
-        let Some(last) = asked.last() else { break };
-        after = Some(*last);
-        if frees && let Some(states) = context.name_states(local.id(), asked).await {
-            freed += settle(local, asked, &states).await;
+/// One sweep.
+struct Sweep<'a> {
+    context: &'a Context,
+    local: &'a LocalStore,
+    /// Else it only learns of trims.
+    frees: bool,
+    freed: usize,
+}
+
+impl Sweep<'_> {
+    /// Returns whether every name was settled, or left to the next sweep.
+    async fn all(&mut self) -> bool {
+        if self.frees {
+            drop(self.local.take_unswept());
+        } else if !self.local.has_level_of_grains() {
+            return false;
         }
-        learn_trims(context, local, asked).await;
-        context.env.sleep(context.config.sweep_pause).await;
+        self.range(None, None).await && self.frees
     }
-    if freed > 0 {
-        let store = local.id();
-        event!(
-            context.env,
-            Info,
-            "hblock",
-            "{store}: a sweep freed {freed} blobs"
-        );
+
+    async fn unswept(&mut self) {
+        for (first, last) in self.local.take_unswept().into_ranges() {
+            let before = BlobName {
+                sequence: Sequence(first.sequence.0.saturating_sub(1)),
+                ..first
+            };
+            if !self.range(Some(before), Some(last)).await {
+                self.local.sweep_again([first, last]);
+            }
+        }
+    }
+
+    /// Asks about the names that follow `after`, up to `last`. Returns whether all could be listed.
+    async fn range(&mut self, mut after: Option<BlobName>, last: Option<BlobName>) -> bool {
+        let (context, local) = (self.context, self.local);
+        let _phase = context.env.phase(Phase::Collection);
+        while after.is_none() || after != last {
+            let listed = local.store().list(after, Knob::NamesPage.of(NAMES_MAX));
+            let Ok(mut names) = listed.await else {
+                return false;
+            };
+            names.retain(|name| last.is_none_or(|last| *name <= last));
+            let asked = same_container(&names);
+            let Some(end) = asked.last() else { break };
+            after = Some(*end);
+            if self.frees {
+                match context.name_states(local.id(), asked).await {
+                    Some(states) => self.freed += settle(local, asked, &states).await,
+                    None => local.sweep_again(asked.iter().copied()),
+                }
+            }
+            learn_trims(context, local, asked).await;
+            context.env.sleep(context.config.sweep_pause).await;
+        }
+        true
     }
 }
 
@@ -122,15 +166,18 @@ async fn sweep(context: &Context, local: &LocalStore, frees: bool) {
 pub(crate) async fn settle(local: &LocalStore, names: &[BlobName], states: &[NameState]) -> usize {
     let mut free = Vec::new();
     for (name, state) in names.iter().zip(states) {
+        if matches!(state, NameState::Pending | NameState::Unknown) {
+            local.sweep_again([*name]);
+        }
         match fate(*state) {
             Fate::Keep => local.release(*name),
             Fate::Delete => free.push(*name),
             Fate::Quarantine => local.quarantine(*name),
         }
     }
-    let count = free.len();
-    if free.is_empty() || local.delete(free).await.is_err() {
-        return 0;
+    if free.is_empty() || local.delete(free.clone()).await.is_ok() {
+        return free.len();
     }
-    count
+    local.sweep_again(free);
+    0
 }

@@ -12,6 +12,7 @@ mod compaction;
 mod conditions;
 mod config;
 mod control;
+mod drives;
 mod error;
 mod gateways;
 mod metrics;

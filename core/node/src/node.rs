@@ -29,6 +29,7 @@ use crate::config::NodeConfig;
 use crate::config::check::ConfigError;
 use crate::config::options::NodeOptions;
 use crate::control::ControlSlot as _;
+use crate::drives::Drives;
 use crate::error::{self, NodeError, RolesError};
 use crate::gateways;
 use crate::metrics::{self, StatusCache};
@@ -38,7 +39,7 @@ use crate::pools;
 use crate::refresh;
 use crate::removal;
 use crate::reserve;
-use crate::roles::{PAGES_DIRECTORY, Running};
+use crate::roles::Running;
 use crate::rollback::exchange;
 use crate::rollback::peers::Peers;
 use crate::service::{NodeEndpoint, NodeService};
@@ -62,6 +63,7 @@ struct Inner {
     rpc: Rpc,
     groups: GroupClient,
     stores: Arc<Stores>,
+    drives: Arc<Drives>,
     running: Arc<Running>,
     objects: Objects,
     own: NodeRecord,
@@ -95,9 +97,7 @@ impl Node {
         Box::pin(async move {
             config.check()?;
             let (stores, _) = Stores::open(&env, config).await?;
-            for store in stores.all.iter().rev() {
-                store.close().await;
-            }
+            stores.close().await;
             Ok(stores.node)
         })
     }
@@ -188,6 +188,7 @@ impl Node {
             start: stores.system().session(),
         });
         let node = Self(Arc::new(Inner {
+            drives: Drives::new(&env, &config, (&rpc, &directory), &stores, &running),
             running,
             objects,
             env,
@@ -213,7 +214,7 @@ impl Node {
             record: inner.own.clone(),
             version: inner.config.versions.newest,
             stores: Arc::clone(&inner.stores),
-            pools: inner.config.pools.clone(),
+            drives: Arc::clone(&inner.drives),
             directory: Arc::clone(inner.groups.directory()),
             groups: inner.groups.clone(),
             running: Arc::clone(&inner.running),
@@ -241,7 +242,8 @@ impl Node {
             }
         });
         let system = self.0.stores.system().clone();
-        let pages = format!("{}/{PAGES_DIRECTORY}", system.directory());
+        let stores = &self.0.stores;
+        let pages = (stores.has_metadata_in_pool()).then(|| stores.metadata_directory());
         let room = reserve::keep(self.0.env.clone(), system, pages);
         self.0.env.spawn("room", room);
         // From the start on: its replicas may lead before the node serves.
@@ -252,32 +254,15 @@ impl Node {
                 first.journal().probe();
             }
         });
-        let (env, stores) = (self.0.env.clone(), self.0.stores.all.clone());
+        let (env, stores) = (self.0.env.clone(), Arc::clone(stores));
         self.0.env.spawn("data-disks", async move {
             loop {
                 env.sleep(DATA_PROBE_PERIOD).await;
-                stores.iter().for_each(|store| store.journal().measure());
+                stores.all().iter().for_each(|it| it.journal().measure());
             }
         });
-        for store in &self.0.stores.all {
-            let (env, store) = (self.0.env.clone(), store.clone());
-            let system = store.id() == self.0.stores.system().id();
-            self.0.env.spawn("store-watch", async move {
-                let stopped = store.stopped().await;
-                if stopped.reason == CLOSED {
-                    return;
-                }
-                event!(
-                    env,
-                    Error,
-                    "node",
-                    "store {} stopped: {stopped}",
-                    store.id()
-                );
-                if system {
-                    env.halt(HaltReason::DiskFailed(stopped.to_string()));
-                }
-            });
+        for store in self.0.stores.all() {
+            crate::stores::watch(&self.0.env, &store);
         }
     }
 
@@ -336,8 +321,8 @@ impl Node {
 
     async fn main(&self, mut recoveries: Vec<Recovery>) -> Result<(), RolesError> {
         let inner = &self.0;
-        let stores = inner.stores.all.iter().zip(&mut recoveries);
-        let pools = stores.map(|(store, found)| inner.stores.for_hblock(store, found));
+        let stores = inner.stores.all().into_iter().zip(&mut recoveries);
+        let pools = stores.map(|(store, found)| inner.stores.for_hblock(&store, found));
         let pools = pools.collect();
         let system = recoveries.remove(0);
         let recovery = inner.env.phase(Phase::Recovery);
@@ -384,16 +369,12 @@ impl Node {
         inner.running.start_compaction();
         crate::conditions::start(&inner.env, &inner.groups, &inner.running);
         inner.running.start_pair();
+        inner.drives.begin().await;
         let admin = Arc::new(admin);
         inner.admin_state.open(Arc::clone(&admin));
         inner.env.spawn("secrets-sweep", admin.sweep_secrets());
-        event!(
-            inner.env,
-            Info,
-            "node",
-            "{} serves in cluster {cluster}",
-            inner.config.name
-        );
+        let (env, name) = (&inner.env, &inner.config.name);
+        event!(env, Info, "node", "{name} serves in cluster {cluster}");
         exchange::keep_known(
             inner.env.clone(),
             inner.rpc.clone(),
@@ -471,10 +452,7 @@ impl Node {
 
     /// Shows the cluster and the newest stamps in handshakes.
     fn show_identity(&self) {
-        let mut identity = (*self.0.rpc.identity()).clone();
-        identity.cluster = self.0.stores.cluster();
-        identity.stores = self.0.stores.stamps();
-        self.0.rpc.set_identity(identity);
+        self.0.stores.show_in(&self.0.rpc);
     }
 
     /// The node's seams.
@@ -662,7 +640,7 @@ impl Node {
     /// Its stores, for oracles and status.
     #[must_use]
     pub fn stores(&self) -> Vec<hedgerow_disk::Store> {
-        self.0.stores.all.clone()
+        self.0.stores.all()
     }
 
     /// What its stores promise in this life, for oracles.
@@ -694,7 +672,7 @@ impl Node {
             let sources = metrics::Sources {
                 env: &inner.env,
                 own: &inner.own,
-                pools: &inner.config.pools,
+                groups: &inner.groups,
                 stores: &inner.stores,
                 running: &inner.running,
                 control: inner.admin_state.control(),
@@ -737,10 +715,7 @@ impl Node {
             self.0.objects.shutdown().await;
             self.0.running.shutdown().await;
             self.0.rpc.shutdown().await;
-            self.0.stores.close_read_caches().await;
-            for store in self.0.stores.all.iter().rev() {
-                store.close().await;
-            }
+            self.0.stores.close().await;
         })
     }
 }
@@ -759,7 +734,7 @@ fn own_record(config: &NodeConfig, stores: &Stores) -> NodeRecord {
 }
 
 fn check_not_rolled_back(stores: &Stores) -> Result<(), NodeError> {
-    for store in &stores.all {
+    for store in stores.all() {
         let barred = store.superblock().content().rolled_back;
         if barred && !active(Mutant::RolledBackStarts) {
             return Err(NodeError::RolledBack(store.directory().to_owned()));

@@ -10,26 +10,19 @@ use hedgerow_env::{ByteCount, Env, event};
 use hedgerow_protocol::{Extensions, PoolReport};
 
 use crate::config::PoolConfig;
-use crate::stores::Stores;
+use crate::stores::{Pool, Stores};
 
 /// For the size of a file system; well below the time for which `status` waits for a node.
 const SIZE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Reports every configured pool. `stores` are those that could be opened.
-pub(crate) async fn report(env: &Env, pools: &[PoolConfig], stores: &Stores) -> Vec<PoolReport> {
+/// Reports every pool, also those that are not open.
+pub(crate) async fn report(env: &Env, stores: &Stores) -> Vec<PoolReport> {
+    let pools = stores.pools();
     join_all(pools.iter().map(|pool| report_one(env, pool, stores))).await
 }
 
-async fn report_one(env: &Env, pool: &PoolConfig, stores: &Stores) -> PoolReport {
-    let store = stores
-        .all
-        .iter()
-        .find(|store| store.directory() == pool.directory);
-    let failure = match store {
-        Some(store) => store.journal().is_stopped().map(|stopped| stopped.reason),
-        None if let Some(reason) = stores.refusals.get(&pool.directory) => Some(reason.clone()),
-        None => Some("it could not be opened when the node started; see the node's log".into()),
-    };
+async fn report_one(env: &Env, pool: &Pool, stores: &Stores) -> PoolReport {
+    let (store, failure, pool) = (pool.store(), pool.failure(), &pool.listed.config);
     let working = store.filter(|_| failure.is_none());
     let size = env.timeout(SIZE_TIMEOUT, env.disk().total_bytes(&pool.directory));
     let file_system_bytes = size.await.ok().and_then(Result::ok).flatten();
@@ -47,6 +40,9 @@ async fn report_one(env: &Env, pool: &PoolConfig, stores: &Stores) -> PoolReport
     };
     if let Some(space) = &space {
         report.set_space(space);
+    }
+    if let Some(store) = working {
+        report.set_scrub(&store.scrub_progress());
     }
     if let Some(flash) = store.and_then(|store| stores.flash_report(store)) {
         report.set_flash(&flash);

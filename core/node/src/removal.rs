@@ -29,7 +29,7 @@ pub(crate) fn halt_reason(refusal: &RootRefusal, stores: &Stores) -> Option<Halt
     match refusal {
         RootRefusal::NodeRemoved { name } => Some(removed(name)),
         RootRefusal::StoreRemoved { store, name } => {
-            let pool = stores.all.iter().find(|own| own.id() == *store)?;
+            let pool = stores.all().into_iter().find(|own| own.id() == *store)?;
             Some(HaltReason::Removed(format!(
                 "pool {} holds a store of {name:?}, which an operator removed. Empty that pool and \
                  start the node again",

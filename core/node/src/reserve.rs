@@ -34,12 +34,16 @@ fn need(lengths: &[u64], reserve: u64) -> Others {
     }
 }
 
-/// Keeps `store` told of the files in `directory`, for ever.
-pub(crate) async fn keep(env: Env, store: Store, directory: String) {
+/// Keeps `store` told of the files in `directory`, for ever. `None`: they are on another device.
+pub(crate) async fn keep(env: Env, store: Store, directory: Option<String>) {
     loop {
-        if let Err(error) = look(&env, &store, &directory).await {
+        let looked = match &directory {
+            Some(directory) => look(&env, &store, directory).await,
+            None => store.observe_room(Others::default()).await,
+        };
+        if let Err(error) = looked {
             // A disk that fails stops the store by other calls.
-            event!(env, Warn, "node", "{directory}: {error}");
+            event!(env, Warn, "node", "{}: {error}", store.directory());
         }
         env.sleep(LOOK_PAUSE).await;
     }

@@ -70,9 +70,6 @@ pub(crate) struct Running {
     pub(crate) conditions: Conditions,
 }
 
-/// The directory of the system pool that holds Pages' state.
-pub(crate) const PAGES_DIRECTORY: &str = "pages";
-
 impl Running {
     pub(crate) fn new(env: Env, rpc: Rpc, groups: GroupClient) -> Arc<Self> {
         Arc::new(Self {
@@ -109,7 +106,7 @@ impl Running {
             journal: system.journal().clone(),
             recovered: recovery.control,
             damaged: recovery.damaged,
-            directory: format!("{}/{PAGES_DIRECTORY}", system.directory()),
+            directory: stores.metadata_directory(),
             timing: config.scale.raft(config.timing),
             verified: config.scale.verified(),
             machines: Arc::new(machine_of),

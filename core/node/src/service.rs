@@ -13,7 +13,7 @@ use hedgerow_protocol::{
 use tokio::sync::Notify;
 
 use crate::bootstrap::accept_claim;
-use crate::config::PoolConfig;
+use crate::drives::Drives;
 use crate::error;
 use crate::pools;
 use crate::roles::Running;
@@ -26,8 +26,7 @@ pub(crate) struct NodeService {
     /// The newest protocol version that the node speaks.
     pub(crate) version: u16,
     pub(crate) stores: Arc<Stores>,
-    /// The configured pools, including any that could not be opened.
-    pub(crate) pools: Vec<PoolConfig>,
+    pub(crate) drives: Arc<Drives>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) groups: GroupClient,
     pub(crate) running: Arc<Running>,
@@ -86,6 +85,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::Share(_)
             | NodeRequest::Path(_)
             | NodeRequest::Conditions
+            | NodeRequest::ChangePool { .. }
     )
 }
 
@@ -160,14 +160,20 @@ impl NodeService {
             NodeRequest::ExportsOf(names) => self.exports(Some(&names)).await,
             NodeRequest::Conditions => self.conditions(),
             NodeRequest::Pools => self.report_pools().await,
+            NodeRequest::ChangePool { directory, change } => self.change(directory, change).await,
             NodeRequest::Scrub(action) => self.scrub(action).await,
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
         }
     }
 
+    async fn change(&self, directory: String, change: hedgerow_protocol::PoolChange) -> NodeReply {
+        let changed = self.drives.change(directory, change).await;
+        changed.map_or_else(NodeReply::Refused, |()| NodeReply::Started)
+    }
+
     async fn report_pools(&self) -> NodeReply {
-        let mut pools = pools::report(&self.env, &self.pools, &self.stores).await;
+        let mut pools = pools::report(&self.env, &self.stores).await;
         if let Some(security) = &*self.security.lock().expect("no panic under this lock") {
             security.attach_to(&mut pools);
         }
@@ -193,7 +199,8 @@ impl NodeService {
     }
 
     fn conditions(&self) -> NodeReply {
-        let report = crate::conditions::report(&self.env, &self.running, &self.record.name);
+        let report =
+            crate::conditions::report(&self.env, &self.groups, &self.running, &self.record.name);
         NodeReply::Conditions(Box::new(report))
     }
 
@@ -235,7 +242,7 @@ impl NodeService {
         let Some(hblock) = self.running.hblock() else {
             return NodeReply::Refused("the data service is not running".into());
         };
-        let pools = pools::report(&self.env, &self.pools, &self.stores).await;
+        let pools = pools::report(&self.env, &self.stores).await;
         let scrub = |pool: PoolReport| PoolScrub {
             progress: pool.store.and_then(|store| hblock.scrub(store, action)),
             directory: pool.directory,

@@ -4,51 +4,102 @@
 //! together with that, in one update of the system store; entering goes on to its end, whoever
 //! stops waiting for it. Does not: decide which cluster to enter.
 
+mod changes;
 mod flash;
+mod list;
+mod metadata;
+mod opening;
 
 use std::collections::BTreeMap;
-use std::pin::pin;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use futures_util::future::join_all;
+use hedgerow_disk::journal::CLOSED;
 use hedgerow_disk::superblock::SuperblockError;
-use hedgerow_disk::{JournalPlace, Recovery, Store, StoreError};
+use hedgerow_disk::{Recovery, Store, StoreError};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ClusterId, Env, NodeId, StoreId, event};
-use hedgerow_net::StoreStamp;
-use hedgerow_protocol::{Roles, StoreRecord};
+use hedgerow_env::{ClusterId, Env, HaltReason, NodeId, StoreId, event};
+use hedgerow_net::{Rpc, StoreStamp};
+use hedgerow_protocol::{PoolChanges, Roles, StoreRecord, decode};
 
+pub(crate) use self::list::Listed;
+use self::opening::{Opener, Opening, telling};
 use crate::bootstrap::marker::{MARKER_FILE, Marker};
 use crate::bootstrap::{empty_pool, pools};
 use crate::config::NodeConfig;
 use crate::config::flash::PoolFlash;
 use crate::error::{self, NodeError};
 
-/// A pool that takes long to open is spoken of so often.
-const SLOW_OPENING: Duration = Duration::from_secs(60);
+/// The value of the system store's superblock that holds the envelope `PoolChanges`.
+const CHANGES_KEY: &[u8] = b"node.pools";
 
 /// Values to be kept in the system store's superblock.
 pub(crate) type Values = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// The open stores of a node; the first is the system store.
+/// A pool of the node.
+#[derive(Clone)]
+pub(crate) struct Pool {
+    pub(crate) listed: Listed,
+    state: PoolState,
+}
+
+#[derive(Clone)]
+enum PoolState {
+    Open(Store),
+    /// Opened while the node serves, and not yet in service.
+    Arriving(Store),
+    /// It was arriving, and a peer has this proof against it.
+    OldImage(String),
+    /// Why.
+    Closed(String),
+}
+
+impl Pool {
+    pub(crate) fn store(&self) -> Option<&Store> {
+        match &self.state {
+            PoolState::Open(store) | PoolState::Arriving(store) => Some(store),
+            PoolState::OldImage(_) | PoolState::Closed(_) => None,
+        }
+    }
+
+    /// Why it is out of service, if it is.
+    pub(crate) fn failure(&self) -> Option<String> {
+        match &self.state {
+            PoolState::OldImage(reason) | PoolState::Closed(reason) => Some(reason.clone()),
+            _ => Some(self.store()?.journal().is_stopped()?.reason),
+        }
+    }
+}
+
+/// The pools whose devices hung at the start, and which are still being opened.
+#[derive(Default)]
+struct Late {
+    /// Until somebody waits for them.
+    openings: Vec<Opening>,
+    directories: Vec<String>,
+}
+
+/// The pools of a node; the first has the system store.
 pub(crate) struct Stores {
     env: Env,
+    config: NodeConfig,
     /// Held while the node enters a cluster.
     entering: tokio::sync::Mutex<()>,
     pub(crate) node: NodeId,
-    pub(crate) all: Vec<Store>,
-    records: Vec<StoreRecord>,
+    system: Store,
+    configured: Vec<Listed>,
+    pools: Mutex<Vec<Pool>>,
+    opener: Arc<Opener>,
+    late: Mutex<Late>,
     /// The data directory's marker as this start found it.
     marker: Option<Marker>,
     /// Whether the node was in a cluster when it started.
     was_member: bool,
-    caches: BTreeMap<StoreId, flash::PoolCache>,
-    /// Why pools were left out because of their journals, by directory.
-    pub(crate) refusals: BTreeMap<String, String>,
+    caches: Mutex<BTreeMap<StoreId, flash::PoolCache>>,
 }
 
 impl Stores {
-    /// As [`Stores::open_with`], without read caches, and with the journals where they are.
+    /// As [`Stores::open_with`], without read caches, and with journals and metadata where they are.
     pub(crate) async fn open(
         env: &Env,
         config: &NodeConfig,
@@ -56,10 +107,10 @@ impl Stores {
         Self::open_pools(env, config, None).await
     }
 
-    /// Opens every pool. Answers what the recovery of each found, in the same order.
+    /// Opens every pool. Answers what the recovery of each open one found, in the same order.
     ///
-    /// A pool with data alone whose disk fails is left out, as when that happens while the node runs.
-    /// So is one whose file system is not mounted, or whose journal's device is not.
+    /// A pool with data alone whose disk fails or hangs is left out, as when that happens while the node
+    /// runs. So is one whose file system is not mounted, or whose journal's device is not.
     pub(crate) async fn open_with(
         env: &Env,
         config: &NodeConfig,
@@ -68,9 +119,19 @@ impl Stores {
         for (position, pool) in flash.iter().enumerate() {
             pool.check(config, position)?;
         }
-        let (mut stores, recoveries) = Self::open_pools(env, config, Some(flash)).await?;
+        let (stores, recoveries) = Self::open_pools(env, config, Some(flash)).await?;
         stores.warn_of_other_journals().await;
-        stores.start_read_caches(config, flash);
+        let pools = stores.pools();
+        for pool in &pools {
+            if let Some(store) = pool.store() {
+                stores.start_read_cache(&pool.listed, store, pools.len());
+            }
+        }
+        let listed = Vec::from_iter(pools.into_iter().map(|pool| pool.listed));
+        let moved = metadata::follow_journal(env, &stores.system, &listed).await;
+        moved.map_err(StoreError::Superblock)?;
+        // Forgets what the configuration has caught up with. The next start does if this fails.
+        drop(stores.keep(&listed).await);
         Ok((stores, recoveries))
     }
 
@@ -81,60 +142,106 @@ impl Stores {
     ) -> Result<(Self, Vec<Recovery>), NodeError> {
         let marker = telling(env, MARKER_FILE, Marker::read(env)).await;
         let marker = marker.map_err(StoreError::Disk)?;
-        let mut all: Vec<Store> = Vec::new();
-        let mut records = Vec::new();
-        let (mut recoveries, mut refusals) = (Vec::new(), BTreeMap::new());
-        for (position, pool) in config.pools.iter().enumerate() {
-            let opening = async {
-                pools::check(env, config, position, marker.as_ref()).await?;
-                Ok(open_pool(env, config, flash, position, all.first()).await?)
-            };
-            let (store, recovery) = match telling(env, &pool.directory, opening).await {
-                Ok(opened) => opened,
-                Err(error) if position == 0 => return Err(error),
-                Err(error) => {
-                    if let NodeError::Store(error @ StoreError::JournalUnusable { .. }) = &error {
-                        refusals.insert(pool.directory.clone(), error.to_string());
-                    }
-                    leave_out(env, &pool.directory, error)?;
-                    continue;
+        let (opener, configured) = (Opener::new(env, config), list::configured(config, flash));
+        let first = opener.open(&configured[0], configured.len(), None, marker.as_ref());
+        let (system, recovery) = first.await?;
+        let content = system.superblock().content();
+        let changes = content.values.get(CHANGES_KEY).map(|value| decode(value));
+        let changes: Option<PoolChanges> = changes.transpose().map_err(|error| {
+            StoreError::Configuration(format!("the list of pools is unreadable: {error}"))
+        })?;
+        let listed = list::changed(&configured, &changes.unwrap_or_default());
+        let count = listed.len();
+        crate::config::check::check_memory_for_pools(env.tuning(), count)?;
+        let files = opening::open_files(env, count);
+        system.limit_resources(opening::pool_env(env, count).tuning(), files);
+
+        let begin = |pool| opener.begin(pool, count, (&system, marker.as_ref()));
+        let mut openings = Vec::from_iter(listed[1..].iter().map(begin));
+        let ends = Vec::from_iter(openings.iter_mut().map(|it| it.end_or_hang(env)));
+        let ends = join_all(ends).await;
+        let (mut states, mut recoveries) = (vec![PoolState::Open(system.clone())], vec![recovery]);
+        let mut late = Late::default();
+        for (opening, end) in openings.into_iter().zip(ends) {
+            states.push(match end {
+                Some(Ok((store, recovery))) => {
+                    recoveries.push(recovery);
+                    PoolState::Open(store)
                 }
-            };
-            event!(
-                env,
-                Info,
-                "node",
-                "store {} in {}: {} blobs, start {}",
-                store.id(),
-                pool.directory,
-                recovery.blobs,
-                recovery.session
-            );
-            records.push(StoreRecord {
-                store: store.id(),
-                capacity_bytes: pool.capacity_bytes,
-                residence: pool.residence,
-                system: position == 0,
+                Some(Err(error)) => {
+                    PoolState::Closed(opening::leave_out(env, &opening.directory, error)?)
+                }
+                None => late.add(env, opening),
             });
-            all.push(store);
-            recoveries.push(recovery);
         }
-        let system = all.first().expect("a configuration has a pool");
+        let pools = listed.into_iter().zip(states);
         let stores = Self {
             env: env.clone(),
+            config: config.clone(),
             entering: tokio::sync::Mutex::default(),
-            node: system.superblock().content().node,
-            was_member: system.superblock().content().cluster.is_some(),
-            all,
-            records,
+            node: content.node,
+            was_member: content.cluster.is_some(),
+            pools: Mutex::new(
+                pools
+                    .map(|(listed, state)| Pool { listed, state })
+                    .collect(),
+            ),
+            late: Mutex::new(late),
+            system,
+            configured,
+            opener,
             marker,
-            caches: BTreeMap::new(),
-            refusals,
+            caches: Mutex::default(),
         };
         if let Some(cluster) = stores.cluster() {
             stores.write_marker(cluster).await;
         }
         Ok((stores, recoveries))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Pool>> {
+        self.pools.lock().expect("no panic under this lock")
+    }
+
+    /// Every pool, also those that are not open.
+    pub(crate) fn pools(&self) -> Vec<Pool> {
+        self.lock().clone()
+    }
+
+    /// The open stores; the first is the system store.
+    pub(crate) fn all(&self) -> Vec<Store> {
+        let pools = self.lock();
+        pools.iter().filter_map(Pool::store).cloned().collect()
+    }
+
+    /// The directory that holds Pages' state.
+    pub(crate) fn metadata_directory(&self) -> String {
+        metadata::directory(&self.system)
+    }
+
+    /// The cluster has `feature_level`, which may let the next start move the metadata.
+    pub(crate) async fn note_level(&self, feature_level: u16) {
+        metadata::note_level(&self.system, feature_level).await;
+    }
+
+    /// Whether the metadata is in the first pool.
+    pub(crate) fn has_metadata_in_pool(&self) -> bool {
+        metadata::is_in_pool(&self.system)
+    }
+
+    /// Closes the read caches and the stores, the system store last.
+    pub(crate) async fn close(&self) {
+        for store in self.all().iter().rev() {
+            self.close_read_cache(store.id()).await;
+            store.close().await;
+        }
+    }
+
+    /// Shows the cluster and the newest stamps in handshakes.
+    pub(crate) fn show_in(&self, rpc: &Rpc) {
+        let mut identity = (*rpc.identity()).clone();
+        (identity.cluster, identity.stores) = (self.cluster(), self.stamps());
+        rpc.set_identity(identity);
     }
 
     /// Marks the data directory of a node that has entered `cluster` since it started.
@@ -146,8 +253,11 @@ impl Stores {
 
     /// The marker only guards later starts, so a node that cannot write it serves all the same.
     async fn write_marker(&self, cluster: ClusterId) {
-        let open = self.all.iter().map(|store| store.directory().to_owned());
-        let written = pools::record(&self.env, self.marker.as_ref(), cluster, open.collect());
+        let open = Vec::from_iter(self.all().iter().map(|it| it.directory().to_owned()));
+        let written = async {
+            let before = Marker::read(&self.env).await?;
+            pools::record(&self.env, before.as_ref(), cluster, open).await
+        };
         if let Err(error) = written.await {
             event!(
                 self.env,
@@ -166,17 +276,25 @@ impl Stores {
     }
 
     pub(crate) fn system(&self) -> &Store {
-        &self.all[0]
+        &self.system
     }
 
     /// What the root is told of the stores; a node without the role keeps its blobs to itself.
     pub(crate) fn records(&self, roles: Roles) -> Vec<StoreRecord> {
         let serves = roles.contains(Roles::HBLOCK);
-        self.records
-            .iter()
-            .filter(|record| serves || record.system)
-            .cloned()
-            .collect()
+        let record = |pool: &Pool| match &pool.state {
+            PoolState::Open(store) if serves || pool.listed.number == 0 => Some(StoreRecord {
+                store: store.id(),
+                capacity_bytes: match pool.listed.is_draining {
+                    true => 0,
+                    false => pool.listed.config.capacity_bytes,
+                },
+                residence: pool.listed.config.residence,
+                system: pool.listed.number == 0,
+            }),
+            _ => None,
+        };
+        self.lock().iter().filter_map(record).collect()
     }
 
     /// The cluster that the system store belongs to.
@@ -215,7 +333,7 @@ impl Stores {
             }
         }
         // The system store last, since it decides.
-        for store in self.all[1..].iter().rev() {
+        for store in self.all()[1..].iter().rev() {
             if store.superblock().content().cluster == Some(cluster) {
                 continue;
             }
@@ -252,7 +370,7 @@ impl Stores {
                 reported_durable: if undurable { end.0 } else { reported.0 },
             }
         };
-        self.all.iter().map(stamp).collect()
+        self.all().iter().map(stamp).collect()
     }
 
     /// A value that the node keeps in the system store's superblock.
@@ -276,96 +394,36 @@ impl Stores {
     }
 }
 
-/// Logs that the node goes on without the data pool in `directory`, if `error` allows that.
-fn leave_out(env: &Env, directory: &str, error: NodeError) -> Result<(), NodeError> {
-    match error {
-        NodeError::Store(error) if error::store_failed(&error) => event!(
-            env,
-            Error,
-            "node",
-            "{directory}: {error}: the node goes on without this pool. Start it anew when the \
-             disk works, or is replaced"
-        ),
-        NodeError::Store(error @ StoreError::JournalUnusable { .. }) => event!(
-            env,
-            Error,
-            "node",
-            "{error}. Meanwhile the node goes on without this pool"
-        ),
-        NodeError::PoolMissing(reason) => {
-            event!(
-                env,
-                Error,
-                "node",
-                "{reason}. Meanwhile the node goes on without this pool"
-            );
-        }
-        error => return Err(error),
-    }
-    Ok(())
-}
-
-/// Waits for a pool to open, and says so. There is no limit: a large pool takes minutes on a sound disk.
-async fn telling<T>(env: &Env, directory: &str, opening: impl Future<Output = T>) -> T {
-    let (mut opening, began) = (pin!(opening), env.now());
-    loop {
-        if let Ok(opened) = env.timeout(SLOW_OPENING, opening.as_mut()).await {
-            return opened;
-        }
+impl Late {
+    fn add(&mut self, env: &Env, opening: Opening) -> PoolState {
+        let reason = "its device does not answer";
         event!(
             env,
-            Warn,
+            Error,
             "node",
-            "{directory}: not open after {} s, and the node waits for it. If its disk hangs, \
-             take the device offline: a node starts without a data disk that fails",
-            env.now().since(began).as_secs()
+            "{}: {reason}: the node goes on without this pool, until it is open",
+            opening.directory
         );
+        self.directories.push(opening.directory.clone());
+        self.openings.push(opening);
+        PoolState::Closed(reason.into())
     }
 }
 
-/// A store takes its shares of what its `Env` calls the memory, so the pools split that.
-fn pool_env(env: &Env, config: &NodeConfig) -> Env {
-    let mut tuning = *env.tuning();
-    tuning.memory_bytes /= u64::try_from(config.pools.len()).expect("a node has few pools");
-    env.with_tuning(tuning)
-}
-
-/// Opens the pool at a position of the configuration; `system` is the first one, once that is open.
-async fn open_pool(
-    env: &Env,
-    config: &NodeConfig,
-    flash: Option<&[PoolFlash]>,
-    position: usize,
-    system: Option<&Store>,
-) -> Result<(Store, Recovery), StoreError> {
-    let pool = &config.pools[position];
-    let system = system.map(|store| store.superblock().content());
-    let mut store_config = config.scale.store();
-    store_config.node = system.as_ref().map(|system| system.node);
-    store_config.pool = u16::try_from(position).expect("a node has few pools");
-    store_config.is_system = position == 0;
-    store_config.capacity_bytes = Some(pool.capacity_bytes);
-    let pool_env = pool_env(env, config);
-    let own = flash.map(|all| all.get(position).cloned().unwrap_or_default());
-    if own.as_ref().is_some_and(|own| own.read_cache.is_some()) {
-        flash::leave_memory_for_cache(&pool_env, &mut store_config);
-    }
-    let place = match own.map(|own| own.journal_directory) {
-        None => JournalPlace::Unchanged,
-        Some(None) => JournalPlace::InPool,
-        Some(Some(directory)) => JournalPlace::Below(directory),
-    };
-    let (store, recovery) =
-        Store::open_with(&pool_env, &pool.directory, store_config, &place).await?;
-    // A blank pool in a node that has long been in its cluster, such as on a disk that was replaced.
-    let cluster = system.and_then(|system| system.cluster);
-    if cluster.is_some() && store.superblock().content().cluster.is_none() {
-        let superblock = store.superblock();
-        superblock
-            .update(move |content| content.cluster = cluster)
-            .await?;
-    }
-    Ok((store, recovery))
+/// Logs it if `store` stops, and halts the node if that is the system store.
+pub(crate) fn watch(env: &Env, store: &Store) {
+    let (own, store) = (env.clone(), store.clone());
+    env.spawn("store-watch", async move {
+        let stopped = store.stopped().await;
+        if stopped.reason == CLOSED {
+            return;
+        }
+        let id = store.id();
+        event!(own, Error, "node", "store {id} stopped: {stopped}");
+        if store.superblock().content().pool == 0 {
+            own.halt(HaltReason::DiskFailed(stopped.to_string()));
+        }
+    });
 }
 
 #[cfg(test)]
@@ -381,17 +439,38 @@ mod tests {
     const KEY: &[u8] = b"cluster.root";
 
     #[test]
-    fn a_pool_whose_disk_hangs_is_named() {
-        let world = World::new(1);
-        let env = world.env();
-        world.disk().hold_syncs(Some("pool-1"));
-        world.run(async move {
-            let config = config();
-            let opening = Stores::open(&env, &config);
-            assert!(env.timeout(2 * SLOW_OPENING, opening).await.is_err());
+    fn a_node_starts_without_a_data_pool_that_hangs_and_names_a_first_pool_that_does() {
+        for (hanging, opened) in [("pool-1", Some(1)), ("pool-0", None)] {
+            let world = World::new(1);
+            let env = world.env();
+            world.disk().hold_syncs(Some(hanging));
+            world.run(async move {
+                let config = config();
+                let opening = Stores::open(&env, &config);
+                let stores = env.timeout(4 * opening::HUNG_AFTER, opening).await.ok();
+                assert_eq!(stores.map(|it| it.unwrap().0.all().len()), opened);
+            });
+            let said = world.events().join("\n");
+            let expected = opened.map_or("pool-0: not open after 60 s", |_| "pool-1: its device");
+            assert!(said.contains(expected), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_data_pool_may_change_its_place_in_the_list() {
+        let (world, mut three) = (World::new(1), config());
+        three.pools.push(crate::config::PoolConfig {
+            directory: "pool-2".into(),
+            ..three.pools[1].clone()
         });
-        let said = world.events().join("\n");
-        assert!(said.contains("pool-1: not open after 60 s"), "{said}");
+        let open = |config: NodeConfig| {
+            world.power_cut();
+            let env = world.env();
+            world.run(async move { ids(&Stores::open(&env, &config).await.unwrap().0) })
+        };
+        let before = open(three.clone());
+        three.pools.remove(1);
+        assert_eq!(open(three), [before[0], before[2]]);
     }
 
     async fn open(env: &Env) -> Arc<Stores> {
@@ -399,7 +478,7 @@ mod tests {
     }
 
     fn ids(stores: &Stores) -> Vec<StoreId> {
-        stores.all.iter().map(Store::id).collect()
+        stores.all().iter().map(Store::id).collect()
     }
 
     #[test]
@@ -439,7 +518,7 @@ mod tests {
 
     fn clusters(stores: &Stores) -> Vec<Option<ClusterId>> {
         let of = |store: &Store| store.superblock().content().cluster;
-        stores.all.iter().map(of).collect()
+        stores.all().iter().map(of).collect()
     }
 
     #[test]
@@ -474,7 +553,7 @@ mod tests {
             assert_eq!(entered, Ok(ClusterId(7)));
             assert_eq!(clusters(&stores), [Some(ClusterId(7)), None]);
             let is_stopped = |store: &Store| store.journal().is_stopped().is_some();
-            let stopped: Vec<bool> = stores.all.iter().map(is_stopped).collect();
+            let stopped: Vec<bool> = stores.all().iter().map(is_stopped).collect();
             assert_eq!(stopped, [false, true]);
         });
         world.power_cut();

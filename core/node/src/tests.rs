@@ -21,6 +21,7 @@ mod logins;
 mod metrics;
 mod objects;
 mod paths;
+mod pools;
 mod records;
 mod refusals;
 mod replicas;

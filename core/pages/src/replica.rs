@@ -45,6 +45,8 @@ pub struct Follower {
     pub matched: u64,
     /// Whether the leader has purged the entries that follow.
     pub needs_snapshot: bool,
+    /// What it has taken of its latest snapshot, and of the purged entries after that.
+    pub sent_bytes: u64,
 }
 
 /// An applied proposal.

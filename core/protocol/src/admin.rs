@@ -229,6 +229,15 @@ pub enum AdminRequest {
     Pairs(crate::PairRequest),
     /// A disk's paths and reservations. Since protocol version 12.
     Paths(crate::PathRequest),
+    /// Add, drain or remove a pool; answered [`AdminReply::Done`]. Since protocol version 15.
+    ChangePool {
+        /// Its node's name or id.
+        node: String,
+        /// Below the node's data directory.
+        directory: String,
+        /// What to do.
+        change: crate::PoolChange,
+    },
 }
 
 impl AdminRequest {
@@ -262,6 +271,7 @@ impl AdminRequest {
             Self::ReportHealth => 5,
             Self::Pairs(_) | Self::Paths(_) => 12,
             Self::ReportSavings { .. } => 10,
+            Self::ChangePool { .. } => 15,
             Self::ReportSettings
             | Self::SetSettings { .. }
             | Self::ReportNode { .. }

@@ -137,7 +137,7 @@ pub struct NodeConditions {
     pub has_key_service: bool,
     /// At most [`CONDITIONS_MAX`], and one for each disk.
     pub conditions: Vec<Condition>,
-    /// Later fields; none is defined.
+    /// Later fields: [`CatchingUp`].
     pub extensions: Extensions,
 }
 
@@ -149,7 +149,7 @@ pub struct ClusterConditions {
     pub conditions: Vec<Condition>,
     /// Every disk that some condition affects, and whether critically.
     pub disks: Vec<(VirtualDiskId, bool)>,
-    /// Later fields; none is defined.
+    /// Later fields: [`CatchingUp`].
     pub extensions: Extensions,
 }
 
@@ -167,4 +167,31 @@ impl HealthReport {
     }
 }
 
-envelope! { Condition = 290 v 1, ClusterConditions = 291 v 1 }
+/// The names of nodes on which a voter is behind its group just now. That is no fault, but no other
+/// node should be stopped meanwhile.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CatchingUp(pub Vec<String>);
+
+impl CatchingUp {
+    const TAG: u16 = 122;
+    /// More do not fit a field.
+    const NODES_MAX: usize = 8;
+
+    /// Those that `fields` name.
+    #[must_use]
+    pub fn attached_to(fields: &Extensions) -> Self {
+        (fields.get(Self::TAG).and_then(|field| decode(field).ok())).unwrap_or_default()
+    }
+
+    /// Names the first few in `fields`, each once.
+    pub fn attach_to(mut self, fields: &mut Extensions) {
+        self.0.sort();
+        self.0.dedup();
+        self.0.truncate(Self::NODES_MAX);
+        if !self.0.is_empty() {
+            fields.set(Self::TAG, encode(&self).to_vec());
+        }
+    }
+}
+
+envelope! { Condition = 290 v 1, ClusterConditions = 291 v 1, CatchingUp = 332 v 1 }

@@ -40,6 +40,10 @@ pub const LEVEL_GUARDS: u16 = 11;
 /// The feature level that brought grains: stores reclaim the dead parts of live blobs.
 pub const LEVEL_GRAINS: u16 = 12;
 
+/// The feature level that brought counters of usage, the index of history, splits that copy while the
+/// shard serves, and pools that come and go while their node does.
+pub const LEVEL_COUNTERS: u16 = 13;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -60,7 +64,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         9 => 11,
         10 => 12,
         11 => 13,
-        12.. => 14,
+        12 => 14,
+        13.. => 15,
     }
 }
 
@@ -137,6 +142,7 @@ impl RootCommand {
             Self::Pair(_) | Self::Paths(_) => LEVEL_CLUSTERED,
             Self::Keys(_) => LEVEL_SERVICES,
             Self::Shares(_) => LEVEL_FILES,
+            Self::SplitCopied { .. } => LEVEL_COUNTERS,
         }
     }
 }
@@ -175,6 +181,7 @@ impl ShardCommand {
             ) => LEVEL_GRAINS,
             Self::Dedup(_) => LEVEL_SERVICES,
             Self::CommitIf(_) => LEVEL_CLUSTERED,
+            Self::Count | Self::Track { .. } => LEVEL_COUNTERS,
         }
     }
 }
@@ -238,6 +245,7 @@ impl GroupBody {
                 ShardRequest::LiveGrains(_)
                 | ShardRequest::History(crate::HistoryQuery::SparseBelow { .. }),
             ) => 14,
+            Self::Shard(ShardRequest::Size) => 15,
             Self::Shard(ShardRequest::Copies { .. }) => 6,
             Self::Shard(ShardRequest::Heat(_)) => 10,
             Self::Root(RootRequest::Query(RootQuery::Pairs | RootQuery::Paths(_))) => 12,

@@ -103,6 +103,13 @@ pub enum NodeRequest {
     Conditions,
     /// Get, draw or rewrap the key that wraps secrets. Since protocol version 13.
     SecretsKey(crate::SecretsKeyRequest),
+    /// Add, drain or remove a pool; answered [`NodeReply::Started`]. Since protocol version 15.
+    ChangePool {
+        /// Below the node's data directory.
+        directory: String,
+        /// What to do.
+        change: crate::PoolChange,
+    },
 }
 
 impl NodeRequest {
@@ -122,6 +129,7 @@ impl NodeRequest {
             Self::Share(_) => 11,
             Self::Path(_) => 12,
             Self::Conditions | Self::SecretsKey(_) => 13,
+            Self::ChangePool { .. } => 15,
             _ => 1,
         }
     }

@@ -358,6 +358,11 @@ pub enum RootCommand {
     Pair(crate::PairCommand),
     /// Records a portal, or changes or confirms a disk's reservations.
     Paths(crate::PathCommand),
+    /// The new shard has nearly all that moves: from now on, what waits for each shard waits for it too.
+    SplitCopied {
+        /// The new shard.
+        group: GroupId,
+    },
 }
 
 /// What [`RootCommand::Drain`] asks for.

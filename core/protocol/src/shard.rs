@@ -252,6 +252,15 @@ pub enum ShardCommand {
     Dedup(crate::DedupCommand),
     /// As `Commit`, if a range is unchanged; otherwise as `Void`.
     CommitIf(Box<crate::ConditionalCommit>),
+    /// Takes some more of the rows from before feature level 13 into the counters.
+    Count,
+    /// Logs the changes to `range` from now on, so that it can be copied while it is served.
+    Track {
+        /// The new shard.
+        to: GroupId,
+        /// The half that is to move.
+        range: ShardRange,
+    },
 }
 
 /// How an attempt ended.
@@ -634,6 +643,8 @@ pub enum ShardRequest {
     /// What is left of those of these blobs that have dead grains: answered
     /// [`ShardReply::LiveGrains`]. Since protocol version 14.
     LiveGrains(Vec<BlobName>),
+    /// How large the shard is: answered [`ShardReply::Size`]. Since protocol version 15.
+    Size,
 }
 
 /// Counters of a shard.
@@ -744,6 +755,22 @@ pub enum ShardReply {
     Dedup(crate::DedupAnswer),
     /// To `LiveGrains`.
     LiveGrains(Vec<BlobGrains>),
+    /// To `Size`.
+    Size {
+        /// Its rows of maps, partitions and history; or its live blobs, if those are more.
+        rows: u64,
+        /// The container indices that it has, which a split cannot divide.
+        indices: u64,
+    },
+    /// To `Moving`, while what moves is still served.
+    Copying {
+        /// As in `Moving`.
+        rows: Vec<(Vec<u8>, Vec<u8>)>,
+        /// Where the next page begins.
+        next: Vec<u8>,
+        /// Once every table was passed: the log entries whose changes are left.
+        lag: Option<u64>,
+    },
 }
 
 /// A batch of shard commands: one log entry.

@@ -71,7 +71,7 @@ impl fmt::Debug for Roles {
 pub struct StoreRecord {
     /// Its identity.
     pub store: StoreId,
-    /// Usable bytes.
+    /// Usable bytes; 0 while it [is draining](StoreRecord::is_draining).
     pub capacity_bytes: u64,
     /// Kind of device.
     pub residence: Residence,

@@ -1,7 +1,7 @@
 //! What the index on disk needs of segments: summaries, footers, and opening one without its footer.
 //!
-//! Invariants: a segment is opened from a summary only if its length and its footer's checksum are the
-//! same, and its dead map includes the summary's; a footer that cannot be read marks its segment for
+//! Invariants: a segment is opened from a summary only if its dead map includes the summary's and,
+//! unless that comes from the dead log, its length and its footer's checksum are the same; a footer that cannot be read marks its segment for
 //! compaction.
 //! Does not: know the layout of runs.
 
@@ -86,6 +86,10 @@ impl Extents {
         noted: Progress,
     ) -> Result<Option<(i64, i64)>, DiskError> {
         let number = summary.number;
+        let logged = self.take_logged(number).filter(|_| number < noted.segment);
+        if let Some(segment) = logged.and_then(|map| Segment::from_summary(summary.clone(), map)) {
+            return Ok(Some(self.add_indexed(number, segment)));
+        }
         let is_short = number == noted.segment && u64::from(summary.entries) < noted.entries;
         let file = self.open_file(number, OpenMode::Existing).await?;
         let around = Around::with(&*file, &*self.witness);
@@ -101,13 +105,15 @@ impl Extents {
         if active(Mutant::IndexKeepsDeleted) {
             map.bits.clone_from(&summary.dead_bits);
         }
-        let Some(segment) = Segment::from_summary(summary, map) else {
-            return Ok(None);
-        };
+        let segment = Segment::from_summary(summary, map);
+        Ok(segment.map(|segment| self.add_indexed(number, segment)))
+    }
+
+    fn add_indexed(&self, number: u64, segment: Segment) -> (i64, i64) {
         let live = load(number, &segment).live_entries;
         let payload = signed(segment.data.payload_bytes) - signed(segment.dead.payload_bytes);
         self.state().add(number, segment);
-        Ok(Some((signed(live), payload)))
+        (signed(live), payload)
     }
 
     /// Replaces the estimate of a segment's dead bytes. Returns how much more payload is live.
@@ -138,8 +144,8 @@ impl Extents {
             return Ok(footer);
         }
         let mut state = self.state();
-        let segment = state.segments.get_mut(&number).ok_or(FetchError::Moved)?;
-        if !std::mem::replace(&mut segment.is_unsound, true) {
+        let mark = |segment: &mut Segment| std::mem::replace(&mut segment.is_unsound, true);
+        if !state.change(number, mark).ok_or(FetchError::Moved)? {
             let path = self.path(number);
             event!(
                 self.env,

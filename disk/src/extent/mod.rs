@@ -13,16 +13,18 @@
 //! Layout: `docs/format/extent.md`.
 
 mod append;
+mod dead_log;
 pub(crate) mod format;
 mod indexed;
 mod open;
 mod open_files;
+mod ranks;
 mod segment;
 mod trims;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -39,6 +41,7 @@ pub(crate) use self::format::{CHUNK_BYTES, DEAD_SLOT_AT, Found, Meta, Place, chu
 pub(crate) use self::indexed::{Footer, SegmentLoad};
 pub(crate) use self::open::Listing;
 use self::open_files::OpenFiles;
+use self::ranks::{Rank, Ranks};
 use self::segment::Segment;
 pub(crate) use self::segment::{Size, Summary};
 use self::trims::GrainNumbers;
@@ -46,7 +49,7 @@ use crate::codec::{align_up, narrow, wide};
 use crate::descriptors;
 
 /// A pool keeps open at most one in so many of the process's descriptors: four pools take a
-/// quarter, and the rest is for journals, metadata and connections.
+/// quarter, and the rest is for journals, metadata and connections. More pools share that quarter.
 const DESCRIPTOR_SHARE: u64 = 16;
 /// A segment is finished at so many entries and grains together: its dead map has a bit for each, and
 /// room for those of one more blob.
@@ -154,6 +157,7 @@ struct Open {
 
 struct State {
     segments: BTreeMap<u64, Segment>,
+    ranks: Ranks,
     /// The segments whose dead map changed since it was written.
     dirty: BTreeSet<u64>,
     /// The segments that no run of the index lists.
@@ -167,6 +171,8 @@ struct State {
     next_number: u64,
     /// There is a note that names were lost.
     names_lost: bool,
+    /// While the pool opens: the maps of the dead log, if it has one.
+    logged: Option<dead_log::Logged>,
 }
 
 impl State {
@@ -180,11 +186,13 @@ impl State {
         self.file_bytes += segment.file_bytes;
         self.dead_bytes += segment.dead_bytes();
         self.trimmed_bytes += u64::from(segment.trims.bytes);
+        self.ranks.change(number, None, Rank::of(&segment));
         self.segments.insert(number, segment);
     }
 
     fn remove(&mut self, number: u64) {
         if let Some(segment) = self.segments.remove(&number) {
+            self.ranks.change(number, Rank::of(&segment), None);
             self.file_bytes -= segment.file_bytes;
             self.dead_bytes -= segment.dead_bytes();
             self.trimmed_bytes -= u64::from(segment.trims.bytes);
@@ -193,12 +201,14 @@ impl State {
         self.unindexed.remove(&number);
     }
 
-    /// Changes what is dead or stored in a segment, unless it was removed, and the sums with it.
+    /// Changes a segment, unless it was removed, and the sums and its rank with it.
     fn change<T>(&mut self, number: u64, act: impl FnOnce(&mut Segment) -> T) -> Option<T> {
         let segment = self.segments.get_mut(&number)?;
         self.dead_bytes -= segment.dead_bytes();
         self.trimmed_bytes -= u64::from(segment.trims.bytes);
+        let before = Rank::of(segment);
         let result = act(segment);
+        self.ranks.change(number, before, Rank::of(segment));
         self.dead_bytes += segment.dead_bytes();
         self.trimmed_bytes += u64::from(segment.trims.bytes);
         if segment.dead_dirty {
@@ -215,12 +225,14 @@ pub(crate) struct Extents {
     store: StoreId,
     config: ExtentConfig,
     /// A segment is finished at so many entries, which are in memory until then.
-    entries_max: usize,
+    entries_max: AtomicUsize,
     /// Shows the device to work where a segment of a few pages has lost them all.
     witness: Arc<dyn File>,
     /// Whether new entries get grain numbers.
     numbers_grains: AtomicBool,
     state: Mutex<State>,
+    /// Held while dead maps are written.
+    dead_log: tokio::sync::Mutex<dead_log::DeadLog>,
     /// See [`append::Turn`].
     turn: tokio::sync::Mutex<Option<DiskError>>,
 }
@@ -272,9 +284,19 @@ impl Extents {
         self.numbers_grains.store(true, Ordering::Relaxed);
     }
 
+    /// Keeps no more than `files` segments open.
+    pub(crate) fn limit_open_files(&self, files: usize) {
+        self.state().files.lower_limit(files);
+    }
+
+    /// Finishes segments at `entries`, if that is fewer than so far.
+    pub(crate) fn limit_entries(&self, entries: usize) {
+        self.entries_max.fetch_min(entries, Ordering::Relaxed);
+    }
+
     /// Whether a segment with so many entries and grains takes another entry.
     fn has_numbers(&self, entries: usize, grains: GrainNumbers) -> bool {
-        entries < self.entries_max
+        entries < self.entries_max.load(Ordering::Relaxed)
             && (grains.used() == 0 || entries + grains.used() < DEAD_BITS_MAX)
     }
 
@@ -431,13 +453,11 @@ impl Extents {
         file.resize(length).await?;
         file.sync().await?;
         let mut state = self.state();
-        let segment = state
-            .segments
-            .get_mut(&number)
-            .expect("an open segment is not removed");
-        segment.writer = None;
-        segment.footer_checksum = checksum;
-        let before = std::mem::replace(&mut segment.file_bytes, length);
+        let finish = |segment: &mut Segment| {
+            (segment.writer, segment.footer_checksum) = (None, checksum);
+            std::mem::replace(&mut segment.file_bytes, length)
+        };
+        let before = (state.change(number, finish)).expect("an open segment is not removed");
         state.file_bytes = state.file_bytes - before + length;
         Ok(())
     }
@@ -471,24 +491,36 @@ impl Extents {
     }
 
     async fn sync_dead_of(&self, numbers: Vec<u64>) -> Result<(), DiskError> {
-        let writes = stream::iter(numbers).map(|number| self.sync_dead_map(number));
-        let outcomes: Vec<_> = writes.buffered(DEAD_MAPS_IN_FLIGHT).collect().await;
-        outcomes.into_iter().collect()
+        let mut log = self.dead_log.lock().await;
+        for batch in numbers.chunks(dead_log::BATCH_MAPS) {
+            let maps = Vec::from_iter(batch.iter().filter_map(|it| self.next_dead_map(*it)));
+            if maps.is_empty() {
+                continue;
+            }
+            let logged = maps.iter().map(|(number, map, _)| (*number, Some(map)));
+            self.log_dead_maps(&mut log, logged.collect()).await?;
+            let writes = stream::iter(maps).map(|(number, map, pin)| async move {
+                let _pin = pin;
+                let offset = DEAD_SLOT_AT[narrow(map.sequence % 2)];
+                let bytes = encode_dead(self.store, number, &map);
+                self.write_dead_map(number, offset, bytes).await
+            });
+            let outcomes: Vec<_> = writes.buffered(DEAD_MAPS_IN_FLIGHT).collect().await;
+            if let Some(error) = outcomes.into_iter().find_map(Result::err) {
+                // Where the log stays, the pool stops, and this is its last batch.
+                self.give_dead_log_up(&mut log, &error).await.ok();
+                return Err(error);
+            }
+        }
+        self.rewrite_dead_log_if_due(&mut log).await
     }
 
-    async fn sync_dead_map(&self, number: u64) -> Result<(), DiskError> {
-        let next = {
-            let mut state = self.state();
-            let is_dirty = state.dirty.remove(&number);
-            let segment = state.segments.get_mut(&number).filter(|_| is_dirty);
-            segment.map(|segment| (Arc::clone(&segment.pin), segment.next_dead_map()))
-        };
-        let Some((_pin, map)) = next else {
-            return Ok(());
-        };
-        let offset = DEAD_SLOT_AT[narrow(map.sequence % 2)];
-        let bytes = encode_dead(self.store, number, &map);
-        self.write_dead_map(number, offset, bytes).await
+    /// The map to write of a segment, if it has changed, with a pin that keeps the segment's file.
+    fn next_dead_map(&self, number: u64) -> Option<(u64, format::DeadMap, Arc<()>)> {
+        let mut state = self.state();
+        let is_dirty = state.dirty.remove(&number);
+        let segment = state.segments.get_mut(&number).filter(|_| is_dirty)?;
+        Some((number, segment.next_dead_map(), Arc::clone(&segment.pin)))
     }
 
     /// Reads and verifies `length` bytes at `offset` of the payload of the entry at `place`.
@@ -548,18 +580,8 @@ impl Extents {
     /// The finished segment most worth compacting, if `percent` of it are dead, but for those that are `kept`.
     pub(crate) fn to_compact(&self, percent: u64, kept: &BTreeSet<u64>) -> Option<u64> {
         let state = self.state();
-        // In millionths: near the end of the room, segments differ by less than a percent.
-        let dead = |segment: &Segment| match segment.is_unsound {
-            true => 1_000_000,
-            false => segment.dead_bytes() * 1_000_000 / segment.data.bytes.max(1),
-        };
-        let least = percent.max(1) * 10_000;
-        let candidates = state.segments.iter().filter(|(_, segment)| {
-            segment.is_finished() && !segment.is_all_dead() && dead(segment) >= least
-        });
-        let candidates = candidates.filter(|(number, _)| !kept.contains(number));
-        let (number, _) = candidates.max_by_key(|(_, segment)| dead(segment))?;
-        Some(*number)
+        let mut victims = state.ranks.victims(percent);
+        victims.find(|number| !kept.contains(number))
     }
 
     pub(crate) fn has_live_entries(&self, number: u64) -> bool {
@@ -574,15 +596,8 @@ impl Extents {
             // file to open.
             let next = {
                 let mut state = self.state();
-                let mut unused = state.segments.iter().filter(|(_, segment)| {
-                    let is_dead = || {
-                        segment.is_all_dead()
-                            || segment.dead_entries + 1 == segment.entries
-                                && active(Mutant::MostlyDeadExtentRemoved)
-                    };
-                    segment.is_finished() && !segment.is_pinned() && is_dead()
-                });
-                let number = unused.next().map(|(number, _)| *number);
+                let is_unused = |number: &u64| !state.segments[number].is_pinned();
+                let number = state.ranks.all_dead().find(is_unused);
                 number.map(|number| {
                     state.remove(number);
                     (number, state.files.remove(number))
@@ -632,8 +647,9 @@ impl Extents {
     /// The most that cleaning one segment can copy.
     pub(crate) fn largest_segment_bytes(&self) -> u64 {
         let state = self.state();
-        let sizes = state.segments.values().map(|segment| segment.data.bytes);
-        sizes.fold(self.config.segment_bytes, u64::max)
+        let open = state.open.as_ref();
+        let open = open.map_or(0, |open| state.segments[&open.number].data.bytes);
+        (state.ranks.largest_bytes().max(open)).max(self.config.segment_bytes)
     }
 }
 

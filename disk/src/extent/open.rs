@@ -59,11 +59,12 @@ impl Extents {
             directory: directory.to_owned(),
             store,
             config,
-            entries_max: Budget::new(env.tuning()).segment_entries().min(ENTRIES_MAX),
+            entries_max: (Budget::new(env.tuning()).segment_entries().min(ENTRIES_MAX)).into(),
             witness,
             numbers_grains: false.into(),
             state: Mutex::new(State {
                 segments: BTreeMap::new(),
+                ranks: super::Ranks::default(),
                 dirty: BTreeSet::new(),
                 unindexed: BTreeSet::new(),
                 file_bytes: 0,
@@ -74,7 +75,9 @@ impl Extents {
                 // No number comes twice: what was noted of the first file would be said of the second.
                 next_number: noted.segment + 1,
                 names_lost: false,
+                logged: None,
             }),
+            dead_log: tokio::sync::Mutex::default(),
             turn: tokio::sync::Mutex::default(),
         };
         let mut listing = Listing::default();

@@ -30,6 +30,11 @@ impl OpenFiles {
         }
     }
 
+    pub(super) fn lower_limit(&mut self, capacity: usize) {
+        self.capacity = self.capacity.min(capacity);
+        self.shrink_to(self.capacity);
+    }
+
     /// The file of `segment`, if it is open.
     pub(super) fn get(&mut self, segment: u64) -> Option<Arc<dyn File>> {
         let (file, used) = self.files.get_mut(&segment)?;

@@ -201,6 +201,15 @@ impl Segment {
         }
     }
 
+    /// The dead map as it is in the file, unless it has changed since.
+    pub(super) fn written_dead_map(&self) -> Option<DeadMap> {
+        (!self.dead_dirty).then(|| DeadMap {
+            sequence: self.dead_sequence,
+            bits: self.dead_bits.clone(),
+            trims: self.trims.clone(),
+        })
+    }
+
     /// Of dead entries and dead grains.
     pub(super) fn dead_bytes(&self) -> u64 {
         (self.dead.bytes + u64::from(self.trims.bytes)).min(self.data.bytes)

@@ -41,6 +41,12 @@ impl Budget {
         }
     }
 
+    /// The smaller of two budgets of one pool.
+    pub(crate) fn min(self, other: Self) -> Self {
+        let bytes = self.bytes.min(other.bytes);
+        Self { bytes, ..self }
+    }
+
     fn sixteenths(self, count: u64) -> u64 {
         self.bytes / 16 * count
     }

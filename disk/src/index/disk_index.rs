@@ -55,7 +55,7 @@ pub(super) struct View {
 
 /// The blob index of one pool.
 pub(crate) struct DiskIndex {
-    pub(crate) budget: Budget,
+    budget: Mutex<Budget>,
     pub(crate) memtable: Arc<Mutex<Index>>,
     pub(super) env: Env,
     pub(super) extents: Arc<Extents>,
@@ -76,10 +76,26 @@ pub(crate) struct DiskIndex {
 }
 
 impl DiskIndex {
+    pub(crate) fn budget(&self) -> Budget {
+        *self.budget.lock().expect("no panic under this lock")
+    }
+
+    /// Keeps within the share of `tuning` from now on, if that is less.
+    pub(crate) fn limit_memory(&self, tuning: &hedgerow_env::Tuning) {
+        let budget = self.budget().min(Budget::new(tuning));
+        *self.budget.lock().expect("no panic under this lock") = budget;
+        self.extents.limit_entries(budget.segment_entries());
+        let limit = budget.cache_bytes(self.extents.table_bytes());
+        pages(&self.pages).set_limit(limit);
+        let mut view = self.view();
+        view.results.set_limit(budget.results_bytes());
+        view.absent_from.set_limit(budget.results_bytes());
+    }
+
     pub(crate) fn new(env: &Env, extents: Arc<Extents>, journal: Journal) -> Self {
         let budget = Budget::new(env.tuning());
         Self {
-            budget,
+            budget: Mutex::new(budget),
             memtable: Arc::default(),
             env: env.clone(),
             extents,
@@ -238,7 +254,7 @@ impl DiskIndex {
         view.parts = Arc::new(parts);
         view.results.clear();
         view.absent_from.clear();
-        let limit = self.budget.cache_bytes(self.extents.table_bytes());
+        let limit = self.budget().cache_bytes(self.extents.table_bytes());
         pages(&self.pages).set_limit(limit);
     }
 }

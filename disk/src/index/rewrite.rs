@@ -82,7 +82,7 @@ impl DiskIndex {
             batch.push(segment.number);
             entries += segment.live_entries;
             bytes += segment.footer_bytes + segment.entries * ENTRY_OVERHEAD_BYTES;
-            if self.budget.is_run_due(entries, bytes) {
+            if self.budget().is_run_due(entries, bytes) {
                 return (batch, true);
             }
         }
@@ -167,7 +167,7 @@ impl DiskIndex {
         let temporary = format!("{directory}/{name}{TEMPORARY_SUFFIX}");
         let written = async {
             let mut segments = self.extents.summaries(&numbers);
-            let page_bytes = self.budget.page_bytes();
+            let page_bytes = self.budget().page_bytes();
             let mut writer = RunWriter::create(&self.env, &temporary, page_bytes).await?;
             match source {
                 Source::Merged(parts) => self.merge(parts, &segments, &mut writer).await?,

@@ -13,6 +13,9 @@ use crate::store::tests::{config, name};
 use crate::testing::World;
 use crate::{Incarnation, Receipt, Recovery, Store, StoreError};
 
+#[path = "dead_log_tests.rs"]
+mod dead_log;
+
 const EXTENTS: &str = "pool/extents";
 
 /// Versions by sequence.

@@ -100,7 +100,7 @@ pub(super) struct Start {
 }
 
 pub(super) struct Core {
-    config: JournalConfig,
+    pub(super) config: JournalConfig,
     store: StoreId,
     session: u64,
     next_sequence: u64,
@@ -547,7 +547,7 @@ impl Core {
         self.durable > before
     }
 
-    fn trim_memory(&mut self) {
+    pub(super) fn trim_memory(&mut self) {
         while self.memory_bytes > self.config.memory_bytes {
             let Some((position, _)) = self.memory.first_key_value() else {
                 return;

@@ -505,6 +505,14 @@ impl Journal {
         self.measure();
     }
 
+    /// Queues and caches no more than `limits` allow from now on.
+    pub(crate) fn limit_memory(&self, limits: &JournalConfig) {
+        let mut core = self.shared.core();
+        core.config.memory_bytes = core.config.memory_bytes.min(limits.memory_bytes);
+        core.config.queue_bytes = core.config.queue_bytes.min(limits.queue_bytes);
+        core.trim_memory();
+    }
+
     /// Has an idle journal write another mark, so that [`Journal::sync_latency`] has a recent value.
     pub fn measure(&self) {
         self.shared.core().want_mark();

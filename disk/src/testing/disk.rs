@@ -389,7 +389,10 @@ impl Disk for FaultDisk {
     }
 
     fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<String>, DiskError>> {
-        let prefix = format!("{directory}/");
+        let prefix = match directory {
+            "" => String::new(),
+            _ => format!("{directory}/"),
+        };
         self.perform(false, move |state| {
             let below = state
                 .names

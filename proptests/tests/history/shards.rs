@@ -14,6 +14,9 @@ use proptest::sample::Index;
 
 use super::model::FAMILY;
 
+/// The log index at which a shard that is not split yet gets counters.
+const RAISED_AT: u64 = 12;
+
 const MOVES: ShardRange = ShardRange {
     bits: 1,
     pattern: 1,
@@ -58,6 +61,11 @@ impl Shards {
     /// One log entry, which must not be refused.
     fn apply_in(&mut self, shard: usize, command: ShardCommand) -> ShardOutcome {
         self.log_index += 1;
+        // The rows until then are counted afterwards, and the prunes until then read them all.
+        if self.log_index == RAISED_AT && self.states.len() == 1 {
+            let feature_level = hedgerow_protocol::LEVEL_COUNTERS;
+            self.apply_in(0, ShardCommand::Finalise { feature_level });
+        }
         let (state, commands) = (&mut self.states[shard], [command]);
         let outcomes = ShardMachine::apply_commands(state, self.log_index, &commands);
         let outcome = outcomes.expect("memory").remove(0);
@@ -167,10 +175,13 @@ impl Shards {
     /// Only floors and news for the store are left.
     pub(crate) fn check_empty(&self) {
         const FLOOR_FEED_RETIRING_SHARD: [u8; 4] = [2, 8, 11, 14];
+        const LEVEL_CURSOR: [u8; 2] = [13, 28];
         for state in &self.states {
             assert_eq!(inspect::history(state), Ok(Vec::new()));
             for key in state.0.keys() {
-                assert!(FLOOR_FEED_RETIRING_SHARD.contains(&key[0]), "{key:?}");
+                let stays =
+                    FLOOR_FEED_RETIRING_SHARD.contains(&key[0]) || LEVEL_CURSOR.contains(&key[0]);
+                assert!(stays, "{key:?}");
             }
         }
     }

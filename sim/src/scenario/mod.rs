@@ -62,6 +62,7 @@ mod phase_aims;
 mod phase_nemesis;
 mod place_nemesis;
 mod plan;
+mod pool_changes;
 mod power_scenarios;
 mod repairs;
 mod requests;

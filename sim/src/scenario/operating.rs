@@ -147,6 +147,17 @@ impl Operators {
             OperatorOp::Maintenance { node, until_ns } => {
                 self.maintain(*node, began_ns + until_ns).await
             }
+            OperatorOp::DrainPool {
+                node,
+                disk,
+                until_ns,
+            } => {
+                let until_ns = began_ns + until_ns;
+                let named = self.name_of(*node, until_ns).await;
+                if let Some((_, name)) = named.filter(|_| disk.0 < self.0.plan.pools) {
+                    super::pool_changes::perform(&self.0.console, &name, *disk, until_ns).await;
+                }
+            }
             OperatorOp::Drain { node, until_ns } => {
                 let until_ns = began_ns + until_ns;
                 if let Some((id, name)) = self.name_of(*node, until_ns).await {

@@ -12,7 +12,7 @@ use hedgerow_env::Random;
 use hedgerow_protocol::{PlacementRule, Policy};
 use serde::{Deserialize, Serialize};
 
-use crate::world::NodeIndex;
+use crate::world::{DiskIndex, NodeIndex};
 
 use super::changes::{PolicyEdit, SettingsEdit};
 use super::classes::Class;
@@ -99,6 +99,15 @@ pub enum OperatorOp {
         /// It is started at this time.
         until_ns: u64,
     },
+    /// Drains a data pool, removes it once it is empty, and takes it into service again.
+    DrainPool {
+        /// Its node.
+        node: NodeIndex,
+        /// Its disk; not the first.
+        disk: DiskIndex,
+        /// The operator waits no longer than this for it to be empty.
+        until_ns: u64,
+    },
 }
 
 /// Actions of one subject are done one after the other; those of several at the same time.
@@ -116,6 +125,8 @@ pub enum Subject {
     Policy,
     /// The maintenance of a node, which may drain meanwhile.
     Maintenance(NodeIndex),
+    /// The pools of a node.
+    Pools(NodeIndex),
 }
 
 impl OperatorAction {
@@ -127,6 +138,7 @@ impl OperatorAction {
             | OperatorOp::Resize { disk, .. }
             | OperatorOp::Delete { disk } => Subject::Disk(disk),
             OperatorOp::Drain { node, .. } => Subject::Node(node),
+            OperatorOp::DrainPool { node, .. } => Subject::Pools(node),
             OperatorOp::Restart { node, .. } => Subject::Process(node),
             OperatorOp::Configure(_) => Subject::Settings,
             OperatorOp::SetPolicy(_) => Subject::Policy,
@@ -139,6 +151,7 @@ impl OperatorAction {
         match &mut self.deed {
             OperatorOp::Create { client, .. } => Some(client),
             OperatorOp::Drain { node, .. }
+            | OperatorOp::DrainPool { node, .. }
             | OperatorOp::Restart { node, .. }
             | OperatorOp::Maintenance { node, .. } => Some(node),
             OperatorOp::Resize { .. }

@@ -557,6 +557,7 @@ impl Plan {
             tiers::draw(&mut stream(seed, 231), self, wanted);
             super::hosts::draw(&mut stream(seed, 251), self, wanted);
             super::bursts::draw(&mut stream(seed, 261), self, wanted);
+            super::pool_changes::draw(&mut stream(seed, 291), self);
         }
         self.tuning = Some(tuning::draw(&mut stream(seed, 201), self));
         if is_mixed {

@@ -29,9 +29,6 @@ const ORACLE: &str = "removal";
 const DEAD_DISK: FaultNumber = FaultNumber(u32::MAX);
 /// A census that took longer met faults, and may be out of date.
 const CENSUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Clients go on for so long while the operator is waited for. With limits at their extremes, a
-/// distant voter never catches up under load, and rightly holds a drain up.
-const LOAD: Duration = Duration::from_secs(15);
 /// Between two attempts to find survivable victims.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -104,15 +101,11 @@ impl Repairs {
     /// That takes longer than [`TIMEOUT`].
     pub(super) async fn finish(&self) -> Result<(), Failure> {
         let give_up_ns = self.world().now_ns() + nanoseconds(TIMEOUT);
-        let quiet_ns = self.world().now_ns() + nanoseconds(LOAD);
         let mut attendance = Attendance::default();
         while self.state().is_at_work {
             if self.world().now_ns() >= give_up_ns {
                 let text = format!("not done in {TIMEOUT:?}: {}", self.console.last());
                 return Err(Failure::liveness(ORACLE, text));
-            }
-            if self.world().now_ns() >= quiet_ns {
-                self.agents.run(false);
             }
             attend(&self.cluster, &mut attendance).await?;
             self.world().sleep(LOOK_PAUSE).await;

@@ -16,9 +16,9 @@ fn moments(script: &mut Script) -> Vec<&mut u64> {
     let operations = operations.map(|operation| &mut operation.at_ns);
     let operators = plan.operators.iter_mut().flat_map(|action| {
         let until_ns = match &mut action.deed {
-            OperatorOp::Drain { until_ns, .. } | OperatorOp::Maintenance { until_ns, .. } => {
-                Some(until_ns)
-            }
+            OperatorOp::Drain { until_ns, .. }
+            | OperatorOp::DrainPool { until_ns, .. }
+            | OperatorOp::Maintenance { until_ns, .. } => Some(until_ns),
             _ => None,
         };
         std::iter::once(&mut action.at_ns).chain(until_ns)

@@ -231,6 +231,16 @@ fn check_operators(script: &Script) -> Result<(), TapeError> {
                 within(&place, *until_ns, 0, TIME_NS_MAX)?;
                 continue;
             }
+            OperatorOp::DrainPool { disk, until_ns, .. } => {
+                within(&place("deed.drain_pool.disk"), disk.0, 1, POOLS_MAX - 1)?;
+                within(
+                    &place("deed.drain_pool.until_ns"),
+                    *until_ns,
+                    0,
+                    TIME_NS_MAX,
+                )?;
+                continue;
+            }
             OperatorOp::Drain { until_ns, .. } => {
                 within(&place("deed.drain.until_ns"), *until_ns, 0, TIME_NS_MAX)?;
                 continue;

@@ -312,6 +312,14 @@ fn operator_words(action: &OperatorAction) -> (u64, String, String) {
             node.to_string(),
             format!("drains until {}", milliseconds(*until_ns)),
         ),
+        OperatorOp::DrainPool {
+            node,
+            disk,
+            until_ns,
+        } => (
+            node.to_string(),
+            format!("drains pool {} until {}", disk.0, milliseconds(*until_ns)),
+        ),
         OperatorOp::Configure(edit) => (String::new(), format!("an operator sets {}", given(edit))),
         OperatorOp::SetPolicy(edit) => (
             String::new(),

@@ -31,6 +31,7 @@ mod old_store;
 mod overwrite;
 mod pair;
 mod paths;
+mod pools;
 mod power;
 mod process;
 pub(crate) mod qemu;
@@ -233,6 +234,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "overwrite",
         claim: "fio overwrites and verifies a cluster that is 80 % live, through snapshots and a crash",
         tell: overwrite::tell,
+    },
+    Scenario {
+        name: "pools",
+        claim: "a node with twelve pools loses, regains, drains and adds one beside a verifying writer",
+        tell: pools::tell,
     },
     Scenario {
         name: "space",

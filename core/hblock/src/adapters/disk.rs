@@ -474,6 +474,10 @@ impl BlobStore for DiskStore {
         })
     }
 
+    fn scrub_progress(&self) -> hedgerow_protocol::PeriodicScrub {
+        self.shared.store.scrub_progress()
+    }
+
     fn verify(&self, name: BlobName) -> BoxFuture<'static, Result<(), StoreFault>> {
         let store = self.shared.store.clone();
         Box::pin(async move { store.verify_blob(name).await.map_err(read_fault) })

@@ -609,6 +609,17 @@ async fn a_sweep_frees_what_is_collected_and_keeps_what_is_unknown() {
     cluster.shard.set_state(name(4), NameState::Live);
     cluster.sleep(60_000).await;
     assert_eq!(cluster.node(2).status()[0].quarantined, 0);
+
+    // Later sweeps ask about what was pending and what is new, and leave a live name to the feed.
+    let offered = cluster.offer(2, blob(5, 1), 1, 1).await;
+    assert_eq!(offered, HBlockReply::Stored);
+    for sequence in [1, 2, 5] {
+        cluster
+            .shard
+            .set_state(name(sequence), NameState::Collected);
+    }
+    cluster.sleep(60_000).await;
+    assert_eq!(cluster.store(2).held(), vec![name(1), name(4)]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use hedgerow_env::{BoxFuture, KeyError, VirtualDiskId};
 use hedgerow_protocol::{
-    CONDITIONS_MAX, ClusterConditions, ClusterView, Condition, ConditionCause, DiskRecord,
-    Encryption, Liveness, NodeConditions, NodeRecord, NodeReply, NodeRequest, Roles,
+    CONDITIONS_MAX, CatchingUp, ClusterConditions, ClusterView, Condition, ConditionCause,
+    DiskRecord, Encryption, Liveness, NodeConditions, NodeRecord, NodeReply, NodeRequest, Roles,
 };
 
 use crate::admin::AdminService;
@@ -21,6 +21,7 @@ pub(super) struct Surveyed {
     of_disks: BTreeMap<VirtualDiskId, Condition>,
     /// Set if every proxy that is up has said that it has no key service.
     unconfigured: Option<Condition>,
+    catching_up: Vec<String>,
 }
 
 impl AdminService {
@@ -64,6 +65,9 @@ impl Surveyed {
         };
         let some_has_keys = proxies.iter().flatten().any(has_keys);
 
+        let reports = replies.iter().filter_map(|(_, report)| report.as_ref());
+        let behind = reports.flat_map(|report| CatchingUp::attached_to(&report.extensions).0);
+        let catching_up = behind.collect();
         let reports = replies.into_iter().filter_map(|(_, report)| report);
         let (of_disks, mut of_nodes): (Vec<_>, Vec<_>) =
             (reports.flat_map(|report| report.conditions)).partition(|one| one.disk.is_some());
@@ -77,6 +81,7 @@ impl Surveyed {
         let of_disks = worst_of_each_disk(of_disks).into_iter();
         let detail = KeyError::NotConfigured.to_string();
         Self {
+            catching_up,
             of_nodes,
             of_disks: (of_disks.filter_map(|one| Some((one.disk.as_ref()?.0, one)))).collect(),
             unconfigured: is_unconfigured
@@ -109,6 +114,7 @@ impl Surveyed {
         let all = unconfigured.chain(&self.of_nodes).chain(blocked);
         report.conditions = all.take(CONDITIONS_MAX).cloned().collect();
         report.conditions.sort_by_key(Condition::rank);
+        CatchingUp(self.catching_up.clone()).attach_to(&mut report.extensions);
         report
     }
 }

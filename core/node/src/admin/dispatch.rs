@@ -98,6 +98,8 @@ impl AdminService {
             R::SetMaintenance { node, duration_ms, force } =>
                 self.set_maintenance(&node, duration_ms, force).await,
             R::RemoveNode { node, check_only } => self.remove_node(&node, check_only).await,
+            R::ChangePool { node, directory, change } =>
+                Box::pin(self.change_pool(&node, directory, change)).await,
             R::Scrub { action, node } => self.scrub(action, node.as_deref()).await,
 
             // Nested request types.

@@ -198,7 +198,9 @@ impl AdminService {
         absence::check_removal_of_data(view, record, holdings, &names).map_err(AdminError::invalid)
     }
 
-    async fn table_and_split(&self) -> Result<(ShardTable, Option<SplitRecord>), AdminError> {
+    pub(super) async fn table_and_split(
+        &self,
+    ) -> Result<(ShardTable, Option<SplitRecord>), AdminError> {
         let ask = |query| self.groups.root_query(query, GROUP_TIMEOUT);
         match (ask(RootQuery::Table).await?, ask(RootQuery::Split).await?) {
             (RootAnswer::Table(table), RootAnswer::Split(split)) => {
@@ -210,7 +212,7 @@ impl AdminService {
     }
 
     /// Reports that cover every container. During a split some may be in no shard's report.
-    async fn complete_reports(
+    pub(super) async fn complete_reports(
         &self,
         view: &ClusterView,
         table: &ShardTable,

@@ -25,6 +25,7 @@ mod pairs;
 mod paths;
 pub(crate) mod pki;
 mod policy;
+mod pools;
 mod records;
 mod report;
 pub(crate) mod resize;

@@ -1,6 +1,6 @@
 //! What thin provisioning, deduplication and compression save, for one disk and for the cluster.
 //!
-//! The cluster's figure reads every blob row, so it is measured only when asked for, in a task of
+//! The cluster's figure asks about every container, so it is measured only when asked for, in a task of
 //! its own, and for at most a twentieth of the time. Callers get the newest figure with its age.
 //!
 //! Invariant: a figure covers every disk and every shard, or is not given.
@@ -21,13 +21,15 @@ use super::{AdminError, AdminService, GROUP_TIMEOUT};
 
 /// How long a caller waits for a new figure before it takes the last one.
 const WAIT: Duration = Duration::from_secs(1);
+/// The same while there is none to take, and no measurement has failed.
+const WAIT_FIRST: Duration = Duration::from_secs(3);
 /// The least pause between measurements.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// The pause after a measurement, in multiples of the time that it took.
 const PAUSE_FACTOR: u32 = 20;
 /// For one disk that is asked about: below the client's time-out of 20 s.
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
-/// For each disk in the background: enough for tens of millions of blobs.
+/// For each disk in the background: enough for tens of millions of blobs that have no counters yet.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each disk takes a request to every shard.
 const DISKS_AT_ONCE: usize = 4;
@@ -121,7 +123,11 @@ impl AdminService {
     /// The space of the cluster, after a new measurement if one is due and ends within [`WAIT`].
     pub(crate) async fn cluster_savings(self: &Arc<Self>) -> SavingsReport {
         let measured = self.savings.measured.notified();
-        if self.savings.state().begin(self.env.now()) {
+        let (is_first, begins) = {
+            let mut state = self.savings.state();
+            (state.next_at.is_none(), state.begin(self.env.now()))
+        };
+        if begins {
             let this = Arc::clone(self);
             self.env.spawn("measure-savings", async move {
                 let began = this.env.now();
@@ -132,7 +138,10 @@ impl AdminService {
                 drop(state);
                 this.savings.measured.notify_waiters();
             });
-            self.env.timeout(WAIT, measured).await.ok();
+        }
+        if begins || is_first {
+            let wait = if is_first { WAIT_FIRST } else { WAIT };
+            self.env.timeout(wait, measured).await.ok();
         }
         let last = self.savings.state().last;
         let age = last.map_or(Duration::ZERO, |(_, began)| self.env.now().since(began));

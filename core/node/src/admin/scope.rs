@@ -185,6 +185,7 @@ impl AdminService {
             | R::SetDraining { .. }
             | R::SetMaintenance { .. }
             | R::RemoveNode { .. }
+            | R::ChangePool { .. }
             | R::Scrub { .. }
             | R::Alerts(_)
             | R::Backup(_)

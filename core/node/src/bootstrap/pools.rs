@@ -10,14 +10,15 @@ use super::marker::{Marker, PoolMark};
 use crate::config::NodeConfig;
 use crate::error::NodeError;
 
-/// Succeeds if the pool at `position` holds a store, or may be given one.
+const SIBLING_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
+
+/// Succeeds if the pool in `directory` holds a store, or may be given one.
 pub(crate) async fn check(
     env: &Env,
     config: &NodeConfig,
-    position: usize,
+    directory: &str,
     marker: Option<&Marker>,
 ) -> Result<(), NodeError> {
-    let directory = &config.pools[position].directory;
     let exists = Superblock::exists(env, directory).await;
     if exists.map_err(StoreError::Disk)? {
         return Ok(());
@@ -27,11 +28,12 @@ pub(crate) async fn check(
         Err(DiskError::NotFound { .. }) => Place::DanglingLink,
         Err(error) => return Err(StoreError::Disk(error).into()),
     };
-    let is_first = position == 0;
+    let is_first = directory == config.pools[0].directory;
     let mut used_sibling = None;
     for other in config.pools[1..].iter().filter(|_| is_first) {
-        // One whose disk fails is dealt with when its own turn comes.
-        if Superblock::exists(env, &other.directory).await == Ok(true) {
+        // One whose disk fails or hangs is dealt with when its own turn comes.
+        let exists = env.timeout(SIBLING_TIMEOUT, Superblock::exists(env, &other.directory));
+        if matches!(exists.await, Ok(Ok(true))) {
             used_sibling = Some(other.directory.as_str());
             break;
         }

@@ -49,7 +49,7 @@ impl Machine {
                 stores.enter(ClusterId(7), Vec::new()).await.unwrap();
                 stores.record_membership(ClusterId(7)).await;
             }
-            Ok((stores.all.len(), stores.why_not_founding()))
+            Ok((stores.all().len(), stores.why_not_founding()))
         })
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use hedgerow_env::{Backoff, Env, Instant, VirtualDiskId, event};
 use hedgerow_pages::{GroupReplica, root};
 use hedgerow_protocol::{PendingFlatten, RootAnswer, RootQuery, SnapshotAnswer, SnapshotQuery};
@@ -17,6 +18,8 @@ use hedgerow_proxy::{Compactor, FlattenProgress, Flattened};
 
 /// One clone is worked on for this long, so that a small one does not wait for a large one.
 const TURN: Duration = Duration::from_secs(5);
+/// Clones that have their turns together. Each is worked on in several containers.
+const CLONES_AT_ONCE: usize = 2;
 /// Pause between two rounds, and after a clone's first failure: a client's attach is over by then.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a failure doubles up to this while nothing is copied. Each try writes a few log
@@ -92,14 +95,22 @@ async fn flatten_all(env: Env, replica: Arc<dyn GroupReplica>, compactor: Arc<Co
         && !clones.is_empty()
     {
         jobs.retain(|job, _| clones.iter().any(|clone| key(clone) == *job));
-        for clone in &clones {
+        for some in clones.chunks(CLONES_AT_ONCE) {
             if !replica.leadership().is_leader {
                 return;
             }
-            let job = jobs.entry(key(clone)).or_default();
-            if job.not_before <= env.now() {
-                take_turn(&env, &compactor, clone, job).await;
+            let mut turns = Vec::new();
+            for clone in some {
+                let mut job = jobs.remove(&key(clone)).unwrap_or_default();
+                let (env, compactor) = (&env, &compactor);
+                turns.push(async move {
+                    if job.not_before <= env.now() {
+                        take_turn(env, compactor, clone, &mut job).await;
+                    }
+                    (key(clone), job)
+                });
             }
+            jobs.extend(join_all(turns).await);
         }
         env.sleep(PAUSE).await;
     }

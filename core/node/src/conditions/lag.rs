@@ -11,12 +11,15 @@ use std::time::Duration;
 
 use hedgerow_env::{GroupId, Instant};
 use hedgerow_pages::GroupReplica;
-use hedgerow_protocol::{ClusterView, Condition, ConditionCause, Liveness, MemberId};
+use hedgerow_protocol::{CatchingUp, ClusterView, Condition, ConditionCause, Liveness, MemberId};
 
 /// A voter catches up within this after an ordinary restart.
 const VOTER_PATIENCE: Duration = Duration::from_secs(30);
 /// A new member copies the whole group, and no quorum depends on it meanwhile.
 const LEARNER_PATIENCE: Duration = Duration::from_secs(600);
+
+/// A replica in good order lacks no more committed entries than one message has.
+const IN_FLIGHT_ENTRIES: u64 = 256;
 
 /// How far one replica is.
 #[derive(Debug, Clone)]
@@ -51,6 +54,14 @@ pub(super) fn positions(replica: &dyn GroupReplica, view: &ClusterView) -> Vec<P
         followers.filter_map(|one| position(one.member, one.matched, one.needs_snapshot));
     let own = position(replica.member(), replica.applied_index(), false);
     followers.chain(own).collect()
+}
+
+/// The nodes of the voters that are behind just now.
+pub(super) fn catching_up(positions: impl Iterator<Item = Position>) -> CatchingUp {
+    let is_behind = |one: &Position| {
+        one.is_voter && (one.needs_snapshot || one.reached + IN_FLIGHT_ENTRIES < one.committed)
+    };
+    CatchingUp(positions.filter(is_behind).map(|one| one.node).collect())
 }
 
 /// The last position of each replica, and for how long it had been behind then.

@@ -57,7 +57,12 @@ async fn sample(env: Env, groups: GroupClient, running: Arc<Running>) {
 }
 
 /// The present conditions of the node called `name`, worst first.
-pub(crate) fn report(env: &Env, running: &Running, name: &str) -> NodeConditions {
+pub(crate) fn report(
+    env: &Env,
+    groups: &GroupClient,
+    running: &Running,
+    name: &str,
+) -> NodeConditions {
     let own = &running.conditions;
     let of_keys = locked(&own.keys).condition(name);
     let of_secrets = || keys::of_secrets(running.proxy()?.secret_keys(), name);
@@ -73,6 +78,9 @@ pub(crate) fn report(env: &Env, running: &Running, name: &str) -> NodeConditions
     all.sort_by_key(Condition::rank);
     let mut report = NodeConditions::default();
     (report.has_key_service, report.conditions) = (env.key_service().is_ok(), all);
+    let (view, replicas) = (groups.directory().view(), running.replicas());
+    let positions = (replicas.iter()).flat_map(|replica| lag::positions(&**replica, &view));
+    lag::catching_up(positions).attach_to(&mut report.extensions);
     report
 }
 

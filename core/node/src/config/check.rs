@@ -193,9 +193,12 @@ impl NodeConfig {
             let problem = format!("1 to {POOLS_MAX} pools, the first is the system pool");
             return Err(wrong("pool", self.pools.len().saturating_sub(1), problem));
         }
-        let journal = self.scale.store().journal;
-        let journal_bytes = journal.segments * journal.segment_bytes;
         for (position, pool) in self.pools.iter().enumerate() {
+            let journal = match position {
+                0 => self.scale.store().journal,
+                _ => self.scale.data_store(pool.capacity_bytes, None).journal,
+            };
+            let journal_bytes = journal.segments * journal.segment_bytes;
             let wrong_directory = |problem: String| wrong("pool.directory", position, problem);
             check_directory(&pool.directory).map_err(wrong_directory)?;
             let mut before = self.pools[..position].iter();
@@ -339,6 +342,24 @@ fn clash(own: &str, other: &str) -> Option<String> {
     ))
 }
 
+/// Checks that the node's memory is enough for so many pools.
+pub(crate) fn check_memory_for_pools(
+    tuning: &hedgerow_env::Tuning,
+    pools: usize,
+) -> Result<(), ConfigError> {
+    /// With less, a pool's least queue and index exceed its shares.
+    const POOL_MEMORY_BYTES: u64 = 32 << 20;
+    /// The least memory of a node is enough for so many.
+    const ALWAYS_FITTING: usize = 4;
+    let needed = POOL_MEMORY_BYTES * u64::try_from(pools).expect("a node has few pools");
+    if pools <= ALWAYS_FITTING || needed <= tuning.memory_bytes {
+        return Ok(());
+    }
+    let (needed, given) = (ByteCount(needed), ByteCount(tuning.memory_bytes));
+    let problem = format!("{pools} pools need a `memory` of {needed}, and the node has {given}");
+    Err(wrong("memory", 0, problem))
+}
+
 /// Whether `path` is a directory below the node's root, wherever that is. Says what is wrong.
 pub(super) fn check_directory(path: &str) -> Result<(), String> {
     if path.is_empty() {
@@ -413,7 +434,7 @@ mod tests {
                 directory.clone_into(&mut config.pools[0].directory);
             });
         }
-        for capacity_bytes in [0, 1 << 20, 1 << 30, (1 << 60) + 1, u64::MAX] {
+        for capacity_bytes in [0, 1 << 20, 64 << 20, (1 << 60) + 1, u64::MAX] {
             refused("pool.capacity", 1, |config| {
                 let mut second = config.pools[0].clone();
                 second.directory = "pools/1".into();
@@ -421,6 +442,24 @@ mod tests {
                 config.pools.push(second);
             });
         }
+    }
+
+    #[test]
+    fn only_the_first_journal_is_large_in_a_small_pool_and_many_pools_need_memory() {
+        refused("pool.capacity", 0, |it| {
+            it.pools[0].capacity_bytes = 1 << 30
+        });
+        let journal_mib = |capacity_bytes| {
+            let journal = StoreScale::Server.data_store(capacity_bytes, None).journal;
+            (journal.segments * journal.segment_bytes) >> 20
+        };
+        assert_eq!(
+            [1 << 29, 6 << 30, 8 << 40].map(journal_mib),
+            [64, 256, 1024]
+        );
+        let tuning = hedgerow_env::Tuning::default();
+        let fits = |pools| check_memory_for_pools(&tuning, pools).is_ok();
+        assert_eq!([32, 33].map(fits), [true, false]);
     }
 
     #[test]

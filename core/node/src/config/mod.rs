@@ -26,7 +26,7 @@ use crate::config::limits::Limits;
 use crate::config::rpc_knobs::RpcKnobs;
 
 /// Most pools of a node.
-pub const POOLS_MAX: usize = 4;
+pub const POOLS_MAX: usize = 64;
 /// The former name of `POOLS_MAX`.
 #[deprecated(note = "renamed to `POOLS_MAX`")]
 pub const MAXIMUM_POOLS: usize = POOLS_MAX;
@@ -153,6 +153,24 @@ pub struct Extremes {
 }
 
 impl StoreScale {
+    /// As [`StoreScale::store`], for a pool other than the first. A new one gets a journal of at most a
+    /// sixteenth of its capacity, down to 64 MiB; one that exists has segments of `segment_bytes`.
+    pub(crate) fn data_store(self, capacity_bytes: u64, segment_bytes: Option<u64>) -> StoreConfig {
+        /// Half a segment holds the largest blob.
+        const SEGMENT_BYTES_MIN: u64 = 4 << 20;
+        let mut config = self.store();
+        if matches!(self, Self::Server) {
+            let journal = &mut config.journal;
+            let share = (capacity_bytes / 16 / journal.segments).max(SEGMENT_BYTES_MIN);
+            let bytes = segment_bytes.unwrap_or(journal.segment_bytes.min(1 << share.ilog2()));
+            journal.segment_bytes = bytes;
+            let queue_bytes = usize::try_from(2 * bytes).unwrap_or(usize::MAX);
+            journal.queue_bytes = journal.queue_bytes.min(queue_bytes);
+            config.flush_bytes = config.flush_bytes.min(3 * bytes);
+        }
+        config
+    }
+
     /// The store's configuration at this scale.
     #[must_use]
     pub fn store(self) -> StoreConfig {
@@ -271,6 +289,7 @@ impl StoreScale {
         match self {
             Self::Server | Self::Workstation => config,
             Self::Trial | Self::Simulation => RaftTiming {
+                state_cache_bytes: Limits::USUAL.state_cache_bytes,
                 snapshot_entries: 64,
                 kept_entries: 16,
                 ..config

@@ -23,7 +23,6 @@ use hedgerow_protocol::{NodeRecord, SecurityReport};
 
 pub(crate) use status_cache::StatusCache;
 
-use crate::config::PoolConfig;
 use crate::control::ControlPlane;
 use crate::pools;
 use crate::roles::Running;
@@ -33,7 +32,7 @@ use crate::stores::Stores;
 pub(crate) struct Sources<'a> {
     pub(crate) env: &'a Env,
     pub(crate) own: &'a NodeRecord,
-    pub(crate) pools: &'a [PoolConfig],
+    pub(crate) groups: &'a hedgerow_net::GroupClient,
     pub(crate) stores: &'a Stores,
     pub(crate) running: &'a Running,
     /// `None` until the node serves.
@@ -48,7 +47,7 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
         env, own, running, ..
     } = sources;
     let status = async { sources.status.get(env, sources.control.as_ref()?).await };
-    let pools = pools::report(env, sources.pools, sources.stores);
+    let pools = pools::report(env, sources.stores);
     let buckets = async { buckets::collect(env, sources.control.as_deref()?).await };
     let savings = async { Savings::of(&sources.control.clone()?.savings().await) };
     let shares = async { shares::collect(env, sources.control.as_deref()?).await };
@@ -67,7 +66,7 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
     for replica in running.replicas() {
         local::replica(&mut page, node, &*replica);
     }
-    let found = crate::conditions::report(env, running, node);
+    let found = crate::conditions::report(env, sources.groups, running, node);
     conditions::series(&mut page, node, &found.conditions);
     if let Some(proxy) = running.proxy() {
         io::proxy(&mut page, node, &proxy);

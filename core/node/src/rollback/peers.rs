@@ -18,6 +18,18 @@ use crate::removal;
 use crate::rollback::judge::{History, judge};
 use crate::stores::Stores;
 
+/// What fits into a superblock beside its other content.
+const KNOWN_MAX: usize = 4000;
+
+/// Every node of a large cluster remembers other stores: those nearest to its own id.
+fn forget_excess(known: &mut BTreeMap<StoreId, PeerKnowledge>, own: NodeId) {
+    let mut distances = Vec::from_iter(known.keys().map(|store| store.0 ^ own.0));
+    if distances.len() > KNOWN_MAX {
+        let (_, first_beyond, _) = distances.select_nth_unstable(KNOWN_MAX);
+        known.retain(|store, _| store.0 ^ own.0 < *first_beyond);
+    }
+}
+
 /// The node's memory of stores.
 pub(crate) struct Peers {
     env: Env,
@@ -63,6 +75,7 @@ impl Peers {
                 for (store, knowledge) in learned {
                     content.peers.entry(store).or_default().learn(knowledge);
                 }
+                forget_excess(&mut content.peers, content.node);
             });
             if let Err(error) = update.await {
                 self.env.halt(error::of_superblock(&error));
@@ -116,12 +129,9 @@ impl PeerObserver for Peers {
     }
 
     fn judged(&self, by: NodeId, known: &[StoreStamp]) {
+        let stores = self.stores.all();
         for stamp in known {
-            let own = self
-                .stores
-                .all
-                .iter()
-                .find(|store| store.id() == stamp.store);
+            let own = stores.iter().find(|store| store.id() == stamp.store);
             let Some(store) = own else { continue };
             let began_at = store.began_at().0;
             let content = store.superblock().content();
@@ -147,6 +157,9 @@ impl PeerObserver for Peers {
                 store.session()
             );
             event!(self.env, Error, "node", "{text}");
+            if self.stores.refuse_arrival(store, &text) {
+                continue;
+            }
             let (env, store) = (self.env.clone(), store.clone());
             self.env.spawn("rolled-back", async move {
                 let marked = store
@@ -160,5 +173,23 @@ impl PeerObserver for Peers {
                 env.halt(HaltReason::RolledBack(text));
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_of_a_large_cluster_remember_different_stores_and_no_more_than_fit() {
+        let remembered = |node| {
+            let all = (0..8192).map(|store| (StoreId(store), PeerKnowledge::default()));
+            let mut known = BTreeMap::from_iter(all);
+            forget_excess(&mut known, NodeId(node));
+            known
+        };
+        let (one, other) = (remembered(0), remembered(4096));
+        assert_eq!((one.len(), other.len()), (KNOWN_MAX, KNOWN_MAX));
+        assert!(one.keys().all(|store| !other.contains_key(store)));
     }
 }

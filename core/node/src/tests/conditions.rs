@@ -240,6 +240,10 @@ async fn a_replica_that_stays_behind_on_a_node_that_is_up_shows_and_holds_up_a_r
     let test = async {
         (slow.node.rpc()).serve(ServiceId(SERVICE_RAFT), Arc::new(Overloaded));
         let status = wait_for(&asked, &[("replica_lagging:n3", Severity::Warning)]).await;
+        let mut early = status.clone();
+        early.alerts.clear();
+        let obstacle = hedgerow_admin::roll_obstacle(&early, &[]).unwrap();
+        assert!(obstacle.contains("n3 is catching up"), "{obstacle}");
         let obstacle = hedgerow_admin::roll_obstacle(&status, &[]).unwrap();
         assert!(obstacle.contains("n3 lags"), "{obstacle}");
         let _mended = cluster.restart(3, slow).await;

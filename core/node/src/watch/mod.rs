@@ -37,7 +37,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// This node's reply to a heartbeat.
 pub(crate) fn vitals(env: &Env, stores: &Stores, directory: &Directory) -> Vitals {
     let view = directory.view();
-    let running = stores.all.iter();
+    let running = stores.all().into_iter();
     let running = running.filter(|store| store.journal().is_stopped().is_none());
     let latencies = running.filter_map(|store| {
         let latency = store.sync_latency()?;

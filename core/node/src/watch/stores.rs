@@ -1,4 +1,4 @@
-//! Reports this node's stores to the root: whether each has stopped, and how full it is.
+//! Reports this node's stores to the root: which it has, whether each has stopped, and how full it is.
 //!
 //! Invariant: a report is sent only while the recorded state differs from the stores, and usage
 //! must differ by a step, so an idle node adds nothing to the root's log.
@@ -12,7 +12,8 @@ use hedgerow_disk::journal::CLOSED;
 use hedgerow_env::{Env, Instant, NodeId, StoreId, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    ClusterState, NodeRecord, REASON_BYTES_MAX, RootCommand, StoreCondition, StoresReport,
+    ClusterState, NodeRecord, REASON_BYTES_MAX, RootCommand, StoreCondition, StoreRecord,
+    StoresReport,
 };
 
 use crate::stores::Stores;
@@ -25,6 +26,8 @@ const STEP_PERCENT: u8 = 3;
 const FULL_HOLD: Duration = Duration::from_secs(5);
 /// A report is not repeated sooner, since its effect takes a moment to reach this node.
 const REPEAT_PAUSE: Duration = Duration::from_secs(5);
+/// The same of a change of the pools.
+const JOIN_PAUSE: Duration = Duration::from_secs(2);
 /// One attempt to report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -60,6 +63,10 @@ impl Reporter {
         let is_repeat = self.accepted.as_ref().is_some_and(|(at, sent)| {
             let mut pairs = stores.iter().zip(sent);
             now.since(*at) < REPEAT_PAUSE
+                && stores
+                    .iter()
+                    .map(|it| it.store)
+                    .eq(sent.iter().map(|it| it.store))
                 && pairs
                     .all(|(store, sent)| is_close(store, sent.failure.as_ref(), sent.used_percent))
         });
@@ -96,19 +103,47 @@ fn condition(store: &Store) -> Option<StoreCondition> {
     })
 }
 
-/// Reports the stores of `own`, the record with which this node joined, until they are closed.
+/// Reports the stores of this node, which joined with the record `own`, until they are closed.
 pub(crate) async fn keep_reported(
     env: Env,
     groups: GroupClient,
     stores: Arc<Stores>,
     own: NodeRecord,
 ) {
-    let is_listed = |store: &&Store| own.stores.iter().any(|one| one.store == store.id());
-    let listed: Vec<&Store> = stores.all.iter().filter(is_listed).collect();
-    let mut reporter = Reporter::default();
+    let (mut reporter, mut joined) = (Reporter::default(), env.now());
     for sequence in 1.. {
         env.sleep(PERIOD).await;
-        let state = groups.directory().view().state;
+        let view = groups.directory().view();
+        let (mut listed, mut records) = (stores.all(), stores.records(own.roles));
+        listed.retain(|store| records.iter().any(|one| one.store == store.id()));
+        let Some(found) = listed.iter().map(condition).collect::<Option<Vec<_>>>() else {
+            match stores.system().journal().is_stopped() {
+                Some(_) => return,
+                None => continue,
+            }
+        };
+        // A join would take the failure off a store that has stopped.
+        let works = |record: &StoreRecord| {
+            let mut stopped = found.iter().filter(|one| one.failure.is_some());
+            record.system || stopped.all(|one| one.store != record.store)
+        };
+        records.retain(works);
+        let known = view.record(own.node).map(|record| &record.stores);
+        if known.is_some_and(|known| known.iter().filter(|it| works(it)).ne(&records))
+            && env.now().since(joined) >= JOIN_PAUSE
+        {
+            let mut record = own.clone();
+            record.stores = records;
+            let start = stores.system().session();
+            let command = RootCommand::JoinAtStart { record, start };
+            if let Err(error) = groups.root_command(command, REPORT_TIMEOUT).await {
+                event!(env, Debug, "node", "reporting the pools: {error}");
+            }
+            joined = env.now();
+            continue;
+        }
+        let state = view.state;
+        stores.note_level(state.feature_level).await;
         if !state.can_heal() {
             continue;
         }
@@ -119,9 +154,10 @@ pub(crate) async fn keep_reported(
                 store.journal().measure();
             }
         }
-        let Some(found) = listed.iter().map(|store| condition(store)).collect() else {
-            return;
-        };
+        drop(listed);
+        let mut found = found;
+        // The root ignores the others.
+        found.retain(|one| view.topology.node_of(one.store).is_some());
         let Some(found) = reporter.look(env.now(), (own.node, &state), found) else {
             continue;
         };

@@ -1,4 +1,4 @@
-//! Splits the largest shard that has more live blobs than the cluster's setting allows.
+//! Splits the largest shard that has more rows, or live blobs, than the cluster's setting allows.
 //!
 //! [`Sizes`] decides, and is pure. Asking a shard for its size wakes it, so a shard is asked only as
 //! often as it could have outgrown the limit.
@@ -13,8 +13,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::{GroupId, Instant, event};
 use hedgerow_protocol::{
-    ROOT_GROUP, RootAnswer, RootCommand, RootQuery, SLOTS_MAX, ShardRange, ShardReply,
-    ShardRequest, ShardStatistics, ShardTable,
+    LEVEL_COUNTERS, ROOT_GROUP, RootAnswer, RootCommand, RootQuery, SLOTS_MAX, ShardRange,
+    ShardReply, ShardRequest, ShardTable,
 };
 
 use super::Drivers;
@@ -63,12 +63,18 @@ impl Sizes {
         ranges.filter(can_halve).take(QUESTIONS).collect()
     }
 
-    fn note(&mut self, group: GroupId, range: ShardRange, said: &ShardStatistics, at: Instant) {
+    fn note(
+        &mut self,
+        group: GroupId,
+        range: ShardRange,
+        (blobs, containers): (u64, u64),
+        at: Instant,
+    ) {
         let size = Size {
             range,
             at,
-            blobs: said.blobs,
-            containers: said.containers,
+            blobs,
+            containers,
         };
         self.0.insert(group, size);
     }
@@ -109,15 +115,21 @@ impl Drivers {
 
     async fn measure(&self, sizes: &mut Sizes, table: &ShardTable, limit: u64) {
         let due = sizes.due(table, limit, self.env.now());
+        let request = match self.client.directory().view().state.feature_level {
+            LEVEL_COUNTERS.. => ShardRequest::Size,
+            _ => ShardRequest::Statistics,
+        };
         let ask = |(group, _): &(GroupId, ShardRange)| {
-            let request = ShardRequest::Statistics;
-            self.client.shard(*group, request, ASK_TIMEOUT)
+            self.client.shard(*group, request.clone(), ASK_TIMEOUT)
         };
         let replies = join_all(due.iter().map(ask)).await;
         for ((group, range), reply) in due.into_iter().zip(replies) {
-            if let Ok(ShardReply::Statistics(said)) = reply {
-                sizes.note(group, range, &said, self.env.now());
-            }
+            let size = match reply {
+                Ok(ShardReply::Size { rows, indices }) => (rows, indices),
+                Ok(ShardReply::Statistics(said)) => (said.blobs, said.containers),
+                _ => continue,
+            };
+            sizes.note(group, range, size, self.env.now());
         }
     }
 
@@ -132,7 +144,7 @@ impl Drivers {
             })
         };
         if let Some((group, blobs)) = sizes.largest(limit, is_ready) {
-            let reason = format!("{blobs} live blobs, more than {limit}");
+            let reason = format!("{blobs} rows, more than {limit}");
             event!(self.env, Info, "pages", "splitting {group}: {reason}");
             let epoch = table.epoch;
             self.propose_root(vec![RootCommand::SplitShard { group, epoch }])
@@ -167,12 +179,7 @@ mod tests {
         for ((group, range), (blobs, containers)) in
             sizes.due(table, 0, now).into_iter().zip(answers)
         {
-            let said = ShardStatistics {
-                blobs: *blobs,
-                containers: *containers,
-                ..ShardStatistics::default()
-            };
-            sizes.note(group, range, &said, now);
+            sizes.note(group, range, (*blobs, *containers), now);
         }
         sizes
     }

@@ -22,7 +22,7 @@ use super::growth::{self, Step};
 use super::voters::Situation;
 use crate::placement::hosts::Hosts;
 use crate::placement::replica_plan::ReplicaPlan;
-use crate::{GroupReplica, Leadership, ProposeError, root};
+use crate::{Follower, GroupReplica, Leadership, ProposeError, root};
 
 /// A command to the root within one round.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,8 +32,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A member that is in sync acknowledges a heartbeat within this time, also in a distant site.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
-/// A learner that has not caught up by then is dropped. The next one gets twice as long, since the
-/// state may simply be large.
+/// A learner that has not caught up this long after its transfer last advanced is dropped. The next
+/// one gets twice as long.
 const CATCH_UP_FIRST: Duration = Duration::from_secs(60);
 /// How long other nodes are preferred to one that did not start a replica or catch up.
 const AVOID_FOR: Duration = Duration::from_secs(30);
@@ -59,8 +59,8 @@ type PlanInputs = (MapEpoch, u64, u64);
 struct Memory {
     /// Until when.
     avoided: BTreeMap<NodeId, Instant>,
-    /// The learner, and since when it is one.
-    learner: Option<(MemberId, Instant)>,
+    /// The learner, the most that one transfer has sent it, and when that last rose.
+    learner: Option<(MemberId, u64, Instant)>,
     catch_up_limit: Duration,
     /// The planned leader, and since when it is that.
     planned: Option<(NodeId, Instant)>,
@@ -68,15 +68,23 @@ struct Memory {
 
 impl Memory {
     /// The learner, if it has had its time to catch up.
-    fn overdue_learner(&mut self, leadership: &Leadership, now: Instant) -> Option<MemberId> {
+    fn overdue_learner(
+        &mut self,
+        leadership: &Leadership,
+        followers: &[Follower],
+        now: Instant,
+    ) -> Option<MemberId> {
         let mut members = leadership.members.iter();
         let learner = members.find(|one| !leadership.voters.contains(&one.member));
         let known = self.learner.take();
         let learner = learner?;
-        let known = known.filter(|(member, _)| *member == learner.member);
-        let since = known.map_or(now, |(_, since)| since);
+        let follower = followers.iter().find(|one| one.member == learner.member);
+        let sent_bytes = follower.map_or(0, |one| one.sent_bytes);
+        let known =
+            known.filter(|(member, most, _)| *member == learner.member && *most >= sent_bytes);
+        let (_, most, since) = known.unwrap_or((learner.member, sent_bytes, now));
         if now.since(since) < self.catch_up_limit {
-            self.learner = Some((learner.member, since));
+            self.learner = Some((learner.member, most, since));
             return None;
         }
         self.catch_up_limit = self.catch_up_limit.saturating_mul(2);
@@ -153,7 +161,7 @@ impl Drivers {
         let table = self.client.directory().table();
         let plan = self.plan(&table);
         let mut retired = self.service.retired(group);
-        retired.extend(memory.overdue_learner(&leadership, now));
+        retired.extend(memory.overdue_learner(&leadership, &replica.followers(), now));
         memory.avoided.retain(|_, until| now < *until);
         let avoided = memory.avoided.keys().copied().collect();
         let is_settled = memory.is_settled(plan.leaders.get(&group).copied(), now);

@@ -8,8 +8,8 @@ use hedgerow_protocol::{GroupBody, ShardCommand, ShardRequest};
 
 use super::Drivers;
 use crate::service::read_local;
-use crate::shard::dedup;
 use crate::shard::work::{self, Cursor};
+use crate::shard::{counters, dedup};
 use crate::{GroupReplica, View};
 
 /// Commands of one round in one proposal; more wait for the next.
@@ -86,10 +86,14 @@ impl Drivers {
         (rests && cursor.is_empty(), has_dedup_work)
     }
 
-    /// Whether no feed is being filled.
+    /// Whether no feed is being filled, and no row is left to be counted.
     async fn sweep(&self, group: GroupId, replica: &Arc<dyn GroupReplica>) -> bool {
         for _ in 0..SWEEP_STEPS {
-            let ask = |view: &dyn View, _| work::sweeping(view);
+            let ask = |view: &dyn View, _| {
+                let mut commands = work::sweeping(view)?;
+                commands.extend(counters::is_due(view)?.then_some(ShardCommand::Count));
+                Ok(commands)
+            };
             match read_local(replica, ask).await {
                 Ok(commands) if !commands.is_empty() => {
                     if !self.propose_shard(group, commands).await {

@@ -96,7 +96,8 @@ impl Stores {
                         true => Liveness::Failed,
                         false => view.liveness_of(node),
                     },
-                    is_draining: node.state == NodeState::Draining,
+                    is_draining: node.state == NodeState::Draining
+                        || (record.is_draining() && !active(Mutant::PoolDrainIgnored)),
                     is_suspect: own.is_some_and(|row| row.suspect.is_some())
                         || status.is_some_and(|row| row.suspect.is_some()),
                     in_maintenance: status.is_some_and(|row| row.maintenance.is_some()),

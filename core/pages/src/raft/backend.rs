@@ -9,7 +9,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hedgerow_disk::{VerifiedError, VerifiedFile};
 use hedgerow_env::{DiskError, Env, HaltReason};
@@ -90,6 +90,7 @@ pub(crate) struct Backend {
     env: EnvHandle,
     file: VerifiedFile,
     health: Arc<Health>,
+    length: Arc<AtomicU64>,
 }
 
 struct EnvHandle(Env);
@@ -113,9 +114,15 @@ impl Backend {
     pub(crate) fn new(env: Env, file: VerifiedFile, health: Arc<Health>) -> Self {
         Self {
             env: EnvHandle(env),
+            length: Arc::new(file.len().into()),
             file,
             health,
         }
+    }
+
+    /// Follows the length of the file.
+    pub(crate) fn length(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.length)
     }
 
     fn failed(&self, error: VerifiedError) -> io::Error {
@@ -166,6 +173,7 @@ impl redb::StorageBackend for Backend {
 
     fn set_len(&self, length: u64) -> io::Result<()> {
         self.check_running()?;
+        self.length.store(length, Ordering::Relaxed);
         self.file
             .set_len(length)
             .map_err(|error| self.change_failed(error))

@@ -26,6 +26,7 @@ use openraft::Raft;
 use tokio::sync::mpsc;
 
 use super::backend::{Health, Trouble};
+use super::compaction::compact_states;
 use super::durability_audit::ReplicaLife;
 use super::failover::Failover;
 use super::host_config::{DamagedReplica, HostConfig, HostError, Machines};
@@ -43,6 +44,7 @@ use super::replica::{Replica, ReplicaHandle};
 use super::reserve::{Pace, keep_reserve, new_reserve};
 use super::retire::Departing;
 use super::serve::{LogService, RaftService};
+use super::state_names::{STATE_SUFFIX, state_name, state_owner};
 use super::store::StateStore;
 use super::timing::RaftTiming;
 use crate::{GroupReplica, Machine, StateError};
@@ -127,6 +129,8 @@ impl HostState {
             append_timeout: self.timing.append,
             group,
             member: me.member,
+            archive: Arc::clone(&state.archive),
+            directory: self.directory.clone(),
         };
         ReplicaLife::leave(&self.env, group, me.member, log.promises());
         let storage = LogHandle(Arc::clone(&log));
@@ -163,6 +167,7 @@ impl HostState {
             proposals: super::counters::proposals(&self.env, group),
             _tasks: [copying.abort_on_drop(), watching],
         });
+        replica.state.archive.attach(&replica);
         self.all_running().insert(group, Arc::clone(&replica));
         // Exported from zero, so that the first election shows as an increase.
         super::counters::elections(&self.env, group).add(0);
@@ -309,7 +314,7 @@ impl HostState {
         let reserve = Some(self.reserve.clone());
         let file = VerifiedFile::open_with(&self.env, &path, verified, reserve).await?;
         let (env, rows) = (self.env.clone(), self.timing.state_rows_bytes);
-        let cache = self.timing.state_cache_bytes.min(grant.page_cache_bytes());
+        let cache = (self.timing.state_cache_bytes).min(grant.page_cache_bytes(file.len()));
         let open = move || StateStore::open(&env, file, cache, rows)?.within(grant);
         Ok(self.env.blocking("pages-open", open).await?)
     }
@@ -408,24 +413,6 @@ fn check_reach(log: &Log, state: &StateHandle) -> Result<(), StateError> {
         }
         _ => Ok(()),
     }
-}
-
-/// What the name of a replica's state file ends with; the files beside it add to it.
-const STATE_SUFFIX: &str = ".state";
-
-/// The name of a replica's state file.
-pub(crate) fn state_name(group: GroupId, replica: ReplicaNumber) -> String {
-    format!("{group}-{replica}{STATE_SUFFIX}")
-}
-
-/// Whose state a file is, by its [`state_name`].
-fn state_owner(name: &str) -> Option<(GroupId, ReplicaNumber)> {
-    let numbers = name.strip_prefix('g')?.strip_suffix(STATE_SUFFIX)?;
-    let (group, replica) = numbers.split_once("-r")?;
-    Some((
-        GroupId(group.parse().ok()?),
-        ReplicaNumber(replica.parse().ok()?),
-    ))
 }
 
 /// The newest replica that has written to a stream, if that is the log of a group.
@@ -565,6 +552,8 @@ impl PagesHost {
         let (env, host) = (self.0.env.clone(), Arc::downgrade(&self.0));
         let quiet = rounds(env, host, self.0.timing.election_min / 2);
         self.0.env.spawn("raft-quiet", quiet);
+        let compacting = compact_states(self.0.env.clone(), Arc::downgrade(&self.0));
+        self.0.env.spawn("raft-compact", compacting);
         let host = Arc::downgrade(&self.0);
         let mut requests = self.0.journal.copy_forward_requests(REGISTRY_STREAM);
         self.0.env.spawn("raft-registry", async move {

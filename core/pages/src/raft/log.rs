@@ -61,7 +61,7 @@ pub(crate) struct Log {
     /// None while there was never room to open it: such a log is copied and read, not run.
     state: Mutex<Option<StateHandle>>,
     /// How many of the applied entries a purge leaves behind.
-    kept_entries: u64,
+    pub(super) kept_entries: u64,
     flushes: mpsc::Sender<Flush>,
     purged: Notify,
     promises: Arc<Promises>,
@@ -248,7 +248,12 @@ impl Log {
     }
 
     /// The entries of `from..to`, up to `limit_bytes` but at least one that exists.
-    async fn entries(&self, from: u64, to: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
+    pub(super) async fn entries(
+        &self,
+        from: u64,
+        to: u64,
+        limit_bytes: usize,
+    ) -> io::Result<Vec<Entry>> {
         let (mut entries, mut in_vain) = (Vec::<Entry>::new(), 0);
         while in_vain < READ_ATTEMPTS {
             let mut found = self.core().read(from, to, limit_bytes);

@@ -17,6 +17,7 @@ use hedgerow_env::{Env, GroupId, HaltReason, Knob, Phase, event};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
+use super::archive::Archive;
 use super::staging::{Staged, Staging};
 use super::steps;
 use super::store::{Applied, StateStore, StateView};
@@ -49,6 +50,7 @@ pub(crate) struct StateHandle {
     group: GroupId,
     pub(crate) store: Arc<StateStore>,
     pub(crate) staging: Arc<Staging>,
+    pub(crate) archive: Arc<Archive>,
     machine: Arc<dyn Machine>,
     /// A task commits in the background.
     is_committing: Arc<AtomicBool>,
@@ -72,6 +74,7 @@ impl StateHandle {
             store,
             is_committing: Arc::default(),
             staging: Arc::default(),
+            archive: Arc::default(),
             machine,
         }
     }
@@ -211,7 +214,7 @@ fn meta_of(applied: &Applied) -> SnapshotMeta {
     }
 }
 
-fn bytes_of(entry: &Entry) -> usize {
+pub(super) fn bytes_of(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(batch) => batch.0.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
@@ -297,6 +300,7 @@ impl RaftSnapshotBuilder<Types> for StateHandle {
             .await
             .map_err(|error| self.failed(error))?;
         let (applied, view) = built;
+        self.archive.keep(applied.index()).await;
         Ok(Snapshot {
             // The view may be newer; what is durable decides what may be purged.
             meta: meta_of(&applied),

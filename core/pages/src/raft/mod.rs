@@ -4,9 +4,11 @@
 //! journal (`log`), a state in redb (`store`), a network over RPC (`network`) and a runtime over
 //! Env (`runtime`). What is durable when: `docs/protocol/raft.md`.
 
+mod archive;
 mod backend;
 mod changes;
 mod channels;
+mod compaction;
 mod counters;
 mod describe;
 mod durability_audit;
@@ -33,10 +35,13 @@ mod row_key;
 mod rows;
 mod runtime;
 mod serve;
+mod spool;
 mod staging;
+mod state_names;
 mod steps;
 mod store;
 mod timing;
+mod transfer;
 mod types;
 mod views;
 mod watch;

@@ -236,6 +236,7 @@ impl GroupReplica for ReplicaHandle {
             member: *member,
             matched: index(*matched),
             needs_snapshot: index(*matched) < index(metrics.purged),
+            sent_bytes: self.0.state.archive.sent_bytes(*member),
         });
         followers.collect()
     }

@@ -14,9 +14,10 @@ use hedgerow_protocol::{GroupMember, MemberId};
 use tokio::sync::mpsc;
 
 use super::PagesHost;
-use super::host::{HostState, state_name, stop};
+use super::host::{HostState, stop};
 use super::host_config::HostError;
 use super::registry::{Key, ReplicaRecord};
+use super::state_names::state_name;
 
 /// A retired replica that its group may still count as a member.
 pub(crate) struct Departing {

@@ -13,8 +13,8 @@
 //! [`Env::blocking`].
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, RwLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
 use hedgerow_disk::VerifiedFile;
@@ -22,7 +22,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, Knob};
 use hedgerow_protocol::{LEVEL_GRAINS, decode, encode};
 use openraft::EntryPayload;
-use redb::{Database, Durability, ReadableDatabase, ReadableTableMetadata, TableHandle};
+use redb::{CompactionError, Database, Durability, ReadableDatabase, TableHandle};
 
 use super::backend::{Backend, Health};
 use super::changes::{Changes, redo_piece};
@@ -66,6 +66,8 @@ struct Progress {
     durable: Option<LogId>,
     unsynced_bytes: usize,
     deleted_rows: usize,
+    /// Rows of the table, as of the last commit.
+    table_rows: u64,
 }
 
 /// The state as it is now. Locked before [`Progress`].
@@ -83,14 +85,17 @@ pub(crate) struct StateStore {
     // Dropped before the database. The error is what a call failed with: what was in memory then may be gone
     // from here, though not from the log, and readers must not go back behind it.
     now: RwLock<Result<Now, StateError>>,
-    database: Database,
+    /// Written only to compact it.
+    database: RwLock<Database>,
     health: Arc<Health>,
+    file_bytes: Arc<AtomicU64>,
     progress: Mutex<Progress>,
     rows_bytes_max: usize,
     /// Held over every write transaction. Locked before `now`.
     committing: Mutex<()>,
     /// The replica has stopped, so nobody else may begin a commit for it.
     is_closed: AtomicBool,
+    is_compacting: AtomicBool,
     grant: Option<Grant>,
     /// Tells the feature level of the state.
     machine: Option<Arc<dyn Machine>>,
@@ -113,6 +118,7 @@ impl StateStore {
     ) -> Result<Self, StateError> {
         let health = Arc::new(Health::default());
         let backend = Backend::new(env.clone(), file, Arc::clone(&health));
+        let file_bytes = backend.length();
         let database = Database::builder()
             .set_cache_size(cache_bytes)
             .create_with_backend(backend)
@@ -120,19 +126,23 @@ impl StateStore {
         prepare(&database).map_err(|error| state_error(&health, error))?;
         let now = now(&database, &health, rows_bytes_max)?;
         let applied = read_applied(&database, &health)?;
+        let table_rows = now.table.length()?;
         Ok(Self {
             now: RwLock::new(Ok(now)),
-            database,
+            database: RwLock::new(database),
             health,
+            file_bytes,
             progress: Mutex::new(Progress {
                 durable: applied.log_id,
                 applied,
                 unsynced_bytes: 0,
                 deleted_rows: 0,
+                table_rows,
             }),
             rows_bytes_max,
             committing: Mutex::new(()),
             is_closed: AtomicBool::new(false),
+            is_compacting: AtomicBool::new(false),
             grant: None,
             machine: None,
         })
@@ -147,6 +157,7 @@ impl StateStore {
     /// Counts its rows against the node's memory from now on.
     pub(crate) fn within(mut self, grant: Grant) -> Result<Self, StateError> {
         let room = grant.rows_room();
+        grant.set_opened_bytes(self.size().1);
         self.grant = Some(grant);
         self.write(|now| {
             if now.rows.memory_bytes() > room {
@@ -197,8 +208,57 @@ impl StateStore {
         }
         if let Some(grant) = &self.grant {
             grant.set_rows_bytes(now.as_ref().map_or(0, |now| now.rows.memory_bytes()));
+            grant.set_file_bytes(self.file_bytes.load(Ordering::Relaxed));
         }
         outcome
+    }
+
+    fn database(&self) -> RwLockReadGuard<'_, Database> {
+        self.database.read().expect("no panic under this lock")
+    }
+
+    /// Moves its pages to the front of the file, and cuts the rest off. Entries and readers wait
+    /// meanwhile. False if a view of it is open.
+    pub(super) fn compact(&self) -> Result<bool, StateError> {
+        self.is_compacting.store(true, Ordering::Release);
+        let outcome = self.compact_now();
+        self.is_compacting.store(false, Ordering::Release);
+        outcome
+    }
+
+    /// Whether another replica that asked it to evict its rows would wait long.
+    pub(super) fn is_compacting(&self) -> bool {
+        self.is_compacting.load(Ordering::Acquire)
+    }
+
+    fn compact_now(&self) -> Result<bool, StateError> {
+        let committing = self.committing();
+        if self.is_closed() {
+            return Ok(false);
+        }
+        self.commit_changes(&committing, Durability::Immediate)?;
+        let mut now = self.now.write().expect("no panic under this lock");
+        let is_committed = now.as_ref().map_err(Clone::clone)?.is_committed;
+        let placeholder = Err(StateError::Damaged("a compaction has not ended".into()));
+        // Its reading of the table would keep every page in place.
+        let Now { rows, table, .. } = std::mem::replace(&mut *now, placeholder)?;
+        drop(table);
+        let outcome = (self.database.write().expect("no panic under this lock")).compact();
+        let is_done = !matches!(outcome, Err(CompactionError::TransactionInProgress));
+        let reopen = || {
+            if is_done {
+                self.check(outcome)?;
+                // Records the free pages again, for a quick start.
+                self.commit(self.begin(Durability::Immediate)?)?;
+            }
+            self.reading(STATE)
+        };
+        *now = reopen().map(|table| Now {
+            rows,
+            table,
+            is_committed,
+        });
+        self.write_locked(&mut now, |_| Ok(is_done))
     }
 
     fn committing(&self) -> MutexGuard<'_, ()> {
@@ -222,7 +282,7 @@ impl StateStore {
     }
 
     fn begin(&self, durability: Durability) -> Result<redb::WriteTransaction, StateError> {
-        let mut transaction = self.check(self.database.begin_write())?;
+        let mut transaction = self.check(self.database().begin_write())?;
         // A durable commit also records which pages are free: opening after a crash then need not
         // walk the file.
         transaction.set_quick_repair(matches!(durability, Durability::Immediate));
@@ -235,7 +295,7 @@ impl StateStore {
     }
 
     fn reading(&self, table: Definition) -> Result<Reading, StateError> {
-        reading(&self.database, &self.health, table)
+        reading(&self.database(), &self.health, table)
     }
 
     /// Commits what entries have changed so far, and returns up to where. Later ones are applied meanwhile.
@@ -256,6 +316,7 @@ impl StateStore {
         self.write(|now| {
             now.table = table?;
             now.rows.end_commit();
+            self.progress().table_rows = now.table.length()?;
             if is_durable {
                 let mut progress = self.progress();
                 progress.durable = applied.log_id;
@@ -280,7 +341,7 @@ impl StateStore {
         let transaction = self.begin(Durability::None)?;
         self.check(changes.defer(rows, &transaction))?;
         self.commit_applied(transaction, applied)?;
-        while self.check(redo_piece(&self.database))? {
+        while self.check(redo_piece(&self.database()))? {
             // The rows in memory hide what it lacks. The former one keeps pages that are free now.
             let table = self.reading(STATE)?;
             self.write(|now| Ok(std::mem::replace(&mut now.table, table)))?;
@@ -291,7 +352,7 @@ impl StateStore {
     /// The rows of each step, if `changes` are to be written in several.
     fn piece_rows(&self, changes: &Changes) -> Result<Option<usize>, StateError> {
         let reading = self.reading(STATE)?;
-        let rows = changes.piece_rows(self.check(reading.table.len())?);
+        let rows = changes.piece_rows(reading.length()?);
         match &self.machine {
             Some(machine) if rows.is_some() && machine.level(&reading)? >= LEVEL_GRAINS => Ok(rows),
             _ => Ok(None),
@@ -306,6 +367,12 @@ impl StateStore {
     /// The index of what was applied last.
     pub(crate) fn applied_index(&self) -> u64 {
         self.progress().applied.index()
+    }
+
+    /// Its rows as of the last commit, and the length of its file.
+    pub(super) fn size(&self) -> (u64, u64) {
+        let file_bytes = self.file_bytes.load(Ordering::Relaxed);
+        (self.progress().table_rows, file_bytes)
     }
 
     /// The last applied log id that survives any crash.
@@ -543,11 +610,12 @@ impl StateStore {
             self.check(transaction.delete_table(STATE))?;
             self.check(transaction.rename_table(INCOMING, STATE))?;
             self.commit_applied(transaction, &applied)?;
-            *former = now(&self.database, &self.health, self.rows_bytes_max)?;
+            *former = now(&self.database(), &self.health, self.rows_bytes_max)?;
             let mut progress = self.progress();
             progress.durable = applied.log_id;
             progress.unsynced_bytes = 0;
             progress.deleted_rows = 0;
+            progress.table_rows = former.table.length()?;
             progress.applied = applied;
             Ok(())
         })
@@ -617,10 +685,7 @@ fn read_applied(database: &Database, health: &Arc<Health>) -> Result<Applied, St
 impl StateView {
     /// How many pairs it holds.
     pub(crate) fn length(&self) -> Result<u64, StateError> {
-        self.reading
-            .table
-            .len()
-            .map_err(|error| state_error(&self.reading.health, error))
+        self.reading.length()
     }
 }
 

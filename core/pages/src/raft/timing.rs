@@ -26,7 +26,7 @@ pub struct RaftTiming {
     pub append_entries_max: u64,
     /// Bytes of the newest entries that each log keeps in memory.
     pub log_cache_bytes: usize,
-    /// Bytes of pages that each state keeps in memory.
+    /// Most bytes of pages that a state keeps in memory; the node's memory may allow fewer.
     pub state_cache_bytes: usize,
     /// Every row of a state that has no more bytes than this stays in memory.
     pub state_rows_bytes: usize,
@@ -43,7 +43,7 @@ impl Default for RaftTiming {
             kept_entries: 512,
             append_entries_max: 256,
             log_cache_bytes: 2 << 20,
-            state_cache_bytes: 8 << 20,
+            state_cache_bytes: usize::MAX,
             state_rows_bytes: 4 << 20,
         }
     }
@@ -76,6 +76,8 @@ impl RaftTiming {
             replication_lag_threshold: u64::MAX / 2,
             // A burst of proposals waits in the callers instead.
             api_channel_size: Some(4096),
+            // A follower takes entries and heartbeats for minutes while its state is compacted.
+            state_machine_channel_size: Some(1 << 16),
             // A leader that restarts must be elected again: its state may be older than its log.
             enable_leader_restore: Some(false),
             // A replica that cannot win must not depose a leader that works.

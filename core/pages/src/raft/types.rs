@@ -99,6 +99,10 @@ enveloped! {
     StoredTruncation(Option<LogId>) = 73 v 1;
     /// The last applied log id and membership, as the state's own table holds them.
     StoredApplied((Option<LogId>, StoredMembership)) = 74 v 1;
+    /// Log entries in a temporary file.
+    SpooledEntries(Vec<Entry>) = 88 v 1;
+    /// A chunk of a snapshot in a temporary file.
+    SpooledPairs(Vec<(Bytes, Bytes)>) = 89 v 1;
 }
 
 /// A message to a replica of a group.

@@ -5,7 +5,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use redb::ReadOnlyTable;
+use redb::{ReadOnlyTable, ReadableTableMetadata};
 
 use super::backend::Health;
 use crate::state::Pair;
@@ -52,6 +52,11 @@ fn pair(health: &Health, row: Result<Row, redb::StorageError>) -> Result<Pair, S
 }
 
 impl Reading {
+    /// How many rows it has. That reads no page.
+    pub(super) fn length(&self) -> Result<u64, StateError> {
+        (self.table.len()).map_err(|error| state_error(&self.health, error))
+    }
+
     /// Its rows from `from` on, up to `to` if that is given.
     pub(super) fn rows(
         &self,

@@ -22,6 +22,7 @@
 //! | 18 cut | disk | the end of what is not zeroed yet, in bytes |
 //! | 19 start | node, system store | its newest start count |
 //! | 20 split | | the split that is under way |
+//! | 20 split | 1 | nothing: its old shard still serves what is being copied |
 //! | 21 newest attach | disk, node, incarnation | the highest nonce that was granted |
 //! | 22 options | disk | options row |
 //! | 23 clients | name, a zero byte, disk, node | clients row |
@@ -132,6 +133,10 @@ pub(super) fn start(node: NodeId, store: StoreId) -> Vec<u8> {
 
 pub(super) fn split() -> Vec<u8> {
     kind(20)
+}
+
+pub(super) fn split_copying() -> Vec<u8> {
+    Put::new(20).u8(1).done()
 }
 
 pub(super) fn newest_attach(disk: VirtualDiskId, session: ProxySession) -> Vec<u8> {

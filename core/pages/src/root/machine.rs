@@ -259,6 +259,7 @@ fn apply_one(
         | RootCommand::FloorApplied { .. } => apply_leases(state, index, command),
         RootCommand::Finalise { feature_level } => finalise(state, index, *feature_level),
         RootCommand::SplitShard { group, epoch } => split::begin(state, *group, *epoch),
+        RootCommand::SplitCopied { group } => split::copied(state, *group),
         RootCommand::ShardOpened { group } => split::opened(state, *group),
         RootCommand::SplitDone { group } => split::done(state, *group),
         RootCommand::CreateDiskWithOptions(_)

@@ -30,7 +30,7 @@ mod settings;
 mod shares;
 mod sites;
 pub(crate) mod snapshots;
-mod split;
+pub(crate) mod split;
 mod status;
 mod tables;
 mod tenancy;

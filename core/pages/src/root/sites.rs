@@ -39,7 +39,7 @@ impl Sites {
         let keeper = |mut record: NodeRecord| {
             record.stores.retain(|store| {
                 let status = state.store(store.store);
-                status.is_none_or(|row| row.failure.is_none())
+                status.is_none_or(|row| row.failure.is_none()) && !store.is_draining()
             });
             let failed = state.node(record.node).is_some_and(|row| row.failed);
             let stays = record.keeps_data() && record.state != NodeState::Draining && !failed;

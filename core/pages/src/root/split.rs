@@ -1,7 +1,7 @@
 //! The split of a shard, as far as the root keeps it: which one, into which, how far.
 //!
 //! Invariants: one split at a time; a number of a shard is handed out once; whatever waits for each
-//! shard waits for the new one from the entry that begins its split on, also what waited for the old
+//! shard waits for the new one from the entry that lets the old one be frozen, also what waited for the old
 //! one then; the table shows the new shard only when it serves, and the old one's rows are cleared
 //! only after that.
 //! Does not: act on shards (`drivers/split.rs` does).
@@ -9,14 +9,14 @@
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{GroupId, MapEpoch, ReplicaNumber};
 use hedgerow_protocol::{
-    GroupMember, GroupRecord, MemberId, NodeState, RootOutcome, RootRefusal, SLOTS_MAX,
-    SplitRecord, encode,
+    GroupMember, GroupRecord, LEVEL_COUNTERS, MemberId, NodeState, RootOutcome, RootRefusal,
+    SLOTS_MAX, SplitRecord, encode,
 };
 
-use super::keys;
 use super::snapshots::{PENDING_PRUNE, PENDING_REVERT};
 use super::tables::{self, Stop, invalid};
-use crate::{StateError, Update};
+use super::{RootMachine, keys};
+use crate::{StateError, Update, View};
 
 /// `SplitShard`.
 pub(super) fn begin(
@@ -62,8 +62,29 @@ pub(super) fn begin(
     };
     tables::note_replicas(state, &split.to)?;
     state.put(&keys::split(), &encode(&split))?;
-    copy_pending(state, &split)?;
+    if RootMachine::feature_level(state)? >= LEVEL_COUNTERS {
+        state.put(&keys::split_copying(), &[])?;
+    } else {
+        copy_pending(state, &split)?;
+    }
     Ok(RootOutcome::Splitting(split))
+}
+
+/// The split that is under way, and whether its old shard still does all the work for what moves.
+pub(crate) fn under_way(view: &dyn View) -> Result<Option<(SplitRecord, bool)>, StateError> {
+    let is_copying = view.get(&keys::split_copying())?.is_some();
+    Ok(tables::split(view)?.map(|split| (split, is_copying)))
+}
+
+/// `SplitCopied`.
+pub(super) fn copied(state: &mut dyn Update, group: GroupId) -> Result<RootOutcome, Stop> {
+    if let Some((split, true)) = under_way(state)?
+        && split.to.group == group
+    {
+        state.delete(&keys::split_copying())?;
+        copy_pending(state, &split)?;
+    }
+    Ok(RootOutcome::Done)
 }
 
 /// The new shard begins where the old one is. The first member begins a group as a rule, so one whose
@@ -110,6 +131,7 @@ pub(super) fn opened(state: &mut dyn Update, group: GroupId) -> Result<RootOutco
     let Some(mut split) = split.filter(|split| split.to.group == group && !split.opened) else {
         return Ok(RootOutcome::Done);
     };
+    copied(state, group)?;
     let mut table = tables::table(state)?;
     table.assign(split.range, &split.to);
     tables::write_table(state, table)?;

@@ -129,6 +129,7 @@ pub(super) fn every_shard(view: &dyn View) -> Result<Vec<GroupId>, StateError> {
     let mut groups: Vec<GroupId> = table.distinct().iter().map(|shard| shard.group).collect();
     if let Some(split) = split(view)?
         && !groups.contains(&split.to.group)
+        && view.get(&keys::split_copying())?.is_none()
         && !active(Mutant::SplitWithoutPendingFloors)
     {
         groups.push(split.to.group);

@@ -7,9 +7,12 @@
 
 use std::collections::BTreeMap;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId, Knob, StoreId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{Retention, ShardRefusal};
 
+use super::change_log::Changes;
+use super::counters::{self, Deltas};
 use super::dedup::references::Owner;
 use super::history::retention;
 use super::keys::{self, Position};
@@ -61,6 +64,11 @@ pub(super) struct Apply<'a> {
     next_sub: u32,
     /// The feature level, once it was read.
     level: Option<u16>,
+    /// The cursor of the counters, likewise.
+    cursor: Option<Vec<u8>>,
+    deltas: Deltas,
+    /// Present if a split has copied while some of this entry was applied.
+    changes: Option<Changes>,
     containers: BTreeMap<ContainerId, Kept<Option<ContainerRow>>>,
     marks: BTreeMap<(ContainerId, WriterId), Kept<Marks>>,
     floors: BTreeMap<VirtualDiskId, Option<FloorRow>>,
@@ -74,6 +82,9 @@ impl<'a> Apply<'a> {
         Ok(Self {
             state,
             entry,
+            changes: shard.as_ref().and_then(ShardRow::tracked).map(Changes::of),
+            cursor: None,
+            deltas: Deltas::default(),
             shard,
             next_sub: 0,
             level: None,
@@ -104,7 +115,10 @@ impl<'a> Apply<'a> {
     }
 
     pub(super) fn set_shard(&mut self, row: ShardRow) -> Result<(), StateError> {
-        self.state.put(&keys::shard(), &row.encode())?;
+        self.put(&keys::shard(), &row.encode())?;
+        if self.changes.is_none() {
+            self.changes = row.tracked().map(Changes::of);
+        }
         self.shard = Some(row);
         Ok(())
     }
@@ -131,15 +145,71 @@ impl<'a> Apply<'a> {
         &*self.state
     }
 
+    /// Sets a row, and keeps the counters.
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StateError> {
+        self.replace(key, Some(value))
+    }
+
+    /// Removes a row, and keeps the counters.
+    pub(super) fn delete(&mut self, key: &[u8]) -> Result<(), StateError> {
+        self.replace(key, None)
+    }
+
+    fn replace(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
+        if counters::is_counted_table(key) {
+            let cursor = match self.cursor.take() {
+                Some(cursor) => cursor,
+                None => counters::cursor(self.view())?,
+            };
+            if key < cursor.as_slice() {
+                if let Some(old) = self.state.get(key)? {
+                    counters::account(self, &cursor, (key, &old), false)?;
+                }
+                if let Some(new) = value {
+                    counters::account(self, &cursor, (key, new), true)?;
+                }
+            }
+            self.cursor = Some(cursor);
+        }
+        self.write(key, value)
+    }
+
+    /// Sets or removes a row and no counter: those of a split move as rows of their own.
+    pub(super) fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
         if keys::is_feature(key) {
             self.level = None;
         }
-        self.state.put(key, value)
+        if let Some(changes) = &mut self.changes {
+            changes.note(key);
+        }
+        match value {
+            Some(value) => self.state.put(key, value),
+            None => self.state.delete(key),
+        }
     }
 
-    pub(super) fn delete(&mut self, key: &[u8]) -> Result<(), StateError> {
-        self.state.delete(key)
+    /// Rows below `cursor` are counted from now on.
+    pub(super) fn set_cursor(&mut self, cursor: Vec<u8>) -> Result<(), StateError> {
+        self.write(&keys::kind(keys::COUNTED), Some(&cursor))?;
+        self.cursor = Some(cursor);
+        Ok(())
+    }
+
+    pub(super) fn view_and_deltas(&mut self) -> (&dyn View, &mut Deltas) {
+        (&*self.state, &mut self.deltas)
+    }
+
+    /// Ends the entry.
+    pub(super) fn finish(mut self) -> Result<(), StateError> {
+        self.write_back()?;
+        std::mem::take(&mut self.deltas).write(&mut self)?;
+        let is_frozen = (self.shard.as_ref()).is_some_and(|row| row.tracked().is_none());
+        let index = self.index();
+        match self.changes {
+            Some(_) if is_frozen && active(Mutant::SplitMissesLastEntry) => Ok(()),
+            Some(changes) => changes.write(self.state, index),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn container(
@@ -199,7 +269,7 @@ impl<'a> Apply<'a> {
         disk: VirtualDiskId,
         row: FloorRow,
     ) -> Result<(), StateError> {
-        self.state.put(&keys::floor(disk), &row.encode())?;
+        self.put(&keys::floor(disk), &row.encode())?;
         self.floors.insert(disk, Some(row));
         Ok(())
     }
@@ -225,9 +295,9 @@ impl<'a> Apply<'a> {
         self.retentions.insert(disk, row);
         let key = keys::retention(disk);
         if row == Retention::default() {
-            return self.state.delete(&key);
+            return self.delete(&key);
         }
-        self.state.put(&key, &retention::encode(row))
+        self.put(&key, &retention::encode(row))
     }
 
     /// Records that this entry changed what refers to the blobs of `container`, so that the search
@@ -264,14 +334,14 @@ impl<'a> Apply<'a> {
             }
             let key = keys::container(container);
             match kept.row {
-                Some(row) => self.state.put(&key, &row.encode())?,
-                None => self.state.delete(&key)?,
+                Some(row) => self.put(&key, &row.encode())?,
+                None => self.delete(&key)?,
             }
         }
         for ((container, writer), kept) in std::mem::take(&mut self.marks) {
             if kept.changed {
                 let key = keys::marks(container, writer);
-                self.state.put(&key, &kept.row.encode())?;
+                self.put(&key, &kept.row.encode())?;
             }
         }
         Ok(())
@@ -281,12 +351,12 @@ impl<'a> Apply<'a> {
     pub(super) fn tell(&mut self, store: StoreId, news: FeedRow) -> Result<Position, StateError> {
         let position = self.position();
         let key = keys::feed(store, position);
-        self.state.put(&key, &news.encode())?;
+        self.put(&key, &news.encode())?;
         Ok(position)
     }
 
     pub(super) fn untell(&mut self, store: StoreId, position: Position) -> Result<(), StateError> {
-        self.state.delete(&keys::feed(store, position))
+        self.delete(&keys::feed(store, position))
     }
 
     /// Lists `name` in the feed of `store`, in place of an older row.
@@ -323,7 +393,7 @@ impl<'a> Apply<'a> {
         container: ContainerId,
     ) -> Result<(), StateError> {
         let from = keys::blobs_of(container);
-        self.state.put(&keys::sweep(store, container), &from)
+        self.put(&keys::sweep(store, container), &from)
     }
 
     /// Goes on with the first sweep of `store`: for each blob its feed comes to say what is true.
@@ -354,16 +424,16 @@ impl<'a> Apply<'a> {
                 self.unlist(&mut blob, store)?
             };
             if changed {
-                self.state.put(blob_key, &blob.encode())?;
+                self.put(blob_key, &blob.encode())?;
             }
         }
         match blobs.last() {
             Some((last, _)) if blobs.len() == Knob::RebuildPage.of(SWEEP_STEP_BLOBS) => {
                 let mut next = last.clone();
                 next.push(0);
-                self.state.put(&key, &next)
+                self.put(&key, &next)
             }
-            _ => self.state.delete(&key),
+            _ => self.delete(&key),
         }
     }
 }

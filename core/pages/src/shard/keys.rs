@@ -27,6 +27,10 @@
 //! | 23 unconfirmed pin | blob, write | position at which it was made |
 //! | 24 unpin | write, blob | nothing: to be sent to the blob's shard |
 //! | 25 hook queue | blob | hooks to be added or removed |
+//! | 26 counter | family, index, what is counted | count |
+//! | 27 expiry | family, index, layer, overwriter, writer, table, rest of a key in 16 or 18 | nothing |
+//! | 28 counted | | the key below which rows are counted |
+//! | 250 change log | log index, number | the key of a row that changed during a split |
 
 use hedgerow_env::{
     BlobName, ContainerId, ContainerIndex, FamilyId, LayerId, Sequence, StoreId, VirtualDiskId,
@@ -77,6 +81,11 @@ tables! {
     pub(super) UNCONFIRMED_PIN = 23 => InKey;
     pub(super) UNPIN = 24 => InKey;
     pub(super) HOOK_QUEUE = 25 => InKey;
+    pub(super) COUNTER = 26 => InKey;
+    pub(super) EXPIRY = 27 => InKey;
+    pub(super) COUNTED = 28 => Everywhere;
+    // The last table: a split reads it after all others.
+    pub(super) CHANGE_LOG = 250 => Nowhere;
 }
 
 /// Where a row says which container it belongs to.

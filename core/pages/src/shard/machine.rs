@@ -6,8 +6,8 @@ use hedgerow_protocol::{ShardBatch, ShardCommand, ShardOutcome, decode, encode};
 use super::apply::{Apply, Stop};
 use super::place::Proposal;
 use super::{
-    blobs, commit, dedup, drop, fence, forget, history, keys, merge, partition, place, relocate,
-    split, staging,
+    blobs, commit, counters, dedup, drop, fence, forget, history, keys, merge, partition, place,
+    relocate, split, staging,
 };
 use crate::fields::{Put, Take};
 use crate::state::check_level;
@@ -36,7 +36,7 @@ impl ShardMachine {
                 Err(Stop::State(error)) => return Err(error),
             });
         }
-        apply.write_back()?;
+        apply.finish()?;
         Ok(outcomes)
     }
 
@@ -130,7 +130,9 @@ fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutco
         ShardCommand::Merge(command) => merge::merge(apply, command),
         ShardCommand::Finalise { feature_level } => finalise(apply, *feature_level),
         ShardCommand::ForgetStore { store } => forget::forget_store(apply, *store),
+        ShardCommand::Count => counters::count(apply),
         ShardCommand::Split { .. }
+        | ShardCommand::Track { .. }
         | ShardCommand::Begin { .. }
         | ShardCommand::Adopt { .. }
         | ShardCommand::Open
@@ -169,6 +171,7 @@ fn apply_split(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOut
         ShardCommand::Split { to, range, epoch } => split::split(apply, *to, *range, *epoch),
         ShardCommand::Begin { range, base, epoch } => split::begin(apply, *range, *base, *epoch),
         ShardCommand::Adopt { from, rows, next } => split::adopt(apply, from, rows, next.as_ref()),
+        ShardCommand::Track { to, range } => split::track(apply, *to, *range),
         ShardCommand::Open => split::open(apply),
         ShardCommand::Clear { to, epoch } => split::clear(apply, *to, *epoch),
         _ => unreachable!("called for these commands alone"),
@@ -180,5 +183,6 @@ fn finalise(apply: &mut Apply<'_>, level: u16) -> Result<ShardOutcome, Stop> {
     if level > ShardMachine::feature_level(apply.view())? {
         apply.put(&keys::feature(), &Put::value().u16(level).done())?;
     }
-    Ok(ShardOutcome::Done)
+    // That is all for a small shard.
+    counters::count(apply)
 }

@@ -14,6 +14,7 @@ use hedgerow_protocol::{
 };
 
 use super::apply::{Apply, Stop};
+use super::counters::{self, Counter};
 use super::map::{self, Entry, LayerAt};
 use super::query::{SPARSE_STEP_ROWS, view_of};
 use super::relocate::{apply_once, change_map, check_shape};
@@ -77,7 +78,8 @@ pub fn scattered(
     young_from: Version,
 ) -> Result<ShardReply, StateError> {
     let at = LayerAt::of(container, layer);
-    let (mut from, mut found) = (Some(first_block), Vec::new());
+    let is_merged = first_block == 0 && is_in_large_pieces(view, container, layer)?;
+    let (mut from, mut found) = ((!is_merged).then_some(first_block), Vec::new());
     // In a scattered layer the first group is the answer, so a short page comes first.
     for limit in [2 * MOVES_MAX, SPARSE_STEP_ROWS].map(|rows| Knob::MergePage.of(rows)) {
         let Some(first) = from.filter(|_| found.is_empty()) else {
@@ -108,6 +110,20 @@ pub fn scattered(
     }
     let view = view_of(view, index, container, found)?;
     Ok(ShardReply::Sparse { view, next: from })
+}
+
+/// Whether the counters show a map of more than one page to lie in whole units of large blobs.
+fn is_in_large_pieces(
+    view: &dyn View,
+    container: ContainerId,
+    layer: LayerId,
+) -> Result<bool, StateError> {
+    let is_few =
+        |counter: Counter| (counter.read(view, container)).map(|count| count < BLOBS_MIN as u64);
+    Ok(counters::is_complete(view)?
+        && Counter::Rows.read(view, container)? > SPARSE_STEP_ROWS as u64
+        && is_few(Counter::ShortEntries(layer))?
+        && is_few(Counter::SmallBlobs(container.disk))?)
 }
 
 /// Removes the entries of pinned blobs, references among them: those do not move.

@@ -6,7 +6,8 @@
 //! `work` finds what the leader's driver has to propose, `survey` reads containers for the
 //! reconciler, and `forget` clears what a removed store leaves behind. `garbage` finds what
 //! is to be compacted, `history` keeps what snapshots see, `partition` holds a disk's rows, and `dedup`
-//! what disks share. `counting` keeps the rows of blobs, with the counts of their `grains`.
+//! what disks share. `counting` keeps the rows of blobs, with the counts of their `grains`,
+//! and `counters` the sums over all rows.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, nodes' liveness, Raft or the network.
@@ -14,9 +15,11 @@
 mod apply;
 mod attempt;
 mod blobs;
+mod change_log;
 mod commit;
 mod condition;
 pub(crate) mod copies;
+pub(crate) mod counters;
 mod counting;
 pub mod dedup;
 mod drop;

@@ -2,7 +2,8 @@
 //!
 //! Invariants: a row belongs to one container, or is kept for every shard (floors, retentions,
 //! stores, the feature level) and copied; a page answers rows as they stand, looks at a bounded
-//! number of them, and says where the next goes on.
+//! number of them, and says where the next goes on; the last pages have what changed meanwhile
+//! (`change_log`).
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, GroupId, Knob, StoreId, VirtualDiskId};
@@ -11,7 +12,7 @@ use hedgerow_protocol::{DedupQuery, ShardRefusal, ShardReply, ShardRequest};
 use super::keys::{self, Home};
 use super::rows::{CollectedRow, FeedRow};
 use super::split::{PAGE_BYTES, ShardRow, Stage};
-use super::tables;
+use super::{change_log, tables};
 use crate::fields::Take;
 use crate::{StateError, View};
 
@@ -83,16 +84,31 @@ pub fn page(view: &dyn View, to: GroupId, from: &[u8]) -> Result<ShardReply, Sta
             break;
         }
         last = Some(key.clone());
-        if goes_along(&row, to, &key, &value)? {
-            bytes += key.len() + value.len();
-            rows.push((key, value));
-        }
+        let value = if change_log::has(&key) {
+            let now = match view.get(&value)? {
+                Some(now) if goes_along(&row, to, &value, &now)? => Some(now),
+                _ => None,
+            };
+            change_log::encode(&value, now.as_deref())
+        } else if goes_along(&row, to, &key, &value)? {
+            value
+        } else {
+            continue;
+        };
+        bytes += key.len() + value.len();
+        rows.push((key, value));
     }
-    let next = last.filter(|_| !is_whole).map(|mut last| {
-        last.push(0);
-        last
-    });
-    Ok(ShardReply::Moving { rows, next })
+    let next = last.map(|last| [&last[..], &[0]].concat());
+    if row.tracked().is_none() {
+        let next = next.filter(|_| !is_whole);
+        return Ok(ShardReply::Moving { rows, next });
+    }
+    let next = next.unwrap_or_else(|| from.to_vec());
+    let lag = match is_whole {
+        true => Some(0),
+        false => change_log::lag(view, &next)?,
+    };
+    Ok(ShardReply::Copying { rows, next, lag })
 }
 
 /// Whether the shard answers for `container`; also for one of which it knows nothing.

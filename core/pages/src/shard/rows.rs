@@ -407,8 +407,13 @@ impl BlobRow {
         put.done()
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, StateError> {
-        let mut take = Take::new(bytes, "blob");
+    /// Without its grains and listings.
+    pub(super) fn decode_head(bytes: &[u8]) -> Result<Self, StateError> {
+        Ok(Self::take_head(&mut Take::new(bytes, "blob"))?.0)
+    }
+
+    /// Also returns whether counts of grains follow.
+    fn take_head(take: &mut Take<'_>) -> Result<(Self, bool), StateError> {
         let mut row = Self {
             live_blocks: take.u32()?,
             stored_bytes: take.u32()?,
@@ -431,7 +436,13 @@ impl BlobRow {
                 pins: take.u64()?,
             });
         }
-        if holders & HAS_GRAINS != 0 {
+        Ok((row, holders & HAS_GRAINS != 0))
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, StateError> {
+        let mut take = Take::new(bytes, "blob");
+        let (mut row, has_grains) = Self::take_head(&mut take)?;
+        if has_grains {
             row.grains = Some(GrainCounts::take(&mut take)?);
         }
         while !take.clone().rest().is_empty() {

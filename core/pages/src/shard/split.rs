@@ -1,7 +1,7 @@
-//! SPLIT, BEGIN, ADOPT, OPEN and CLEAR: half of a shard's containers become another shard's.
+//! TRACK, SPLIT, BEGIN, ADOPT, OPEN and CLEAR: half of a shard's containers become another shard's.
 //!
-//! Invariants (docs/protocol/pages.md, 24 to 29): from SPLIT on the old shard neither serves nor
-//! changes anything of what moves, until CLEAR removes it; rows are adopted in their order, each
+//! Invariants (docs/protocol/pages.md, 24 to 29): from TRACK on the old shard logs each change of what
+//! moves; from SPLIT on it neither serves nor changes anything of what moves, until CLEAR removes it; rows are adopted in their order, each
 //! once; the new shard serves nobody before it has all of them; positions only rise, also from the
 //! old log to the new one.
 //! Does not: know who drives it, or which replicas a shard has (the root does).
@@ -13,7 +13,7 @@ use hedgerow_protocol::{ShardCommand, ShardOutcome, ShardRange, ShardRefusal};
 use super::apply::{Apply, Stop};
 use super::attempt::malformed;
 use super::rows::StoreRow;
-use super::{ShardMachine, keys, moving, tables};
+use super::{ShardMachine, change_log, keys, moving, tables};
 use crate::fields::{Put, Take};
 use crate::state::check_level;
 use crate::{Pair, StateError, View};
@@ -38,6 +38,8 @@ pub(super) enum Stage {
         position: u64,
         cursor: Vec<u8>,
     },
+    /// It answers for its range, of which one half is being copied.
+    Copies { to: GroupId },
 }
 
 /// What a shard has to do with splits. One that was neither split nor made by a split has no such
@@ -69,6 +71,7 @@ impl ShardRow {
                 position,
                 cursor,
             } => put.u8(3).u32(to.0).u64(*position).bytes(cursor),
+            Stage::Copies { to } => put.u8(4).u32(to.0),
         }
         .done()
     }
@@ -98,6 +101,9 @@ impl ShardRow {
                 position: take.u64()?,
                 cursor: take.rest().to_vec(),
             },
+            4 => Stage::Copies {
+                to: GroupId(take.u32()?),
+            },
             _ => return Err(take.damaged("names no stage")),
         };
         Ok(Self {
@@ -120,10 +126,16 @@ impl ShardRow {
         Some(ShardRefusal::Moved { epoch: self.epoch })
     }
 
-    /// What moves, or has moved, to `to`.
+    /// What is being copied while it is served.
+    pub(super) fn tracked(&self) -> Option<ShardRange> {
+        matches!(self.stage, Stage::Copies { .. }).then(|| self.range.halves().1)
+    }
+
+    /// What is to move, moves, or has moved, to `group`.
     pub(super) fn hands_over(&self, group: GroupId) -> Option<ShardRange> {
         match &self.stage {
             Stage::HandsOver { to, .. } if *to == group => Some(self.range.whole()?.halves().1),
+            Stage::Copies { to } if *to == group => self.tracked(),
             _ => None,
         }
     }
@@ -153,6 +165,8 @@ fn container_of(command: &ShardCommand) -> Option<ContainerId> {
         | ShardCommand::Handled { .. }
         | ShardCommand::Drop { .. }
         | ShardCommand::Finalise { .. }
+        | ShardCommand::Count
+        | ShardCommand::Track { .. }
         | ShardCommand::Split { .. }
         | ShardCommand::Begin { .. }
         | ShardCommand::Adopt { .. }
@@ -183,6 +197,34 @@ pub(super) fn check_serves(apply: &Apply<'_>, command: &ShardCommand) -> Result<
     }
 }
 
+/// The range of which `half` is the one that moves.
+fn whole_of(half: ShardRange) -> Result<ShardRange, ShardRefusal> {
+    let whole = half.whole().filter(|whole| whole.halves().1 == half);
+    whole.ok_or_else(|| malformed("no half that moves"))
+}
+
+/// TRACK.
+pub(super) fn track(
+    apply: &mut Apply<'_>,
+    to: GroupId,
+    range: ShardRange,
+) -> Result<ShardOutcome, Stop> {
+    let whole = whole_of(range)?;
+    let (base, epoch) = match apply.shard() {
+        None => (0, MapEpoch(0)),
+        Some(row) if row.hands_over(to) == Some(range) => return Ok(ShardOutcome::Done),
+        Some(row) if row.stage == Stage::Serves && row.range == whole => (row.base, row.epoch),
+        Some(_) => return Err(malformed("the shard does not have what is to be split").into()),
+    };
+    apply.set_shard(ShardRow {
+        base,
+        range: whole,
+        epoch,
+        stage: Stage::Copies { to },
+    })?;
+    Ok(ShardOutcome::Done)
+}
+
 /// SPLIT.
 pub(super) fn split(
     apply: &mut Apply<'_>,
@@ -190,14 +232,13 @@ pub(super) fn split(
     range: ShardRange,
     epoch: MapEpoch,
 ) -> Result<ShardOutcome, Stop> {
-    let Some(whole) = range.whole().filter(|whole| whole.halves().1 == range) else {
-        return Err(malformed("no half that moves").into());
-    };
+    let whole = whole_of(range)?;
     let (stays, _) = whole.halves();
     let base = match apply.shard() {
         None => 0,
         Some(row) => match &row.stage {
             Stage::Serves if row.range == whole => row.base,
+            Stage::Copies { to: known } if *known == to && row.range == whole => row.base,
             Stage::HandsOver {
                 to: known,
                 position,
@@ -224,14 +265,15 @@ pub(super) fn split(
     Ok(ShardOutcome::Split { position })
 }
 
-/// BEGIN.
+/// BEGIN. A split that copies first repeats it with its `base` once that is known.
 pub(super) fn begin(
     apply: &mut Apply<'_>,
     range: ShardRange,
     base: u64,
     epoch: MapEpoch,
 ) -> Result<ShardOutcome, Stop> {
-    let Some(row) = apply.shard() else {
+    let base = base * u64::from(!active(Mutant::SplitBaseForgotten));
+    let Some(row) = apply.shard().cloned() else {
         apply.write_back()?;
         // A shard that has served anybody would mix two truths.
         if !apply.view().scan(&[0], &[u8::MAX], 1)?.is_empty() {
@@ -239,11 +281,7 @@ pub(super) fn begin(
         }
         let next = (!active(Mutant::OpenedBeforeAdopted)).then(Vec::new);
         apply.set_shard(ShardRow {
-            base: if active(Mutant::SplitBaseForgotten) {
-                0
-            } else {
-                base
-            },
+            base,
             range,
             epoch,
             stage: Stage::Receives { next: next.clone() },
@@ -252,10 +290,14 @@ pub(super) fn begin(
     };
     match &row.stage {
         Stage::Receives { next } if row.range == range => {
-            Ok(ShardOutcome::Adopted { next: next.clone() })
+            let next = next.clone();
+            if base > row.base {
+                apply.set_shard(ShardRow { base, ..row })?;
+            }
+            Ok(ShardOutcome::Adopted { next })
         }
         Stage::Receives { .. } => Err(malformed("the shard was begun for another range").into()),
-        Stage::Serves | Stage::HandsOver { .. } => Ok(ShardOutcome::Adopted { next: None }),
+        _ => Ok(ShardOutcome::Adopted { next: None }),
     }
 }
 
@@ -271,7 +313,7 @@ pub(super) fn adopt(
     };
     let expected = match &row.stage {
         Stage::Receives { next } => next.clone(),
-        Stage::Serves | Stage::HandsOver { .. } => None,
+        _ => None,
     };
     if expected.as_deref() != Some(from) {
         // A page that was adopted before, or comes too early: whoever asks goes on from here.
@@ -282,14 +324,16 @@ pub(super) fn adopt(
     let first = rows.first().is_none_or(|(key, _)| key.as_slice() >= from);
     let last = rows.last();
     let inside = last.is_none_or(|(key, _)| ends.is_none_or(|ends| key.as_slice() < ends));
-    let known = rows.iter().all(|(key, _)| moving::is_adoptable(key));
-    if !(in_order && first && inside && known && ends.is_none_or(|ends| ends > from)) {
+    let changes = rows.iter().map(change_log::change_of);
+    let changes = changes.map(|change| change.filter(|(key, _)| moving::is_adoptable(key)));
+    let is_between = in_order && first && inside && ends.is_none_or(|ends| ends > from);
+    let Some(changes) = changes.collect::<Option<Vec<_>>>().filter(|_| is_between) else {
         return Err(malformed("the page is not what lies between its ends").into());
+    };
+    for (key, value) in &changes {
+        adopt_row(apply, key, *value)?;
     }
-    for (key, value) in rows {
-        adopt_row(apply, key, value)?;
-    }
-    if rows.iter().any(|(key, _)| *key == keys::feature()) {
+    if changes.iter().any(|(key, _)| keys::is_feature(key)) {
         check_level(ShardMachine::feature_level(apply.view())?)?;
     }
     row.stage = Stage::Receives {
@@ -302,13 +346,17 @@ pub(super) fn adopt(
 }
 
 /// What the row of a store counts is counted anew: the old shard keeps some of it.
-fn adopt_row(apply: &mut Apply<'_>, key: &[u8], value: &[u8]) -> Result<(), StateError> {
+fn adopt_row(apply: &mut Apply<'_>, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
+    if value.is_none() && active(Mutant::SplitKeepsDeletedRow) {
+        return Ok(());
+    }
     if keys::is_collected(key) {
         let store = keys::store_of_feed(key)?;
         let mut counted = tables::store(apply.view(), store)?;
-        counted.collected += 1;
+        counted.collected += u32::from(value.is_some());
+        counted.collected -= u32::from(apply.view().get(key)?.is_some());
         apply.put(&keys::store(store), &counted.encode())?;
-    } else if let Some(store) = keys::store_of_key(key)? {
+    } else if let Some((store, value)) = keys::store_of_key(key)?.zip(value) {
         let counted = tables::store(apply.view(), store)?.collected;
         let adopted = StoreRow {
             collected: counted,
@@ -316,7 +364,7 @@ fn adopt_row(apply: &mut Apply<'_>, key: &[u8], value: &[u8]) -> Result<(), Stat
         };
         return apply.put(key, &adopted.encode());
     }
-    apply.put(key, value)
+    apply.write(key, value)
 }
 
 /// OPEN.
@@ -331,7 +379,7 @@ pub(super) fn open(apply: &mut Apply<'_>) -> Result<ShardOutcome, Stop> {
             apply.set_shard(row)?;
             Ok(ShardOutcome::Done)
         }
-        Stage::Serves | Stage::HandsOver { .. } => Ok(ShardOutcome::Done),
+        _ => Ok(ShardOutcome::Done),
     }
 }
 
@@ -358,9 +406,8 @@ pub(super) fn clear(
     )?;
     for (key, value) in &rows {
         let home = moving::home_of(key, value)?;
-        if active(Mutant::SplitNotCleared)
-            || home.is_none_or(|(family, index)| !range.contains(family, index))
-        {
+        let has_moved = home.is_some_and(|(family, index)| range.contains(family, index));
+        if active(Mutant::SplitNotCleared) || !(has_moved || change_log::has(key)) {
             continue;
         }
         if keys::is_collected(key) {
@@ -369,7 +416,7 @@ pub(super) fn clear(
             counted.collected -= 1;
             apply.put(&keys::store(store), &counted.encode())?;
         }
-        apply.delete(key)?;
+        apply.write(key, None)?;
     }
     let finished = !has_more;
     if finished {

@@ -1,10 +1,10 @@
-//! The space that a disk takes in a shard, summed from its blob rows one page at a time.
-//!
-//! Does not: keep counters, so the cost grows with the number of the disk's blobs.
+//! The space that a disk takes in a shard: from the counters of its containers or, until those are
+//! complete, from its blob rows one page at a time.
 
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, FamilyId, Knob, VirtualDiskId};
 use hedgerow_protocol::{DiskUsage, ShardReply, Sharing};
 
+use super::counters::{self, Counter};
 use super::keys;
 use super::moving::Own;
 use super::rows::{BlobRow, ContainerRow};
@@ -14,6 +14,27 @@ use crate::{StateError, View};
 
 /// Blob rows summed for one answer: a few milliseconds in which the replica applies nothing.
 pub const USAGE_PAGE_ROWS: usize = 8192;
+
+/// The blocks of one blob.
+pub(super) struct BlobUsage {
+    /// Live ones that it stores.
+    pub(super) used: u32,
+    /// Equal chunks of one write refer to the same bytes of its blob.
+    pub(super) repeated: u32,
+    /// Those that only pins keep.
+    pub(super) lent: u32,
+}
+
+impl BlobUsage {
+    pub(super) fn of(blob: &BlobRow) -> Self {
+        let plain = blob.indexed.map_or(u32::MAX, |one| one.plain_blocks);
+        Self {
+            used: blob.live_blocks.min(plain),
+            repeated: blob.live_blocks.saturating_sub(plain),
+            lent: plain.saturating_sub(blob.live_blocks) * u32::from(blob.is_pinned()),
+        }
+    }
+}
 
 /// Sums the blobs of `disk` that follow `after`.
 ///
@@ -30,7 +51,29 @@ pub fn page(
     let (mut usage, mut rows, mut next) = (DiskUsage::default(), 0, None);
     let mut sharing = Sharing::default();
     if after.is_none() {
-        sharing.referenced_bytes = referenced_blocks(view, &own, family, disk)? * BLOCK_UNIT_BYTES;
+        let is_counted = counters::is_complete(view)?;
+        walk(view, &keys::containers_of(family), None, |(key, value)| {
+            let container = keys::container_of_key(key)?;
+            if container.disk != disk || !own.has(container) {
+                return Ok(true);
+            }
+            let row = ContainerRow::decode(value)?;
+            sharing.referenced_bytes += row.sharing.referenced_blocks * BLOCK_UNIT_BYTES;
+            if is_counted {
+                let bytes = |counter: Counter| {
+                    (counter.read(view, container)).map(|blocks| blocks * BLOCK_UNIT_BYTES)
+                };
+                usage.stored_bytes += row.stored_bytes;
+                usage.used_bytes += bytes(Counter::Used(disk))?;
+                sharing.referenced_bytes += bytes(Counter::Repeated(disk))?;
+                sharing.lent_bytes += bytes(Counter::Lent(disk))?;
+            }
+            Ok(true)
+        })?;
+        if is_counted {
+            usage.set_sharing(sharing);
+            return Ok(ShardReply::Usage { usage, next });
+        }
     }
     walk(
         view,
@@ -40,16 +83,11 @@ pub fn page(
             let name = keys::name_of_key(key)?;
             if name.container.disk == disk && own.has(name.container) {
                 let blob = BlobRow::decode(value)?;
-                // Equal chunks of one write refer to the same bytes of its blob.
-                let plain = blob.indexed.map_or(u32::MAX, |one| one.plain_blocks);
-                let repeated = blob.live_blocks.saturating_sub(plain);
-                sharing.referenced_bytes += u64::from(repeated) * BLOCK_UNIT_BYTES;
-                usage.used_bytes += u64::from(blob.live_blocks - repeated) * BLOCK_UNIT_BYTES;
+                let blocks = BlobUsage::of(&blob);
                 usage.stored_bytes += u64::from(blob.stored_bytes);
-                if let Some(indexed) = blob.indexed.filter(|_| blob.is_pinned()) {
-                    let lent = indexed.plain_blocks.saturating_sub(blob.live_blocks);
-                    sharing.lent_bytes += u64::from(lent) * BLOCK_UNIT_BYTES;
-                }
+                usage.used_bytes += u64::from(blocks.used) * BLOCK_UNIT_BYTES;
+                sharing.referenced_bytes += u64::from(blocks.repeated) * BLOCK_UNIT_BYTES;
+                sharing.lent_bytes += u64::from(blocks.lent) * BLOCK_UNIT_BYTES;
             }
             rows += 1;
             next = (rows == Knob::UsagePage.of(USAGE_PAGE_ROWS)).then_some(name);
@@ -58,22 +96,4 @@ pub fn page(
     )?;
     usage.set_sharing(sharing);
     Ok(ShardReply::Usage { usage, next })
-}
-
-/// The blocks that refer through pins of the disk's writes, by its containers' counters.
-fn referenced_blocks(
-    view: &dyn View,
-    own: &Own,
-    family: FamilyId,
-    disk: VirtualDiskId,
-) -> Result<u64, StateError> {
-    let mut blocks = 0;
-    walk(view, &keys::containers_of(family), None, |(key, value)| {
-        let container = keys::container_of_key(key)?;
-        if container.disk == disk && own.has(container) {
-            blocks += ContainerRow::decode(value)?.sharing.referenced_blocks;
-        }
-        Ok(true)
-    })?;
-    Ok(blocks)
 }

@@ -6,8 +6,8 @@
 //!
 //! Does not: choose containers, set the pace, or decide that a clone is done (`flattener` does).
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::collections::BTreeSet;
+use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, ContainerIndex, Phase, VirtualDiskId};
@@ -62,16 +62,14 @@ impl Proxy {
         let Some(VirtualDisk(attachment)) = self.attachment_of(disk) else {
             return try_again("the disk is not attached at this node");
         };
-        let is_flattening = &attachment.compaction.is_flattening;
-        if is_flattening.swap(true, Ordering::SeqCst) {
+        if !attachment.flattening().insert(index) {
             return try_again("an earlier step has not ended");
         }
         // In a task of its own: a step that is dropped would hold the low-water mark for good.
         let ((answer, answered), shared) = (oneshot::channel(), Arc::clone(&attachment));
         self.env().spawn("proxy-flatten", async move {
             let step = shared.flatten(&shared.container(index), first_block).await;
-            let is_flattening = &shared.compaction.is_flattening;
-            is_flattening.store(false, Ordering::SeqCst);
+            shared.flattening().remove(&index);
             // The requester may have timed out.
             answer.send(step).ok();
         });
@@ -84,6 +82,10 @@ impl Proxy {
 }
 
 impl Attachment {
+    fn flattening(&self) -> MutexGuard<'_, BTreeSet<ContainerIndex>> {
+        (self.compaction.flattening.lock()).expect("no panic under this lock")
+    }
+
     /// Copies one page of what the container inherits. None: not now.
     pub(crate) async fn flatten(
         &self,

@@ -1,6 +1,6 @@
 //! Flattening a whole clone: passes over the containers of its chain, until one finds nothing.
 //!
-//! A container that inherits something is copied by the disk's holder, or under a compactor's grant
+//! A few containers are worked on at once. One that inherits something is copied by the disk's holder, or under a compactor's grant
 //! if there is none. Either way no client waits for it. A partition's rows are copied by its shard.
 //!
 //! Invariants: `Flattened` is proposed only after a whole pass in which the shards listed nothing,
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use hedgerow_env::{
     BoxFuture, ContainerId, ContainerIndex, GroupId, Instant, KeyError, NodeId, event,
 };
@@ -35,10 +35,21 @@ use crate::compaction::relocate::ASK_TIMEOUT;
 /// A node that flattens for another begins no step after this long.
 const PEER_TURN: Duration = Duration::from_secs(2);
 
+/// Containers of one clone that are worked on at once. Each has up to two blobs in memory.
+const LANES: usize = 4;
+
 /// How far the flattening of one clone has come, under one epoch.
 #[derive(Debug, Default)]
 pub struct FlattenProgress {
-    pass: Option<Pass>,
+    /// The lanes have the containers of a pass.
+    is_begun: bool,
+    lanes: [Lane; LANES],
+}
+
+/// The work on every [`LANES`]th container.
+#[derive(Debug, Default)]
+struct Lane {
+    pass: Pass,
     /// For each partition that was begun, the key at which its rows go on; `None` when all are
     /// copied. It outlasts a pass: a step skips nothing, and only a revert undoes it.
     rows: BTreeMap<ContainerIndex, Option<Vec<u8>>>,
@@ -50,7 +61,20 @@ impl FlattenProgress {
     /// Rises whenever something was copied.
     #[must_use]
     pub fn steps(&self) -> u64 {
-        self.steps
+        self.lanes.iter().map(|lane| lane.steps).sum()
+    }
+
+    fn begin(&mut self, indices: BTreeSet<ContainerIndex>) {
+        (self.lanes.iter_mut()).for_each(|lane| lane.pass = Pass::default());
+        for index in indices {
+            let lane = &mut self.lanes[index.0 as usize % LANES];
+            lane.pass.indices.insert(index);
+        }
+        self.is_begun = true;
+    }
+
+    fn any(&self, holds: impl Fn(&Pass) -> bool) -> bool {
+        self.lanes.iter().any(|lane| holds(&lane.pass))
     }
 }
 
@@ -115,48 +139,61 @@ impl Compactor {
         until: Instant,
     ) -> BoxFuture<'a, Result<Flattened, CompactError>> {
         Box::pin(async move {
-            let disk = &clone.disk;
             while self.env.now() < until {
-                let Some(pass) = &mut progress.pass else {
-                    let indices = self.indices(clone).await?;
-                    progress.pass = Some(Pass {
-                        indices,
-                        ..Pass::default()
-                    });
-                    continue;
-                };
-                let Some(index) = pass.indices.first().copied() else {
-                    let (has_found, has_skipped) = (pass.has_found, pass.has_skipped);
-                    progress.pass = None;
-                    match (has_found, has_skipped) {
-                        (_, true) => return Err(interrupted("some blob has no intact copy")),
-                        (true, false) => continue,
-                        (false, false) => return self.report(clone).await,
-                    }
-                };
-                let container = ContainerId {
-                    family: disk.family,
-                    disk: disk.disk,
-                    index,
-                };
-                if pass.first_block == INHERITED_ROWS_FOLLOW {
-                    match progress.rows.entry(index).or_insert(Some(Vec::new())) {
-                        None => pass.advance(None),
-                        at @ Some(_) => {
-                            let from = at.clone().unwrap_or_default();
-                            *at = self.copy_rows(clone, container, from).await?;
-                            progress.steps += 1;
-                        }
-                    }
-                } else if self.inherits(clone, container, pass).await? {
-                    let steps = &mut progress.steps;
-                    let copier = self.copier(container).await?;
-                    self.copy((copier, disk), container, pass, steps, until)
-                        .await?;
+                if !progress.is_begun {
+                    progress.begin(self.indices(clone).await?);
+                }
+                let lanes = progress.lanes.iter_mut();
+                let lanes = lanes.map(|lane| self.flatten_lane(clone, lane, until));
+                let ended = join_all(lanes.collect::<Vec<_>>()).await;
+                ended.into_iter().collect::<Result<(), _>>()?;
+                if progress.any(|pass| !pass.indices.is_empty()) {
+                    break;
+                }
+                progress.is_begun = false;
+                if progress.any(|pass| pass.has_skipped) {
+                    return Err(interrupted("some blob has no intact copy"));
+                }
+                if !progress.any(|pass| pass.has_found) {
+                    return self.report(clone).await;
                 }
             }
             Ok(Flattened::NotYet)
         })
+    }
+
+    /// Works through the containers of one lane, and begins no step after `until`.
+    async fn flatten_lane(
+        &self,
+        clone: &PendingFlatten,
+        Lane { pass, rows, steps }: &mut Lane,
+        until: Instant,
+    ) -> Result<(), CompactError> {
+        let disk = &clone.disk;
+        while let Some(index) = pass.indices.first().copied()
+            && self.env.now() < until
+        {
+            let container = ContainerId {
+                family: disk.family,
+                disk: disk.disk,
+                index,
+            };
+            if pass.first_block == INHERITED_ROWS_FOLLOW {
+                match rows.entry(index).or_insert(Some(Vec::new())) {
+                    None => pass.advance(None),
+                    at @ Some(_) => {
+                        let from = at.clone().unwrap_or_default();
+                        *at = self.copy_rows(clone, container, from).await?;
+                        *steps += 1;
+                    }
+                }
+            } else if self.inherits(clone, container, pass).await? {
+                let copier = self.copier(container).await?;
+                self.copy((copier, disk), container, pass, steps, until)
+                    .await?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether the pass's page lists something; if not, the pass moves on.

@@ -95,8 +95,8 @@ pub(crate) struct Compaction {
     state: Mutex<State>,
     /// The attachment is a compactor's: losing it to a client is routine.
     is_background: AtomicBool,
-    /// A step of flattening is under way.
-    pub(crate) is_flattening: AtomicBool,
+    /// The containers in which a step of flattening is under way.
+    pub(crate) flattening: Mutex<std::collections::BTreeSet<ContainerIndex>>,
     /// Counts the operations that clients have begun.
     pub(crate) requests: AtomicU64,
     pace_raised: Notify,

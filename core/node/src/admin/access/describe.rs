@@ -7,8 +7,8 @@ use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
     AccessRequest, AdminRequest, BackupAction, BackupRequest, BucketRef, BucketRequest,
     BucketTransfer, DiskEdit, Edit, KmsRequest, NewClone, PkiRequest, PlacementRule, Policy,
-    PolicyChange, Residence, ScrubAction, Settings, SnapshotRef, SnapshotRequest, TenancyRequest,
-    TierSettings, TokenGrant, access_key_id,
+    PolicyChange, PoolChange, Residence, ScrubAction, Settings, SnapshotRef, SnapshotRequest,
+    TenancyRequest, TierSettings, TokenGrant, access_key_id,
 };
 
 use super::roles;
@@ -188,6 +188,8 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::SetMaintenance { node, duration_ms, force } => on_node("node.maintenance", node)
             .given("duration_ms", *duration_ms)
             .flag("force", *force),
+        R::ChangePool { node, directory, change } =>
+            on_node(pool_action(change), node).given("pool", Some(directory)),
         R::RemoveNode { node, check_only: false } => on_node("node.remove", node),
         R::Scrub { action: ScrubAction::Start { .. }, node } =>
             on_node("scrub.start", node.as_deref().unwrap_or_default()),
@@ -423,6 +425,15 @@ fn describe_pki(request: &PkiRequest) -> Option<Description> {
         PkiRequest::Join { id, .. } => description.with("join_token", format!("{id:016x}")),
         _ => description,
     })
+}
+
+fn pool_action(change: &PoolChange) -> &'static str {
+    match change {
+        PoolChange::Add(_) => "pool.add",
+        PoolChange::Drain => "pool.drain",
+        PoolChange::CancelDrain => "pool.undrain",
+        _ => "pool.remove",
+    }
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@
 
 use hedgerow_protocol::{
     AccessRequest, AdminRequest, AlertsRequest, BackupRequest, BucketRequest, KmsRequest,
-    MetricsRequest, PkiRequest, Principal, RefusalKind, Role, ScrubAction, SnapshotRequest,
-    TenancyRequest,
+    MetricsRequest, PkiRequest, PoolChange, Principal, RefusalKind, Role, ScrubAction,
+    SnapshotRequest, TenancyRequest,
 };
 
 use crate::admin::AdminError;
@@ -94,6 +94,10 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::SetDraining { .. } | R::SetMaintenance { .. } | R::SplitShard { .. } => {
             Allowed::Operators
         }
+        R::ChangePool { change, .. } => match change {
+            PoolChange::Drain | PoolChange::CancelDrain => Allowed::Operators,
+            _ => Allowed::Admins,
+        },
         R::RemoveNode { check_only, .. } => match check_only {
             true => Allowed::Viewers,
             false => Allowed::Admins,
@@ -268,6 +272,8 @@ mod tests {
             ("ao  ", R::Scrub { action: ScrubAction::Start { nonce: 1 }, node: None }),
             ("ao  ", R::SetDraining { node: name(), draining: true }),
             ("ao  ", R::SetMaintenance { node: name(), duration_ms: None, force: false }),
+            ("ao  ", R::ChangePool { node: name(), directory: name(), change: PoolChange::Drain }),
+            ("a   ", R::ChangePool { node: name(), directory: name(), change: PoolChange::Remove }),
             ("a   ", R::RemoveNode { node: name(), check_only: false }),
             ("a   ", R::Finalise { level: 4, ignore_down: false }),
             ("a   ", R::SetSettings { revision: 0, settings: Settings::default() }),

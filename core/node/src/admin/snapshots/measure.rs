@@ -1,4 +1,4 @@
-//! Measures a disk's space by walking the map of each of its containers and its ancestors'.
+//! Measures a disk's space by asking for that of each of its containers and its ancestors'.
 //!
 //! Invariant: a figure comes from every container or is not given. It is not of one instant while
 //! the disk is written.
@@ -76,10 +76,12 @@ impl AdminService {
         if kept.is_empty() {
             return Ok(0);
         }
-        let source = self.disk_source(None, &disk.name).await?;
+        let mut source = self.disk_source(None, &disk.name).await?;
         if source.disk.disk != disk.disk {
             return Err(no_such_disk(&disk.name));
         }
+        // What it inherits is of no account here, and has no counter.
+        source.chain.truncate(1);
         Ok(self
             .tally(&source, Tally::new(kept))
             .await?

@@ -14,4 +14,5 @@ mod replacing;
 mod reserve;
 mod runtime;
 mod states;
+mod transfers;
 mod world;

@@ -6,8 +6,8 @@ use hedgerow_disk::{Store, StoreConfig};
 use hedgerow_env::{GroupId, NodeId, OpenMode, ReplicaNumber, StoreId};
 use hedgerow_protocol::{GroupMember, MemberId};
 
-use super::super::host::state_name;
 use super::super::registry::{Key, Registry, ReplicaRecord};
+use super::super::state_names::state_name;
 use super::world::{Cluster, GROUP};
 
 fn record(group: u32, replica: u32, retired: bool) -> ReplicaRecord {

@@ -74,6 +74,44 @@ fn a_crash_at_any_call_leaves_the_state_of_one_index_not_below_the_durable_one()
     }
 }
 
+/// Gives each of some keys a value of `bytes`; 0 deletes them.
+fn set_all(store: &StateStore, keys: impl Iterator<Item = u64>, bytes: usize) {
+    let entry = |(index, key)| Entry {
+        log_id: log_id(index),
+        payload: EntryPayload::Normal(Batch(format!("{key:05}={}", "v".repeat(bytes)).into())),
+    };
+    let entries = Vec::from_iter((store.applied_index() + 1..).zip(keys).map(entry));
+    store.apply(&entries, &Registers).unwrap();
+    store.make_durable().unwrap();
+}
+
+#[test]
+fn compaction_shrinks_the_file_and_a_crash_in_it_loses_no_row() {
+    for crash_at in [u64::MAX, 1, 5, 20, 40, 60, 90, 130] {
+        let world = World::new(crash_at);
+        let (env, disk) = (world.env(), world.disk().clone());
+        world.run_or_crash(async move {
+            let store = open_with(&env, 0).await.unwrap();
+            set_all(&store, 0..4000, 1000);
+            set_all(&store, (0..4000).filter(|key| key % 20 != 0), 0);
+            let (view, before) = (store.view().unwrap(), store.size().1);
+            assert_eq!(store.compact(), Ok(false));
+            drop(view);
+            if crash_at < u64::MAX {
+                disk.crash_in(crash_at);
+                return drop(store.compact());
+            }
+            assert_eq!(store.compact(), Ok(true));
+            assert!(store.size().1 < before / 3, "{before}: {:?}", store.size());
+            assert_eq!(contents(&store).1.len(), 200);
+        });
+        world.power_cut();
+        let env = world.env();
+        let (index, rows) = world.run(async move { contents(&open(&env).await.unwrap()) });
+        assert_eq!((index, rows.len()), (7800, 200), "crash at {crash_at}");
+    }
+}
+
 fn crash_at_any_call(rows_bytes_max: usize) {
     let mut crash_at = 0;
     loop {

@@ -5,16 +5,21 @@
 
 use hedgerow_env::{TenantId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
-    CHAIN_LAYERS_MAX, DiskRecord, DiskTenancy, Extensions, Flattening, Grant, LayerView, Lineage,
-    NewDisk, ParentLink, Retention, RootOutcome, SnapshotId, SnapshotOutcome, SnapshotRecord,
+    CHAIN_LAYERS_MAX, DiskRecord, DiskTenancy, Extensions, Flattening, Grant, LEVEL_COUNTERS,
+    LayerView, Lineage, NewDisk, ParentLink, Retention, RootOutcome, SnapshotId, SnapshotOutcome,
+    SnapshotRecord,
 };
 
 use super::rows::{self, Summary};
 use super::{delete, heirs, keys, live_disk, live_snapshot, owned_snapshot, reclaim};
 use crate::root::tables::{self, Stop, invalid};
 use crate::root::tenancy::quota;
-use crate::root::{buckets, disks, domains, shares, tenancy};
+use crate::root::{RootMachine, buckets, disks, domains, shares, tenancy};
 use crate::{StateError, Update, View};
+
+/// A new clone with so many ancestors is flattened unasked. That leaves time before the limit, and
+/// spares the many clones of an image that is only a few generations old.
+const FLATTENED_FROM: usize = CHAIN_LAYERS_MAX / 4 * 3;
 
 /// The snapshot that is to be cloned.
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +73,11 @@ pub(super) fn create(
     heirs::announce(state, index, &clone, Some(parent.disk))?;
     snapshot.clones += 1;
     rows::write_snapshot(state, &snapshot)?;
+    if RootMachine::feature_level(state)? >= LEVEL_COUNTERS
+        && chain(state, &clone, None)?.len() > FLATTENED_FROM
+    {
+        flatten(state, clone.disk, None)?;
+    }
     if source.is_consumed {
         delete::remove(state, &parent, snapshot)?;
         reclaim::advance(state, index, parent.disk)?;

@@ -139,6 +139,21 @@ fn whatever_waits_for_each_shard_waits_for_the_new_one_too() {
 }
 
 #[test]
+fn nothing_waits_for_a_new_shard_while_the_old_one_serves_what_is_copied() {
+    let mut root = Root::ready();
+    let feature_level = hedgerow_protocol::LEVEL_COUNTERS;
+    root.run(RootCommand::Finalise { feature_level });
+    let RootOutcome::Disk(disk) = root.run(create(1, "first")) else {
+        panic!("it is created");
+    };
+    root.run(split(1, slots(&root).0));
+    root.run(RootCommand::DeleteDisk { disk: disk.disk });
+    assert_eq!(pending(&root, &RootQuery::PendingDrops), [1, 2]);
+    root.run(RootCommand::SplitCopied { group: GroupId(3) });
+    assert_eq!(pending(&root, &RootQuery::PendingDrops), [1, 2, 3]);
+}
+
+#[test]
 fn no_shard_has_less_than_its_share_of_the_most_slots() {
     let mut root = Root::ready();
     // Always the one that was split before: it has half of what it had.

@@ -14,7 +14,7 @@ use crate::shard::map::{Entry, LayerAt};
 use crate::shard::moving::Own;
 use crate::shard::rows::BlobRow;
 use crate::shard::tables::walk;
-use crate::shard::{dedup, grain_audit, keys, partition};
+use crate::shard::{counters, dedup, grain_audit, keys, partition};
 use crate::{StateError, View};
 
 /// A history row. The snapshot at T sees it if `writer < T <= overwriter`.
@@ -96,7 +96,7 @@ pub fn retentions(view: &dyn View) -> Result<Vec<(VirtualDiskId, Retention)>, St
 /// One sentence for each violation of these: a blob's live blocks are those that map entries and
 /// history rows refer to; every such blob exists; the versions of a block, and those of a
 /// partition's row, have disjoint lifetimes; pins, references, manifests and grains agree with their
-/// counters.
+/// counters, and so do the sums over all rows.
 ///
 /// # Errors
 /// [`StateError`].
@@ -142,6 +142,7 @@ pub fn audit(view: &dyn View) -> Result<Vec<String>, StateError> {
     violations.extend(layers.filter_map(first_overlap));
     violations.extend(partition::audit::violations(view)?);
     violations.extend(grain_audit::violations(view)?);
+    violations.extend(counters::violations(view)?);
     Ok(violations)
 }
 

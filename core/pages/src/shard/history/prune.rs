@@ -8,6 +8,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerId, Knob, WriterId};
 use hedgerow_protocol::{GAPS_MAX, Prune, ShardOutcome, ShardRefusal, WriterGap};
 
+use super::expiry::{self, Indexed};
 use super::retention;
 use super::row::{self, HistoryRow};
 use super::steps::{self, Budget, CHANGE_WORK, Cursor, FINISHED, Within};
@@ -17,13 +18,16 @@ use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
 use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::partition::history as partition;
-use crate::shard::{fence, keys};
+use crate::shard::{counters, fence, keys};
 
 /// The end of a deleted disk's last gap.
 const NEVER: WriterId = WriterId(u64::MAX);
 
 /// Rows read at once: if all of them go, that is half a step's work.
 const PAGE_ROWS: usize = 256;
+
+/// Rows of the index that are read at once. Those behind one that stays are read in vain.
+const INDEX_PAGE_ROWS: usize = 16;
 
 /// Gaps by their beginning, each with the furthest end of those up to it.
 struct Gaps(Vec<WriterGap>);
@@ -58,6 +62,20 @@ impl Gaps {
         self.end_from(NEVER) == Some(NEVER)
     }
 
+    /// The least overwriter and writer, from these on, whose rows may lie in a gap.
+    fn seek(&self, overwriter: WriterId, writer: WriterId) -> Option<(WriterId, WriterId)> {
+        let ends_later =
+            |gap: &&WriterGap| gap.next > overwriter || active(Mutant::PruneTakesNeighbour);
+        let first = self.0.iter().find(ends_later)?.previous;
+        let least = (overwriter.max(WriterId(first.0 + 1)), first);
+        let later = (WriterId(overwriter.0.saturating_add(1)), WriterId(0));
+        Some(if least > (overwriter, writer) {
+            least
+        } else {
+            later
+        })
+    }
+
     fn contains(&self, writer: WriterId, overwriter: WriterId) -> bool {
         self.end_from(writer).is_some_and(|next| {
             overwriter < next || (writer < next && active(Mutant::PruneTakesNeighbour))
@@ -76,6 +94,8 @@ enum Position {
     RowHistory(Vec<u8>),
     /// At this key of a deleted disk's rows.
     Rows(Vec<u8>),
+    /// As `History`, in the index of both histories.
+    Index(Vec<u8>),
 }
 
 impl Default for Position {
@@ -91,6 +111,7 @@ impl Within for Position {
             Self::Map(block) => put.u8(1).u32(*block),
             Self::RowHistory(suffix) => put.u8(keys::ROW_HISTORY).bytes(suffix),
             Self::Rows(key) => put.u8(keys::ROW).bytes(key),
+            Self::Index(suffix) => put.u8(keys::EXPIRY).bytes(suffix),
         }
     }
 
@@ -100,6 +121,7 @@ impl Within for Position {
             [1, block @ ..] => Some(Self::Map(u32::from_be_bytes(block.try_into().ok()?))),
             [keys::ROW_HISTORY, suffix @ ..] => Some(Self::RowHistory(suffix.to_vec())),
             [keys::ROW, key @ ..] => Some(Self::Rows(key.to_vec())),
+            [keys::EXPIRY, suffix @ ..] => Some(Self::Index(suffix.to_vec())),
             _ => None,
         }
     }
@@ -116,12 +138,17 @@ pub(super) fn prune(apply: &mut Apply<'_>, prune: &Prune) -> Result<ShardOutcome
         fence::raise_floor(apply, prune.disk, generation, prune.layer)?;
     }
     retention::record(apply, prune.disk, prune.retention)?;
+    let is_indexed = counters::is_complete(apply.view())?;
     let visit = |apply: &mut Apply<'_>, container, position, budget: &mut Budget| {
         if prune.deleted_at.is_some() {
             crate::shard::staging::discard(apply, container)?;
         }
         let at = LayerAt::of(container, prune.layer);
         let next = match position {
+            Position::History(suffix) if is_indexed && suffix.is_empty() => {
+                return prune_indexed(apply, at, &gaps, &suffix, budget);
+            }
+            Position::Index(suffix) => return prune_indexed(apply, at, &gaps, &suffix, budget),
             Position::History(suffix) => prune_history(apply, at, &gaps, &suffix, budget)?,
             Position::Map(block) => prune_map(apply, container, at, &gaps, block, budget)?,
             Position::RowHistory(suffix) => {
@@ -147,6 +174,57 @@ pub(super) fn prune(apply: &mut Apply<'_>, prune: &Prune) -> Result<ShardOutcome
         cursor,
         visit,
     )?)
+}
+
+/// Prunes the rows of both histories that the index finds in the gaps, as far as the budget goes.
+fn prune_indexed(
+    apply: &mut Apply<'_>,
+    at: LayerAt,
+    gaps: &Gaps,
+    suffix: &[u8],
+    budget: &mut Budget,
+) -> Result<Option<Position>, StateError> {
+    let prefix = expiry::prefix(at);
+    let (mut suffix, end) = (suffix.to_vec(), after_prefix(&prefix));
+    let finished = gaps.covers_map().then_some(Position::Map(0));
+    loop {
+        let from = [&prefix[..], &suffix].concat();
+        let limit = Knob::PrunePage.of(INDEX_PAGE_ROWS);
+        let rows = apply.view().scan(&from, &end, limit)?;
+        if rows.is_empty() {
+            return Ok(finished);
+        }
+        budget.spend(rows.len());
+        for (key, _) in rows {
+            let row = Indexed::decode(&key)?;
+            if gaps.contains(row.writer, row.overwriter) {
+                suffix = [&key[prefix.len()..], &[0]].concat();
+                remove(apply, &row.key, budget)?;
+                continue;
+            }
+            let Some((overwriter, writer)) = gaps.seek(row.overwriter, row.writer) else {
+                return Ok(finished);
+            };
+            suffix = expiry::suffix(overwriter, writer);
+            break;
+        }
+        if budget.left() == 0 {
+            return Ok(Some(Position::Index(suffix)));
+        }
+    }
+}
+
+/// Removes the row `key` of either history.
+fn remove(apply: &mut Apply<'_>, key: &[u8], budget: &mut Budget) -> Result<(), StateError> {
+    let value = apply.view().get(key)?;
+    let value =
+        value.ok_or_else(|| StateError::Damaged("an indexed history row is gone".into()))?;
+    budget.spend(CHANGE_WORK + value.len() / 1024);
+    apply.delete(key)?;
+    if key[0] == keys::HISTORY {
+        release(apply, &HistoryRow::decode(key, &value)?.1.entry)?;
+    }
+    Ok(())
 }
 
 /// Prunes one page of history rows.

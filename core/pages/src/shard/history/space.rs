@@ -3,15 +3,15 @@
 //! Invariant: a block of a blob counts once. Only a revert makes several rows refer to one, and all
 //! of them are at the same block of the container, so a page has them all. A reference counts as a
 //! block of the disk that wrote it.
-//! Does not: keep counters, so the cost grows with the number of rows.
+//! Does not: read rows where the counters tell (`lifetimes`), which is unless the disk has ancestors.
 
 use std::collections::BTreeMap;
 
 use hedgerow_env::{ContainerId, Knob, WriterId};
 use hedgerow_protocol::{HistoryAnswer, LayerView, Lifetime, MapTarget};
 
-use super::chain;
 use super::row::{self, DATA_CLASS, HistoryRow, SPANS};
+use super::{chain, lifetimes};
 use crate::shard::dedup::references::Owner;
 use crate::shard::map::{Entry, LayerAt};
 use crate::{StateError, View};
@@ -21,7 +21,7 @@ use crate::{StateError, View};
 const SPACE_PAGE_ROWS: usize = 4096;
 
 /// Stands for the overwriter of what the disk still has.
-const NEVER: WriterId = WriterId(u64::MAX);
+pub(super) const NEVER: WriterId = WriterId(u64::MAX);
 
 /// A blob or pin, a unit, and the container's block at which the unit would begin. Rows that agree in this
 /// refer to the same bytes wherever they overlap.
@@ -34,6 +34,11 @@ pub(super) fn page(
     chain: &[LayerView],
     first: u32,
 ) -> Result<HistoryAnswer, StateError> {
+    if let ([own], 0) = (chain, first)
+        && let Some(answer) = lifetimes::answer(view, container, own.layer)?
+    {
+        return Ok(answer);
+    }
     let at = LayerAt::of(container, chain[0].layer);
     let mut live = chain::resolve(
         view,
@@ -102,7 +107,7 @@ fn history_of(
     Ok((rows, end))
 }
 
-fn alignment(entry: &Entry) -> Option<Alignment> {
+pub(super) fn alignment(entry: &Entry) -> Option<Alignment> {
     match entry.target {
         MapTarget::Hole => None,
         MapTarget::Data {
@@ -117,7 +122,7 @@ fn alignment(entry: &Entry) -> Option<Alignment> {
 }
 
 /// Counts each block that `rows` cover under the hull of the lifetimes of those that cover it.
-fn add_hulls(rows: &[HistoryRow], sums: &mut BTreeMap<(WriterId, WriterId), u64>) {
+pub(super) fn add_hulls(rows: &[HistoryRow], sums: &mut BTreeMap<(WriterId, WriterId), u64>) {
     let edges = rows
         .iter()
         .flat_map(|row| [row.entry.first_block, row.entry.end()]);

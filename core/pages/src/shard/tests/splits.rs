@@ -203,6 +203,67 @@ fn the_new_shard_has_what_moves_and_the_old_one_keeps_the_rest() {
 }
 
 #[test]
+fn a_split_copies_while_the_shard_serves() {
+    let (mut old, mut new, (goes, stays)) = (busy(), Shard::empty(), both());
+    let feature_level = hedgerow_protocol::LEVEL_COUNTERS;
+    old.run(ShardCommand::Finalise { feature_level });
+    let (range, epoch) = (moves(), EPOCH);
+    let track = ShardCommand::Track { to: NEW, range };
+    assert_eq!(old.run(track.clone()), ShardOutcome::Done);
+    let begin = |base| ShardCommand::Begin { range, base, epoch };
+    let mut from = adopted(new.bare(begin(0))).unwrap();
+    // Each overwrites a blob, and frees and collects the one before.
+    let work = |sequence: u64| {
+        let mut commit = write(sequence, 80, 8);
+        (commit.epoch, commit.low_water) = (PlacementEpoch(3), Sequence(sequence));
+        let (store, index) = (StoreId(1), sequence - 1000);
+        let mut commands = vec![ShardCommand::Handled { store, index }];
+        for container in [goes, stays] {
+            commands.push(commit_of(container, commit.clone()));
+            commands.push(of(container, collect(1, &[sequence - 1])));
+        }
+        commands
+    };
+    let mut sequence = 1025;
+    loop {
+        let outcomes = old.entry(work(sequence));
+        assert!(matches!(outcomes[1], ShardOutcome::Committed { .. }));
+        sequence += 1;
+        let page = moving::page(&old.state, NEW, &from).unwrap();
+        let ShardReply::Copying { rows, next, lag } = page else {
+            panic!("{page:?}");
+        };
+        let next = Some(next);
+        from = adopted(new.bare(ShardCommand::Adopt { from, rows, next })).unwrap();
+        if lag == Some(0) {
+            break;
+        }
+    }
+    assert!(sequence > 1026, "there was more than one page");
+    let early = new.refused(ShardCommand::Open);
+    assert!(matches!(early, ShardRefusal::Malformed { .. }), "{early:?}");
+    let outcomes = old.entry([work(sequence), vec![split_command(), track]].concat());
+    let [.., ShardOutcome::Split { position }, ShardOutcome::Done] = outcomes[..] else {
+        panic!("{outcomes:?}");
+    };
+    new.bare(begin(position));
+    let page = moving::page(&old.state, NEW, &from).unwrap();
+    let ShardReply::Moving { rows, next: None } = page else {
+        panic!("{page:?}");
+    };
+    assert!(rows.len() < 30, "only the last entry is left");
+    let next = None;
+    new.bare(ShardCommand::Adopt { from, rows, next });
+    assert_eq!(new.run(ShardCommand::Open), ShardOutcome::Done);
+    assert!(new.rows_of(true) == old.rows_of(true) && new.rows_of(false).is_empty());
+    assert!(new.position() > old.position());
+    cleared(&mut old);
+    audit::check(&old.state);
+    let is_logged = |key: &Vec<u8>| crate::shard::change_log::has(key);
+    assert!(old.rows_of(true).is_empty() && !old.state.0.keys().any(is_logged));
+}
+
+#[test]
 fn positions_go_on_from_the_old_log() {
     let mut old = busy();
     let (goes, _) = both();

@@ -90,6 +90,22 @@ fn a_full_chain_is_cloned_again_after_flattening() {
 }
 
 #[test]
+fn a_clone_near_the_end_of_a_chain_is_flattened_unasked() {
+    let (mut root, mut disk) = cluster();
+    let feature_level = hedgerow_protocol::LEVEL_COUNTERS;
+    root.run(RootCommand::Finalise { feature_level });
+    let mut deepest = 0;
+    for depth in 1..3 * CHAIN_LAYERS_MAX {
+        let id = root.snapshot(&disk, "s");
+        disk = root.disk(clone(id, &format!("c{depth}")));
+        deepest = deepest.max(root.ancestors(&disk.name, None).len());
+        // It is ignored unless the clone is being flattened.
+        root.run(flattened(&disk, 0));
+    }
+    assert_eq!(deepest, 24);
+}
+
+#[test]
 fn only_a_clone_is_read_only_and_it_stays_so() {
     let (mut root, a) = cluster();
     let one = root.snapshot(&a, "one");

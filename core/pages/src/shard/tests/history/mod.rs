@@ -2,6 +2,7 @@
 //! writer's generation is its id, and so is the revision of the retention that it brings.
 
 mod clustered;
+mod counters;
 mod moves;
 mod partitions;
 mod prunes;

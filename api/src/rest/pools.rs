@@ -1,0 +1,150 @@
+//! `/nodes/{node}/pools`.
+
+use axum::Json;
+use axum::http::StatusCode;
+use hedgerow_admin::Pool;
+use hedgerow_protocol::{PoolChange, PoolSettings, Residence};
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::extract::{Body, Empty, Path, Query};
+use crate::Caller;
+use crate::problem::Problem;
+
+pub(super) fn routes() -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(get_pool, add_pool, remove_pool))
+        .routes(routes!(drain_pool, cancel_pool_drain))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+struct PoolPath {
+    /// The node's name or id.
+    #[param(example = "node-1")]
+    node: String,
+    /// The pool's directory, below the node's data directory.
+    #[param(example = "pool-1")]
+    pool: String,
+}
+
+impl PoolPath {
+    async fn change(&self, caller: &Caller, change: PoolChange) -> Result<(), Problem> {
+        let changed = caller.client.change_pool(&self.node, &self.pool, change);
+        Ok(changed.await?)
+    }
+
+    async fn show(&self, caller: &Caller) -> Result<Json<Pool>, Problem> {
+        Ok(Json(caller.client.pool(&self.node, &self.pool).await?))
+    }
+}
+
+/// The kind of a pool's device.
+#[derive(Clone, Copy, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum PoolDevice {
+    Hdd,
+    Flash,
+}
+
+/// The settings of a pool. One that the node knows keeps those that are not given.
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewPool {
+    /// The most that it takes of its device. A new pool needs it.
+    #[schema(minimum = 1, example = 8_000_000_000_000_u64)]
+    capacity_bytes: Option<u64>,
+    /// `hdd` by default.
+    residence: Option<PoolDevice>,
+    /// A directory on flash for the journal of an HDD pool.
+    journal_directory: Option<String>,
+}
+
+/// Show a pool
+#[utoipa::path(
+    get, path = "/nodes/{node}/pools/{pool}", tag = "nodes", params(PoolPath),
+    responses((status = 200, description = "The pool.", body = Pool))
+)]
+async fn get_pool(
+    caller: Caller,
+    Path(path): Path<PoolPath>,
+    _: Query<Empty>,
+) -> Result<Json<Pool>, Problem> {
+    path.show(&caller).await
+}
+
+/// Add a pool, or open a failed one anew
+///
+/// Its drive must be mounted at the directory, and be empty or hold a pool of this node.
+#[utoipa::path(
+    put, path = "/nodes/{node}/pools/{pool}", tag = "nodes", params(PoolPath),
+    request_body = Option<NewPool>,
+    responses(
+        (status = 200, description = "The pool serves.", body = Pool),
+        (status = 422, description = "The node is down, or cannot open the pool."),
+    )
+)]
+async fn add_pool(
+    caller: Caller,
+    Path(path): Path<PoolPath>,
+    Body(body): Body<Option<NewPool>>,
+) -> Result<Json<Pool>, Problem> {
+    let (body, mut settings) = (body.unwrap_or_default(), PoolSettings::default());
+    settings.capacity_bytes = body.capacity_bytes;
+    settings.journal_directory = body.journal_directory;
+    settings.residence = body.residence.map(|device| match device {
+        PoolDevice::Hdd => Residence::Hdd,
+        PoolDevice::Flash => Residence::Flash,
+    });
+    path.change(&caller, PoolChange::Add(settings)).await?;
+    path.show(&caller).await
+}
+
+/// Remove a pool that is drained or has failed
+#[utoipa::path(
+    delete, path = "/nodes/{node}/pools/{pool}", tag = "nodes", params(PoolPath),
+    responses(
+        (status = 204, description = "It is closed, and its drive can be unmounted."),
+        (status = 422, description = "It holds data, or is the node's first pool."),
+    )
+)]
+async fn remove_pool(
+    caller: Caller,
+    Path(path): Path<PoolPath>,
+    _: Query<Empty>,
+) -> Result<StatusCode, Problem> {
+    path.change(&caller, PoolChange::Remove).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Move all data off a pool
+#[utoipa::path(
+    post, path = "/nodes/{node}/pools/{pool}/drain", tag = "nodes", params(PoolPath),
+    responses(
+        (status = 200, description = "It is draining, until `containers` is 0.", body = Pool),
+    )
+)]
+async fn drain_pool(
+    caller: Caller,
+    Path(path): Path<PoolPath>,
+    _: Query<Empty>,
+) -> Result<Json<Pool>, Problem> {
+    path.change(&caller, PoolChange::Drain).await?;
+    path.show(&caller).await
+}
+
+/// Stop draining a pool
+#[utoipa::path(
+    delete, path = "/nodes/{node}/pools/{pool}/drain", tag = "nodes", params(PoolPath),
+    responses((status = 204, description = "The pool takes data again."))
+)]
+async fn cancel_pool_drain(
+    caller: Caller,
+    Path(path): Path<PoolPath>,
+    _: Query<Empty>,
+) -> Result<StatusCode, Problem> {
+    path.change(&caller, PoolChange::CancelDrain).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,81 @@
+// The dialogs that add, drain and remove a pool of a node.
+
+import { FormDialog } from "../components/dialog.js";
+import { SelectField, TextField, useForm } from "../components/fields.js";
+import { QuantityField, SIZE_UNITS, quantity, valueOf } from "../components/quantity.js";
+import { path, send } from "../lib/api.js";
+import { html } from "../lib/html.js";
+import { RESIDENCES } from "../lib/labels.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @typedef {{ node: Api.Node, directory: string }} Named */
+
+/** @param {{ node: Api.Node }} props */
+export function AddPool({ node }) {
+  const { values, bind } = useForm({
+    directory: "",
+    capacity: quantity(null, SIZE_UNITS),
+    residence: "hdd",
+    journal: "",
+  });
+  const isHdd = values.residence === "hdd";
+  const add = async () => {
+    await send("PUT", path`/nodes/${node.id}/pools/${values.directory}`, {
+      capacity_bytes: valueOf(values.capacity),
+      residence: values.residence,
+      journal_directory: (isHdd && values.journal) || null,
+    });
+    return `${node.name} has the pool ${values.directory}.`;
+  };
+  return html`<${FormDialog} title="Add a pool to ${node.name}" action="Add pool" onSubmit=${add}>
+    <p>The node goes on serving, and data moves to the new pool by itself.</p>
+    <${TextField} label="Directory" required placeholder="pool-3"
+      hint="Where the drive is mounted or linked, below the node's data directory."
+      ...${bind("directory")} />
+    <${QuantityField} label="Capacity" required ...${bind("capacity")} />
+    <${SelectField} label="Device" ...${bind("residence")}
+      options=${[["hdd", RESIDENCES.hdd], ["flash", RESIDENCES.flash]]} />
+    ${
+      isHdd &&
+      html`<${TextField} label="Journal directory" hint="Optional: a directory on flash."
+        ...${bind("journal")} />`
+    }
+  <//>`;
+}
+
+/** @param {Named} props */
+export function ReopenPool({ node, directory }) {
+  const reopen = async () => {
+    await send("PUT", path`/nodes/${node.id}/pools/${directory}`, {});
+    return `${directory} serves again.`;
+  };
+  return html`<${FormDialog} title="Open ${directory} again?" action="Open" onSubmit=${reopen}>
+    <p>
+      Mount the repaired drive, or an empty one, at ${directory} first. An empty drive becomes a new
+      pool, and fills by itself.
+    </p>
+  <//>`;
+}
+
+/** @param {Named} props */
+export function DrainPool({ node, directory }) {
+  const drain = async () => {
+    await send("POST", path`/nodes/${node.id}/pools/${directory}/drain`);
+    return `Draining ${directory}.`;
+  };
+  return html`<${FormDialog} title="Drain ${directory}?" action="Drain" onSubmit=${drain}>
+    <p>Its data moves to other pools while disks stay available. You can stop that at any time.</p>
+  <//>`;
+}
+
+/** @param {Named} props */
+export function RemovePool({ node, directory }) {
+  const remove = async () => {
+    await send("DELETE", path`/nodes/${node.id}/pools/${directory}`);
+    return `Removed ${directory}. Its drive can be unmounted.`;
+  };
+  return html`<${FormDialog} title="Remove ${directory}?" action="Remove pool" danger
+    onSubmit=${remove}>
+    <p>${node.name} closes the pool, and opens it at no later start. Its files stay.</p>
+  <//>`;
+}

@@ -1,0 +1,186 @@
+//! The commands `hedgerow pool ...`.
+
+use clap::{Args, Subcommand, ValueEnum};
+use futures_util::future::LocalBoxFuture;
+use hedgerow_admin::Pool;
+use hedgerow_protocol::{PoolChange, PoolSettings, Residence};
+use serde_json::json;
+
+use crate::client::Session;
+use crate::out::say;
+use crate::render::{self, printable};
+use hedgerow_env::parse_byte_count;
+
+/// `hedgerow pool ...`
+#[derive(Subcommand, Debug)]
+pub(crate) enum PoolCommand {
+    /// List the pools, one for each drive
+    List {
+        /// Only those of this node, by its name or id
+        node: Option<String>,
+    },
+    /// Add a drive to a node that serves, or open a failed pool anew on whatever is mounted there now
+    Add {
+        #[command(flatten)]
+        pool: Named,
+        /// The most that the pool takes of its drive, such as 7TiB. A new pool needs it
+        #[arg(long, value_name = "SIZE", value_parser = parse_capacity)]
+        capacity: Option<u64>,
+        /// The kind of drive [default: hdd]
+        #[arg(long)]
+        residence: Option<Device>,
+        /// A directory on flash, below the node's data directory, for the journal of an HDD pool
+        #[arg(long, value_name = "DIRECTORY")]
+        journal_directory: Option<String>,
+    },
+    /// Move all data off a pool
+    Drain {
+        #[command(flatten)]
+        pool: Named,
+        /// Stop draining, so that the pool takes data again
+        #[arg(long)]
+        undo: bool,
+        /// Show the progress until the pool is empty. Interrupting this does not stop the drain
+        #[arg(long, conflicts_with = "undo")]
+        wait: bool,
+    },
+    /// Close a pool that is drained or has failed, so that its drive can be unmounted. Its files stay
+    Remove {
+        #[command(flatten)]
+        pool: Named,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Named {
+    /// The node's name or id
+    node: String,
+    /// Where the drive is mounted or linked, below the node's data directory, such as pool-3
+    directory: String,
+}
+
+#[derive(ValueEnum, Debug, Clone, Copy)]
+pub(crate) enum Device {
+    Hdd,
+    Flash,
+}
+
+fn parse_capacity(text: &str) -> Result<u64, String> {
+    Ok(parse_byte_count(text)?.0)
+}
+
+/// Runs a pool command.
+#[inline(never)]
+pub(crate) fn run(
+    session: &Session,
+    command: PoolCommand,
+) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        match command {
+            PoolCommand::List { node } => list(session, node.as_deref()).await,
+            PoolCommand::Add {
+                pool,
+                capacity,
+                residence,
+                journal_directory,
+            } => {
+                let mut settings = PoolSettings::default();
+                (settings.capacity_bytes, settings.journal_directory) =
+                    (capacity, journal_directory);
+                settings.residence = residence.map(|device| match device {
+                    Device::Hdd => Residence::Hdd,
+                    Device::Flash => Residence::Flash,
+                });
+                pool.change(session, PoolChange::Add(settings)).await?;
+                pool.show(session, "serves").await
+            }
+            PoolCommand::Drain { pool, undo, .. } if undo => {
+                pool.change(session, PoolChange::CancelDrain).await?;
+                pool.show(session, "is not draining").await
+            }
+            PoolCommand::Drain { pool, wait, .. } => {
+                pool.change(session, PoolChange::Drain).await?;
+                match wait {
+                    true => pool.follow_drain(session).await,
+                    false => {
+                        let text = "is draining; `hedgerow pool list` tells what is left";
+                        pool.show(session, text).await
+                    }
+                }
+            }
+            PoolCommand::Remove { pool } => {
+                pool.change(session, PoolChange::Remove).await?;
+                pool.print(session, None, "is removed; its drive can be unmounted");
+                Ok(())
+            }
+        }
+    })
+}
+
+async fn list(session: &Session, node: Option<&str>) -> anyhow::Result<()> {
+    let (client, what) = (&session.client, "listing pools");
+    let pools = match node {
+        Some(node) => session.wait(what, client.pools_of(node)).await?,
+        None => session.wait(what, client.status()).await?.pools,
+    };
+    if session.options.json {
+        say!("{}", render::json(&json!({ "pools": pools })));
+        return Ok(());
+    }
+    say!("{}", crate::status::pools(&pools));
+    for pool in &pools {
+        let note = pool.reason.clone().or_else(|| pool.suspect.clone());
+        if let Some(note) = note.or_else(|| pool.draining.then(|| left(pool))) {
+            let line = format!("{} of {}: {note}", pool.label(), pool.node);
+            say!("{}", printable(&line));
+        }
+    }
+    Ok(())
+}
+
+/// What a draining pool still holds.
+fn left(pool: &Pool) -> String {
+    match (pool.containers, pool.blocked_containers) {
+        (None, _) => "not every shard tells what is left".into(),
+        (Some(0), _) => "drained".into(),
+        (Some(left), Some(blocked @ 1..)) => format!(
+            "containers left: {left}, of which {blocked} cannot move until a pool or node is added"
+        ),
+        (Some(left), _) => format!("containers left: {left}"),
+    }
+}
+
+impl Named {
+    async fn change(&self, session: &Session, change: PoolChange) -> anyhow::Result<()> {
+        let changing = (session.client).change_pool(&self.node, &self.directory, change);
+        Ok(session.wait("asking the node", changing).await?)
+    }
+
+    async fn show(&self, session: &Session, text: &str) -> anyhow::Result<()> {
+        let asking = session.client.pool(&self.node, &self.directory);
+        let pool = session.wait("asking the node", asking).await?;
+        self.print(session, Some(&pool), text);
+        Ok(())
+    }
+
+    fn print(&self, session: &Session, pool: Option<&Pool>, text: &str) {
+        let line = format!("pool {} of {} {text}", self.directory, self.node);
+        match session.options.json {
+            true => say!("{}", render::json(&json!({ "pool": pool }))),
+            false => say!("{}", printable(&line)),
+        }
+    }
+
+    async fn follow_drain(&self, session: &Session) -> anyhow::Result<()> {
+        let (node, directory) = (&self.node, &self.directory);
+        let on_progress = |pool: &Pool| {
+            if !session.options.json {
+                let line = format!("draining {directory} of {node}: {}", left(pool));
+                say!("{}", printable(&line));
+            }
+        };
+        let waiting = (session.client).wait_until_pool_drained(node, directory, on_progress);
+        self.print(session, Some(&waiting.await?), "is drained");
+        Ok(())
+    }
+}

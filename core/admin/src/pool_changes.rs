@@ -1,0 +1,104 @@
+//! Adding, draining and removing the pools of a node that serves.
+
+use std::time::Duration;
+
+use hedgerow_protocol::{AdminReply, AdminRequest, PoolChange};
+
+use crate::{AdminClient, AdminError, ErrorCode, Pool, PoolState};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A wait for a drain outlasts an election, or the restart of a node.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+impl AdminClient {
+    /// Makes `change` to the pool in `directory` of a node, given by its name or id.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NotFound`]; [`ErrorCode::Invalid`] if the node is down, the pool cannot be opened,
+    /// or one that is to be removed is not drained; or no answer.
+    pub async fn change_pool(
+        &self,
+        node: &str,
+        directory: &str,
+        change: PoolChange,
+    ) -> Result<(), AdminError> {
+        let request = AdminRequest::ChangePool {
+            node: node.to_owned(),
+            directory: directory.to_owned(),
+            change,
+        };
+        match self.call(request).await? {
+            AdminReply::Done => Ok(()),
+            other => Err(AdminError::unexpected(&other)),
+        }
+    }
+
+    /// The pools of a node, given by its name or id.
+    ///
+    /// # Errors
+    /// As [`AdminClient::node`].
+    pub async fn pools_of(&self, node: &str) -> Result<Vec<Pool>, AdminError> {
+        let name = self.node(node).await?.name;
+        let mut pools = self.status().await?.pools;
+        pools.retain(|pool| pool.node == name);
+        Ok(pools)
+    }
+
+    /// The pool in `directory` of a node.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NotFound`], or no answer, also from that node.
+    pub async fn pool(&self, node: &str, directory: &str) -> Result<Pool, AdminError> {
+        let pools = self.pools_of(node).await?;
+        if pools.iter().any(|pool| pool.state == PoolState::Unknown) {
+            let text = format!("{node} does not report its pools");
+            return Err(AdminError::new(ErrorCode::Unavailable, text));
+        }
+        let mut pools = pools.into_iter();
+        pools.find(|pool| pool.label() == directory).ok_or_else(|| {
+            let text = format!("{node} has no pool {directory:?}");
+            AdminError::new(ErrorCode::NotFound, text)
+        })
+    }
+
+    /// Waits until a pool that is draining is empty, and calls `on_progress` whenever fewer or more of
+    /// its containers are left.
+    ///
+    /// # Errors
+    /// The drain was undone, or nobody answered for a minute. The drain goes on in that case.
+    pub async fn wait_until_pool_drained(
+        &self,
+        node: &str,
+        directory: &str,
+        mut on_progress: impl FnMut(&Pool),
+    ) -> Result<Pool, AdminError> {
+        let is_transient = |code| matches!(code, ErrorCode::Unavailable | ErrorCode::Unreachable);
+        let (mut heard, mut shown) = (self.env.now(), None);
+        loop {
+            match self.pool(node, directory).await {
+                Ok(pool) if pool.state == PoolState::Failed || !pool.draining => {
+                    let why = match &pool.reason {
+                        Some(reason) => format!("has failed, and is rebuilt instead: {reason}"),
+                        None => "is no longer draining".into(),
+                    };
+                    let text = format!("pool {directory} of {node} {why}");
+                    return Err(AdminError::new(ErrorCode::Refused, text));
+                }
+                Ok(pool) if pool.containers == Some(0) => return Ok(pool),
+                Ok(pool) => {
+                    heard = self.env.now();
+                    let left = pool.containers.zip(pool.blocked_containers);
+                    if left.is_some() && std::mem::replace(&mut shown, left) != left {
+                        on_progress(&pool);
+                    }
+                }
+                Err(error) => {
+                    if !is_transient(error.code) || self.env.now().since(heard) >= SILENCE_MAX {
+                        return Err(error);
+                    }
+                }
+            }
+            self.env.sleep(POLL_INTERVAL).await;
+        }
+    }
+}

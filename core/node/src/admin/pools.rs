@@ -1,0 +1,153 @@
+//! An operator's changes to a pool: checks what depends on it, then asks its node.
+//!
+//! Invariant: a pool that works is removed only when every shard has reported it empty.
+
+use std::time::Duration;
+
+use hedgerow_env::StoreId;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_net::Peer;
+use hedgerow_pages::root::absence::counted;
+use hedgerow_protocol::{
+    AdminReply, ClusterView, LEVEL_COUNTERS, Liveness, NodeRecord, NodeReply, NodeRequest,
+    PoolChange, PoolReport, RefusalKind, RootRefusal,
+};
+
+use crate::admin::{AdminError, AdminService, GROUP_TIMEOUT, naming};
+
+/// For the node to open or close the pool. It goes on after that.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// For the root to hear of a change.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+const RECORD_POLL: Duration = Duration::from_millis(200);
+
+impl AdminService {
+    /// Answers `ChangePool`.
+    pub(super) async fn change_pool(
+        &self,
+        node: &str,
+        directory: String,
+        change: PoolChange,
+    ) -> Result<AdminReply, AdminError> {
+        let committed = self.groups.feature_level(GROUP_TIMEOUT).await?;
+        if committed < LEVEL_COUNTERS {
+            let needed = LEVEL_COUNTERS;
+            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
+        }
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+        let record = naming::member(&view, node)?;
+        let (name, peer) = (&record.name, Peer::new(record.address.clone(), record.node));
+        if view.liveness_of(record) != Liveness::Up {
+            let text = format!("{name} is down: start it first");
+            return Err(AdminError::invalid(text));
+        }
+        let pool = self.pool_of(record, &directory).await?;
+        match (&change, &pool) {
+            (PoolChange::Add(_), _) => {}
+            (_, None) => {
+                let text = format!("{name} has no pool {directory:?}");
+                return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
+            }
+            (PoolChange::Remove, Some(pool)) if pool.failure.is_none() => {
+                self.check_drained(&view, record, pool).await?;
+            }
+            _ => {}
+        }
+        let request = NodeRequest::ChangePool {
+            directory: directory.clone(),
+            change: change.clone(),
+        };
+        let asked = self.groups.node_request(&peer, &request, CHANGE_TIMEOUT);
+        match asked.await {
+            Some(NodeReply::Started) => {}
+            Some(NodeReply::Refused(why)) => {
+                return Err(AdminError::invalid(format!("{name}: {why}")));
+            }
+            _ => {
+                return Err(AdminError::Unknown(format!(
+                    "{name} has not finished with {directory:?}: a large pool takes a while to \
+                     open, and `hedgerow pool list` shows it then"
+                )));
+            }
+        }
+        let pool = self.pool_of(record, &directory).await.ok().flatten();
+        if let Some(store) = pool
+            .filter(|it| it.failure.is_none())
+            .and_then(|it| it.store)
+        {
+            self.await_record(store, &change).await;
+        }
+        Ok(AdminReply::Done)
+    }
+
+    async fn pool_of(
+        &self,
+        record: &NodeRecord,
+        directory: &str,
+    ) -> Result<Option<PoolReport>, AdminError> {
+        let peer = Peer::new(record.address.clone(), record.node);
+        let asked = (self.groups).node_request(&peer, &NodeRequest::Pools, REPORT_TIMEOUT);
+        let Some(NodeReply::Pools(pools)) = asked.await else {
+            let text = format!("{} does not answer", record.name);
+            return Err(AdminError::TryAgain(text));
+        };
+        Ok(pools.into_iter().find(|pool| pool.directory == directory))
+    }
+
+    async fn check_drained(
+        &self,
+        view: &ClusterView,
+        record: &NodeRecord,
+        pool: &PoolReport,
+    ) -> Result<(), AdminError> {
+        let (name, directory) = (&record.name, &pool.directory);
+        let own = record.stores.iter().find(|it| Some(it.store) == pool.store);
+        if own.is_some_and(|own| own.system) {
+            return Err(AdminError::invalid(format!(
+                "{directory} is the first pool of {name}, and holds its identity and metadata: \
+                 drain and remove the node instead"
+            )));
+        }
+        let advice = format!("run `hedgerow pool drain {name} {directory} --wait` first");
+        let Some(own) = own.filter(|own| own.is_draining()) else {
+            let text = format!("pool {directory} of {name} is in service: {advice}");
+            return Err(AdminError::invalid(text));
+        };
+        let (table, split) = self.table_and_split().await?;
+        let reports = self.complete_reports(view, &table, split.as_ref()).await?;
+        let holdings = reports.iter().flat_map(|report| &report.stores);
+        let holdings = holdings.filter(|holding| holding.store == own.store);
+        match holdings.map(|holding| holding.containers).sum() {
+            left @ 1.. if !active(Mutant::PoolRemovedUndrained) => {
+                let left = counted(left, "container");
+                let text = format!("pool {directory} of {name} still has {left}: {advice}");
+                Err(AdminError::invalid(text))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits a moment for the root to know of `change`, so that the next status shows it.
+    async fn await_record(&self, store: StoreId, change: &PoolChange) {
+        let deadline = self.env.now() + RECORD_TIMEOUT;
+        while self.env.now() < deadline {
+            let Ok(view) = self.groups.cluster_view(GROUP_TIMEOUT).await else {
+                return;
+            };
+            let mut stores = view.topology.nodes.iter().flat_map(|node| &node.stores);
+            let is_known = stores.any(|own| {
+                own.store == store
+                    && match change {
+                        PoolChange::Drain => own.is_draining(),
+                        PoolChange::CancelDrain => !own.is_draining(),
+                        _ => true,
+                    }
+            });
+            if is_known {
+                return;
+            }
+            self.env.sleep(RECORD_POLL).await;
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! Opens pools: all of them side by side at a start, and single ones later.
+//!
+//! Invariants: no store is open twice, under whatever directories it is found; a start waits for a
+//! data pool as long as its device answers, and no longer.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hedgerow_disk::{JournalPlace, Recovery, Store, StoreError, Superblock};
+use hedgerow_env::{AbortOnDrop, Env, StoreId, event};
+use tokio::sync::oneshot;
+
+use super::flash;
+use super::list::Listed;
+use crate::bootstrap::marker::Marker;
+use crate::bootstrap::pools;
+use crate::config::NodeConfig;
+use crate::error::{self, NodeError};
+
+/// A pool that takes long to open is spoken of so often.
+const SLOW_OPENING: Duration = Duration::from_secs(60);
+/// A node starts without a data pool whose device has not answered for so long.
+pub(super) const HUNG_AFTER: Duration = Duration::from_secs(20);
+/// All pools together keep open at most one in so many of the process's descriptors.
+const DESCRIPTOR_SHARE: u64 = 4;
+
+pub(crate) type Opened = Result<(Store, Recovery), NodeError>;
+
+/// A pool that is being opened in a task of its own.
+pub(crate) struct Opening {
+    pub(crate) directory: String,
+    journal_directory: Option<String>,
+    result: oneshot::Receiver<Opened>,
+    _task: AbortOnDrop,
+}
+
+impl Opening {
+    pub(crate) async fn end(&mut self) -> Opened {
+        let stopping = |_| Err(NodeError::PoolMissing("the node is stopping".into()));
+        (&mut self.result).await.unwrap_or_else(stopping)
+    }
+
+    /// Waits for the end; `None` if the device hangs.
+    pub(super) async fn end_or_hang(&mut self, env: &Env) -> Option<Opened> {
+        loop {
+            if let Ok(opened) = env.timeout(HUNG_AFTER, self.end()).await {
+                return Some(opened);
+            }
+            let mut directories = self.journal_directory.iter().chain([&self.directory]);
+            if directories.any(|directory| env.disk().is_stalled(directory, HUNG_AFTER / 2)) {
+                return None;
+            }
+        }
+    }
+}
+
+/// What the openings of one node share.
+pub(super) struct Opener {
+    env: Env,
+    config: NodeConfig,
+    /// The directory under which each store was found.
+    found: Mutex<BTreeMap<StoreId, String>>,
+    /// Held while a store is created: two empty directories may be one.
+    creating: tokio::sync::Mutex<()>,
+}
+
+/// A store takes its shares of what its `Env` calls the memory, so the pools split that.
+pub(super) fn pool_env(env: &Env, pools: usize) -> Env {
+    let mut tuning = *env.tuning();
+    tuning.memory_bytes /= u64::try_from(pools).expect("a node has few pools");
+    env.with_tuning(tuning)
+}
+
+/// How many segment files each of so many pools may keep open.
+pub(super) fn open_files(env: &Env, pools: usize) -> usize {
+    let all = env.disk().descriptor_limit().unwrap_or(u64::MAX) / DESCRIPTOR_SHARE;
+    usize::try_from(all).unwrap_or(usize::MAX) / pools
+}
+
+impl Opener {
+    pub(super) fn new(env: &Env, config: &NodeConfig) -> Arc<Self> {
+        Arc::new(Self {
+            env: env.clone(),
+            config: config.clone(),
+            found: Mutex::default(),
+            creating: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Begins to open a data pool, as one of `count`.
+    pub(super) fn begin(
+        self: &Arc<Self>,
+        pool: &Listed,
+        count: usize,
+        (system, marker): (&Store, Option<&Marker>),
+    ) -> Opening {
+        let (this, pool) = (Arc::clone(self), pool.clone());
+        let (system, marker) = (system.clone(), marker.cloned());
+        let (directory, (answer, result)) = (pool.config.directory.clone(), oneshot::channel());
+        let journal_directory = pool.settings().journal_directory;
+        let task = self.env.spawn("open-pool", async move {
+            let opened = this.open(&pool, count, Some(&system), marker.as_ref());
+            drop(answer.send(opened.await));
+        });
+        Opening {
+            directory,
+            journal_directory,
+            result,
+            _task: task.abort_on_drop(),
+        }
+    }
+
+    /// Opens a pool, as one of `count`; `system` is the first one, once that is open.
+    pub(super) async fn open(
+        &self,
+        pool: &Listed,
+        count: usize,
+        system: Option<&Store>,
+        marker: Option<&Marker>,
+    ) -> Opened {
+        let (env, directory) = (&self.env, pool.directory());
+        let opening = async {
+            pools::check(env, &self.config, directory, marker).await?;
+            let exists = async || Superblock::exists(env, directory).await;
+            exists().await.map_err(StoreError::Disk)?;
+            // Not for ever: the device of a store that is being created may hang.
+            let mut creating = env.timeout(HUNG_AFTER / 2, self.creating.lock()).await.ok();
+            let mut segment_bytes = None;
+            if exists().await.map_err(StoreError::Disk)? {
+                drop(creating.take());
+                let content = Superblock::read(env, directory).await;
+                let content = content.map_err(StoreError::Superblock)?;
+                self.note_found(content.store, directory)?;
+                segment_bytes = Some(content.journal.segment_bytes);
+            }
+            let (store, recovery) = self.open_store(pool, count, system, segment_bytes).await?;
+            self.note_found(store.id(), directory)?;
+            drop(creating);
+            Ok((store, recovery))
+        };
+        let opened: Opened = telling(env, directory, opening).await;
+        match &opened {
+            Ok((store, recovery)) => event!(
+                env,
+                Info,
+                "node",
+                "store {} in {directory}: {} blobs, start {}",
+                store.id(),
+                recovery.blobs,
+                recovery.session
+            ),
+            Err(_) => self.forget(directory),
+        }
+        opened
+    }
+
+    fn note_found(&self, store: StoreId, directory: &str) -> Result<(), NodeError> {
+        let mut found = self.found.lock().expect("no panic under this lock");
+        match found.entry(store).or_insert_with(|| directory.to_owned()) {
+            first if first == directory => Ok(()),
+            first => Err(NodeError::PoolMissing(format!(
+                "pool {directory} holds the same store as pool {first}: give each pool a device \
+                 of its own"
+            ))),
+        }
+    }
+
+    /// The store in `directory` is closed.
+    pub(super) fn forget(&self, directory: &str) {
+        let mut found = self.found.lock().expect("no panic under this lock");
+        found.retain(|_, own| own != directory);
+    }
+
+    /// `segment_bytes` is that of the journal of a pool that exists.
+    async fn open_store(
+        &self,
+        pool: &Listed,
+        count: usize,
+        system: Option<&Store>,
+        segment_bytes: Option<u64>,
+    ) -> Result<(Store, Recovery), StoreError> {
+        let (scale, capacity_bytes) = (self.config.scale, pool.config.capacity_bytes);
+        let mut config = match system {
+            None => scale.store(),
+            Some(_) => scale.data_store(capacity_bytes, segment_bytes),
+        };
+        config.node = system.map(|store| store.superblock().content().node);
+        (config.pool, config.is_system) = (pool.number, system.is_none());
+        config.capacity_bytes = Some(capacity_bytes);
+        let files = &mut config.extent.open_segments_max;
+        *files = open_files(&self.env, count).min(*files);
+        let env = pool_env(&self.env, count);
+        if (pool.flash.as_ref()).is_some_and(|own| own.read_cache.is_some()) {
+            flash::leave_memory_for_cache(&env, &mut config);
+        }
+        let place = match pool.flash.clone().map(|own| own.journal_directory) {
+            None => JournalPlace::Unchanged,
+            Some(None) => JournalPlace::InPool,
+            Some(Some(directory)) => JournalPlace::Below(directory),
+        };
+        let (store, recovery) = Store::open_with(&env, pool.directory(), config, &place).await?;
+        if let Some(system) = system {
+            follow_into_cluster(&store, system).await?;
+        }
+        Ok((store, recovery))
+    }
+}
+
+/// For a blank pool in a node that has long been in its cluster, such as on a disk that was replaced.
+pub(super) async fn follow_into_cluster(store: &Store, system: &Store) -> Result<(), StoreError> {
+    let cluster = system.superblock().content().cluster;
+    if cluster.is_some() && store.superblock().content().cluster.is_none() {
+        let superblock = store.superblock();
+        superblock
+            .update(move |content| content.cluster = cluster)
+            .await?;
+    }
+    Ok(())
+}
+
+/// Logs that the node goes on without the data pool in `directory`, if `error` allows that. Returns why.
+pub(super) fn leave_out(env: &Env, directory: &str, error: NodeError) -> Result<String, NodeError> {
+    let reason = match error {
+        NodeError::Store(error) if error::store_failed(&error) => {
+            event!(
+                env,
+                Error,
+                "node",
+                "{directory}: {error}: the node goes on without this pool. Run `hedgerow pool \
+                 add` when the disk works, or is replaced"
+            );
+            return Ok(error.to_string());
+        }
+        NodeError::Store(error @ StoreError::JournalUnusable { .. }) => error.to_string(),
+        NodeError::PoolMissing(reason) => reason,
+        error => return Err(error),
+    };
+    event!(
+        env,
+        Error,
+        "node",
+        "{reason}. Meanwhile the node goes on without this pool"
+    );
+    Ok(reason)
+}
+
+/// Waits for something to open, and says so. There is no limit: that may take minutes on a sound disk.
+pub(super) async fn telling<T>(env: &Env, directory: &str, opening: impl Future<Output = T>) -> T {
+    let (mut opening, began) = (pin!(opening), env.now());
+    loop {
+        if let Ok(opened) = env.timeout(SLOW_OPENING, opening.as_mut()).await {
+            return opened;
+        }
+        let seconds = env.now().since(began).as_secs();
+        event!(env, Warn, "node", "{directory}: not open after {seconds} s");
+    }
+}

@@ -1,0 +1,180 @@
+//! Pools that are added, drained, lost and removed while their node serves.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hedgerow_admin::{ErrorCode, Health, PoolState};
+use hedgerow_disk::testing::FaultDisk;
+use hedgerow_env::{Disk as _, OpenMode};
+use hedgerow_ports::{BlockSession, OperationTag};
+use hedgerow_protocol::{PoolChange, PoolSettings};
+use hedgerow_proxy::Volumes;
+use serde_json::{from_value, json};
+
+use super::cluster::{A_WHILE, Cluster, Machine};
+
+const CONTAINERS: u64 = 12;
+
+fn add(capacity_bytes: Option<u64>) -> PoolChange {
+    let mut settings = PoolSettings::default();
+    settings.capacity_bytes = capacity_bytes;
+    PoolChange::Add(settings)
+}
+
+/// Makes `directory` look like an empty file system.
+async fn mount(disk: &FaultDisk, directory: &str) {
+    let path = format!("{directory}/lost+found");
+    disk.open(&path, OpenMode::Create).await.unwrap();
+}
+
+/// A disk with a block in each of its containers.
+async fn written(machine: &Machine) -> BlockSession {
+    let spec = json!({ "name": "db", "size_bytes": CONTAINERS << 30 });
+    let admin = machine.admin();
+    let made = admin.provision_disk(from_value(spec).unwrap(), None);
+    made.await.unwrap();
+    let volumes = Volumes::new(machine.node.proxy().unwrap());
+    volumes.start();
+    machine.node.env().sleep(A_WHILE).await;
+    let catalog = volumes.catalog(|_| true);
+    let identity = catalog.find("db").unwrap().identity;
+    let session = catalog.admit("db", identity, "host").unwrap();
+    for container in 0..CONTAINERS {
+        let (offset, tag) = (container << 30, OperationTag(container));
+        let write = session.device.write(offset, block(container), tag);
+        write.await.unwrap();
+    }
+    machine.node.env().sleep(A_WHILE).await;
+    session
+}
+
+fn block(container: u64) -> Bytes {
+    vec![u8::try_from(container + 1).unwrap(); 4096].into()
+}
+
+async fn check(session: &BlockSession) {
+    for container in 0..CONTAINERS {
+        let read = session.device.read(container << 30, 4096).await;
+        assert_eq!(read.unwrap(), block(container));
+    }
+}
+
+async fn directories(machine: &Machine, node: &str) -> Vec<String> {
+    let pools = machine.admin().pools_of(node).await.unwrap();
+    pools.iter().map(|pool| pool.label().to_owned()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pool_is_added_drained_and_removed_beside_its_data() {
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let (admin, session) = (n1.admin(), written(&n1).await);
+    mount(&n2.disk, "new").await;
+    let change = |directory, change| admin.change_pool("n2", directory, change);
+    change("new", add(Some(64 << 20))).await.unwrap();
+    change("new", add(None)).await.unwrap();
+    assert!(admin.pool("n2", "pool-1").await.unwrap().containers > Some(0));
+    let refusal = change("pool-1", PoolChange::Remove).await.unwrap_err();
+    assert!(refusal.to_string().contains("in service"), "{refusal}");
+
+    // With every pool of the node draining, the data has nowhere to go.
+    for directory in ["new", "pool-0", "pool-1"] {
+        change(directory, PoolChange::Drain).await.unwrap();
+    }
+    cluster.env.sleep(A_WHILE).await;
+    assert!(admin.pool("n2", "pool-1").await.unwrap().blocked_containers > Some(0));
+    let refusal = change("pool-1", PoolChange::Remove).await.unwrap_err();
+    assert!(refusal.to_string().contains("still has"), "{refusal}");
+    change("new", PoolChange::CancelDrain).await.unwrap();
+    for directory in ["pool-0", "pool-1"] {
+        let drained = admin.wait_until_pool_drained("n2", directory, |_| {});
+        let drained = cluster.env.timeout(4 * A_WHILE, drained).await;
+        drained.unwrap().unwrap();
+    }
+    change("pool-1", PoolChange::Remove).await.unwrap();
+    let refusal = change("pool-0", PoolChange::Remove).await.unwrap_err();
+    assert!(refusal.to_string().contains("first pool"), "{refusal}");
+
+    let _n2 = cluster.restart(2, n2).await;
+    assert_eq!(directories(&n1, "n2").await, ["pool-0", "new"]);
+    let pools = admin.pools_of("n2").await.unwrap();
+    let shown = pools.iter().map(|pool| (pool.draining, pool.containers));
+    assert!(shown.eq([(true, Some(0)), (false, Some(CONTAINERS))]));
+    assert_eq!(admin.status().await.unwrap().health, Health::Ok);
+    check(&session).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_is_no_prepared_drive_is_refused_with_the_cause() {
+    let (_cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    mount(&n2.disk, "new").await;
+    n2.disk.open("home/notes", OpenMode::Create).await.unwrap();
+    let size = Some(64 << 20);
+    for (directory, capacity, cause) in [
+        ("new", None, "needs a capacity"),
+        ("new", Some(1), "no room for data"),
+        ("mistyped", size, "mount the drive there"),
+        ("home", size, "is not empty"),
+        ("../new", size, "not a directory below"),
+        ("pool-1/extents", size, "is inside"),
+        ("pool-1", Some(1 << 30), "other settings"),
+        ("a\nb", size, "control character"),
+    ] {
+        let admin = n1.admin();
+        let refusal = admin.change_pool("n2", directory, add(capacity));
+        let refusal = refusal.await.unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::Invalid);
+        assert!(refusal.to_string().contains(cause), "{refusal}");
+    }
+    assert_eq!(directories(&n1, "n2").await, ["pool-0", "pool-1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pool_that_fails_or_hangs_at_a_start_returns_without_a_restart() {
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let (admin, session) = (n1.admin(), written(&n1).await);
+    let state = async || admin.pool("n2", "pool-1").await.unwrap().state;
+    let before = admin.pool("n2", "pool-1").await.unwrap().id;
+    n2.disk.fail_syncs(Some("pool-1"));
+    cluster.env.sleep(3 * A_WHILE).await;
+    assert_eq!(state().await, PoolState::Failed);
+    assert!(admin.change_pool("n2", "pool-1", add(None)).await.is_err());
+    n2.disk.fail_syncs(None);
+    admin.change_pool("n2", "pool-1", add(None)).await.unwrap();
+    assert_eq!(admin.pool("n2", "pool-1").await.unwrap().id, before);
+
+    n2.node.shutdown().await;
+    n2.process.kill();
+    cluster.network.unlisten("n2:1");
+    n2.disk.hold_syncs(Some("pool-1"));
+    let n2 = cluster.start(2, Arc::clone(&n2.disk)).await;
+    assert!(n2.node.is_serving());
+    assert_eq!(state().await, PoolState::Failed);
+    n2.disk.hold_syncs(None);
+    cluster.env.sleep(A_WHILE).await;
+    assert_eq!(state().await, PoolState::Ok);
+    assert_eq!(admin.status().await.unwrap().health, Health::Ok);
+    check(&session).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_image_of_a_pool_is_refused_and_its_node_goes_on() {
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let image = n2.disk.paths("pool-1/").into_iter();
+    let image = Vec::from_iter(image.map(|path| (n2.disk.content(&path), path)));
+    let n2 = cluster.restart(2, n2).await;
+    let n2 = cluster.restart(2, n2).await;
+    let admin = n1.admin();
+    for change in [PoolChange::Drain, PoolChange::Remove] {
+        admin.change_pool("n2", "pool-1", change).await.unwrap();
+    }
+    for (content, path) in image {
+        n2.disk.remove(&path).await.unwrap();
+        let file = n2.disk.open(&path, OpenMode::Create).await.unwrap();
+        file.write_at(0, vec![content.into()]).await.unwrap();
+    }
+    let refusal = admin.change_pool("n2", "pool-1", add(None)).await;
+    let refusal = refusal.unwrap_err().to_string();
+    assert!(refusal.contains("an old image was restored"), "{refusal}");
+    cluster.env.sleep(A_WHILE).await;
+    assert_eq!(*n2.process.halted.lock().unwrap(), None);
+}

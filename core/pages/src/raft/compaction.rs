@@ -1,0 +1,100 @@
+//! Gives the space of deleted rows back: compacts the file of a state that has lost half of its rows.
+//!
+//! Invariants: a compaction follows at least as many deletions as it moves rows. Entries and reads wait
+//! for it, so a leader compacts only a state that takes a moment; a follower's log goes on meanwhile.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use hedgerow_env::{ByteCount, Env, GroupId, Knob, event};
+use openraft::async_runtime::watch::WatchReceiver as _;
+
+use super::host::HostState;
+use super::replica::Replica;
+use super::store::StateStore;
+
+const ROUND: Duration = Duration::from_secs(5);
+/// Fewer deleted rows free too little.
+const DELETED_ROWS_MIN: u64 = 50_000;
+/// A leader compacts no more rows than this.
+const LEADER_ROWS_MAX: u64 = 100_000;
+/// A file that has more than this for each row has had more rows before this start.
+const ROW_BYTES_MAX: u64 = 2048;
+
+/// The rows of one state over time.
+#[derive(Debug, Clone, Copy, Default)]
+struct Trend {
+    /// Since the last compaction.
+    most: u64,
+    last: u64,
+}
+
+impl Trend {
+    fn new(file_bytes: u64) -> Self {
+        let most = file_bytes / ROW_BYTES_MAX;
+        Self { most, last: most }
+    }
+
+    /// Whether a compaction is due: half of the rows are gone, and their deletion has ended.
+    fn look(&mut self, rows: u64) -> bool {
+        let has_settled = rows >= self.last - self.last / 100;
+        (self.most, self.last) = (self.most.max(rows), rows);
+        has_settled && self.most - rows >= rows.max(Knob::CompactedRows.of(DELETED_ROWS_MIN))
+    }
+}
+
+/// Looks after the replicas of `host`, one at a time, while it lives.
+pub(super) async fn compact_states(env: Env, host: Weak<HostState>) {
+    let mut trends: BTreeMap<GroupId, Trend> = BTreeMap::new();
+    loop {
+        env.sleep(ROUND).await;
+        let Some(host) = host.upgrade() else { return };
+        let replicas: Vec<Arc<Replica>> = host.all_running().values().cloned().collect();
+        drop(host);
+        trends.retain(|group, _| replicas.iter().any(|replica| replica.group == *group));
+        for replica in replicas {
+            let (group, state) = (replica.group, replica.state.clone());
+            let leader = replica
+                .raft
+                .server_metrics()
+                .borrow_watched()
+                .current_leader;
+            let follows = leader.is_some_and(|leader| leader != replica.me.member);
+            drop(replica);
+            let (rows, before) = state.store.size();
+            let trend = trends.entry(group).or_insert_with(|| Trend::new(before));
+            if !trend.look(rows) || (rows > LEADER_ROWS_MAX && !follows) {
+                continue;
+            }
+            // A failure stays in the store, where the next entry meets it.
+            if state.blocking(StateStore::compact).await == Ok(true) {
+                trend.most = rows;
+                let (before, after) = (ByteCount(before), ByteCount(state.store.size().1));
+                event!(
+                    env,
+                    Info,
+                    "raft",
+                    "{group}: state compacted from {before} to {after}"
+                );
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compaction_waits_until_half_of_many_rows_are_gone_and_no_more_go() {
+        let mut trend = Trend::new(0);
+        let rows = [
+            60_000, 20_000, 20_000, 400_000, 250_000, 250_000, 150_000, 149_000,
+        ];
+        let due = rows.map(|rows| trend.look(rows));
+        assert_eq!(due, [false, false, false, false, false, false, false, true]);
+        let mut restarted = Trend::new(1 << 30);
+        assert_eq!([1000, 1000].map(|rows| restarted.look(rows)), [false, true]);
+    }
+}

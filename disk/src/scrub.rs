@@ -1,0 +1,205 @@
+//! The scrub of a pool: verifies its blobs in disk order, and remembers how far it has come.
+//!
+//! Invariants: a pass ends at the segment that was the newest when it began, so writers cannot prolong it;
+//! its bookmark is only a hint, without which a pass begins anew.
+//! Does not: set the pace (the caller gives the budget). Layout: `docs/format/extent.md`.
+
+use std::collections::VecDeque;
+use std::sync::MutexGuard;
+use std::time::Duration;
+
+use hedgerow_env::{BlobName, DiskError, Instant, OpenMode, Phase, WallTime, event};
+use hedgerow_protocol::PeriodicScrub;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::codec::word;
+use crate::extent::FetchError;
+use crate::index::Location;
+use crate::maintenance::{lose, referenced};
+use crate::store::{Inner, ScrubReport, Store, StoreError};
+
+/// The bookmark's file in the pool.
+const NAME: &str = "scrub";
+/// A crash repeats no more scrubbing than this.
+const SAVE_PAUSE: Duration = Duration::from_secs(30);
+/// Five fields and their checksum.
+const FILE_BYTES: usize = 48;
+
+/// How far scrubbing has come.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Bookmark {
+    /// The next one to verify, and the last one of this pass; 0 between passes.
+    segment: u64,
+    last_segment: u64,
+    /// Verified in this pass.
+    bytes: u64,
+    /// When this pass began, and when the one before ended; 0 if there is none.
+    began_ms: u64,
+    ended_ms: u64,
+}
+
+impl Bookmark {
+    fn encode(self, seed: u64) -> Vec<u8> {
+        let fields = [
+            self.segment,
+            self.last_segment,
+            self.bytes,
+            self.began_ms,
+            self.ended_ms,
+        ];
+        let mut bytes = fields.map(u64::to_le_bytes).concat();
+        bytes.extend(xxh3_64_with_seed(&bytes, seed).to_le_bytes());
+        bytes
+    }
+
+    fn decode(bytes: &[u8], seed: u64) -> Option<Self> {
+        let fields: [[u8; 8]; 6] = bytes.as_chunks().0.try_into().ok()?;
+        let [segment, last_segment, verified, began_ms, ended_ms, _] =
+            fields.map(u64::from_le_bytes);
+        let bookmark = Self {
+            segment,
+            last_segment,
+            bytes: verified,
+            began_ms,
+            ended_ms,
+        };
+        (bookmark.encode(seed) == bytes).then_some(bookmark)
+    }
+}
+
+/// What the worker remembers between two stretches.
+#[derive(Debug, Default)]
+pub(crate) struct Cursor {
+    ordinal: u32,
+    /// The entries of the bookmark's segment from there on.
+    entries: VecDeque<(u32, BlobName)>,
+    saved: Option<Instant>,
+}
+
+fn bookmark(inner: &Inner) -> MutexGuard<'_, Bookmark> {
+    inner.scrubbed.lock().expect("no panic under this lock")
+}
+
+fn path(inner: &Inner) -> String {
+    format!("{}/{NAME}", inner.directory)
+}
+
+/// Reads the bookmark, if there is a sound one.
+pub(crate) async fn load(inner: &Inner) {
+    if let Ok(file) = inner
+        .env
+        .disk()
+        .open(&path(inner), OpenMode::Existing)
+        .await
+        && let Ok(bytes) = file.read_at(0, FILE_BYTES).await
+    {
+        *bookmark(inner) = Bookmark::decode(&bytes, inner.superblock.store().0).unwrap_or_default();
+    }
+}
+
+async fn save(inner: &Inner) -> Result<(), DiskError> {
+    let bytes = bookmark(inner).encode(inner.superblock.store().0);
+    let file = inner
+        .env
+        .disk()
+        .open(&path(inner), OpenMode::Create)
+        .await?;
+    file.write_at(0, vec![bytes.into()]).await
+}
+
+/// The next live entry of the pass. A segment whose names cannot be read now is left to the next pass.
+async fn next(inner: &Inner, cursor: &mut Cursor) -> Option<(u64, u32, BlobName)> {
+    loop {
+        let at = *bookmark(inner);
+        while let Some((ordinal, name)) = cursor.entries.pop_front() {
+            cursor.ordinal = ordinal + 1;
+            if inner.extents.is_live(at.segment, ordinal) {
+                return Some((at.segment, ordinal, name));
+            }
+        }
+        let found = inner.extents.next_segment(at.segment);
+        let (mut segment, entries) = found.filter(|(number, _)| *number <= at.last_segment)?;
+        if segment != at.segment {
+            cursor.ordinal = 0;
+        }
+        if cursor.ordinal < word(entries) {
+            let mut live = inner.index.live_entries(segment).await.unwrap_or_default();
+            live.retain(|(ordinal, _)| *ordinal >= cursor.ordinal);
+            cursor.entries = live.into();
+        }
+        if cursor.entries.is_empty() {
+            (segment, cursor.ordinal) = (segment + 1, 0);
+        }
+        bookmark(inner).segment = segment;
+    }
+}
+
+/// Verifies stored blobs until the budget is used, or the pass ends.
+pub(crate) async fn stretch(inner: &Inner, budget_bytes: u64) -> Result<ScrubReport, StoreError> {
+    let _phase = inner.env.phase(Phase::Scrub);
+    let mut worker = inner.worker.lock().await;
+    if let Some(stopped) = inner.journal.is_stopped() {
+        return Err(stopped.into());
+    }
+    let (cursor, mut report) = (&mut worker.scrub, ScrubReport::default());
+    if bookmark(inner).began_ms == 0 {
+        let mut bookmark = bookmark(inner);
+        bookmark.last_segment = inner.extents.progress().segment;
+        bookmark.began_ms = inner.env.wall().0.max(1);
+    }
+    while report.bytes < budget_bytes {
+        let Some((segment, ordinal, name)) = next(inner, cursor).await else {
+            *bookmark(inner) = Bookmark {
+                ended_ms: inner.env.wall().0.max(1),
+                ..Bookmark::default()
+            };
+            (*cursor, report.wrapped) = (Cursor::default(), true);
+            break;
+        };
+        let Some((_, place, meta)) = referenced(inner, segment, ordinal, name).await else {
+            continue;
+        };
+        report.bytes += meta.entry_bytes();
+        bookmark(inner).bytes += meta.entry_bytes();
+        match inner.extents.verify(place, &meta).await {
+            Ok(()) | Err(FetchError::Moved) => {}
+            // A sector that cannot be read is as bad as one that reads wrong.
+            Err(FetchError::Damaged | FetchError::Disk(_)) => {
+                lose(inner, &meta, Location::Extent(place)).await;
+                report.bad.push(name);
+            }
+        }
+    }
+    let now = inner.env.now();
+    if cursor.saved.is_none_or(|at| now.since(at) >= SAVE_PAUSE) {
+        cursor.saved = Some(now);
+        if let Err(error) = save(inner).await {
+            event!(inner.env, Info, "disk", "{error}");
+        }
+    }
+    Ok(report)
+}
+
+impl Store {
+    /// How far the periodic scrub has come.
+    #[must_use]
+    pub fn scrub_progress(&self) -> PeriodicScrub {
+        let (bookmark, (written, dead)) = (
+            *bookmark(&self.inner),
+            self.inner.extents.written_and_dead_bytes(),
+        );
+        let now = self.inner.env.wall();
+        let age = |at: u64| (at > 0).then(|| age_seconds(WallTime(at), now));
+        let mut progress = PeriodicScrub::default();
+        progress.ended_seconds_ago = age(bookmark.ended_ms);
+        progress.began_seconds_ago = age(bookmark.began_ms);
+        progress.done_bytes = bookmark.bytes;
+        progress.live_bytes = written.saturating_sub(dead);
+        progress
+    }
+}
+
+/// A time that lies ahead was read from a wrong clock, and must not put off the next pass for ever.
+fn age_seconds(at: WallTime, now: WallTime) -> u64 {
+    now.0.abs_diff(at.0) / 1000
+}

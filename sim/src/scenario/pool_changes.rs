@@ -1,0 +1,75 @@
+//! An operator drains a data pool beside the workload, removes it if it is empty by then, and adds it again.
+//!
+//! Invariant: drawn only where no disk is damaged, since data that moves onto one would not be counted
+//! among what it may lose.
+
+use std::time::Duration;
+
+use hedgerow_env::Random;
+use hedgerow_protocol::{AdminReply, AdminRequest, PoolChange, PoolSettings};
+
+use super::cluster::pool_directory;
+use super::console::Console;
+use super::operators::{OperatorAction, OperatorOp};
+use super::plan::Plan;
+use super::script::Script;
+use super::survival::Survival;
+use super::upgrades::Release;
+use crate::world::{DiskIndex, NodeIndex};
+
+const DRAIN_MS_MAX: u64 = 10_000;
+const PAUSE: Duration = Duration::from_millis(500);
+/// For so long the cluster goes on without a pool that was removed.
+const ABSENCE: Duration = Duration::from_secs(3);
+
+/// Call it when all faults are drawn.
+pub(super) fn draw(random: &mut Random, plan: &mut Plan) {
+    let is_quiet = plan.losses.is_empty()
+        && plan.mix_up.is_none()
+        && plan.restoration.is_none()
+        && plan.abandonment.is_none()
+        && plan.release == Release::Newest;
+    if plan.pools < 2 || !is_quiet {
+        return;
+    }
+    if !(Survival::of(&Script::from(plan.clone())).damaged()).is_empty() {
+        return;
+    }
+    let end_ns = u64::try_from(plan.safety.as_nanos()).expect("a run is short");
+    let mut below = |count: u16| u16::try_from(random.below(count.into())).expect("fewer");
+    let node = NodeIndex(below(plan.founders()));
+    let disk = DiskIndex(1 + below(plan.pools - 1));
+    let at_ns = random.below(end_ns / 2);
+    let until_ns = end_ns.min(at_ns + 1_000_000 * (2_000 + random.below(DRAIN_MS_MAX)));
+    let deed = OperatorOp::DrainPool {
+        node,
+        disk,
+        until_ns,
+    };
+    plan.operators.push(OperatorAction { at_ns, deed });
+    plan.operators.sort_by_key(|action| action.at_ns);
+}
+
+/// Ends with the pool in service again. `node` is the node's name or id.
+pub(super) async fn perform(console: &Console, node: &str, disk: DiskIndex, until_ns: u64) {
+    let world = console.cluster().world();
+    let ask = |change| {
+        console.request(AdminRequest::ChangePool {
+            node: node.to_owned(),
+            directory: pool_directory(disk),
+            change,
+        })
+    };
+    for change in [PoolChange::Drain, PoolChange::Remove] {
+        while world.now_ns() < until_ns && ask(change.clone()).await != Some(AdminReply::Done) {
+            world.sleep(PAUSE).await;
+        }
+    }
+    world.sleep(ABSENCE).await;
+    let add = PoolChange::Add(PoolSettings::default());
+    for change in [add, PoolChange::CancelDrain] {
+        while ask(change.clone()).await != Some(AdminReply::Done) {
+            world.sleep(PAUSE).await;
+        }
+    }
+}
