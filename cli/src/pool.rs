@@ -140,13 +140,10 @@ async fn list(session: &Session, node: Option<&str>) -> anyhow::Result<()> {
 
 /// What a draining pool still holds.
 fn left(pool: &Pool) -> String {
-    match (pool.containers, pool.blocked_containers) {
-        (None, _) => "not every shard tells what is left".into(),
-        (Some(0), _) => "drained".into(),
-        (Some(left), Some(blocked @ 1..)) => format!(
-            "containers left: {left}, of which {blocked} cannot move until a pool or node is added"
-        ),
-        (Some(left), _) => format!("containers left: {left}"),
+    match pool.containers {
+        None => "not every shard tells what is left".into(),
+        Some(0) => "drained".into(),
+        Some(left) => format!("draining, containers left: {left}"),
     }
 }
 
@@ -173,9 +170,10 @@ impl Named {
 
     async fn follow_drain(&self, session: &Session) -> anyhow::Result<()> {
         let (node, directory) = (&self.node, &self.directory);
-        let on_progress = |pool: &Pool| {
+        let on_progress = |left: u64, obstacle: Option<&str>| {
             if !session.options.json {
-                let line = format!("draining {directory} of {node}: {}", left(pool));
+                let mut line = format!("draining {directory} of {node}, containers left: {left}");
+                line.extend(obstacle.map(|why| format!("; some copies cannot move: {why}")));
                 say!("{}", printable(&line));
             }
         };

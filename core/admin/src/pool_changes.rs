@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hedgerow_protocol::{AdminReply, AdminRequest, PoolChange};
 
-use crate::{AdminClient, AdminError, ErrorCode, Pool, PoolState};
+use crate::{AdminClient, AdminError, ClusterStatus, ErrorCode, Pool, PoolState};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A wait for a drain outlasts an election, or the restart of a node.
@@ -38,10 +38,14 @@ impl AdminClient {
     /// # Errors
     /// As [`AdminClient::node`].
     pub async fn pools_of(&self, node: &str) -> Result<Vec<Pool>, AdminError> {
+        Ok(self.status_with_pools_of(node).await?.pools)
+    }
+
+    async fn status_with_pools_of(&self, node: &str) -> Result<ClusterStatus, AdminError> {
         let name = self.node(node).await?.name;
-        let mut pools = self.status().await?.pools;
-        pools.retain(|pool| pool.node == name);
-        Ok(pools)
+        let mut status = self.status().await?;
+        status.pools.retain(|pool| pool.node == name);
+        Ok(status)
     }
 
     /// The pool in `directory` of a node.
@@ -49,20 +53,31 @@ impl AdminClient {
     /// # Errors
     /// [`ErrorCode::NotFound`], or no answer, also from that node.
     pub async fn pool(&self, node: &str, directory: &str) -> Result<Pool, AdminError> {
-        let pools = self.pools_of(node).await?;
+        Ok(self.pool_and_obstacle(node, directory).await?.0)
+    }
+
+    /// With why some copies cannot move, if there are such.
+    async fn pool_and_obstacle(
+        &self,
+        node: &str,
+        directory: &str,
+    ) -> Result<(Pool, Option<String>), AdminError> {
+        let status = self.status_with_pools_of(node).await?;
+        let mut disks = status.disk_health.into_iter().flatten();
+        let obstacle = disks.find_map(|disk| disk.copies.blocked_reason);
+        let pools = status.pools;
         if pools.iter().any(|pool| pool.state == PoolState::Unknown) {
             let text = format!("{node} does not report its pools");
             return Err(AdminError::new(ErrorCode::Unavailable, text));
         }
-        let mut pools = pools.into_iter();
-        pools.find(|pool| pool.label() == directory).ok_or_else(|| {
-            let text = format!("{node} has no pool {directory:?}");
-            AdminError::new(ErrorCode::NotFound, text)
-        })
+        let pool = pools.into_iter().find(|pool| pool.label() == directory);
+        let text = format!("{node} has no pool {directory:?}");
+        let pool = pool.ok_or_else(|| AdminError::new(ErrorCode::NotFound, text))?;
+        Ok((pool, obstacle))
     }
 
-    /// Waits until a pool that is draining is empty, and calls `on_progress` whenever fewer or more of
-    /// its containers are left.
+    /// Waits until a pool that is draining is empty, and calls `on_progress` whenever that changes: with
+    /// the containers that are left, and why some copies cannot move.
     ///
     /// # Errors
     /// The drain was undone, or nobody answered for a minute. The drain goes on in that case.
@@ -70,13 +85,13 @@ impl AdminClient {
         &self,
         node: &str,
         directory: &str,
-        mut on_progress: impl FnMut(&Pool),
+        mut on_progress: impl FnMut(u64, Option<&str>),
     ) -> Result<Pool, AdminError> {
         let is_transient = |code| matches!(code, ErrorCode::Unavailable | ErrorCode::Unreachable);
         let (mut heard, mut shown) = (self.env.now(), None);
         loop {
-            match self.pool(node, directory).await {
-                Ok(pool) if pool.state == PoolState::Failed || !pool.draining => {
+            match self.pool_and_obstacle(node, directory).await {
+                Ok((pool, _)) if pool.state == PoolState::Failed || !pool.draining => {
                     let why = match &pool.reason {
                         Some(reason) => format!("has failed, and is rebuilt instead: {reason}"),
                         None => "is no longer draining".into(),
@@ -84,13 +99,14 @@ impl AdminClient {
                     let text = format!("pool {directory} of {node} {why}");
                     return Err(AdminError::new(ErrorCode::Refused, text));
                 }
-                Ok(pool) if pool.containers == Some(0) => return Ok(pool),
-                Ok(pool) => {
+                Ok((pool, _)) if pool.containers == Some(0) => return Ok(pool),
+                Ok((pool, obstacle)) => {
                     heard = self.env.now();
-                    let left = pool.containers.zip(pool.blocked_containers);
-                    if left.is_some() && std::mem::replace(&mut shown, left) != left {
-                        on_progress(&pool);
+                    let now = pool.containers.map(|left| (left, obstacle));
+                    if let Some((left, obstacle)) = now.as_ref().filter(|_| now != shown) {
+                        on_progress(*left, obstacle.as_deref());
                     }
+                    shown = now;
                 }
                 Err(error) => {
                     if !is_transient(error.code) || self.env.now().since(heard) >= SILENCE_MAX {

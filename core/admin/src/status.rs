@@ -194,8 +194,6 @@ pub struct Pool {
     pub system: bool,
     /// The containers that have a copy in it; `null` unless every shard has reported.
     pub containers: Option<u64>,
-    /// Those of them in which no other pool can take its place.
-    pub blocked_containers: Option<u64>,
 }
 
 impl Pool {
@@ -227,7 +225,6 @@ impl Pool {
                 || record.is_some_and(StoreRecord::is_draining),
             system: record.is_some_and(|record| record.system),
             containers: None,
-            blocked_containers: None,
         }
     }
 
@@ -253,7 +250,6 @@ impl Pool {
             draining: node.state == NodeState::Draining || record.is_draining(),
             system: record.system,
             containers: None,
-            blocked_containers: None,
         }
     }
 
@@ -381,7 +377,6 @@ impl From<HealthReport> for ClusterStatus {
             for pool in &mut status.pools {
                 let own = pool.id.as_ref().and_then(|id| holdings.get(id));
                 pool.containers = Some(own.map_or(0, |own| own.containers));
-                pool.blocked_containers = Some(own.map_or(0, |own| own.blocked_containers));
             }
             let disks = report.disks.iter().map(|(disk, name)| NamedDiskHealth {
                 name: name.clone(),

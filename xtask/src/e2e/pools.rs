@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::cluster::{Node, ask_node, free_ports, wait_until, whole};
+use super::cluster::{Node, ask_node, free_ports, wait_until};
 use super::step;
 use crate::run::Background;
 
@@ -119,7 +119,11 @@ impl Site<'_> {
     }
 
     fn await_health(&self) -> anyhow::Result<()> {
-        let is_healthy = |status: &Value| whole(status, 3).filter(|()| status["health"] == "ok");
+        // The writer always has some copies in flight.
+        let is_healthy = |status: &Value| {
+            let is_formed = status["nodes"].as_array()?.len() == self.nodes.len();
+            (is_formed && status["health"] == "ok").then_some(())
+        };
         wait_until(TIMEOUT, || self.ask("status"), is_healthy)
     }
 

@@ -112,7 +112,7 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "state": "ok", "reason": null, "holds_data": true, "capacity_bytes": 1000,
         "used_bytes": 100, "available_bytes": 700, "used_percent": 12, "file_system_bytes": 1000,
         "suspect": null, "flash": null, "space": null, "scrub": null, "draining": false,
-        "system": true, "containers": null, "blocked_containers": null,
+        "system": true, "containers": null,
     });
     assert_eq!(status["pools"].take()[0], pool);
     let members = ["n1", "n2", "0000000000000009"];
@@ -123,7 +123,8 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "health": "ok", "warnings": [], "capacity_bytes": 3000, "used_bytes": 300,
         "savings": null,
         "available_bytes": 2100, "used_percent": 12,
-        "misplaced_bytes": null, "disk_health": null, "activities": [], "catching_up": [], "alerts": [],
+        "misplaced_bytes": null, "disk_health": null, "activities": [], "alerts": [],
+        "catching_up": [],
     });
     assert_eq!(status, rest);
 }

@@ -81,12 +81,16 @@ async fn a_pool_is_added_drained_and_removed_beside_its_data() {
         change(directory, PoolChange::Drain).await.unwrap();
     }
     cluster.env.sleep(A_WHILE).await;
-    assert!(admin.pool("n2", "pool-1").await.unwrap().blocked_containers > Some(0));
+    let mut obstacle = String::new();
+    let note = |_, why: Option<&str>| obstacle.extend(why);
+    let waiting = admin.wait_until_pool_drained("n2", "pool-1", note);
+    assert!(cluster.env.timeout(A_WHILE, waiting).await.is_err());
+    assert!(obstacle.contains("2 are up and not draining"), "{obstacle}");
     let refusal = change("pool-1", PoolChange::Remove).await.unwrap_err();
     assert!(refusal.to_string().contains("still has"), "{refusal}");
     change("new", PoolChange::CancelDrain).await.unwrap();
     for directory in ["pool-0", "pool-1"] {
-        let drained = admin.wait_until_pool_drained("n2", directory, |_| {});
+        let drained = admin.wait_until_pool_drained("n2", directory, |_, _| {});
         let drained = cluster.env.timeout(4 * A_WHILE, drained).await;
         drained.unwrap().unwrap();
     }

@@ -183,11 +183,13 @@ impl StateHandle {
                     .await?
             }
         };
-        if self.store.is_due() && !self.is_committing.swap(true, Ordering::AcqRel) {
+        let is_due = self.store.is_due() || self.store.is_crowded();
+        if is_due && !self.is_committing.swap(true, Ordering::AcqRel) {
             let state = self.clone();
             self.env.spawn("pages-commit", async move {
                 // A failure stays in the store, where the next entry meets it.
-                state.blocking(StateStore::commit_if_due).await.ok();
+                let commit = |store: &StateStore| store.commit_if_due().map(|()| store.make_room());
+                state.blocking(commit).await.ok();
                 state.is_committing.store(false, Ordering::Release);
             });
         }

@@ -146,14 +146,23 @@ impl Grant {
     /// What is left for the rows of all replicas.
     pub(super) fn rows_room(&self) -> usize {
         let used = self.memory.rows_bytes.load(Ordering::Relaxed);
-        let most = self.memory.rows_bytes_max;
-        let grown = self.memory.grown_bytes.load(Ordering::Relaxed);
-        (most - grown.min(most / 4 * 3)).saturating_sub(used)
+        self.rows_bytes_max().saturating_sub(used)
     }
 
-    /// The state with the most rows in memory, if the node has no room for more.
+    fn rows_bytes_max(&self) -> usize {
+        let most = self.memory.rows_bytes_max;
+        let grown = self.memory.grown_bytes.load(Ordering::Relaxed);
+        most - grown.min(most / 4 * 3)
+    }
+
+    /// Whether rows should be written to their tables now, while entries have room to go on beside that.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.rows_room() <= self.rows_bytes_max() / 3
+    }
+
+    /// The state with the most rows in memory, if that is crowded.
     pub(super) fn victim(&self) -> Option<Arc<StateStore>> {
-        if self.rows_room() > 0 {
+        if !self.is_crowded() {
             return None;
         }
         let stores = self.memory.stores().clone();

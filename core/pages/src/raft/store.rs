@@ -497,7 +497,11 @@ impl StateStore {
         }
     }
 
-    /// If the rows of the node's replicas fill their memory, writes those of the largest to its table.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.grant().is_some_and(Grant::is_crowded)
+    }
+
+    /// If the rows of the node's replicas crowd their memory, writes those of the largest to its table.
     pub(crate) fn make_room(&self) {
         if let Some(victim) = self.grant().and_then(Grant::victim) {
             // A failure stops that replica, and frees its rows all the same.
@@ -507,8 +511,7 @@ impl StateStore {
 
     fn evict_rows(&self) -> Result<(), StateError> {
         let committing = self.committing();
-        let is_full = self.grant().is_some_and(|grant| grant.rows_room() == 0);
-        if !is_full || self.is_closed() {
+        if !self.is_crowded() || self.is_closed() {
             return Ok(());
         }
         let is_committed = self.write(|now| {
