@@ -240,6 +240,28 @@ step("a file is uploaded to a folder, stays text, and is downloaded and deleted"
   assert.equal((await (await api("GET", `/buckets/${BUCKET}`)).json()).objects, 1);
 });
 
+step("a pool is drained and takes data again, and a mistyped drive is refused", async () => {
+  await visit("nodes/node-2", "node-2");
+  const pools = page.getByRole("table", { name: "Storage pools" });
+  const choose = async (/** @type {string} */ entry) => {
+    await pools.getByRole("button", { name: /^Actions on/ }).click();
+    await pools.getByRole("button", { name: entry, exact: true }).click();
+  };
+  await choose("Drain");
+  await dialog.getByRole("button", { name: "Drain", exact: true }).click();
+  await pools.getByText(/^Drain(ing|ed)$/).waitFor();
+  await choose("Stop draining");
+  await pools.getByText("OK", { exact: true }).waitFor();
+  await button("Add pool").click();
+  await dialog.getByLabel("Directory", { exact: true }).fill("mistyped");
+  await dialog.getByLabel("Capacity", { exact: true }).fill("100");
+  await dialog.getByRole("button", { name: "Add pool" }).click();
+  await dialog.getByText(/mount the drive there/).waitFor();
+  // The browser logs each refusal.
+  assert.match(problems.pop() ?? "", /422/);
+  await keyboard.press("Escape");
+});
+
 step("no page or dialog is wider than a phone", async () => {
   await page.setViewportSize({ width: 360, height: 740 });
   for (const [route, heading] of PAGES) {

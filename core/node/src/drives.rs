@@ -21,7 +21,9 @@ use crate::stores::{Listed, Stores};
 
 /// For a store to close, and for its files to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
-const CLOSE_POLL: Duration = Duration::from_millis(50);
+/// For a node that is starting to serve.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_millis(50);
 /// Peers that judge a returning store at once; the others do when they meet this node next.
 const JUDGES_MAX: usize = 16;
 
@@ -83,10 +85,7 @@ impl Drives {
     ) -> Result<(), String> {
         let this = Arc::clone(self);
         let changing = async move {
-            let serves = this.turn.lock().await;
-            if !*serves {
-                return Err("the node is starting".into());
-            }
+            let _turn = this.take_turn().await?;
             match change {
                 PoolChange::Add(settings) => this.add(&directory, &settings).await,
                 PoolChange::Drain => this.stores.set_draining(&directory, true).await,
@@ -96,6 +95,22 @@ impl Drives {
             }
         };
         self.env.to_the_end("change-pool", changing).await
+    }
+
+    /// A node that has just started reports its pools a moment before it serves.
+    async fn take_turn(&self) -> Result<tokio::sync::MutexGuard<'_, bool>, String> {
+        let deadline = self.env.now() + START_TIMEOUT;
+        loop {
+            let serves = self.turn.lock().await;
+            if *serves {
+                return Ok(serves);
+            }
+            drop(serves);
+            if self.env.now() >= deadline {
+                return Err("the node is starting".into());
+            }
+            self.env.sleep(POLL).await;
+        }
     }
 
     async fn add(&self, directory: &str, settings: &PoolSettings) -> Result<(), String> {
@@ -201,7 +216,7 @@ impl Drives {
             if self.env.now() >= deadline {
                 return true;
             }
-            self.env.sleep(CLOSE_POLL).await;
+            self.env.sleep(POLL).await;
         }
         false
     }

@@ -241,10 +241,14 @@ impl Cluster {
 
     /// The answer of `hedgerow ARGUMENTS --json`.
     pub(super) fn ask(&self, arguments: &[&str]) -> anyhow::Result<Value> {
+        self.ask_within(arguments, COMMAND_TIMEOUT)
+    }
+
+    pub(super) fn ask_within(&self, arguments: &[&str], limit: Duration) -> anyhow::Result<Value> {
         let mut command = self.hedgerow();
         command.args(arguments).args(["--json", "--connect"]);
         command.arg(format!("127.0.0.1:{}", self.ports.rpc[0]));
-        let text = self.folder.run(&mut command)?;
+        let text = self.folder.run_within(&mut command, limit)?;
         serde_json::from_str(&text).context(text)
     }
 

@@ -93,7 +93,16 @@ impl Folder {
 
     /// Runs a short command that has to succeed, and returns its standard output.
     pub(super) fn run(&self, command: &mut Command) -> anyhow::Result<String> {
-        let output = self.spawn("command", command)?.finish(COMMAND_TIMEOUT);
+        self.run_within(command, COMMAND_TIMEOUT)
+    }
+
+    /// As [`Folder::run`], for a command that may take up to `limit`.
+    pub(super) fn run_within(
+        &self,
+        command: &mut Command,
+        limit: Duration,
+    ) -> anyhow::Result<String> {
+        let output = self.spawn("command", command)?.finish(limit);
         output.with_context(|| typed(command))
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use serde::Serialize;
 
-use super::cluster::{Cluster, DISK, NODES};
+use super::cluster::{Cluster, DISK};
 use super::counters::{Group, cpu_s};
 use super::figures::{Spread, number};
 use super::fio::{self, Disk};
@@ -35,6 +35,8 @@ const ROWS_PER_OBJECT: u64 = 5;
 const ROW_BYTES: u64 = 512;
 /// Requests that take milliseconds are repeated so often in each round.
 const REPEATS: usize = 5;
+/// Millions of rows take minutes.
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The time in which the nodes must fall quiet after a deletion.
 const QUIET: Duration = Duration::from_secs(3);
 
@@ -42,8 +44,9 @@ const QUIET: Duration = Duration::from_secs(3);
 pub(super) struct Scale {
     pub(super) sizes: [Size; 2],
     /// Of the largest shard, at the larger size.
-    pub(super) split_s: f64,
-    pub(super) longest_write_during_split_s: f64,
+    /// Null if it failed.
+    pub(super) split_s: Option<f64>,
+    pub(super) longest_write_during_split_s: Option<f64>,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -90,8 +93,9 @@ impl Scale {
         row("metadata, % of 4 KiB (aim: under 3)", &|size| {
             size.metadata_bytes_per_row / SMALL_BYTES as f64 * 100.0
         });
-        rows.push(("a split, s".into(), number(self.split_s)));
-        let longest = number(self.longest_write_during_split_s);
+        let seconds = |time: Option<f64>| time.map_or("failed".into(), number);
+        rows.push(("a split, s".into(), seconds(self.split_s)));
+        let longest = seconds(self.longest_write_during_split_s);
         rows.push(("its longest write, s (aim: 0.5 at most)".into(), longest));
         rows
     }
@@ -116,7 +120,7 @@ struct Run<'a> {
 pub(super) fn run(
     cluster: &mut Cluster,
     options: &Options,
-    report: &Report,
+    report: &mut Report,
 ) -> anyhow::Result<Scale> {
     let small = options.rows().next_multiple_of(FILE_BLOCKS);
     // The last MiB holds the blocks that all others repeat, and is never overwritten.
@@ -141,7 +145,9 @@ pub(super) fn run(
         map_bytes: 0.0,
     };
     let sizes = [run.measure(small)?, run.measure(small * GROWTH)?];
-    let (split_s, longest_write_during_split_s) = run.split()?;
+    let split = run.split();
+    let split = split.map_err(|error| report.fail(format!("scale: the split: {error:#}")));
+    let (split_s, longest_write_during_split_s) = split.ok().unzip();
     Ok(Scale {
         sizes,
         split_s,
@@ -205,8 +211,8 @@ impl Run<'_> {
 
     fn metadata_bytes(&self) -> anyhow::Result<f64> {
         let status = self.cluster.ask(&["status"])?;
-        let bytes = status["space"]["metadata_bytes"].as_f64();
-        Ok(bytes.context("`status` has no size of the metadata")? / NODES as f64)
+        let bytes = status["pools"][0]["space"]["metadata_bytes"].as_f64();
+        bytes.context("`status` has no size of the metadata")
     }
 
     fn grow_map(&mut self, rows: u64) -> anyhow::Result<()> {
@@ -289,7 +295,8 @@ impl Run<'_> {
         let mut writer = self.cluster.folder.spawn("writer", &mut command)?;
         sleep(QUIET)?;
         let began = Instant::now();
-        self.cluster.ask(&["shard", "split", &shard])?;
+        self.cluster
+            .ask_within(&["shard", "split", &shard], SPLIT_TIMEOUT)?;
         let seconds = began.elapsed().as_secs_f64();
         sleep(QUIET)?;
         writer.running().context("the writer")?;

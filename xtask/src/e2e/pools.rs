@@ -68,8 +68,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("the writer has seen no error", || {
         writer.must_run()?;
         writer.kill()?;
-        site.fio(&["--verify_only", "--verify_header_seed=0"])?
-            .finish(TIMEOUT)
+        site.fio(&["--verify_only"])?.finish(TIMEOUT)
     })?;
     Ok(format!("{} pools", site.pools()?.len()))
 }
