@@ -58,6 +58,9 @@ pub(super) struct CloneGenerator {
     reverting: Option<u64>,
     /// A write that is handed out next.
     repeated: Option<Operation>,
+    /// How many clones and reverts have succeeded, the prepared ones included.
+    clones: u64,
+    reverts: u64,
 }
 
 fn any<T>(random: &mut Random, mut items: impl ExactSizeIterator<Item = T>) -> Option<T> {
@@ -75,6 +78,8 @@ impl CloneGenerator {
             is_changing: false,
             reverting: None,
             repeated: None,
+            clones: 0,
+            reverts: 0,
         }
     }
 
@@ -97,7 +102,13 @@ impl CloneGenerator {
             return DiskChange::Snapshot(self.hot(volume), new);
         };
         let (tags, has_room) = (snapshot.tags.clone(), self.volumes.len() < VOLUMES_MAX);
-        match random.below(16) {
+        // A test needs a clone and a revert under load, and a slow machine makes few changes.
+        let draw = match (self.clones, self.reverts) {
+            (..2, _) => 6,
+            (_, ..2) => 15,
+            _ => random.below(16),
+        };
+        match draw {
             0..5 if self.snapshots.len() < SNAPSHOTS_MAX => {
                 DiskChange::Snapshot(self.hot(volume), new)
             }
@@ -129,6 +140,7 @@ impl CloneGenerator {
             (DiskChange::Create(new, _), Completion::Ok(_)) => _ = self.volumes.insert(*new, *new),
             (DiskChange::Clone(span, ..), Completion::Ok(_)) => {
                 self.volumes.insert(volume_of(span), volume_of(span));
+                self.clones += 1;
             }
             (DiskChange::Snapshot(span, number), Completion::Ok(answer)) => {
                 let tags = answer.sequence()?.last()?.sequence()?.iter();
@@ -143,7 +155,10 @@ impl CloneGenerator {
                 let (disk, new) = (self.snapshots.get(number)?.disk, volume_of(span));
                 self.volumes.retain(|_, of| *of != disk);
                 match completion {
-                    Completion::Ok(_) => _ = self.volumes.insert(new, disk),
+                    Completion::Ok(_) => {
+                        self.volumes.insert(new, disk);
+                        self.reverts += 1;
+                    }
                     _ => self.forget(disk),
                 }
             }
@@ -227,6 +242,34 @@ mod tests {
     use super::super::block::{Request, answer, content};
     use super::*;
 
+    fn succeed(generator: &mut CloneGenerator, own: &Operation) {
+        let found = match DiskChange::of(own) {
+            Some(DiskChange::Snapshot(span, _)) => answer(span, &content(span, 2, 512), 512),
+            _ => own.argument.clone(),
+        };
+        generator.learn(own, &Completion::Ok(found));
+    }
+
+    #[test]
+    fn the_first_changes_under_load_are_a_clone_and_a_revert() {
+        for seed in 0..20 {
+            let mut random = Random::from_seed(seed);
+            let mut plan = BlockPlan::draw(&mut random, Some(512), 30);
+            plan.hot.truncate(1);
+            let mut generator = CloneGenerator::new(&plan);
+            for own in generator.prepare() {
+                succeed(&mut generator, &own);
+            }
+            let mut changes = Vec::new();
+            while changes.len() < 3 {
+                let own = generator.next(&mut random, 0);
+                changes.extend(DiskChange::of(&own).map(|_| own.function));
+                succeed(&mut generator, &own);
+            }
+            assert_eq!(changes, ["snapshot-read", "clone", "revert"]);
+        }
+    }
+
     #[test]
     fn every_change_is_drawn_and_no_volume_gets_a_tag_twice() {
         let mut random = Random::from_seed(3);
@@ -244,11 +287,7 @@ mod tests {
             }
             let change = DiskChange::of(&own);
             assert!(change.iter().all(|change| change.operation() == own));
-            let found = match change {
-                Some(DiskChange::Snapshot(span, _)) => answer(span, &content(span, 2, 512), 512),
-                _ => own.argument.clone(),
-            };
-            generator.learn(&own, &Completion::Ok(found));
+            succeed(&mut generator, &own);
         }
         assert_eq!(functions.len(), 3 + DiskChange::FUNCTIONS.len());
         assert!((2..=VOLUMES_MAX).contains(&generator.finale().len()));
