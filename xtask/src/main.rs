@@ -16,6 +16,7 @@ mod namespace;
 mod nfs;
 mod repository;
 mod run;
+mod seaweedfs;
 mod shrinking;
 mod tidy;
 mod trained;

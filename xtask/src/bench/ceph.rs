@@ -19,7 +19,7 @@ use super::options::AwaitFlush;
 use super::process::{COMMAND_TIMEOUT, Folder, Process, wait_for};
 use super::rounds::{Plan, System};
 use super::s3::Gateway;
-use super::workload::{Protocol, Workload};
+use super::workload::{MANY_BYTES, MANY_DISKS, Protocol, Reach, WIDE_BYTES, Workload};
 use crate::e2e::cluster::free_ports;
 
 pub(super) const OSDS: u64 = 3;
@@ -46,14 +46,22 @@ pub(super) struct Ceph {
 impl Ceph {
     /// The image, the objects, and room for RocksDB.
     pub(super) fn osd_bytes(plan: &Plan) -> u64 {
-        plan.size_bytes / 4 * 5 + (3 << 30)
+        plan.size_bytes / 4 * 5 + plan.thin_bytes() / 4 + (3 << 30)
     }
 
     /// Starts the cluster, and fills what the plan's protocols are compared with.
     pub(super) fn start(parent: &Path, plan: &Plan) -> anyhow::Result<Ceph> {
         let (mut ceph, gateway_port) = Ceph::start_empty(parent, Ceph::osd_bytes(plan))?;
         if plan.has_blocks() {
-            ceph.fill_image(plan.size_bytes)?;
+            ceph.create_pool(plan.size_bytes)?;
+            image().prepare(&ceph.folder, plan)?;
+        }
+        if plan.has(Reach::Wide) {
+            ceph.create_image("wide", WIDE_BYTES)?;
+        }
+        if plan.has(Reach::Many) {
+            (0..MANY_DISKS)
+                .try_for_each(|one| ceph.create_image(&format!("many-{one}"), MANY_BYTES))?;
         }
         if plan.protocols.contains(&Protocol::S3) {
             ceph.start_gateway(gateway_port)?;
@@ -64,7 +72,8 @@ impl Ceph {
     /// Starts a cluster that has only a full image.
     pub(super) fn with_image(parent: &Path, osd_bytes: u64, bytes: u64) -> anyhow::Result<Ceph> {
         let (ceph, _) = Ceph::start_empty(parent, osd_bytes)?;
-        ceph.fill_image(bytes)?;
+        ceph.create_pool(bytes)?;
+        image().fill(&ceph.folder, bytes)?;
         Ok(ceph)
     }
 
@@ -82,13 +91,38 @@ impl Ceph {
         Ok((ceph, ports[1]))
     }
 
-    fn fill_image(&self, bytes: u64) -> anyhow::Result<()> {
-        let mebibytes = bytes >> 20;
+    /// With an image of `bytes`.
+    fn create_pool(&self, bytes: u64) -> anyhow::Result<()> {
         self.tool("ceph osd pool create rbd 32 32")?;
+        self.create_image("bench", bytes)
+    }
+
+    fn create_image(&self, name: &str, bytes: u64) -> anyhow::Result<()> {
+        let size = bytes >> 20;
         self.tool(&format!(
-            "rbd create rbd/bench --size {mebibytes} --image-feature layering"
+            "rbd create rbd/{name} --size {size} --image-feature layering"
         ))?;
-        image().fill(&self.folder, bytes)
+        Ok(())
+    }
+
+    /// Whether the OSDs keep what they read. Without that they also forget what they have.
+    fn cache_reads(&self, is_on: bool) -> anyhow::Result<()> {
+        for osd in 0..self.daemons.len() - 1 {
+            configure(
+                &self.socket(osd),
+                "bluestore_default_buffered_read",
+                is_on.into(),
+            )?;
+            if !is_on {
+                self.tool(&format!("ceph tell osd.{osd} cache drop"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The directory's own path may be too long for a socket's address.
+    fn socket(&self, osd: usize) -> String {
+        format!("/proc/{}/cwd/osd.{osd}.asok", self.daemons[osd + 1].pid())
     }
 
     /// Such as `16.2.15`.
@@ -183,9 +217,8 @@ impl Ceph {
         if self.profile != Some(name) {
             let profile = PROFILES.iter().find(|profile| profile.0 == name);
             let (_, values) = profile.context("an unknown profile")?;
-            for (osd, process) in self.daemons[1..].iter().enumerate() {
-                // The directory's own path may be too long for a socket's address.
-                let socket = format!("/proc/{}/cwd/osd.{osd}.asok", process.pid());
+            for osd in 0..self.daemons.len() - 1 {
+                let socket = self.socket(osd);
                 for (setting, value) in PROFILE_SETTINGS.into_iter().zip(values) {
                     configure(&socket, setting, *value).with_context(|| format!("osd.{osd}"))?;
                 }
@@ -199,8 +232,9 @@ impl Ceph {
 impl System for Ceph {
     fn targets(&self, plan: &Plan, workload: Workload) -> Vec<Target> {
         let protocols = [
-            plan.has_blocks().then_some(Protocol::Rbd),
-            self.radosgw.is_some().then_some(Protocol::S3),
+            (plan.has(workload.reach) || plan.has_blocks() && workload.is_plain())
+                .then_some(Protocol::Rbd),
+            (self.radosgw.is_some() && workload.is_plain()).then_some(Protocol::S3),
         ];
         let profiles = match workload.writes() {
             true => PROFILES.map(|(name, _)| Some(name)).to_vec(),
@@ -227,13 +261,14 @@ impl System for Ceph {
         if let Some(profile) = target.profile {
             self.use_profile(profile)?;
         }
+        self.cache_reads(workload.reach != Reach::Cold)?;
         let mut daemons = self.daemons()?;
         let client = match (target.protocol, &self.radosgw) {
             (Protocol::S3, Some((_, gateway))) => gateway.client(workload, plan.seconds),
             _ => {
                 // RBD is not charged for an idle radosgw.
                 daemons.truncate(self.daemons.len());
-                image().client(workload, plan.size_bytes, plan.seconds)
+                images(workload.reach).client(workload, plan.size_bytes, plan.seconds)
             }
         };
         measure(
@@ -279,8 +314,18 @@ fn command(line: &str) -> Command {
 }
 
 pub(super) fn image() -> Disk {
-    let image = ["--clientname=admin", "--pool=rbd", "--rbdname=bench"];
-    let mut disk = Disk::new(&[&["--ioengine=rbd"], &image[..]].concat());
+    images(Reach::Plain)
+}
+
+fn images(reach: Reach) -> Disk {
+    let pool = ["--ioengine=rbd", "--clientname=admin", "--pool=rbd"];
+    let mut disk = match reach {
+        Reach::Plain | Reach::Cold => Disk::new(&[&pool[..], &["--rbdname=bench"]].concat()),
+        Reach::Wide => Disk::new(&[&pool[..], &["--rbdname=wide"]].concat()),
+        Reach::Many => {
+            Disk::new(&pool).several((0..MANY_DISKS).map(|one| format!("--rbdname=many-{one}")))
+        }
+    };
     disk.environment = &ENVIRONMENT;
     disk
 }

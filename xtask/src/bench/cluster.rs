@@ -14,7 +14,7 @@ use super::options::Scenario;
 use super::process::{COMMAND_TIMEOUT, Folder, Process, sleep, wait_for};
 use super::rounds::{Plan, System};
 use super::s3::Gateway;
-use super::workload::{Protocol, Workload};
+use super::workload::{MANY_BYTES, MANY_DISKS, Protocol, Reach, WIDE_BYTES, Workload};
 use crate::ci::packages::QEMU_DRIVERS;
 use crate::e2e::cluster::{free_ports, whole};
 
@@ -27,6 +27,8 @@ const KEY_FILE: &str = "master.keys";
 const BRIDGE_SOCKET: &str = "/proc/self/cwd/bridge.sock";
 /// qemu's NBD server handles no more requests of one connection at a time.
 const BRIDGE_DEPTH: u32 = 16;
+/// Long enough to write to nearly every container of the thin disks.
+const WARM_UP_S: u64 = 4;
 
 /// A binary and its settings.
 #[derive(Debug, Clone)]
@@ -70,6 +72,8 @@ pub(super) struct Cluster {
     /// `qemu-nbd`, which serves the iSCSI disk to fio. Its session also keeps the disk attached
     /// between runs, as a host would.
     bridge: Option<Process>,
+    /// Keeps the wide disk attached.
+    holder: Option<Process>,
     nodes: Vec<Process>,
     pub(super) folder: Folder,
     build: Build,
@@ -89,6 +93,7 @@ impl Cluster {
         let ports = free_ports(NODES + 4)?;
         let mut cluster = Cluster {
             bridge: None,
+            holder: None,
             nodes: Vec::new(),
             folder: Folder::create(parent.join(build.name.replace(' ', "-")))?,
             build: build.clone(),
@@ -154,15 +159,53 @@ impl Cluster {
     /// Waits for the cluster, creates the empty disk and attaches it.
     pub(super) fn create_disk(&mut self, bytes: u64) -> anyhow::Result<()> {
         self.await_health()?;
-        let size = format!("{}MiB", bytes >> 20);
-        self.ask(
-            &[
-                vec!["disk", "create", DISK, &size],
-                self.build.policy_flags(),
-            ]
-            .concat(),
-        )?;
+        self.create(DISK, bytes)?;
         self.attach()
+    }
+
+    fn create(&self, name: &str, bytes: u64) -> anyhow::Result<()> {
+        let size = format!("{}MiB", bytes >> 20);
+        let arguments = [
+            vec!["disk", "create", name, &size],
+            self.build.policy_flags(),
+        ];
+        self.ask(&arguments.concat()).map(drop)
+    }
+
+    /// Creates the thin disks, and has their containers placed.
+    fn create_thin_disks(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        if plan.has(Reach::Wide) {
+            self.create("wide", WIDE_BYTES)?;
+            let mut holder = Command::new("qemu-io");
+            holder.args([
+                "-f",
+                "raw",
+                "-c",
+                "sleep 2000000000",
+                &self.nbd_url_of("wide"),
+            ]);
+            self.holder = Some(self.folder.spawn("holder", &mut holder)?);
+        }
+        if plan.has(Reach::Many) {
+            (0..MANY_DISKS).try_for_each(|one| self.create(&format!("many-{one}"), MANY_BYTES))?;
+        }
+        for reach in [Reach::Wide, Reach::Many]
+            .into_iter()
+            .filter(|one| plan.has(*one))
+        {
+            let writes = Workload::SMALL_WRITES.with(reach);
+            (self.folder).run(&mut self.nbd(reach).client(writes, 0, WARM_UP_S).command)?;
+        }
+        Ok(())
+    }
+
+    fn nbd(&self, reach: Reach) -> Disk {
+        let uri = |one| format!("--uri={}", self.nbd_url_of(&format!("many-{one}")));
+        match reach {
+            Reach::Plain | Reach::Cold => Disk::nbd(&self.nbd_url()),
+            Reach::Wide => Disk::nbd(&self.nbd_url_of("wide")),
+            Reach::Many => Disk::new(&["--ioengine=nbd"]).several((0..MANY_DISKS).map(uri)),
+        }
     }
 
     pub(super) fn attach(&mut self) -> anyhow::Result<()> {
@@ -190,7 +233,8 @@ impl Cluster {
     pub(super) fn prepare(&mut self, plan: &Plan) -> anyhow::Result<()> {
         self.create_disk(plan.size_bytes)?;
         if plan.has_blocks() {
-            Disk::nbd(&self.nbd_url()).fill(&self.folder, plan.size_bytes)?;
+            self.nbd(Reach::Plain).prepare(&self.folder, plan)?;
+            self.create_thin_disks(plan)?;
         }
         if plan.protocols.contains(&Protocol::S3) {
             let gateway = self.gateway()?;
@@ -262,7 +306,7 @@ impl Cluster {
 }
 
 impl System for Cluster {
-    fn targets(&self, plan: &Plan, _: Workload) -> Vec<Target> {
+    fn targets(&self, plan: &Plan, workload: Workload) -> Vec<Target> {
         let target = |&protocol: &Protocol| Target {
             system: self.build.name.clone(),
             role: self.build.role,
@@ -272,9 +316,10 @@ impl System for Cluster {
         let protocols = plan.protocols.iter();
         // The bucket has no services, and all of its objects are equal.
         let served = protocols.filter(|protocol| match protocol {
+            Protocol::Nbd => true,
             Protocol::Proxy => false,
-            Protocol::S3 => self.build.with.is_none(),
-            _ => true,
+            Protocol::S3 => workload.is_plain() && self.build.with.is_none(),
+            _ => workload.is_plain(),
         });
         served.map(target).collect()
     }
@@ -295,11 +340,15 @@ impl System for Cluster {
                 client.helper = Some(bridge.running()?);
                 client
             }
-            (Protocol::Nbd, ..) => fio(Disk::nbd(&self.nbd_url())),
+            (Protocol::Nbd, ..) => fio(self.nbd(workload.reach)),
             (protocol, ..) => unreachable!("{protocol:?} was not prepared"),
         };
         let nodes = self.daemons()?;
-        measure(&self.folder, &nodes, client, plan.seconds, plan.await_flush)
+        let run = || measure(&self.folder, &nodes, client, plan.seconds, plan.await_flush);
+        match workload.reach {
+            Reach::Cold => super::os::uncached(self.folder.path(), run)?,
+            _ => run(),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Ratios between the measured build and other systems, and the project's aims beside Ceph.
 
 use super::figures::{Metric, Role, Series, Spread};
-use super::workload::{Protocol, Workload};
+use super::workload::{Protocol, Reach, Workload};
 
 /// A ratio to Ceph that the project wants to reach.
 #[derive(Debug)]
@@ -12,12 +12,24 @@ pub(super) struct Aim {
     pub(super) ratio: f64,
 }
 
-const AIMS: [Aim; 5] = [
+const AIMS: [Aim; 7] = [
     Aim {
         name: "4 KiB durable writes a CPU-second, QD 32",
         workload: Workload::SMALL_WRITES,
         metric: Metric::Efficiency,
         ratio: 10.0,
+    },
+    Aim {
+        name: "the same over a thin disk of 1 TiB",
+        workload: Workload::SMALL_WRITES.with(Reach::Wide),
+        metric: Metric::Efficiency,
+        ratio: 8.0,
+    },
+    Aim {
+        name: "4 KiB write, QD 32, p99 in ms",
+        workload: Workload::SMALL_WRITES,
+        metric: Metric::P99,
+        ratio: 1.0 / 3.0,
     },
     Aim {
         name: "4 KiB write, QD 1, median in ms",
@@ -29,7 +41,7 @@ const AIMS: [Aim; 5] = [
         name: "4 KiB reads a CPU-second, QD 32",
         workload: Workload::SMALL_READS,
         metric: Metric::Efficiency,
-        ratio: 3.0,
+        ratio: 6.0,
     },
     Aim {
         name: "1 MiB write, QD 8, MB/s",
@@ -41,7 +53,7 @@ const AIMS: [Aim; 5] = [
         name: "1 MiB read, QD 8, MB/s",
         workload: Workload::LARGE_READ,
         metric: Metric::Throughput,
-        ratio: 1.2,
+        ratio: 1.5,
     },
 ];
 

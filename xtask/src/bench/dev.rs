@@ -98,7 +98,7 @@ impl System for DevCluster {
             protocol: Protocol::Proxy,
             profile: None,
         };
-        Vec::from_iter((!workload.is_mixed()).then_some(target))
+        Vec::from_iter((workload.is_plain() && !workload.is_mixed()).then_some(target))
     }
 
     fn daemons(&mut self) -> anyhow::Result<Vec<u32>> {

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::meter::{Client, Outcome};
 use super::process::{COMMAND_TIMEOUT, Folder};
+use super::rounds::Plan;
 use super::workload::Workload;
 
 /// A pass over a disk that is slower than this hangs.
@@ -18,6 +19,8 @@ const SLOWEST_OPERATIONS_PER_S: u64 = 5;
 pub(super) struct Disk {
     /// The engine and its options.
     engine: Vec<String>,
+    /// If it stands for several disks: the option that names each.
+    disks: Vec<String>,
     pub(super) environment: &'static [(&'static str, &'static str)],
     /// The most requests that one connection serves at a time.
     pub(super) connection_depth: u32,
@@ -27,6 +30,7 @@ impl Disk {
     pub(super) fn new(engine: &[&str]) -> Disk {
         Disk {
             engine: engine.iter().map(|&option| option.to_owned()).collect(),
+            disks: Vec::new(),
             environment: &[],
             connection_depth: u32::MAX,
         }
@@ -34,6 +38,12 @@ impl Disk {
 
     pub(super) fn nbd(url: &str) -> Disk {
         Disk::new(&["--ioengine=nbd", &format!("--uri={url}")])
+    }
+
+    /// With this engine, the disks that these options name. Only [`Disk::client`] uses them.
+    pub(super) fn several(self, disks: impl Iterator<Item = String>) -> Disk {
+        let disks = disks.collect();
+        Disk { disks, ..self }
     }
 
     /// Visits each block of the first `bytes` once. fio's buffers are incompressible.
@@ -46,15 +56,19 @@ impl Disk {
             (true, 100) => "randwrite",
             (true, _) => "randrw",
         };
+        let (name, depth) = match u32::try_from(self.disks.len()) {
+            Ok(disks @ 1..) => ("--name=global", workload.depth / disks),
+            _ => ("--name=bench", workload.depth / connections),
+        };
         let mut command = Command::new("fio");
         command.envs(self.environment.iter().copied());
-        command.args(["--output-format=json", "--name=bench", "--thread"]);
+        command.args(["--output-format=json", name, "--thread"]);
         command.args(&self.engine).args([
             format!("--rw={pattern}"),
             format!("--bs={}", workload.bytes),
             format!("--size={bytes}"),
             format!("--numjobs={connections}"),
-            format!("--iodepth={}", workload.depth / connections),
+            format!("--iodepth={depth}"),
         ]);
         if workload.is_mixed() {
             command.arg(format!("--rwmixwrite={}", workload.write_percent));
@@ -67,11 +81,14 @@ impl Disk {
 
     /// Runs `workload` on the first `bytes` for `seconds`.
     pub(super) fn client(&self, workload: Workload, bytes: u64, seconds: u64) -> Client {
-        let mut command = self.command(workload, bytes);
+        let mut command = self.command(workload, workload.disk_bytes(bytes));
         command.args(["--time_based", "--norandommap"]);
         command.arg(format!("--runtime={seconds}"));
         // fio creates `meter::STARTED` for this command's output.
         command.arg("--exec_prerun=true");
+        for disk in &self.disks {
+            command.arg("--name=bench").args(&self.engine).arg(disk);
+        }
         Client {
             command,
             parse,
@@ -91,6 +108,20 @@ impl Disk {
     pub(super) fn fill(&self, folder: &Folder, bytes: u64) -> anyhow::Result<()> {
         self.pass(folder, Workload::LARGE_WRITE, bytes)?;
         self.pass(folder, Workload::LARGE_READ, bytes).map(drop)
+    }
+
+    /// Fills the disk of `plan`. To age it, each block is written once more, in random order.
+    pub(super) fn prepare(&self, folder: &Folder, plan: &Plan) -> anyhow::Result<()> {
+        if plan.aged_percent.is_none() {
+            return self.fill(folder, plan.size_bytes);
+        }
+        let mut passes = [
+            Workload::LARGE_WRITE,
+            Workload::SMALL_WRITES,
+            Workload::LARGE_READ,
+        ]
+        .into_iter();
+        passes.try_for_each(|one| self.pass(folder, one, plan.size_bytes).map(drop))
     }
 
     /// Runs `workload` once over each block of the first `bytes`.

@@ -9,8 +9,8 @@ use super::workload::{Protocol, Workload};
 
 pub(super) fn of(report: &Report) -> Value {
     let workloads = report.plan.workloads.iter();
-    // Readers of `rows` expect a `proxy` in each, and there is none for a mixed workload.
-    let rows = workloads.filter(|one| !one.is_mixed());
+    // Readers of `rows` expect a `proxy` in each, and there is none for the other workloads.
+    let rows = workloads.filter(|one| one.is_plain() && !one.is_mixed());
     json!({
         "schema_version": 1,
         "commit": report.commit,
@@ -23,6 +23,7 @@ pub(super) fn of(report: &Report) -> Value {
         "seconds": report.plan.seconds,
         "rounds": report.plan.rounds,
         "size_bytes": report.plan.size_bytes,
+        "aged_percent": report.plan.aged_percent,
         "ready_s": report.idle.map(|idle| idle.ready_s),
         "idle_cpu_percent": report.idle.map(|idle| idle.cpu_percent),
         "idle_memory_mib": report.idle.map(|idle| idle.memory_mib),

@@ -28,6 +28,7 @@ mod rounds;
 mod s3;
 mod scale;
 mod scenarios;
+mod seaweedfs;
 mod table;
 mod workload;
 
@@ -204,8 +205,7 @@ fn start_systems(
     let dev = dev.transpose()?;
     for build in builds {
         report.progress(&format!("{}: starting and filling", build.name));
-        // Far from full, so that no write is slowed for lack of space.
-        let mut cluster = Cluster::start(parent, build, needs::pool_bytes(&plan) * 8, None)?;
+        let mut cluster = Cluster::start(parent, build, needs::capacity_bytes(&plan), None)?;
         cluster.prepare(&plan)?;
         systems.push(Box::new(cluster));
     }
@@ -215,6 +215,11 @@ fn start_systems(
         let ceph = Ceph::start(parent, &plan).context("cannot set up Ceph")?;
         report.ceph_version = Some(ceph.version()?);
         systems.push(Box::new(ceph));
+    }
+    if options.seaweedfs && plan.protocols.contains(&Protocol::S3) {
+        report.progress("seaweedfs: starting and filling");
+        let peer = seaweedfs::SeaweedFs::start(parent).context("cannot set up SeaweedFS")?;
+        systems.push(Box::new(peer));
     }
     if let Some(mut dev) = dev {
         report.progress("dev: measuring its idle cost");

@@ -10,7 +10,7 @@ use super::cluster::{JOURNAL_BYTES, NODES};
 use super::options::{Options, Scenario};
 use super::rounds::Plan;
 use super::workload::Protocol;
-use super::{os, scenarios};
+use super::{os, overwrite, scenarios};
 use crate::ci::packages::{QEMU, require};
 use crate::run::expected;
 
@@ -52,7 +52,18 @@ pub(super) fn check_programs(options: &Options, plan: &Plan) -> anyhow::Result<(
 
 /// What a pool holds during the workloads, with garbage that awaits compaction.
 pub(super) fn pool_bytes(plan: &Plan) -> u64 {
-    JOURNAL_BYTES + plan.size_bytes * 4 + OTHER_BYTES
+    match plan.aged_percent {
+        Some(percent) => {
+            let objects = u64::from(plan.protocols.contains(&Protocol::S3)) * OTHER_BYTES;
+            overwrite::capacity_for(plan.size_bytes + plan.thin_bytes() + objects, percent)
+        }
+        None => JOURNAL_BYTES + plan.size_bytes * 4 + plan.thin_bytes() + OTHER_BYTES,
+    }
+}
+
+/// Unless it is aged, a pool is far from full, so that no write is slowed for lack of space.
+pub(super) fn capacity_bytes(plan: &Plan) -> u64 {
+    pool_bytes(plan) * if plan.aged_percent.is_some() { 1 } else { 8 }
 }
 
 pub(super) fn check_space(

@@ -33,6 +33,12 @@ pub(crate) struct Options {
     /// Also measure Ceph, in alternating rounds; without a selection, also in the scenario overwrite
     #[arg(long)]
     pub(super) peers: bool,
+    /// Also measure S3 on SeaweedFS, which is installed from conda-forge if it is missing
+    #[arg(long)]
+    pub(super) seaweedfs: bool,
+    /// Before the workloads, overwrite the disk at random, on pools that the run fills to --full
+    #[arg(long)]
+    pub(super) aged: bool,
     /// Also measure a cluster with this [tuning] switch off; repeatable
     #[arg(long, value_name = "KEY", value_delimiter = ',')]
     #[arg(value_parser = PossibleValuesParser::new(SWITCHES))]
@@ -70,7 +76,7 @@ pub(crate) struct Options {
     /// The length of the scenario overwrite [default: 600; 30 with --quick]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(5..=DAY_S))]
     overwrite_seconds: Option<u64>,
-    /// How full the pools are in the scenario overwrite
+    /// How full the pools are in the scenario overwrite, and with --aged
     #[arg(long, value_name = "PERCENT", default_value_t = 80)]
     #[arg(value_parser = value_parser!(u64).range(10..=95))]
     pub(super) full: u64,
@@ -134,7 +140,8 @@ pub(super) enum AwaitFlush {
 
 impl Options {
     fn compares(&self) -> bool {
-        self.peers || self.baseline.is_some() || !self.without.is_empty() || !self.with.is_empty()
+        let has_variants = !self.without.is_empty() || !self.with.is_empty();
+        self.peers || self.seaweedfs || self.baseline.is_some() || has_variants
     }
 
     pub(super) fn scenarios(&self) -> Vec<Scenario> {

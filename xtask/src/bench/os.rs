@@ -89,8 +89,44 @@ pub(super) fn sync_file_system(path: &Path) -> io::Result<()> {
     check(unsafe { libc::syncfs(file.as_raw_fd()) })
 }
 
+/// Drops all files below `folder` from the page cache.
+pub(super) fn evict_all(folder: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        let kind = entry.file_type()?;
+        if kind.is_dir() {
+            evict_all(&entry.path())?;
+        } else if kind.is_file()
+            // Compaction may have removed it.
+            && let Ok(file) = File::open(entry.path())
+        {
+            evict(&file)?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs `work` while the files below `folder` are dropped from the page cache twenty times a second.
+pub(super) fn uncached<T>(folder: &Path, work: impl FnOnce() -> T) -> io::Result<T> {
+    sync_file_system(folder)?;
+    evict_all(folder)?;
+    let (done, is_done) = std::sync::mpsc::channel::<()>();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            let pause = std::time::Duration::from_millis(50);
+            while is_done.recv_timeout(pause) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+                // A file may vanish meanwhile; the next round sees the rest.
+                drop(evict_all(folder));
+            }
+        });
+        let result = work();
+        drop(done);
+        Ok(result)
+    })
+}
+
 /// Drops the file's clean pages from the page cache.
-pub(super) fn evict(file: &File) -> io::Result<()> {
+fn evict(file: &File) -> io::Result<()> {
     // SAFETY: the descriptor is open.
     match unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) } {
         0 => Ok(()),

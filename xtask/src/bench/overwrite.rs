@@ -48,7 +48,12 @@ pub(super) struct Lasting {
 /// The capacity of a pool in which the disk takes the stated share of what clients can write. The rest is
 /// the journal, 64 MiB for the cleaner and the first metadata, and 5/64 of the whole in reserve.
 pub(super) fn pool_bytes(options: &Options) -> u64 {
-    let room = options.overwrite_bytes() * 100 / options.full;
+    capacity_for(options.overwrite_bytes(), options.full)
+}
+
+/// The same for `bytes` that take `percent`.
+pub(super) fn capacity_for(bytes: u64, percent: u64) -> u64 {
+    let room = bytes * 100 / percent;
     (JOURNAL_BYTES + room + (64 << 20)) / 59 * 64
 }
 

@@ -26,13 +26,14 @@ impl RawFile {
 }
 
 impl System for RawFile {
-    fn targets(&self, _: &Plan, _: Workload) -> Vec<Target> {
-        vec![Target {
+    fn targets(&self, _: &Plan, workload: Workload) -> Vec<Target> {
+        let target = Target {
             system: "raw".into(),
             role: Role::Raw,
             protocol: Protocol::File,
             profile: None,
-        }]
+        };
+        Vec::from_iter(workload.is_plain().then_some(target))
     }
 
     fn daemons(&mut self) -> anyhow::Result<Vec<u32>> {

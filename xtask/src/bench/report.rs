@@ -132,6 +132,18 @@ impl Report {
                  two, and may read from the page cache."
             )
         }));
+        lines.extend(plan.aged_percent.map(|percent| {
+            format!(
+                "The disk was overwritten at random, and the run may fill {percent} % of the pools."
+            )
+        }));
+        if self
+            .series
+            .iter()
+            .any(|one| one.target.system == super::seaweedfs::NAME)
+        {
+            lines.push("SeaweedFS keeps one copy, and answers before it is synced.".to_owned());
+        }
         lines.extend(self.idle.map(|idle| {
             format!(
                 "hedgerow dev is ready after {:.1} s, and idles at {:.1} % of a core \

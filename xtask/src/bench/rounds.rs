@@ -11,7 +11,7 @@ use super::meter::{QUIET_CORES, SETTLE_TIMEOUT, await_quiet};
 use super::options::{AwaitFlush, Options};
 use super::process::sleep;
 use super::report::Report;
-use super::workload::{Protocol, Workload};
+use super::workload::{Protocol, Reach, Workload};
 
 /// What is to be measured.
 #[derive(Debug, Clone)]
@@ -22,6 +22,8 @@ pub(super) struct Plan {
     pub(super) seconds: u64,
     pub(super) rounds: usize,
     pub(super) await_flush: AwaitFlush,
+    /// How full the pools get, if the disk is aged.
+    pub(super) aged_percent: Option<u64>,
 }
 
 impl Plan {
@@ -33,7 +35,25 @@ impl Plan {
             seconds: options.seconds(),
             rounds: options.rounds(),
             await_flush: options.await_flush(),
+            aged_percent: options.aged.then_some(options.full),
         })
+    }
+
+    pub(super) fn has(&self, reach: Reach) -> bool {
+        let is_served = self.protocols.contains(&Protocol::Nbd);
+        is_served && self.workloads.iter().any(|one| one.reach == reach)
+    }
+
+    /// What the thin disks may take by the end, at 8,000 writes a second.
+    pub(super) fn thin_bytes(&self) -> u64 {
+        let is_thin = |one: &&Workload| matches!(one.reach, Reach::Wide | Reach::Many);
+        let depths = self
+            .workloads
+            .iter()
+            .filter(is_thin)
+            .map(|one| u64::from(one.depth));
+        let per_second: u64 = depths.map(|depth| (depth * (8 << 20)).min(32 << 20)).sum();
+        per_second * self.seconds * (self.rounds as u64 + 1)
     }
 
     pub(super) fn has_blocks(&self) -> bool {

@@ -2,7 +2,6 @@
 //!
 //! Each runs on a new cluster of its own, with nothing else running.
 
-use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -135,7 +134,7 @@ fn aged_read(
     let read = |cluster: &Cluster| {
         let pass = |_| {
             os::sync_file_system(cluster.folder.path())?;
-            evict(cluster.folder.path())?;
+            os::evict_all(cluster.folder.path())?;
             cluster.pass(Workload::LARGE_READ, bytes)
         };
         let rates: anyhow::Result<Vec<f64>> = (0..options.rounds()).map(pass).collect();
@@ -162,23 +161,6 @@ pub(super) fn settle(cluster: &mut Cluster) -> anyhow::Result<Option<f64>> {
     let began = Instant::now();
     let is_settled = await_quiet(&cluster.daemons()?, SETTLED, SETTLE_TIMEOUT)?;
     Ok(is_settled.then(|| began.elapsed().saturating_sub(SETTLED).as_secs_f64()))
-}
-
-/// Drops all files below `folder` from the page cache, so that their layout matters.
-fn evict(folder: &Path) -> anyhow::Result<()> {
-    for entry in std::fs::read_dir(folder)? {
-        let entry = entry?;
-        let kind = entry.file_type()?;
-        if kind.is_dir() {
-            evict(&entry.path())?;
-        } else if kind.is_file()
-            // Compaction may have removed it.
-            && let Ok(file) = File::open(entry.path())
-        {
-            os::evict(&file)?;
-        }
-    }
-    Ok(())
 }
 
 /// Fills the first `bytes`, and times a restart in each round.

@@ -5,6 +5,12 @@ use anyhow::ensure;
 pub(super) const SMALL_BYTES: u64 = 4 << 10;
 pub(super) const LARGE_BYTES: u64 = 1 << 20;
 
+/// The size of the thin disk of [`Reach::Wide`].
+pub(super) const WIDE_BYTES: u64 = 1 << 40;
+/// The number and size of the thin disks of [`Reach::Many`].
+pub(super) const MANY_DISKS: u32 = 32;
+pub(super) const MANY_BYTES: u64 = 1 << 30;
+
 /// The way from a client to the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Protocol {
@@ -32,6 +38,19 @@ impl Protocol {
     }
 }
 
+/// Where a workload's requests go. All but the first use NBD and RBD alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// The disk or bucket that was filled.
+    Plain,
+    /// That disk, with its data kept out of the caches.
+    Cold,
+    /// A thin disk of [`WIDE_BYTES`].
+    Wide,
+    /// [`MANY_DISKS`] disks at once, which share the depth.
+    Many,
+}
+
 /// Small operations go to random places, and large ones in sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Workload {
@@ -39,6 +58,7 @@ pub(super) struct Workload {
     pub(super) write_percent: u32,
     /// Operations in flight.
     pub(super) depth: u32,
+    pub(super) reach: Reach,
 }
 
 impl Workload {
@@ -50,16 +70,21 @@ impl Workload {
 
     /// In the order in which they run. Reads find a disk that was written in sequence, and the
     /// random writes of all rounds add up, so that compaction sets in.
-    const ALL: [Workload; 9] = [
+    const ALL: [Workload; 14] = [
         Workload::new(LARGE_BYTES, 0, 4),
         Workload::LARGE_READ,
         Workload::new(SMALL_BYTES, 0, 1),
         Workload::SMALL_READS,
+        Workload::LARGE_READ.with(Reach::Cold),
+        Workload::SMALL_READS.with(Reach::Cold),
         Workload::new(LARGE_BYTES, 100, 4),
         Workload::LARGE_WRITE,
         Workload::SMALL_WRITE,
         Workload::SMALL_WRITES,
         Workload::new(SMALL_BYTES, 30, 32),
+        Workload::SMALL_WRITE.with(Reach::Wide),
+        Workload::SMALL_WRITES.with(Reach::Wide),
+        Workload::SMALL_WRITES.with(Reach::Many),
     ];
 
     const fn new(bytes: u64, write_percent: u32, depth: u32) -> Workload {
@@ -67,18 +92,49 @@ impl Workload {
             bytes,
             write_percent,
             depth,
+            reach: Reach::Plain,
+        }
+    }
+
+    pub(super) const fn with(self, reach: Reach) -> Workload {
+        Workload { reach, ..self }
+    }
+
+    /// The size of each disk that it uses, if the filled one has `filled_bytes`.
+    pub(super) fn disk_bytes(self, filled_bytes: u64) -> u64 {
+        match self.reach {
+            Reach::Plain | Reach::Cold => filled_bytes,
+            Reach::Wide => WIDE_BYTES,
+            Reach::Many => MANY_BYTES,
+        }
+    }
+
+    pub(super) fn is_plain(self) -> bool {
+        self.reach == Reach::Plain
+    }
+
+    /// How its key begins, and how its name ends.
+    fn words(self) -> (&'static str, &'static str) {
+        match self.reach {
+            Reach::Plain if self.is_random() => ("random", ""),
+            Reach::Plain => ("sequential", ""),
+            Reach::Cold => ("cold", ", uncached"),
+            Reach::Wide => ("wide", ", over 1 TiB"),
+            Reach::Many => ("many", ", on 32 disks"),
         }
     }
 
     /// Those whose key contains one of `patterns`, or all if there is none. Sequential ones have
-    /// `sequential_depth`, unless a pattern names their depth.
+    /// `sequential_depth`, unless a pattern names their depth. One that is not plain needs its first word.
     pub(super) fn select(
         patterns: &[String],
         sequential_depth: u32,
     ) -> anyhow::Result<Vec<Workload>> {
-        let is_usual = |one: &Workload| one.is_random() || one.depth == sequential_depth;
+        let is_usual =
+            |one: &Workload| one.is_plain() && (one.is_random() || one.depth == sequential_depth);
         let matches = |one: &Workload, pattern: &str| {
-            one.key().contains(pattern) && (is_usual(one) || pattern.contains("qd"))
+            let mark = if one.is_plain() { "qd" } else { one.words().0 };
+            one.key().contains(pattern) && (is_usual(one) || pattern.contains(mark))
         };
         for pattern in patterns {
             ensure!(
@@ -109,17 +165,15 @@ impl Workload {
     /// For scripts, such as `random_write_4k_qd32`.
     pub(super) fn key(self) -> String {
         let (kind, depth) = (self.kind("mixed"), self.depth);
-        match self.is_random() {
-            true => format!("random_{kind}_4k_qd{depth}"),
-            false => format!("sequential_{kind}_1m_qd{depth}"),
-        }
+        let size = if self.is_random() { "4k" } else { "1m" };
+        format!("{}_{kind}_{size}_qd{depth}", self.words().0)
     }
 
     pub(super) fn name(self) -> String {
-        let (kind, depth) = (self.kind("70/30"), self.depth);
+        let (kind, depth, end) = (self.kind("70/30"), self.depth, self.words().1);
         match self.is_random() {
-            true => format!("random {kind} 4 KiB, QD {depth}"),
-            false => format!("sequential {kind} 1 MiB, QD {depth}"),
+            true => format!("random {kind} 4 KiB, QD {depth}{end}"),
+            false => format!("sequential {kind} 1 MiB, QD {depth}{end}"),
         }
     }
 
@@ -159,6 +213,8 @@ mod tests {
             "sequential_read_1m_qd8 random_write_4k_qd1 random_write_4k_qd32"
         );
         assert_eq!(keys(&["read_1m_qd8"], 4).unwrap(), "sequential_read_1m_qd8");
+        let named = keys(&["cold_read_4k", "many"], 4).unwrap();
+        assert_eq!(named, "cold_read_4k_qd32 many_write_4k_qd32");
         let unknown = keys(&["read", "trim"], 4).unwrap_err().to_string();
         assert!(unknown.contains("\"trim\"") && unknown.contains("random_mixed_4k_qd32"));
     }

@@ -4,14 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::ci::seaweedfs;
 use crate::e2e::cluster::{free_ports, wait_until};
 use crate::run::{Background, expected};
+pub(in crate::e2e) use crate::seaweedfs::{ACCESS_KEY, SECRET_KEY};
 
-pub(in crate::e2e) const ACCESS_KEY: &str = "hedgerow";
-pub(in crate::e2e) const SECRET_KEY: &str = "a/secret+of=the-test";
 /// Its master elects itself, and its volume server and filer register, before it serves.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -32,32 +30,14 @@ impl S3 {
             -addext basicConstraints=critical,CA:FALSE";
         let mut openssl = Command::new("openssl");
         expected(openssl.args(arguments.split(' ')).current_dir(&folder))?;
-        let identity = json!({
-            "name": "test",
-            "credentials": [{ "accessKey": ACCESS_KEY, "secretKey": SECRET_KEY }],
-            "actions": ["Admin", "Read", "List", "Write"],
-        });
-        let identities = json!({ "identities": [identity] });
-        std::fs::write(folder.join("s3.json"), identities.to_string())?;
-
-        let mut command = Command::new(seaweedfs()?);
-        let flags = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -s3.ip.bind=127.0.0.1 \
-            -master.telemetry=false -master.peers=none -master.volumeSizeLimitMB=64 -volume.max=32 \
-            -volume.minFreeSpace=0 -filer.localSocket=filer.sock -s3 -s3.localSocket=s3.sock \
-            -s3.config=s3.json -s3.cert.file=s3.crt -s3.key.file=s3.key -s3.port.iceberg=0";
-        command.args(flags.split(' ')).current_dir(&folder);
-        // It would take keys and settings from the environment and the home directory.
-        command.env_clear().env("HOME", &folder);
-        let names = "s3.port s3.port.https s3.port.grpc master.port master.port.grpc volume.port \
-            volume.port.grpc filer.port filer.port.grpc";
-        let ports = free_ports(names.split(' ').count())?;
-        for (name, port) in names.split(' ').zip(&ports) {
-            command.arg(format!("-{name}={port}"));
-        }
+        let (mut command, port) = crate::seaweedfs::server(&folder, 64)?;
+        let https_port = free_ports(1)?[0];
+        command.args(["-s3.cert.file=s3.crt", "-s3.key.file=s3.key"]);
+        command.arg(format!("-s3.port.https={https_port}"));
         Ok(Self {
             process: Background::start("weed server", &mut command)?,
-            http: format!("http://127.0.0.1:{}", ports[0]),
-            https: format!("https://127.0.0.1:{}", ports[1]),
+            http: format!("http://127.0.0.1:{port}"),
+            https: format!("https://127.0.0.1:{https_port}"),
             certificate: folder.join("s3.crt"),
         })
     }
