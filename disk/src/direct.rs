@@ -1,7 +1,7 @@
 //! Direct writes: a large blob goes straight to the open extent segment, and is written once.
 //!
 //! One task appends what is queued as a batch with one sync; blobs that arrive meanwhile form the
-//! next batch. The journal then notes how far the extents go, while the blobs are acknowledged.
+//! next batch, which is written beside that sync. The journal then notes how far the extents go, while the blobs are acknowledged.
 //!
 //! Invariants: a blob is indexed and acknowledged only after its sync; its origin lies above every
 //! earlier journal record of its name and below every later one, and is odd, which no record's is;
@@ -18,12 +18,13 @@ use bytes::Bytes;
 use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{AbortOnDrop, BlobName, DiskError, Knob, Phase, event};
-use tokio::sync::{Notify, oneshot};
+use hedgerow_protocol::{GRAIN_BYTES, LEVEL_FAN_OUT};
+use tokio::sync::{Notify, OnceCell, oneshot};
 
 use crate::blob_record::PROGRESS;
 use crate::blocking_file::Io;
 use crate::codec::{wide, word};
-use crate::extent::{Meta, Outgoing, chunk_sums};
+use crate::extent::{Meta, Outgoing, Place, chunk_sums, chunk_sums_of_grains};
 use crate::index::{Index, Location};
 use crate::journal::{Position, Record, StreamTag};
 use crate::room::WriteClass;
@@ -31,6 +32,8 @@ use crate::store::{Inner, Store, StoreError};
 
 /// Payload that shares one sync. A slow disk writes it well within a write's wait for its quorum.
 const BATCH_BYTES_MAX: u64 = 8 << 20;
+/// Batches after which flush and cleaner get their turn.
+const BATCHES_PER_TURN: usize = 4;
 /// Blobs that wait for their batch. Their owner's budget in bytes normally ends long before.
 const QUEUED_MAX: usize = 4096;
 
@@ -49,6 +52,8 @@ pub(crate) struct Direct {
     /// Payload that is admitted, and that the pool's free space does not reflect yet.
     bytes: AtomicU64,
     work: Notify,
+    /// The superblock allows chunk sums that are made of those of grains.
+    level_raised: OnceCell<()>,
 }
 
 fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -84,17 +89,17 @@ impl Direct {
         pending.any(|(_, deleted)| *deleted == name)
     }
 
-    /// The oldest queued blobs, up to [`BATCH_BYTES_MAX`] but at least one if there is any.
-    fn next_batch(&self) -> (Vec<Outgoing>, Vec<oneshot::Sender<bool>>) {
-        let mut queue = locked(&self.queue);
+    /// The queued blobs after the first `skipped`, up to [`BATCH_BYTES_MAX`] but at least one if there is any.
+    fn batch_after(&self, skipped: usize) -> Vec<Outgoing> {
+        let queue = locked(&self.queue);
         let mut bytes = 0;
-        let fitting = queue.iter().take_while(|(outgoing, _)| {
+        let later = queue.iter().skip(skipped).map(|(outgoing, _)| outgoing);
+        let fitting = later.take_while(|outgoing| {
             let is_first = bytes == 0;
             bytes += wide(outgoing.payload.len());
             is_first || bytes <= Knob::DirectBatchBytes.of(BATCH_BYTES_MAX)
         });
-        let count = fitting.count();
-        queue.drain(..count).unzip()
+        fitting.cloned().collect()
     }
 }
 
@@ -118,6 +123,21 @@ impl Store {
         header: Bytes,
         payload: Bytes,
     ) -> Result<bool, StoreError> {
+        self.put_direct_hashed(name, header, payload, &[]).await
+    }
+
+    /// As [`Store::put_direct`]. If `grain_sums` has the XXH3-64 of each 4 KiB of the payload, that is not
+    /// hashed again, and no build below feature level 13 opens the pool afterwards.
+    ///
+    /// # Errors
+    /// See there.
+    pub async fn put_direct_hashed(
+        &self,
+        name: BlobName,
+        header: Bytes,
+        payload: Bytes,
+        grain_sums: &[u64],
+    ) -> Result<bool, StoreError> {
         let inner = &self.inner;
         let bytes = wide(payload.len());
         let threshold = inner.env.tuning().direct_blob_bytes;
@@ -125,11 +145,18 @@ impl Store {
             return Ok(false);
         }
         inner.check_blob_size(header.len(), payload.len())?;
+        let sums = if wide(grain_sums.len()) * u64::from(GRAIN_BYTES) == bytes {
+            let raising = || self.raise_level(LEVEL_FAN_OUT);
+            inner.direct.level_raised.get_or_try_init(raising).await?;
+            chunk_sums_of_grains(grain_sums)
+        } else {
+            chunk_sums(&payload)
+        };
         let meta = Meta {
             name,
             origin: Position(0),
             header,
-            sums: chunk_sums(&payload),
+            sums,
             payload_bytes: word(payload.len()),
         };
         if meta.entry_bytes() > inner.config.extent.segment_bytes
@@ -198,7 +225,7 @@ async fn run(inner: Arc<Inner>) {
             inner.direct.work.notified().await;
             continue;
         }
-        match write_batch(&inner).await {
+        match write_batches(&inner).await {
             Ok(bytes) => bytes_since_round += bytes,
             Err(error) => {
                 event!(inner.env, Error, "disk", "{}: {error}", inner.directory);
@@ -213,31 +240,62 @@ async fn run(inner: Arc<Inner>) {
     }
 }
 
-/// Writes, indexes and acknowledges the next batch. Returns the bytes of its payloads.
-async fn write_batch(inner: &Inner) -> Result<u64, DiskError> {
+/// Writes, indexes and acknowledges the batches of one turn. Returns the bytes of their payloads.
+async fn write_batches(inner: &Inner) -> Result<u64, DiskError> {
     let mut turn = inner.extents.turn().await;
     if inner.journal.is_stopped().is_some() {
         return Ok(0);
     }
     let _phase = inner.env.phase(Phase::Flush);
-    let (batch, waiters) = inner.direct.next_batch();
-    let bytes = batch.iter().map(|blob| wide(blob.payload.len())).sum();
-    let segment = inner.extents.progress().segment;
+    let (extents, batch) = (&inner.extents, inner.direct.batch_after(0));
+    let (segment, mut bytes, mut is_full) = (extents.progress().segment, 0, false);
     // Only the journal finds out that a disk hangs, and only while it writes.
     inner.journal.measure();
-    let sync = !active(Mutant::DirectBlobNotSynced);
-    let (places, appended) = inner.extents.append_in(&mut turn, &batch, sync).await;
-    let is_full = match appended {
-        Ok(()) => false,
-        Err(DiskError::NoSpace { .. }) => true,
-        Err(error) => return Err(error),
-    };
-    if !places.is_empty() {
-        note_progress(inner);
+    let mut written = extents.begin_run(&mut turn, &batch).await.map(Some);
+    for number in 1.. {
+        let run = match written {
+            Ok(Some(run)) => run,
+            Ok(None) => break,
+            Err(DiskError::NoSpace { .. }) if turn.is_none() => {
+                let refused = locked(&inner.direct.queue).len().min(batch.len());
+                bytes += answer(inner, vec![None; refused]);
+                is_full = true;
+                break;
+            }
+            Err(error) => return Err(error),
+        };
+        let (count, may_go_on) = (run.count(), number < BATCHES_PER_TURN);
+        let next = async {
+            while may_go_on && locked(&inner.direct.queue).len() == count {
+                inner.direct.work.notified().await;
+            }
+            match may_go_on {
+                true => inner.direct.batch_after(count),
+                false => Vec::new(),
+            }
+        };
+        let finished = extents.finish_run(&mut turn, run, next).await;
+        written = finished.map(|(places, following)| {
+            note_progress(inner);
+            bytes += answer(inner, places.into_iter().map(Some).collect());
+            following
+        });
     }
-    let mut places = places.into_iter();
-    for (Outgoing { meta, .. }, waiter) in batch.into_iter().zip(waiters) {
-        let (name, place) = (meta.name, places.next());
+    drop(turn);
+    if is_full || extents.progress().segment != segment {
+        inner.see_free(inner.env.disk().free_bytes(&inner.directory).await?);
+    }
+    inner.direct.bytes.fetch_sub(bytes, Ordering::Relaxed);
+    Ok(bytes)
+}
+
+/// Indexes and answers the oldest queued blobs, which have these places. Returns the bytes of their payloads.
+fn answer(inner: &Inner, places: Vec<Option<Place>>) -> u64 {
+    let blobs = Vec::from_iter(locked(&inner.direct.queue).drain(..places.len()));
+    let mut bytes = 0;
+    for ((Outgoing { meta, .. }, waiter), place) in blobs.into_iter().zip(places) {
+        let name = meta.name;
+        bytes += u64::from(meta.payload_bytes);
         let mut index = inner.index();
         if let Some(place) = place {
             let replaced = index.insert(Arc::new(meta), Location::Extent(place));
@@ -248,12 +306,7 @@ async fn write_batch(inner: &Inner) -> Result<u64, DiskError> {
         // A writer that went away needs no answer.
         let _gone = waiter.send(place.is_some());
     }
-    drop(turn);
-    if is_full || inner.extents.progress().segment != segment {
-        inner.see_free(inner.env.disk().free_bytes(&inner.directory).await?);
-    }
-    inner.direct.bytes.fetch_sub(bytes, Ordering::Relaxed);
-    Ok(bytes)
+    bytes
 }
 
 /// Has the next frame say how far the extents go, so that entries lost from their end are missed.

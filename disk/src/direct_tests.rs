@@ -85,6 +85,73 @@ fn concurrent_blobs_share_a_sync_and_leave_no_copy_in_the_journal() {
     });
 }
 
+#[test]
+fn a_batch_is_written_beside_the_sync_before_it_and_waits_for_its_own() {
+    let world = World::new(1);
+    let disk = world.disk().clone();
+    session(&world, |env, store, _| async move {
+        assert_eq!(put(&store, 0).await, Ok(true));
+        store.journal().flushed().await.unwrap();
+        disk.hold_syncs(Some("extent"));
+        let first = join_all([1, 2].map(|sequence| put(&store, sequence)));
+        let later = async {
+            env.sleep(Duration::from_millis(1)).await;
+            put(&store, 3).await
+        };
+        let release = async {
+            env.sleep(Duration::from_millis(2)).await;
+            let segments = disk
+                .paths("")
+                .into_iter()
+                .filter(|path| path.contains("extent"));
+            let written: Vec<u8> = segments.flat_map(|path| disk.content(&path)).collect();
+            assert!(written.windows(64).any(|bytes| *bytes == payload(3)[..64]));
+            assert!(!store.contains(name(1)) && !store.contains(name(3)));
+            disk.hold_syncs(None);
+        };
+        let (first, later, ()) = futures_util::future::join3(first, later, release).await;
+        assert_eq!((first, later), (vec![Ok(true); 2], Ok(true)));
+    });
+    session(&world, |_, store, recovery| async move {
+        assert_undamaged(&recovery);
+        for sequence in 0..4 {
+            check(&store, sequence).await;
+        }
+    });
+}
+
+#[test]
+fn checksums_of_grains_serve_as_those_of_chunks_and_keep_older_builds_out() {
+    let world = World::new(1);
+    let disk = world.disk().clone();
+    let mut bytes = vec![0; 6 * 4096];
+    Random::from_seed(1).fill(&mut bytes);
+    let sums = Vec::from_iter(bytes.chunks(4096).map(xxhash_rust::xxh3::xxh3_64));
+    let whole = Bytes::from(bytes);
+    let written = whole.clone();
+    session(&world, |_, store, _| async move {
+        let stored = store.put_direct_hashed(name(1), header(1, 0), written, &sums);
+        assert_eq!(stored.await, Ok(true));
+        assert_eq!(store.superblock().content().feature_level, 13);
+    });
+    session(&world, |_, store, recovery| async move {
+        assert_undamaged(&recovery);
+        let read = async |start: usize| store.read_blob(name(1), start, 100).await;
+        assert_eq!(read(20_000).await, Ok(whole.slice(20_000..20_100)));
+        for path in disk.paths("") {
+            let content = disk.content(&path);
+            if let Some(at) = content
+                .windows(64)
+                .position(|it| *it == whole[20_000..20_064])
+            {
+                disk.rot(&path, wide(at), 1);
+            }
+        }
+        assert_eq!(read(0).await, Ok(whole.slice(..100)));
+        assert_eq!(read(20_000).await, Err(crate::ReadError::Damaged(name(1))));
+    });
+}
+
 /// Whether each blob is there, as acknowledged; none while its put or deletion is under way.
 type Acknowledged = Arc<Mutex<BTreeMap<u64, Option<bool>>>>;
 

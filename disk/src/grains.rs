@@ -53,18 +53,23 @@ impl Store {
     /// # Errors
     /// [`StoreError::Stopped`]: the superblock could not be written, which stops the pool.
     pub async fn enable_trims(&self) -> Result<(), StoreError> {
-        let (inner, level) = (&self.inner, u32::from(LEVEL_GRAINS));
-        if inner.extents.numbers_grains() {
-            return Ok(());
+        if !self.inner.extents.numbers_grains() {
+            self.raise_level(LEVEL_GRAINS).await?;
+            self.inner.extents.number_grains();
         }
+        Ok(())
+    }
+
+    /// Keeps builds below this feature level out of the pool.
+    pub(crate) async fn raise_level(&self, level: u16) -> Result<(), StoreError> {
+        let inner = &self.inner;
         let raise = move |content: &mut crate::SuperblockContent| {
-            content.feature_level = content.feature_level.max(level);
+            content.feature_level = content.feature_level.max(level.into());
         };
         if let Err(error) = inner.superblock.update(raise).await {
             inner.journal.stop(&error.to_string());
             return Err(inner.journal.stopped().await.into());
         }
-        inner.extents.number_grains();
         Ok(())
     }
 

@@ -25,8 +25,10 @@ use crate::read_around::Around;
 
 const FILE_NAME: &str = "superblock";
 const MAGIC: u64 = u64::from_le_bytes(*b"HEDGEROW");
-/// The version of a pool whose entries may have grain numbers, which an older build takes for damage.
-const VERSION: u16 = 4;
+/// The version of a pool whose chunk sums may be made of those of grains, which an older build takes for damage.
+const VERSION: u16 = 5;
+/// The same for entries that have grain numbers.
+const VERSION_WITH_GRAINS: u16 = 4;
 const VERSION_WITH_BINDING: u16 = 3;
 /// The version of a superblock without [`JOURNAL_BINDING_KEY`]. With it, an older build must refuse
 /// the pool: it would take whatever files the pool has for the journal.
@@ -387,7 +389,8 @@ fn encode(sequence: u64, content: &SuperblockContent) -> Result<Bytes, Superbloc
         return Err(SuperblockError::TooLarge { bytes: total });
     }
     let version = match content.values.contains_key(JOURNAL_BINDING_KEY) {
-        _ if content.feature_level >= hedgerow_protocol::LEVEL_GRAINS.into() => VERSION,
+        _ if content.feature_level >= hedgerow_protocol::LEVEL_FAN_OUT.into() => VERSION,
+        _ if content.feature_level >= hedgerow_protocol::LEVEL_GRAINS.into() => VERSION_WITH_GRAINS,
         true => VERSION_WITH_BINDING,
         false => VERSION_WITHOUT_BINDING,
     };

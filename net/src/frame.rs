@@ -47,9 +47,24 @@ pub enum Kind {
     Ping = 8,
     /// Answers a ping.
     Pong = 9,
+    /// A request whose payload the service checks against digests in the head. The frame's checksum
+    /// covers the head alone. Since protocol version 15.
+    BlobRequest = 10,
 }
 
 impl Kind {
+    pub(crate) const fn is_request(self) -> bool {
+        matches!(self, Self::Request | Self::BlobRequest)
+    }
+
+    /// The checksum that a frame of this kind has for `message`.
+    pub(crate) fn checksum(self, message: &Message) -> u32 {
+        match self {
+            Self::BlobRequest => crc32fast::hash(&message.head),
+            _ => body_checksum(message),
+        }
+    }
+
     const fn from_number(number: u8) -> Option<Self> {
         Some(match number {
             1 => Self::Hello,
@@ -61,6 +76,7 @@ impl Kind {
             7 => Self::Cancel,
             8 => Self::Ping,
             9 => Self::Pong,
+            10 => Self::BlobRequest,
             _ => return None,
         })
     }
@@ -467,7 +483,7 @@ impl Decoder {
             head,
             payload: body,
         };
-        let sound = body_checksum(&message) == header.body_checksum;
+        let sound = header.kind.checksum(&message) == header.body_checksum;
         if sound || active(Mutant::BodyChecksumUnchecked) {
             Decoded::Frame(header, message)
         } else {

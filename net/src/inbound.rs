@@ -158,7 +158,7 @@ impl Handler for Inbound {
     fn arrived(&self, link: &Arc<Link>, decoded: Decoded) -> Option<BoxFuture<'static, ()>> {
         match decoded {
             Decoded::Frame(header, message) => match header.kind {
-                Kind::Request => return self.request(link, header, message),
+                Kind::Request | Kind::BlobRequest => return self.request(link, header, message),
                 Kind::Cancel => {
                     let stop = self.table().cancel(header.request);
                     if let Some(stop) = stop {
@@ -176,7 +176,7 @@ impl Handler for Inbound {
             }
             Decoded::Damaged(header) => {
                 event!(link.env, Warn, "net", "damaged {:?} dropped", header.kind);
-                if header.kind == Kind::Request {
+                if header.kind.is_request() {
                     let refusal = Refusal::new(RefusalCode::Damaged, "body checksum");
                     self.refuse(link, header, &refusal);
                 }
@@ -190,7 +190,7 @@ impl Handler for Inbound {
                     "{:?} over {limit} bytes dropped",
                     header.kind
                 );
-                if header.kind == Kind::Request {
+                if header.kind.is_request() {
                     let text = format!("{} bytes where {limit} is the limit", header.body_bytes());
                     self.refuse(link, header, &Refusal::new(RefusalCode::TooLarge, text));
                 }

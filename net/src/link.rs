@@ -332,7 +332,7 @@ impl Link {
                 return;
             }
         }
-        if header.kind == Kind::Request && !self.handler.sending(header.request) {
+        if header.kind.is_request() && !self.handler.sending(header.request) {
             return;
         }
         batch.body_bytes += message.length();

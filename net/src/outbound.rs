@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Instant, event};
+use hedgerow_protocol::{LEVEL_FAN_OUT, SERVICE_HBLOCK, protocol_version_of};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::budget::Account;
-use crate::frame::{Decoded, Header, Kind, RequestId, body_checksum};
+use crate::frame::{Decoded, Header, Kind, RequestId};
 use crate::link::{Handler, Hold, Link, Outgoing};
 use crate::multiplexer::{Progress, RequestTable};
 use crate::node::Inner;
@@ -26,6 +27,19 @@ type Outcome = Result<Message, CallError>;
 /// A connection that has never carried a call was opened for its handshake. It stays long enough
 /// to measure one round trip: a node meets every other in turn, and must not ping them all.
 const UNUSED_LIMIT: Duration = Duration::from_secs(2);
+
+/// From this size on, the digests of blobs are their only check on the way.
+const BLOB_REQUEST_BYTES_MIN: usize = 64 << 10;
+
+fn kind_of(service: ServiceId, request: &Message, version: u16) -> Kind {
+    let is_of_blobs = service.0 == SERVICE_HBLOCK
+        && request.payload.len() >= BLOB_REQUEST_BYTES_MIN
+        && version >= protocol_version_of(LEVEL_FAN_OUT);
+    match is_of_blobs {
+        true => Kind::BlobRequest,
+        false => Kind::Request,
+    }
+}
 
 /// The calling side of one connection.
 pub(crate) struct Outbound {
@@ -113,11 +127,12 @@ impl Outbound {
         let (sender, receiver) = oneshot::channel();
         let id = self.table().begin(sender).map_err(|_| ended())?;
         ticket.begun = Some((Arc::clone(link), Arc::clone(self), id));
-        let mut header = Header::bare(Kind::Request, link.agreement.session, id);
+        let kind = kind_of(service, &request, version);
+        let mut header = Header::bare(kind, link.agreement.session, id);
         header.service = service;
         header.class = options.class;
         header.tenant = options.tenant;
-        let header = header.with_body(&request, body_checksum(&request));
+        let header = header.with_body(&request, kind.checksum(&request));
         let hold: Option<Hold> = Some(Box::new((hold, charge)));
         let outgoing = Outgoing {
             header,

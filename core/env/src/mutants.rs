@@ -591,6 +591,14 @@ catalogue! {
     PoolRemovedUndrained = "pool-removed-undrained",
     /// The data of a pool that an operator drains stays there.
     PoolDrainIgnored = "pool-drain-ignored",
+    /// A member that answers after the quorum counts as a holder, whatever it says.
+    LateRefusalCounts = "late-refusal-counts",
+    /// One blob's outcome is answered for all that share its request.
+    FirstBlobAnswersForAll = "first-blob-answers-for-all",
+    /// A share's transaction may overtake the one before it.
+    ShareTransactionOvertakes = "share-transaction-overtakes",
+    /// A direct write is acknowledged by the sync that ran beside it.
+    OverlappedWriteNotSynced = "overlapped-write-not-synced",
 }
 
 #[cfg(feature = "mutants")]

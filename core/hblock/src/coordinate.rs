@@ -21,6 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use crate::context::Context;
 use crate::local::{LocalStore, Storing};
 use crate::ports::Destination;
+use crate::verify::Verified;
 use crate::write::{Acknowledgements, TargetOutcome, Verdict};
 
 /// Pauses between attempts at one member that was not reached: a broken connection is replaced
@@ -48,20 +49,16 @@ type Outcomes = FuturesUnordered<BoxFuture<'static, (usize, TargetOutcome)>>;
 pub(crate) fn begin(
     context: &Arc<Context>,
     local: &Arc<LocalStore>,
-    write: Write,
+    (write, blob): (Write, Verified),
     answer_by: Instant,
     permit: OwnedSemaphorePermit,
 ) -> Result<oneshot::Receiver<HBlockReply>, HBlockRefusal> {
     let (own, counting) = check(local.id(), &write)?;
-    let (header, payload) = (&write.header, &write.payload);
     let (generation, epoch) = (write.generation, write.epoch);
     let (storing, append) = if context.env.tuning().inline_jobs {
-        local.admit_store(header, payload, generation, epoch)?
+        local.admit_store(blob, generation, epoch)?
     } else {
-        (
-            local.begin_store(header, payload, generation, epoch, None)?,
-            None,
-        )
+        (local.begin_store(blob, generation, epoch, None)?, None)
     };
     let (sender, receiver) = oneshot::channel();
     let context = Arc::clone(context);
@@ -170,6 +167,10 @@ async fn forward(
             .call(to, request.clone(), payload.clone(), left);
         let outcome = match call.await {
             Ok((HBlockReply::Stored, _)) => return TargetOutcome::Held,
+            // It had its digests here, so it was damaged on the way.
+            Ok((HBlockReply::Refused(HBlockRefusal::Malformed { .. }), _)) => {
+                TargetOutcome::Unknown
+            }
             Ok((HBlockReply::Refused(refusal), _)) => TargetOutcome::Refused(refusal),
             Ok((reply, _)) => {
                 let store = target.member.store;

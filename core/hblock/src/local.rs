@@ -16,8 +16,8 @@ use hedgerow_env::{
     PlacementEpoch, Sequence, StoreId, WriterId, event,
 };
 use hedgerow_protocol::{
-    BlobGrains, BlobHeader, Digest, HBlockRefusal, LEVEL_GRAINS, LEVEL_STAGING, NAMES_MAX,
-    UnitEncoding, UnitRecord, encode,
+    BlobGrains, BlobHeader, Digest, HBlockRefusal, LEVEL_FAN_OUT, LEVEL_GRAINS, LEVEL_STAGING,
+    NAMES_MAX, UnitEncoding, UnitRecord, encode,
 };
 use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, oneshot};
 
@@ -27,7 +27,7 @@ use crate::ports::{BlobStore, ControlKey, Shards, StoreFault};
 use crate::recent_writes::RecentWrites;
 use crate::repair_queue::{RepairCounters, RepairQueue};
 use crate::unswept::Unswept;
-use crate::verify::{BlobFault, verify_blob, verify_units};
+use crate::verify::{BlobFault, Verified, verify_blob, verify_units};
 
 /// Stripes of locks that keep the writes of one container's record in order.
 const RECORD_LOCKS: usize = 64;
@@ -126,13 +126,12 @@ impl LocalStore {
     /// keeps `room` until it ends, whoever still waits for it.
     pub(crate) fn begin_store(
         self: &Arc<Self>,
-        header: &BlobHeader,
-        payload: &Bytes,
+        blob: Verified,
         generation: Generation,
         epoch: PlacementEpoch,
         room: Option<OwnedSemaphorePermit>,
     ) -> Result<Storing, HBlockRefusal> {
-        let (storing, append) = self.admit_store(header, payload, generation, epoch)?;
+        let (storing, append) = self.admit_store(blob, generation, epoch)?;
         if let Some(append) = append {
             self.env.spawn("hblock-append", async move {
                 append.await;
@@ -146,13 +145,12 @@ impl LocalStore {
     /// name stays pending until then.
     pub(crate) fn admit_store(
         self: &Arc<Self>,
-        header: &BlobHeader,
-        payload: &Bytes,
+        blob: Verified,
         generation: Generation,
         epoch: PlacementEpoch,
     ) -> Result<(Storing, Option<BoxFuture<'static, ()>>), HBlockRefusal> {
-        let name = header.name;
-        let identity = header.identity_digest();
+        let name = blob.header.name;
+        let identity = blob.header.identity_digest();
         let mut state = self.lock();
         if let Some(reason) = &state.stopped {
             let reason = reason.clone();
@@ -177,7 +175,7 @@ impl LocalStore {
         }
         drop(state);
         let append = proceed.then(|| {
-            let append = Arc::clone(self).append(header.clone(), payload.clone(), Sender::Proxy);
+            let append = Arc::clone(self).append(blob, Sender::Proxy);
             Box::pin(append) as BoxFuture<'static, ()>
         });
         let storing = Storing {
@@ -229,7 +227,12 @@ impl LocalStore {
             state.waiters.entry(name).or_default().push(sender);
             receiver
         };
-        let append = Arc::clone(self).append(header, payload, Sender::Member);
+        let blob = Verified {
+            header,
+            payload,
+            grain_sums: Vec::new(),
+        };
+        let append = Arc::clone(self).append(blob, Sender::Member);
         self.env.spawn("hblock-append-copy", append);
         if !active(Mutant::CopyHeldBeforeSync) {
             waiter
@@ -241,9 +244,9 @@ impl LocalStore {
     }
 
     /// Appends a pending name and tells everybody who waits for it.
-    async fn append(self: Arc<Self>, header: BlobHeader, payload: Bytes, sender: Sender) {
-        let name = header.name;
-        let mut outcome = self.place(header, payload, sender).await;
+    async fn append(self: Arc<Self>, blob: Verified, sender: Sender) {
+        let name = blob.header.name;
+        let mut outcome = self.place(blob, sender).await;
         let unwanted = match self.with_member(|member| member.finish(name)) {
             Finished::Kept => None,
             Finished::Collected => Some(HBlockRefusal::Collected),
@@ -264,7 +267,8 @@ impl LocalStore {
     }
 
     /// Puts the bytes in place unless the same are there and sound.
-    async fn place(&self, header: BlobHeader, payload: Bytes, sender: Sender) -> StoreResult {
+    async fn place(&self, blob: Verified, sender: Sender) -> StoreResult {
+        let (header, payload) = (blob.header, blob.payload);
         let name = header.name;
         match self.store.read_header(name).await {
             Ok(held) if !held.agrees_with(&header) => {
@@ -280,7 +284,10 @@ impl LocalStore {
         }
         let put = match self.class_of(&header, sender) {
             WriteClass::Client if self.may_bypass_journal(header.payload_bytes()) => {
-                self.store.put_direct(header, payload)
+                match self.shards.view().state.feature_level >= LEVEL_FAN_OUT {
+                    true => (self.store).put_direct_hashed(header, payload, blob.grain_sums),
+                    false => self.store.put_direct(header, payload),
+                }
             }
             class => self.store.put_as(class, header, payload),
         };
@@ -705,7 +712,6 @@ fn identity_of(header: &BlobHeader) -> Digest {
     }
 }
 
-/// Whether no build below feature level 12 can read `header`.
 /// Where a blob comes from. Only a proxy sends what a recovery needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Sender {
@@ -713,6 +719,7 @@ enum Sender {
     Member,
 }
 
+/// Whether no build below feature level 12 can read `header`.
 fn has_grains(header: &BlobHeader) -> bool {
     let is_older =
         |unit: &UnitRecord| matches!(unit.encoding, UnitEncoding::Plain | UnitEncoding::Snappy);

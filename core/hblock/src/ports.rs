@@ -124,6 +124,16 @@ pub trait BlobStore: Send + Sync {
     ) -> BoxFuture<'static, Result<(), StoreFault>> {
         self.put(header, payload)
     }
+    /// As [`BlobStore::put_direct`], with the checksums of the payload's whole grains. Only from feature
+    /// level 13 on.
+    fn put_direct_hashed(
+        &self,
+        header: BlobHeader,
+        payload: Bytes,
+        _grain_sums: Vec<u64>,
+    ) -> BoxFuture<'static, Result<(), StoreFault>> {
+        self.put_direct(header, payload)
+    }
     /// As [`BlobStore::put`], with the part of the reserve that `class` may take.
     fn put_as(
         &self,

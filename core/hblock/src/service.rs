@@ -10,17 +10,19 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{BlobName, ContainerId, Generation, Instant, PlacementEpoch, StoreId};
+use futures_util::future::join_all;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BlobName, ContainerId, Generation, Instant, PlacementEpoch, StoreId, event};
 use hedgerow_protocol::{
-    BLOB_BYTES_MAX, BlobHeader, Digest, FETCH_NAMES_MAX, HBlockRefusal, HBlockReply, HBlockRequest,
-    NAMES_MAX, UNIT_BYTES_MAX,
+    BLOB_BYTES_MAX, BlobHeader, BlobToStore, Digest, FETCH_NAMES_MAX, HBlockRefusal, HBlockReply,
+    HBlockRequest, NAMES_MAX, STORE_BLOBS_MAX, UNIT_BYTES_MAX,
 };
 
 use crate::context::Context;
 use crate::coordinate::{self, Write};
 use crate::fetch;
 use crate::local::LocalStore;
-use crate::verify::{UNITS_MAX, verify_blob};
+use crate::verify::{UNITS_MAX, Verified};
 
 /// Left of a caller's deadline for the answer's way back, as a divisor: a tenth.
 const ANSWER_SHARE: u32 = 10;
@@ -100,6 +102,9 @@ impl Front {
                 generation,
                 epoch,
             } => self.store(store, header, payload, generation, epoch).await,
+            HBlockRequest::StoreMany { store, blobs } => {
+                self.store_many(store, blobs, payload).await
+            }
             HBlockRequest::Acknowledge {
                 store,
                 epoch,
@@ -124,14 +129,14 @@ impl Front {
 
     async fn write(&self, store: StoreId, write: Write, deadline: Instant) -> Answer {
         let local = self.local(store)?;
-        verify(&write.header, &write.payload)?;
+        let blob = self.verify(write.header.clone(), write.payload.clone())?;
         let context = &self.context;
         let bytes = write.header.payload_bytes();
         let permit = context.room(&context.writes, bytes).await?;
         let now = context.env.now();
         let left = deadline.since(now);
         let wait = context.config.quorum_wait.min(left - left / ANSWER_SHARE);
-        let begun = coordinate::begin(context, &local, write, now + wait, permit)?;
+        let begun = coordinate::begin(context, &local, (write, blob), now + wait, permit)?;
         match begun.await {
             Ok(reply) => Ok((reply, Bytes::new())),
             Err(_) => Err(HBlockRefusal::TooFew {
@@ -149,13 +154,42 @@ impl Front {
         epoch: PlacementEpoch,
     ) -> Answer {
         let local = self.local(store)?;
-        verify(&header, &payload)?;
-        let context = &self.context;
-        let bytes = header.payload_bytes();
+        let (context, bytes) = (&self.context, header.payload_bytes());
+        let blob = self.verify(header, payload)?;
         let room = context.room(&context.stores, bytes).await?;
-        let storing = local.begin_store(&header, &payload, generation, epoch, Some(room))?;
+        let storing = local.begin_store(blob, generation, epoch, Some(room))?;
         local.finish_store(storing).await?;
         Ok((HBlockReply::Stored, Bytes::new()))
+    }
+
+    async fn store_many(&self, store: StoreId, blobs: Vec<BlobToStore>, mut rest: Bytes) -> Answer {
+        let bytes: u64 = blobs.iter().map(|blob| blob.header.payload_bytes()).sum();
+        if !(1..=STORE_BLOBS_MAX).contains(&blobs.len()) || bytes != rest.len() as u64 {
+            return Err(malformed(
+                "some blobs, within the limit, and their payloads",
+            ));
+        }
+        let (local, context) = (self.local(store)?, &self.context);
+        let room = context.room(&context.stores, bytes).await?;
+        let mut appends = Vec::with_capacity(blobs.len());
+        let mut admit = |blob: BlobToStore| {
+            let length = usize::try_from(blob.header.payload_bytes()).expect("within the payload");
+            let verified = self.verify(blob.header, rest.split_to(length))?;
+            let (storing, append) = local.admit_store(verified, blob.generation, blob.epoch)?;
+            appends.extend(append);
+            Ok(storing)
+        };
+        let admitted: Vec<Result<_, HBlockRefusal>> = blobs.into_iter().map(&mut admit).collect();
+        context.env.spawn("hblock-append", async move {
+            join_all(appends).await;
+            drop(room);
+        });
+        let finish = |storing: Result<_, _>| async { local.finish_store(storing?).await };
+        let mut answers = join_all(admitted.into_iter().map(finish)).await;
+        if active(Mutant::FirstBlobAnswersForAll) {
+            answers = vec![answers[0].clone(); answers.len()];
+        }
+        Ok((HBlockReply::StoredMany(answers), Bytes::new()))
     }
 
     async fn read(&self, store: StoreId, name: BlobName, units: Vec<u16>) -> Answer {
@@ -240,6 +274,19 @@ impl Front {
         }
     }
 
+    fn verify(&self, header: BlobHeader, payload: Bytes) -> Result<Verified, HBlockRefusal> {
+        let name = header.name;
+        Verified::new(header, payload).map_err(|fault| {
+            event!(
+                self.context.env,
+                Warn,
+                "hblock",
+                "{name} arrived damaged: {fault}"
+            );
+            malformed(&fault.to_string())
+        })
+    }
+
     fn local(&self, store: StoreId) -> Result<Arc<LocalStore>, HBlockRefusal> {
         let locals = self.locals.read().expect("no panic under this lock");
         let local = locals.get(&store).ok_or(HBlockRefusal::NoSuchStore)?;
@@ -268,13 +315,10 @@ fn is_for_a_client(request: &HBlockRequest) -> bool {
         request,
         HBlockRequest::Write { .. }
             | HBlockRequest::Store { .. }
+            | HBlockRequest::StoreMany { .. }
             | HBlockRequest::Acknowledge { .. }
             | HBlockRequest::Read { .. }
     )
-}
-
-fn verify(header: &BlobHeader, payload: &Bytes) -> Result<(), HBlockRefusal> {
-    verify_blob(header, payload).map_err(|fault| malformed(&fault.to_string()))
 }
 
 fn malformed(reason: &str) -> HBlockRefusal {

@@ -421,6 +421,8 @@ pub(crate) struct FakeNetwork {
     fetch_requests: Mutex<u64>,
     /// Stores that do not know requests of protocol version 5.
     old: Mutex<BTreeSet<StoreId>>,
+    /// Stores whose next payload arrives with other bytes.
+    pub(crate) garbled: Mutex<BTreeSet<StoreId>>,
 }
 
 impl FakeNetwork {
@@ -479,6 +481,11 @@ impl Members for MembersHandle {
             let node = network.nodes.lock().unwrap().get(&store).cloned();
             let node = node.ok_or(MemberFault::Unreachable("nobody there".to_owned()))?;
             env.sleep(Duration::from_micros(100)).await;
+            let is_garbled = !payload.is_empty() && network.garbled.lock().unwrap().remove(&store);
+            let payload = match is_garbled {
+                true => payload.iter().map(|byte| !byte).collect(),
+                false => payload,
+            };
             let answer = node.answer(request, payload, env.now() + timeout);
             match env.timeout(timeout, answer).await {
                 Ok(answer) => Ok(answer),

@@ -43,18 +43,48 @@ pub fn verify_blob(header: &BlobHeader, payload: &Bytes) -> Result<(), BlobFault
     verify_units(&header.units, payload)
 }
 
+/// A blob that has its digests.
+#[derive(Debug, Clone)]
+pub(crate) struct Verified {
+    pub(crate) header: BlobHeader,
+    pub(crate) payload: Bytes,
+    /// The checksums of its whole grains, which a store need not compute again.
+    pub(crate) grain_sums: Vec<u64>,
+}
+
+impl Verified {
+    pub(crate) fn new(header: BlobHeader, payload: Bytes) -> Result<Self, BlobFault> {
+        verify_header(&header)?;
+        let mut grain_sums = Vec::new();
+        verify_telling(&header.units, &payload, &mut |sum| grain_sums.push(sum))?;
+        Ok(Self {
+            header,
+            payload,
+            grain_sums,
+        })
+    }
+}
+
 /// Checks that `payload` is exactly the stored bytes of `units`, in order.
 ///
 /// # Errors
 /// [`BlobFault::Header`] when the lengths differ, [`BlobFault::Digest`] when the bytes do.
 pub fn verify_units(units: &[UnitRecord], payload: &Bytes) -> Result<(), BlobFault> {
-    let mut rest: &[u8] = payload;
+    verify_telling(units, payload, &mut |_| {})
+}
+
+fn verify_telling(
+    units: &[UnitRecord],
+    mut rest: &[u8],
+    tell: &mut dyn FnMut(u64),
+) -> Result<(), BlobFault> {
     for (index, unit) in units.iter().enumerate() {
         let length = usize::try_from(unit.stored_bytes).expect("32 bits fit usize here");
         let Some((bytes, after)) = rest.split_at_checked(length) else {
             return Err(BlobFault::Header("the payload is too short".to_owned()));
         };
-        if unit.digest_of(bytes) != unit.digest && !active(Mutant::DigestUnchecked) {
+        let digest = unit.digest_and_checksums(bytes, &mut *tell);
+        if digest != unit.digest && !active(Mutant::DigestUnchecked) {
             return Err(BlobFault::Digest { unit: index });
         }
         rest = after;

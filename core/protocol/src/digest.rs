@@ -24,5 +24,11 @@ impl fmt::Display for Digest {
 /// The digest of `bytes`.
 #[must_use]
 pub fn digest(bytes: &[u8]) -> Digest {
-    Digest(xxhash_rust::xxh3::xxh3_128(bytes))
+    Digest(twox_hash::XxHash3_128::oneshot(bytes))
+}
+
+/// XXH3-64 of `bytes`, with the vector instructions that the processor has.
+#[must_use]
+pub fn checksum(bytes: &[u8]) -> u64 {
+    twox_hash::XxHash3_64::oneshot(bytes)
 }

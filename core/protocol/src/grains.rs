@@ -8,7 +8,6 @@ use std::ops::Range;
 
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName};
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{BlobHeader, Digest, UnitEncoding, UnitRecord, digest};
 
@@ -218,13 +217,25 @@ impl UnitRecord {
     /// The digest that `stored` has as this unit. It equals the record's if they are intact.
     #[must_use]
     pub fn digest_of(&self, stored: &[u8]) -> Digest {
+        self.digest_and_checksums(stored, |_| {})
+    }
+
+    /// As [`UnitRecord::digest_of`], and tells the checksum of each grain that has [`GRAIN_BYTES`] as
+    /// it is stored, in order.
+    #[must_use]
+    pub fn digest_and_checksums(&self, stored: &[u8], mut tell: impl FnMut(u64)) -> Digest {
         if self.encoding == UnitEncoding::Trimmed && stored.is_empty() {
             return Digest(0);
         }
-        match self.checksums(stored, GrainMask::ALL) {
-            Some(sums) => digest(sums[..self.grain_count() as usize].as_flattened()),
-            None => digest(stored),
+        let Some(sums) = self.checksums(stored, GrainMask::ALL) else {
+            return digest(stored);
+        };
+        for StoredGrain { mask, bytes } in self.stored_grains() {
+            if bytes.len() == GRAIN_BYTES as usize {
+                tell(u64::from_le_bytes(sums[mask.0.trailing_zeros() as usize]));
+            }
         }
+        digest(sums[..self.grain_count() as usize].as_flattened())
     }
 
     /// The checksums of the absent grains, and of the `wanted` among the others.
@@ -236,7 +247,8 @@ impl UnitRecord {
         for StoredGrain { mask, bytes } in self.stored_grains() {
             end = bytes.end;
             if wanted.intersects(mask) {
-                sums[mask.0.trailing_zeros() as usize] = xxh3_64(&stored[bytes]).to_le_bytes();
+                sums[mask.0.trailing_zeros() as usize] =
+                    crate::checksum(&stored[bytes]).to_le_bytes();
             }
         }
         let absent = (0..self.grain_count()).filter(|number| !self.holds(GrainMask::of(*number)));
@@ -379,7 +391,7 @@ mod tests {
     #[test]
     fn the_digest_is_that_of_the_grains_checksums() {
         let (header, payload) = blob(0);
-        let sums = payload[..9216].chunks(4096).map(xxh3_64);
+        let sums = payload[..9216].chunks(4096).map(xxhash_rust::xxh3::xxh3_64);
         let sums: Vec<u8> = sums.flat_map(u64::to_le_bytes).collect();
         assert_eq!(header.units[0].digest, digest(&sums));
     }

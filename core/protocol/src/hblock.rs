@@ -18,6 +18,33 @@ pub const MAXIMUM_NAMES: usize = NAMES_MAX;
 /// fsync over small blobs; few enough that a hard disk reads them well within the time-out.
 pub const FETCH_NAMES_MAX: usize = 64;
 
+/// Most blobs in one [`HBlockRequest::StoreMany`].
+pub const STORE_BLOBS_MAX: usize = 64;
+
+/// One blob of [`HBlockRequest::StoreMany`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BlobToStore {
+    /// The blob.
+    pub header: BlobHeader,
+    /// The writer's generation.
+    pub generation: Generation,
+    /// The epoch of its container's placement.
+    pub epoch: PlacementEpoch,
+}
+
+impl BlobToStore {
+    /// A blob of a writer of `generation`, under `epoch`.
+    #[must_use]
+    pub fn new(header: BlobHeader, generation: Generation, epoch: PlacementEpoch) -> Self {
+        Self {
+            header,
+            generation,
+            epoch,
+        }
+    }
+}
+
 /// A request to a node's HBlock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HBlockRequest {
@@ -106,6 +133,14 @@ pub enum HBlockRequest {
     /// The first step in the recovery of staged writes; answered [`HBlockReply::Sealed`]. Since
     /// protocol version 9.
     Seal(crate::Seal),
+    /// From a proxy to each member: as [`HBlockRequest::Store`], for blobs of any containers; answered
+    /// [`HBlockReply::StoredMany`]. Payload: theirs, in order. Since protocol version 15.
+    StoreMany {
+        /// The store at this node.
+        store: StoreId,
+        /// 1 to [`STORE_BLOBS_MAX`] blobs.
+        blobs: Vec<BlobToStore>,
+    },
 }
 
 impl HBlockRequest {
@@ -115,6 +150,7 @@ impl HBlockRequest {
         match self {
             Self::FetchMany { .. } => 5,
             Self::Seal(_) => 9,
+            Self::StoreMany { .. } => 15,
             _ => 1,
         }
     }
@@ -146,6 +182,8 @@ pub enum HBlockReply {
     Blobs(Vec<Option<BlobHeader>>),
     /// The writer is refused durably, and none of its appends is in flight.
     Sealed(crate::SealPage),
+    /// For each blob, in order: it is stored durably, or why it is not.
+    StoredMany(Vec<Result<(), HBlockRefusal>>),
 }
 
 /// Why an HBlock refused; nothing was changed by the refused request at this member.

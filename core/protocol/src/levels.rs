@@ -44,6 +44,10 @@ pub const LEVEL_GRAINS: u16 = 12;
 /// shard serves, and pools that come and go while their node does.
 pub const LEVEL_COUNTERS: u16 = 13;
 
+/// The feature level that brought writes which a proxy sends to each member, and chunk checksums that are
+/// made of those of grains.
+pub const LEVEL_FAN_OUT: u16 = 13;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \

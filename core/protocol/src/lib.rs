@@ -88,7 +88,7 @@ pub use clustered::*;
 pub use codec::{CodecError, ENCODED_BYTES_MAX, Envelope, FEATURE_LEVEL, decode, encode};
 pub use conditions::*;
 pub use dedup::*;
-pub use digest::{Digest, digest};
+pub use digest::{Digest, checksum, digest};
 pub use disk_access::*;
 pub use disk_name::*;
 pub use disk_options::*;

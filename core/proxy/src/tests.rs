@@ -9,6 +9,7 @@ mod clones;
 mod compaction;
 mod dedup;
 mod early_replies;
+mod fan_out;
 mod flattening;
 mod holders;
 mod leases;

@@ -5,15 +5,19 @@
 //!
 //! Invariants: syncs of the open segment never overlap; after a failed write or sync nothing more is
 //! appended; a batch's writes have all ended when its outcome is returned.
-//! Does not: lay entries out (`Extents::append_run` does).
+//! Does not: lay entries out (`run` does).
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::{Either, OptionFuture, join, select};
 use futures_util::{StreamExt, stream};
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{DiskError, File, OpenMode};
 
 use super::format::{BATCH_ALIGNMENT, segment_path};
+use super::run::Run;
 use super::{Extents, Outgoing, Place};
 use crate::codec::{align_up, narrow, wide};
 use crate::descriptors;
@@ -37,27 +41,80 @@ impl Extents {
     /// Writes and syncs a batch, as far as it goes. The places are of the batch's first entries, which
     /// are stored whatever became of the rest: the caller refers to them, or nobody ever frees them.
     pub(crate) async fn append(&self, batch: &[Outgoing]) -> (Vec<Place>, Result<(), DiskError>) {
-        self.append_in(&mut self.turn().await, batch, true).await
-    }
-
-    /// As [`Extents::append`], in the caller's turn. Only a mutant leaves out the sync.
-    pub(crate) async fn append_in(
-        &self,
-        turn: &mut Turn<'_>,
-        batch: &[Outgoing],
-        sync: bool,
-    ) -> (Vec<Place>, Result<(), DiskError>) {
+        let turn = &mut self.turn().await;
         let mut places = Vec::with_capacity(batch.len());
         if let Some(failure) = turn.as_ref() {
             return (places, Err(failure.clone()));
         }
         while let Some(rest) = batch.get(places.len()..).filter(|rest| !rest.is_empty()) {
-            match self.append_some(rest, sync).await {
-                Ok(written) => places.extend(written),
+            match self.write_run(rest, true).await {
+                Ok(run) => places.extend(self.record(run)),
                 Err(error) => return (places, Err(remember(turn, error))),
             }
         }
         (places, Ok(()))
+    }
+
+    /// Writes as many of `batch` as a segment takes, at least one. Nothing else may be appended before
+    /// [`Extents::finish_run`].
+    pub(crate) async fn begin_run(
+        &self,
+        turn: &mut Turn<'_>,
+        batch: &[Outgoing],
+    ) -> Result<Run, DiskError> {
+        if let Some(failure) = turn.as_ref() {
+            return Err(failure.clone());
+        }
+        // One piece is written and synced by one call.
+        let sync = batch.len() == 1 && !active(Mutant::DirectBlobNotSynced);
+        let written = self.write_run(batch, sync).await;
+        written.map_err(|error| remember(turn, error))
+    }
+
+    /// Syncs `run`, and meanwhile writes what `next` brings, as far as its segment goes. Returns the places
+    /// of `run`, and what it has written, which has to be finished in the same turn.
+    pub(crate) async fn finish_run(
+        &self,
+        turn: &mut Turn<'_>,
+        run: Run,
+        next: impl Future<Output = Vec<Outgoing>>,
+    ) -> Result<(Vec<Place>, Option<Run>), DiskError> {
+        if run.is_synced || active(Mutant::DirectBlobNotSynced) {
+            return Ok((self.record(run), None));
+        }
+        let (synced, written) = match select(run.file.sync(), pin!(next)).await {
+            Either::Left((synced, _)) => (synced, None),
+            Either::Right((next, syncing)) => {
+                let following = self.lay_out_after(&run, &next);
+                let writing = following.map(|following| self.write(following, false));
+                join(syncing, OptionFuture::from(writing)).await
+            }
+        };
+        let mut following = match (synced, written) {
+            // Also if the disk is full: later entries must not be overwritten only in part.
+            (Err(error), Some(_)) => return Err(turn.insert(error).clone()),
+            (Err(error), None) => return Err(remember(turn, error)),
+            (_, Some(Err(error))) if !is_full(&error) => return Err(remember(turn, error)),
+            (_, written) => written.and_then(Result::ok),
+        };
+        if let Some(following) = &mut following {
+            following.is_synced = active(Mutant::OverlappedWriteNotSynced);
+        }
+        Ok((self.record(run), following))
+    }
+
+    async fn write_run(&self, batch: &[Outgoing], sync: bool) -> Result<Run, DiskError> {
+        let number = self.open_segment(batch[0].meta.entry_bytes()).await?;
+        self.write(self.lay_out(number, batch), sync).await
+    }
+
+    async fn write(&self, mut run: Run, sync: bool) -> Result<Run, DiskError> {
+        let parts = std::mem::take(&mut run.parts);
+        let syncs = sync && !active(Mutant::ExtentUnsynced);
+        self.write_batch(&*run.file, run.start, parts, syncs)
+            .await?;
+        run.is_synced = sync;
+        Ok(run)
     }
 
     pub(super) fn is_direct(&self) -> bool {
@@ -75,7 +132,7 @@ impl Extents {
     }
 
     /// Writes the parts of a batch from `start` on, and syncs them.
-    pub(super) async fn write_batch(
+    async fn write_batch(
         &self,
         file: &dyn File,
         start: u64,

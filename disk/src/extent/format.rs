@@ -5,7 +5,9 @@
 //! Does not: read or write files.
 
 use bytes::Bytes;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, StoreId};
+use hedgerow_protocol::{GRAIN_BYTES, checksum};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use super::trims::Trims;
@@ -54,7 +56,30 @@ pub(crate) fn encode_segment_header(store: StoreId, segment: u64) -> Bytes {
 
 /// XXH3-64 of each chunk of a payload.
 pub(crate) fn chunk_sums(payload: &[u8]) -> Vec<u64> {
-    payload.chunks(CHUNK_BYTES).map(xxh3_64).collect()
+    payload.chunks(CHUNK_BYTES).map(checksum).collect()
+}
+
+/// The other kind of chunk sums, from the checksums of a payload's grains of 4 KiB.
+pub(crate) fn chunk_sums_of_grains(grain_sums: &[u64]) -> Vec<u64> {
+    let chunks = grain_sums.chunks(CHUNK_BYTES / GRAIN_BYTES as usize);
+    chunks.map(|sums| combined(sums.iter().copied())).collect()
+}
+
+fn combined(grain_sums: impl Iterator<Item = u64>) -> u64 {
+    checksum(&Vec::from_iter(grain_sums.flat_map(u64::to_le_bytes)))
+}
+
+/// Whether every chunk of `bytes`, which begin at a chunk's start, has its checksum. The sums of one
+/// blob are all of one kind.
+pub(crate) fn chunks_match(bytes: &[u8], sums: &[u64]) -> bool {
+    let all_match = |sum_of: fn(&[u8]) -> u64| {
+        let mut pairs = bytes.chunks(CHUNK_BYTES).zip(sums);
+        pairs.all(|(chunk, sum)| sum_of(chunk) == *sum)
+    };
+    let of_grains = |chunk: &[u8]| combined(chunk.chunks(GRAIN_BYTES as usize).map(checksum));
+    let sound = bytes.len().div_ceil(CHUNK_BYTES) <= sums.len()
+        && (all_match(checksum) || all_match(of_grains));
+    sound || active(Mutant::DigestUnchecked)
 }
 
 /// Everything about a blob except its payload.

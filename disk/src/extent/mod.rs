@@ -19,6 +19,7 @@ mod indexed;
 mod open;
 mod open_files;
 mod ranks;
+mod run;
 mod segment;
 mod trims;
 
@@ -29,15 +30,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{DiskError, Env, File, OpenMode, Phase, StoreId};
-use xxhash_rust::xxh3::xxh3_64;
 
 use self::format::{
     BATCH_ALIGNMENT, DATA_AT, TRAILER_BYTES, encode_dead, encode_footer, encode_meta,
     encode_segment_header, footer_checksum, segment_path,
 };
-pub(crate) use self::format::{CHUNK_BYTES, DEAD_SLOT_AT, Found, Meta, Place, chunk_sums};
+pub(crate) use self::format::{
+    CHUNK_BYTES, DEAD_SLOT_AT, Found, Meta, Place, chunk_sums, chunk_sums_of_grains, chunks_match,
+};
 pub(crate) use self::indexed::{Footer, SegmentLoad};
 pub(crate) use self::open::Listing;
 use self::open_files::OpenFiles;
@@ -300,11 +301,6 @@ impl Extents {
             && (grains.used() == 0 || entries + grains.used() < DEAD_BITS_MAX)
     }
 
-    async fn append_some(&self, batch: &[Outgoing], sync: bool) -> Result<Vec<Place>, DiskError> {
-        let number = self.open_segment(batch[0].meta.entry_bytes()).await?;
-        self.append_run(number, batch, sync).await
-    }
-
     /// The number of a segment with room for at least one entry of `bytes`.
     async fn open_segment(&self, bytes: u64) -> Result<u64, DiskError> {
         let full = {
@@ -374,60 +370,6 @@ impl Extents {
             grains: GrainNumbers::FRESH,
         });
         Ok(number)
-    }
-
-    /// Appends as many entries as the open segment takes, at least one.
-    async fn append_run(
-        &self,
-        number: u64,
-        batch: &[Outgoing],
-        sync: bool,
-    ) -> Result<Vec<Place>, DiskError> {
-        let (file, start, first_ordinal, mut grains) = {
-            let state = self.state();
-            let open = state.open.as_ref().expect("the caller opened a segment");
-            let segment = &state.segments[&number];
-            (segment.writer(), open.end, segment.entries, open.grains)
-        };
-        let limit = DATA_AT + self.config.segment_bytes;
-        let mut end = start;
-        let mut parts = Vec::new();
-        let mut metas = Vec::new();
-        let mut places = Vec::new();
-        for (index, outgoing) in batch.iter().enumerate() {
-            let ordinal = crate::codec::word(first_ordinal + index);
-            let mut place = Place::of(number, ordinal, end, &outgoing.meta);
-            let length = u64::from(place.bytes);
-            let no_room = end + length > limit || !self.has_numbers(first_ordinal + index, grains);
-            if index > 0 && no_room {
-                break;
-            }
-            if self.numbers_grains() {
-                place.first_grain = grains.take(outgoing.grains);
-            }
-            let meta = encode_meta(self.store, place, &outgoing.meta);
-            metas.extend_from_slice(&meta);
-            parts.push(meta.into());
-            parts.push(outgoing.payload.clone());
-            parts.push(zeros(length - outgoing.meta.entry_bytes()));
-            places.push(place);
-            end += length;
-        }
-        let sync = sync && !active(Mutant::ExtentUnsynced);
-        self.write_batch(&*file, start, parts, sync).await?;
-
-        let mut state = self.state();
-        let push = |segment: &mut Segment| {
-            assert_eq!(segment.entries, first_ordinal, "one task appends at a time");
-            for (place, outgoing) in places.iter().zip(batch) {
-                segment.push(outgoing.meta.name, *place);
-            }
-        };
-        (state.change(number, push)).expect("the open segment is never removed");
-        let open = state.open.as_mut().expect("one task appends at a time");
-        (open.end, open.grains) = (align_up(end, BATCH_ALIGNMENT), grains);
-        open.footer.extend_from_slice(&metas);
-        Ok(places)
     }
 
     /// Writes the open segment's footer and gives back what it did not use.
@@ -679,12 +621,4 @@ async fn read_chunks(
         return Err(FetchError::Damaged);
     }
     Ok(bytes.slice(offset - start..offset - start + length))
-}
-
-/// Whether every chunk of `bytes`, which begin at a chunk's start, has its checksum.
-pub(crate) fn chunks_match(bytes: &[u8], sums: &[u64]) -> bool {
-    let mut pairs = bytes.chunks(CHUNK_BYTES).zip(sums);
-    let sound = bytes.len().div_ceil(CHUNK_BYTES) <= sums.len()
-        && pairs.all(|(chunk, sum)| xxh3_64(chunk) == *sum);
-    sound || active(Mutant::DigestUnchecked)
 }

@@ -338,3 +338,18 @@ fn a_later_frame_version_is_told_by_its_number() {
         })
     );
 }
+
+#[test]
+fn the_checksum_of_a_blob_request_covers_its_head_alone() {
+    let (mut header, message) = request();
+    header.kind = Kind::BlobRequest;
+    let header = header.with_body(&message, header.kind.checksum(&message));
+    let decoded = |head: &'static str, payload: &'static str| {
+        let mut decoder = Decoder::new(1024);
+        let parts = parts(&header, Message::new(head, payload));
+        parts.into_iter().for_each(|part| decoder.push(part));
+        decoder.next_frame().unwrap().unwrap()
+    };
+    assert!(matches!(decoded("head", "PAYLOAD"), Decoded::Frame(..)));
+    assert_eq!(decoded("HEAD", "payload"), Decoded::Damaged(header));
+}

@@ -37,7 +37,7 @@ pub fn describe(parts: &[Bytes]) -> String {
         Kind::Ping | Kind::Pong => "rpc\tping\t".to_owned(),
         Kind::Cancel => format!("rpc\tcancel\tof #{id}"),
         Kind::Refusal => format!("rpc\trefusal\tof #{id}"),
-        Kind::Request => format!("{} #{id}", body(&head)),
+        Kind::Request | Kind::BlobRequest => format!("{} #{id}", body(&head)),
         Kind::Response => format!("{} to #{id}", body(&head)),
     }
 }

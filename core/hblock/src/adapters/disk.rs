@@ -342,13 +342,7 @@ impl BlobStore for DiskStore {
         header: BlobHeader,
         payload: Bytes,
     ) -> BoxFuture<'static, Result<(), StoreFault>> {
-        Box::pin(put(
-            self.shared.store.clone(),
-            class,
-            header,
-            payload,
-            false,
-        ))
+        Box::pin(put(self.shared.store.clone(), class, header, payload, None))
     }
 
     fn enable_trims(&self) -> BoxFuture<'static, Result<(), StoreFault>> {
@@ -371,8 +365,17 @@ impl BlobStore for DiskStore {
         header: BlobHeader,
         payload: Bytes,
     ) -> BoxFuture<'static, Result<(), StoreFault>> {
-        let store = self.shared.store.clone();
-        Box::pin(put(store, WriteClass::Client, header, payload, true))
+        self.put_direct_hashed(header, payload, Vec::new())
+    }
+
+    fn put_direct_hashed(
+        &self,
+        header: BlobHeader,
+        payload: Bytes,
+        grain_sums: Vec<u64>,
+    ) -> BoxFuture<'static, Result<(), StoreFault>> {
+        let (store, direct) = (self.shared.store.clone(), Some(grain_sums));
+        Box::pin(put(store, WriteClass::Client, header, payload, direct))
     }
 
     fn read_units(
@@ -497,18 +500,19 @@ impl BlobStore for DiskStore {
     }
 }
 
+/// With `direct`, which has what is known of its grains' checksums, the blob may bypass the journal.
 async fn put(
     store: Store,
     class: WriteClass,
     header: BlobHeader,
     payload: Bytes,
-    may_bypass_journal: bool,
+    direct: Option<Vec<u64>>,
 ) -> Result<(), StoreFault> {
     let bytes = payload.len() as u64;
     store.admit(class, bytes).await.map_err(fault)?;
     let encoded = encode(&header);
-    if may_bypass_journal {
-        let direct = store.put_direct(header.name, encoded.clone(), payload.clone());
+    if let Some(sums) = direct {
+        let direct = store.put_direct_hashed(header.name, encoded.clone(), payload.clone(), &sums);
         if direct.await.map_err(fault)? {
             return Ok(());
         }

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, ContainerIndex};
-use hedgerow_protocol::{RowChange, RowPage, RowScan, Transaction};
+use hedgerow_protocol::{RowChange, RowCondition, RowPage, RowScan, Transaction, digest};
 use hedgerow_proxy::{IoError, OperationTag, RowCipher, Transacted, VirtualDisk};
 
 use super::{FileError, Reply, ShareReader};
@@ -24,9 +24,13 @@ pub fn open_row(cipher: &RowCipher, row: &[u8], stored: Bytes) -> Result<Bytes, 
     cipher.open(row, stored)
 }
 
+/// A row's key and value.
+pub(super) type After = Option<(Bytes, Bytes)>;
+
 /// The methods are those of [`VirtualDisk`]. A change that returns is settled, unless it is lost.
 pub(super) trait ShareDisk: ShareReader {
-    fn transact(&self, changes: Vec<(Bytes, RowChange)>) -> Reply<'_, ()>;
+    /// False, and without effect, unless the row `after` has that value.
+    fn transact(&self, changes: Vec<(Bytes, RowChange)>, after: After) -> Reply<'_, bool>;
     fn write(&self, address: u64, data: Bytes) -> Reply<'_, ()>;
     fn clear(&self, range: Range<u64>) -> Reply<'_, ()>;
     /// The parts of `range` that are written, once earlier holders can write no more.
@@ -101,24 +105,23 @@ impl ShareReader for Attached {
 }
 
 impl ShareDisk for Attached {
-    fn transact(&self, mut changes: Vec<(Bytes, RowChange)>) -> Reply<'_, ()> {
+    fn transact(&self, mut changes: Vec<(Bytes, RowChange)>, after: After) -> Reply<'_, bool> {
         let cipher = self.0.row_cipher();
         for (row, change) in &mut changes {
             if let RowChange::Put(value) = change {
                 *value = cipher.seal(row, std::mem::take(value));
             }
         }
-        // The fence makes this holder the only writer, so it needs no conditions.
-        let conditions = Vec::new();
+        let condition = |(key, value): (Bytes, Bytes)| RowCondition {
+            value: Some(digest(&cipher.seal(&key, value))),
+            key,
+        };
         let transaction = Transaction {
-            conditions,
+            conditions: Vec::from_iter(after.map(condition)),
             changes,
         };
         self.reply(async move {
-            match self.0.transact(PARTITION, transaction).await? {
-                Transacted::Applied => Ok(()),
-                Transacted::ConditionFailed => Err(IoError::Cancelled),
-            }
+            Ok(self.0.transact(PARTITION, transaction).await? == Transacted::Applied)
         })
     }
 

@@ -1,15 +1,18 @@
 //! [`Holder`]: drives decisions. It reads the rows that they lack, commits what they change, and
 //! holds their results back until all that they have seen is durable.
 //!
-//! Invariants: one transaction is under way at a time, and takes all that was decided meanwhile. If
-//! one fails the attachment is lost, since later decisions were built on it. A result that comes
-//! from the cache alone is returned only if the lease still holds afterwards.
+//! Invariants: transactions apply in order: one that is sent before the last is durable has a condition
+//! that only the last makes true. If one fails the attachment is lost, since later decisions were built on
+//! it. A result that comes from the cache alone is returned only if the lease still holds afterwards.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{Either, select};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Env, VirtualDiskId};
 use hedgerow_protocol::{RowChange, RowScan, encode};
@@ -18,7 +21,7 @@ use tokio::sync::Notify;
 use super::cache::Value;
 use super::claims::Claims;
 use super::decide::edit::{Decided, Edit, Moment, Stop};
-use super::decide::state::State;
+use super::decide::state::{Outgoing, State};
 use super::disk::{ShareDisk, holder_gone};
 use super::format::keys::Key;
 use super::format::rows::Row;
@@ -29,6 +32,8 @@ use super::{FileError, FileHandle, ShareHost, ShareReader};
 const WAIT_MAX: Duration = Duration::from_secs(15);
 /// How often it looks again meanwhile.
 const WAIT_STEP: Duration = Duration::from_millis(20);
+/// How long a transaction in flight holds the next one back, so that a near shard gets few and large ones.
+const HOLD: Duration = Duration::from_millis(4);
 
 /// What is fixed about a share for the length of an attachment.
 pub(super) struct Setup {
@@ -328,27 +333,64 @@ impl Holder {
 
     /// Commits batch after batch. Returns when one has failed.
     pub(super) async fn keep_committing(&self) {
+        let (mut in_flight, mut held_until) = (FuturesUnordered::new(), self.env.now());
         loop {
-            let batch = self.state().next_batch();
-            let Some(rows) = batch else {
-                self.queued.notified().await;
+            let now = self.env.now();
+            let is_held = !in_flight.is_empty() && now < held_until;
+            if let Some(next) = (!is_held).then(|| self.state().next_batch()).flatten() {
+                in_flight.push(self.commit_in_order(next));
+                held_until = now + HOLD;
                 continue;
-            };
-            if let Err(error) = self.commit(rows).await {
+            }
+            let may_send = pin!(async {
+                match is_held {
+                    true => self.env.sleep_until(held_until).await,
+                    false => self.queued.notified().await,
+                }
+            });
+            if in_flight.is_empty() {
+                may_send.await;
+            } else if let Either::Left((Some(Err(error)), _)) =
+                select(in_flight.next(), may_send).await
+            {
                 let reason = format!("a transaction of the share failed: {error}");
                 return self.disk.lose(&reason);
             }
-            self.state().batch_applied();
-            self.committed.notify_waiters();
         }
     }
 
-    pub(super) async fn commit(&self, rows: BTreeMap<Key, Value>) -> Result<(), FileError> {
-        let change = |(key, value): (Key, Value)| match value {
-            Some(row) => (key.encode(), RowChange::Put(encode(&*row))),
-            None => (key.encode(), RowChange::Delete),
-        };
-        let changes = rows.into_iter().map(change).collect();
-        self.disk.transact(changes).await
+    async fn commit_in_order(&self, next: Outgoing) -> Result<(), FileError> {
+        let changes = changes_of(next.rows);
+        let after = next.after.map(|(key, row)| (key.encode(), encode(&*row)));
+        let after = after.filter(|_| !active(Mutant::ShareTransactionOvertakes));
+        if !self.disk.transact(changes.clone(), after).await? {
+            self.durable(next.batch - 1).await?;
+            self.transact(changes).await?;
+        }
+        self.state().batch_applied(next.batch);
+        self.committed.notify_waiters();
+        Ok(())
     }
+
+    /// Commits rows while no batch is in flight.
+    pub(super) async fn commit(&self, rows: BTreeMap<Key, Value>) -> Result<(), FileError> {
+        self.transact(changes_of(rows)).await
+    }
+
+    async fn transact(&self, changes: Vec<(Bytes, RowChange)>) -> Result<(), FileError> {
+        match self.disk.transact(changes, None).await? {
+            true => Ok(()),
+            false => Err(FileError::Unavailable(
+                "a transaction was not applied".into(),
+            )),
+        }
+    }
+}
+
+fn changes_of(rows: BTreeMap<Key, Value>) -> Vec<(Bytes, RowChange)> {
+    let change = |(key, value): (Key, Value)| match value {
+        Some(row) => (key.encode(), RowChange::Put(encode(&*row))),
+        None => (key.encode(), RowChange::Delete),
+    };
+    rows.into_iter().map(change).collect()
 }

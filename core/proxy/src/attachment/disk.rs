@@ -111,6 +111,7 @@ pub(crate) struct Attachment {
     pub(crate) term_change: Arc<tokio::sync::Mutex<()>>,
     pub(crate) compaction: Compaction,
     pub(crate) heat: DiskHeat,
+    pub(crate) staging: Arc<crate::staging::DiskStaging>,
     /// Set for a deduplicating disk.
     pub(crate) dedup: OnceLock<Arc<Dedup>>,
     /// Not set for a blob name that another proxy has lent.
@@ -121,6 +122,9 @@ pub(crate) struct Attachment {
     cache_pool: OnceLock<Arc<CachePool>>,
     inherited_indices: Mutex<BTreeSet<ContainerIndex>>,
 }
+
+/// Low-water marks that are told at once: they share entries of a shard's log.
+const MARKS_AT_ONCE: usize = 64;
 
 /// One attachment of a disk.
 #[derive(Clone)]
@@ -150,6 +154,7 @@ impl VirtualDisk {
             term_change: Arc::default(),
             policy: Mutex::new(KnownPolicy::granted(grant.disk.policy.clone())),
             heat: DiskHeat::new(&grant.disk.policy),
+            staging: Arc::default(),
             dedup: OnceLock::new(),
             stalls: OnceLock::new(),
             record: grant.disk,
@@ -438,19 +443,38 @@ impl VirtualDisk {
     }
 
     /// Tells shards low-water marks that no commit has carried, once per mark. The last marks of
-    /// earlier terms are replaced by a fence.
-    pub(crate) async fn tell_low_water(&self) {
+    /// earlier terms are replaced by a fence. A `round` tells only some, in turn: most containers of a
+    /// large disk are written again before long.
+    pub(crate) async fn tell_low_water(&self, round: Option<usize>) {
         if self.is_lost() {
             return;
         }
         let mut containers = self.0.known_containers();
-        for container in &containers {
-            let due = self.0.state.with_term(|term| {
+        let untold = |container: &Container| {
+            self.0.state.with_term(|term| {
                 let low_water = container.with(|state| state.untold_low_water());
                 low_water.map(|low_water| (term.writer, low_water))
-            });
-            if let Some((writer, low_water)) = due {
-                self.0.tell_mark(container, writer, low_water).await;
+            })
+        };
+        let due = Vec::from_iter(
+            containers
+                .iter()
+                .filter(|one| untold(one).is_some())
+                .cloned(),
+        );
+        let chunks = due.chunks(MARKS_AT_ONCE);
+        let turn = round.and_then(|round| round.checked_rem(chunks.len()));
+        for (number, some) in chunks.enumerate() {
+            if turn.is_none_or(|turn| turn == number) {
+                let mut marks = Vec::with_capacity(some.len());
+                for container in some {
+                    marks.extend(
+                        untold(container).map(|(writer, low_water)| {
+                            self.0.tell_mark(container, writer, low_water)
+                        }),
+                    );
+                }
+                join_all(marks).await;
             }
         }
         containers.retain(|container| container.with(|state| state.owes_fence));

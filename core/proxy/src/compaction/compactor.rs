@@ -92,7 +92,7 @@ impl Compactor {
         budget: Arc<Budget>,
     ) -> Self {
         Self {
-            committers: Arc::new(Committers::new(env.clone(), groups.clone())),
+            committers: Arc::new(Committers::new(env.clone(), rpc.clone(), groups.clone())),
             env,
             rpc,
             groups,

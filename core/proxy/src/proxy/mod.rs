@@ -148,7 +148,7 @@ impl Proxy {
             node,
             incarnation: random.bits(),
         };
-        let committers = Arc::new(Committers::new(env.clone(), groups.clone()));
+        let committers = Arc::new(Committers::new(env.clone(), rpc.clone(), groups.clone()));
         let proxy = Self(Arc::new(Inner {
             budget: Budget::new(env.clone(), Arc::clone(groups.directory())),
             cache_pool: CachePool::new(
@@ -552,7 +552,7 @@ impl Proxy {
         disk.0.save_maps_at_detach().await;
         // What was overwritten under marks that no commit carried could not be freed before somebody
         // attaches the disk again, if anybody does. A shard that gives no answer is not waited for.
-        let told = disk.tell_low_water();
+        let told = disk.tell_low_water(None);
         let told = self.0.env.timeout(self.0.config.attach_limit, told).await;
         if let Err(elapsed) = told {
             let name = &disk.record().name;
@@ -663,7 +663,7 @@ impl Proxy {
     /// Tells shards the low-water marks of idle containers and follows policy changes, apart from
     /// the lease: a silent shard must not delay a renewal.
     async fn tell_marks(&self) {
-        while !self.with(|state| state.stopping) {
+        for round in (0..).take_while(|_| !self.with(|state| state.stopping)) {
             self.0
                 .env
                 .sleep(Duration::from_millis(LEASE_RENEW_MS))
@@ -675,7 +675,7 @@ impl Proxy {
             self.0.stalls.expire(self.0.env.now());
             for disk in self.attached() {
                 disk.0.maintain_cache();
-                disk.tell_low_water().await;
+                disk.tell_low_water(Some(round)).await;
             }
             self.resolve_in_doubt().await;
         }

@@ -88,9 +88,16 @@ impl<L: Fn(NodeId) -> u32> Nearest<L> {
 
     /// Whether the proxy's own site has a healthy member.
     pub(crate) fn has_local_member(&self, placement: &Placement) -> bool {
-        placement.members.iter().any(|member| {
-            self.health(member) == Health::Good && self.distance(member) < Distance::OtherSite
-        })
+        let mut members = placement.members.iter();
+        members.any(|member| self.is_healthy(member) && self.is_in_site(member))
+    }
+
+    pub(crate) fn is_healthy(&self, member: &PlacementMember) -> bool {
+        self.health(member) == Health::Good
+    }
+
+    pub(crate) fn is_in_site(&self, member: &PlacementMember) -> bool {
+        self.distance(member) < Distance::OtherSite
     }
 
     fn distance(&self, member: &PlacementMember) -> Distance {

@@ -13,4 +13,4 @@ mod seals;
 mod writer;
 
 pub use audit::StagingStep;
-pub(crate) use writer::{StagedWrite, Staging};
+pub(crate) use writer::{DiskStaging, StagedWrite, Staging};

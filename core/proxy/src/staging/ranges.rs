@@ -9,12 +9,38 @@ use std::time::Duration;
 use hedgerow_env::{Instant, PlacementEpoch, Sequence, StoreId, WriterId};
 use hedgerow_protocol::Quorum;
 
-/// A range is opened at so many writes within [`IDLE`]: fewer do not pay for its two log entries.
-const WRITES_TO_OPEN: u32 = 4;
-/// A range without a write for this long is closed, so that a crash needs no recovery there.
-const IDLE: Duration = Duration::from_secs(1);
-/// A range is closed after this long, so that the next one names the members that are up by then.
-const LIFETIME: Duration = Duration::from_secs(5);
+/// A disk is busy from so many writes within [`DISK_IDLE`] on: fewer do not pay for a range's two commands.
+const BUSY_WRITES: u32 = 4;
+/// A disk without a write for this long closes its ranges, so that a crash needs no recovery there.
+const DISK_IDLE: Duration = Duration::from_secs(1);
+/// A container of a busy disk has a range while it gets a write this often.
+const CONTAINER_IDLE: Duration = Duration::from_secs(10);
+/// A range is closed after this long: its members cannot leave, and one that has lost records stays unsure.
+const LIFETIME: Duration = Duration::from_secs(20);
+
+/// The recent writes to all containers of a disk.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Activity {
+    last_write: Instant,
+    /// When the counting began, and the writes since.
+    counted: (Instant, u32),
+    was_busy: bool,
+}
+
+impl Activity {
+    pub(super) fn note_write(&mut self, now: Instant) {
+        if now.since(self.counted.0) >= DISK_IDLE {
+            self.was_busy = self.counted.1 >= BUSY_WRITES && now.since(self.last_write) < DISK_IDLE;
+            self.counted = (now, 0);
+        }
+        self.last_write = now;
+        self.counted.1 = self.counted.1.saturating_add(1);
+    }
+
+    fn is_busy(self) -> bool {
+        self.was_busy || self.counted.1 >= BUSY_WRITES
+    }
+}
 
 /// What an open range covers.
 #[derive(Debug)]
@@ -75,20 +101,16 @@ pub(super) struct Ranges {
     state: State,
     number: u64,
     uncommitted: usize,
-    last_write: Instant,
-    /// When the counting of recent writes began, and their number.
-    recent: (Instant, u32),
+    last_write: Option<Instant>,
 }
 
 impl Ranges {
-    pub(super) fn offer(&mut self, now: Instant, write: Stored<'_>) -> Offer {
-        self.last_write = now;
-        if now.since(self.recent.0) >= IDLE {
-            self.recent = (now, 0);
-        }
-        self.recent.1 = self.recent.1.saturating_add(1);
+    /// `write` is the last one that `disk` has noted.
+    pub(super) fn offer(&mut self, disk: Activity, write: Stored<'_>) -> Offer {
+        let before = self.last_write.replace(disk.last_write);
+        let is_in_use = before.is_some_and(|at| disk.last_write.since(at) < CONTAINER_IDLE);
         match &self.state {
-            State::Closed if self.recent.1 >= WRITES_TO_OPEN => Offer::WorthOpening,
+            State::Closed if disk.is_busy() && is_in_use => Offer::WorthOpening,
             State::Open(cover, _)
                 if cover.writer == write.writer
                     && cover.epoch == write.epoch
@@ -137,9 +159,10 @@ impl Ranges {
         }
     }
 
-    pub(super) fn next(&mut self, now: Instant) -> Next {
+    pub(super) fn next(&mut self, now: Instant, disk: Activity) -> Next {
         if let State::Open(_, end) = self.state {
-            let end = end.min(self.last_write + IDLE);
+            let unused = self.last_write.map_or(end, |at| at + CONTAINER_IDLE);
+            let end = end.min(unused).min(disk.last_write + DISK_IDLE);
             if now < end {
                 return Next::WaitUntil(end);
             }
@@ -171,15 +194,32 @@ mod tests {
         Instant::default() + Duration::from_millis(milliseconds)
     }
 
+    /// A disk whose only write was then.
+    fn written(now: u64) -> Activity {
+        let mut disk = Activity::default();
+        disk.note_write(at(now));
+        disk
+    }
+
     /// Offers a write of writer 1.
     fn offer(ranges: &mut Ranges, now: u64, sequence: u64, epoch: u64, held: &[u64]) -> Offer {
+        offer_on(ranges, written(now), sequence, epoch, held)
+    }
+
+    fn offer_on(
+        ranges: &mut Ranges,
+        disk: Activity,
+        sequence: u64,
+        epoch: u64,
+        held: &[u64],
+    ) -> Offer {
         let write = Stored {
             writer: WriterId(1),
             sequence: Sequence(sequence),
             epoch: PlacementEpoch(epoch),
             acknowledged: &held.iter().copied().map(StoreId).collect(),
         };
-        ranges.offer(at(now), write)
+        ranges.offer(disk, write)
     }
 
     /// Stores 1 and 2 in epoch 2, from sequence 10 on.
@@ -201,11 +241,17 @@ mod tests {
 
     #[test]
     fn only_frequent_writes_are_worth_a_range() {
-        let opens = |pause| {
-            let mut ranges = Ranges::default();
-            (1..20).any(|n| offer(&mut ranges, n * pause, n, 2, &[1, 2]) == Offer::WorthOpening)
+        let opens = |pause: u64, containers: usize| {
+            let mut all = Vec::from_iter((0..containers).map(|_| Ranges::default()));
+            let mut disk = Activity::default();
+            (1..3000).zip((0..containers).cycle()).any(|(n, index)| {
+                disk.note_write(at(n * pause));
+                offer_on(&mut all[index], disk, n, 2, &[1, 2]) == Offer::WorthOpening
+            })
         };
-        assert!(opens(200) && !opens(400));
+        assert!(opens(200, 1) && !opens(400, 1));
+        assert!(opens(5, 1024), "each is written every five seconds");
+        assert!(!opens(20, 1024));
     }
 
     #[test]
@@ -224,12 +270,14 @@ mod tests {
     fn an_idle_or_old_range_closes_after_its_commits() {
         let ranges = &mut open(1);
         offer(ranges, 500, 10, 2, &[1, 2]);
-        assert_eq!(ranges.next(at(600)), Next::WaitUntil(at(1500)));
-        offer(ranges, 4900, 11, 2, &[1, 2]);
+        let next = |ranges: &mut Ranges, now, write| ranges.next(at(now), written(write));
+        assert_eq!(next(ranges, 600, 500), Next::WaitUntil(at(1500)));
+        assert_eq!(next(ranges, 10_000, 9900), Next::WaitUntil(at(10_500)));
+        offer(ranges, 19_900, 11, 2, &[1, 2]);
         ranges.ended(true);
-        assert_eq!(ranges.next(at(5000)), Next::WaitForCommits);
+        assert_eq!(next(ranges, 20_000, 19_900), Next::WaitForCommits);
         ranges.ended(true);
-        assert_eq!(ranges.next(at(5001)), Next::Close);
+        assert_eq!(next(ranges, 20_001, 19_900), Next::Close);
         ranges.closed();
         assert_eq!(ranges.begin(), Some(2));
     }
@@ -241,7 +289,7 @@ mod tests {
         ranges.stop();
         ranges.opened(at(0), cover(1));
         assert_eq!(offer(&mut ranges, 1, 10, 2, &[1, 2]), Offer::Unstaged);
-        assert_eq!(ranges.next(at(1)), Next::Close);
+        assert_eq!(ranges.next(at(1), written(1)), Next::Close);
     }
 
     #[test]
@@ -249,7 +297,7 @@ mod tests {
         let ranges = &mut open(1);
         offer(ranges, 1, 10, 2, &[1, 2]);
         ranges.ended(false);
-        assert_eq!(ranges.next(at(9000)), Next::Abandon);
+        assert_eq!(ranges.next(at(9000), written(1)), Next::Abandon);
         assert_eq!(ranges.begin(), None);
     }
 }

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use futures_util::future::select;
@@ -17,7 +18,7 @@ use hedgerow_protocol::{
 use tokio::sync::Notify;
 
 use super::audit::{self, StagingStep};
-use super::ranges::{Cover, Next, Offer, Ranges, Stored};
+use super::ranges::{Activity, Cover, Next, Offer, Ranges, Stored};
 use crate::attachment::container::Container;
 use crate::attachment::disk::{Attachment, BACKOFF, BACKOFF_MAX};
 use crate::read::fetch::REFRESH_TIMEOUT;
@@ -26,6 +27,22 @@ use crate::write::commit::Committers;
 /// How long a pause or a release waits for its ranges to close. A shard that answers at all does so
 /// sooner, and a range that stays open only costs a recovery.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Ranges of one disk at a time. A pause has to close them, and the next holder to recover them.
+const RANGES_MAX: usize = 2048;
+
+/// What the ranges of one disk share.
+#[derive(Default)]
+pub(crate) struct DiskStaging {
+    activity: Mutex<Activity>,
+    ranges: AtomicUsize,
+}
+
+impl DiskStaging {
+    fn activity(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock().expect("no panic under this lock")
+    }
+}
 
 /// The ranges of one container.
 #[derive(Default)]
@@ -118,8 +135,11 @@ impl Attachment {
             epoch,
             acknowledged,
         };
-        let (now, staging) = (self.env.now(), &container.staging);
-        match staging.change(|ranges| ranges.offer(now, write)) {
+        let (staging, mut activity) = (&container.staging, self.staging.activity());
+        activity.note_write(self.env.now());
+        let disk = *activity;
+        drop(activity);
+        match staging.change(|ranges| ranges.offer(disk, write)) {
             Offer::Staged => {
                 let name = BlobName {
                     container: container.id,
@@ -173,16 +193,23 @@ impl Attachment {
     }
 
     fn open_range(&self, container: &Container) {
-        let placement = container.placement();
-        let Some((epoch, members, quorum)) = placement.and_then(|one| self.range_members(&one))
-        else {
+        let has_room = self.staging.ranges.load(Ordering::Relaxed) < RANGES_MAX;
+        let Some(placement) = container.placement().filter(|_| has_room) else {
+            return;
+        };
+        let Some((epoch, members, quorum)) = self.range_members(&placement) else {
             return;
         };
         let Some(number) = container.staging.with(Ranges::begin) else {
             return;
         };
+        self.staging.ranges.fetch_add(1, Ordering::Relaxed);
         let term = self.term();
+        let is_member = |store| members.iter().any(|one| one.store == store);
+        let stores = placement.writable().map(|one| one.store);
         let keeper = Keeper {
+            disk: Arc::clone(&self.staging),
+            were_up: stores.map(|store| (store, is_member(store))).collect(),
             env: self.env.clone(),
             groups: self.groups.clone(),
             committers: Arc::clone(&self.committers),
@@ -243,7 +270,16 @@ struct Keeper {
     home: ContainerId,
     container: Weak<Container>,
     staging: Arc<Staging>,
+    disk: Arc<DiskStaging>,
+    /// The writable members, and whether each was up when the range was opened.
+    were_up: Vec<(StoreId, bool)>,
     id: RangeId,
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        self.disk.ranges.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Keeper {
@@ -275,14 +311,24 @@ impl Keeper {
     async fn wait_for_end(&self) -> bool {
         loop {
             let changed = pin!(self.staging.changed.notified());
-            let now = self.env.now();
-            match self.staging.with(|ranges| ranges.next(now)) {
+            if !self.has_same_members() {
+                self.staging.with(Ranges::stop);
+            }
+            let (now, disk) = (self.env.now(), *self.disk.activity());
+            match self.staging.with(|ranges| ranges.next(now, disk)) {
                 Next::WaitUntil(end) => drop(select(changed, self.env.sleep_until(end)).await),
                 Next::WaitForCommits => changed.await,
                 Next::Close => return true,
                 Next::Abandon => return false,
             }
         }
+    }
+
+    /// Whether a new range would name the same members.
+    fn has_same_members(&self) -> bool {
+        let view = self.groups.directory().view();
+        let mut members = self.were_up.iter();
+        members.all(|(store, was_up)| (view.store_liveness(*store) == Liveness::Up) == *was_up)
     }
 
     async fn close(&self) {

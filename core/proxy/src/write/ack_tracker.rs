@@ -79,16 +79,19 @@ impl AckTracker {
         reply: Option<&HBlockReply>,
     ) -> AckOutcome {
         match reply {
-            Some(HBlockReply::Held(names)) if names.contains(&name) => {
-                self.acknowledged.insert(store);
-                self.judge()
-            }
+            Some(HBlockReply::Held(names)) if names.contains(&name) => self.hear_stored(store),
             Some(HBlockReply::Refused(refusal)) => self.hear_refusal(refusal),
             _ => AckOutcome::More,
         }
     }
 
-    fn hear_refusal(&mut self, refusal: &HBlockRefusal) -> AckOutcome {
+    /// `store` has said that it holds the blob.
+    pub(crate) fn hear_stored(&mut self, store: StoreId) -> AckOutcome {
+        self.acknowledged.insert(store);
+        self.judge()
+    }
+
+    pub(crate) fn hear_refusal(&mut self, refusal: &HBlockRefusal) -> AckOutcome {
         if !matches!(refusal, HBlockRefusal::NoRoom { .. }) {
             self.lack = Some(Shortfall::Other);
         }

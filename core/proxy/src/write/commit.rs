@@ -12,9 +12,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use hedgerow_env::{Env, GroupId, Knob};
-use hedgerow_net::{GroupClient, GroupError};
+use hedgerow_net::{GroupClient, GroupError, Rpc};
 use hedgerow_protocol::{ShardCommand, ShardOutcome};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+
+use super::store_queues::StoreQueues;
 
 /// Commands that one request carries at most: an entry stays far below the encoded limit.
 const BATCH_COMMANDS: usize = 256;
@@ -27,8 +29,9 @@ const REQUESTS_UNDER_WAY: usize = 4;
 const QUEUE_COMMANDS: usize = 4096;
 /// One request is tried for this long before its commands hear *unknown* and decide anew.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long commands that nobody waits for gather: some ten writes at depth 1 then share a log entry.
-const GATHER_TIME: Duration = Duration::from_millis(5);
+/// How long commands that nobody waits for gather: writes at depth 1 then share a log entry, also if they
+/// go to several shards.
+const GATHER_TIME: Duration = Duration::from_millis(40);
 
 struct Pending {
     command: ShardCommand,
@@ -86,11 +89,14 @@ pub(crate) struct Committers {
     queues: RwLock<BTreeMap<GroupId, Arc<Queue>>>,
     /// The size of the blobs that were acknowledged early, and are kept until their commits.
     pub(crate) uncommitted_bytes: AtomicU64,
+    /// The queues of the step before a commit, which the same disks share.
+    pub(crate) stores: Arc<StoreQueues>,
 }
 
 impl Committers {
-    pub(crate) fn new(env: Env, groups: GroupClient) -> Self {
+    pub(crate) fn new(env: Env, rpc: Rpc, groups: GroupClient) -> Self {
         Self {
+            stores: Arc::new(StoreQueues::new(env.clone(), rpc, groups.clone())),
             env,
             groups,
             queues: RwLock::default(),

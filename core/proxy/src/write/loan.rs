@@ -213,8 +213,7 @@ impl Proxy {
                 change: MapUpdate::Write(range),
                 sequence: loan.name.sequence,
             };
-            let mut rounds = Rounds::default();
-            let (epoch, acknowledged) = borrowed.store_first(&attempt, &mut rounds).await?;
+            let (epoch, acknowledged) = borrowed.store_once(&attempt).await?;
             Some(Receipt {
                 epoch,
                 acknowledged: acknowledged.iter().copied().collect(),

@@ -14,11 +14,13 @@ pub(crate) mod change;
 pub(crate) mod commit;
 pub(crate) mod domains;
 pub(crate) mod early_reply;
+mod fan_out;
 pub(crate) mod loan;
 pub(crate) mod map_update;
 pub(crate) mod range_locks;
 pub(crate) mod rewrite;
 pub(crate) mod sequences;
+mod store_queues;
 pub(crate) mod write_piece;
 
 use std::collections::BTreeSet;
@@ -42,6 +44,7 @@ use crate::attachment::disk::{Attachment, BACKOFF, IoError};
 use crate::attachment::inflight::Operation;
 use crate::stalls::Step;
 use crate::write::ack_tracker::{AckOutcome, AckTracker, Shortfall};
+use crate::write::fan_out::Outstanding;
 use crate::write::map_update::MapUpdate;
 
 /// One member is given this long to gather W before another is asked to.
@@ -108,6 +111,10 @@ pub(crate) struct Rounds {
     held_under: Option<PlacementEpoch>,
     /// The result of a round that has not been acted on.
     stored: Option<Stored>,
+    /// The members that had not answered when that round had its quorum.
+    outstanding: Outstanding,
+    /// No round has sent the blob yet.
+    is_first: bool,
     /// The client has its answer, so the next commit may wait for others to share its log entry.
     pub(crate) commit_may_wait: bool,
 }
@@ -118,6 +125,8 @@ impl Default for Rounds {
             backoff: BACKOFF,
             held_under: None,
             stored: None,
+            outstanding: Outstanding::default(),
+            is_first: true,
             commit_may_wait: false,
         }
     }
@@ -199,6 +208,18 @@ impl Attachment {
         }
     }
 
+    /// As [`Self::store_first`], for a blob that another proxy commits.
+    pub(crate) async fn store_once(
+        &self,
+        attempt: &Attempt<'_>,
+    ) -> Option<(PlacementEpoch, BTreeSet<StoreId>)> {
+        let mut rounds = Rounds::default();
+        let (epoch, acknowledged) = self.store_first(attempt, &mut rounds).await?;
+        let mut acknowledged = acknowledged.clone();
+        (self.hear_outstanding(rounds.outstanding, &mut acknowledged, false)).await;
+        Some((epoch, acknowledged))
+    }
+
     /// Drives one name from `rounds` to its end.
     pub(crate) async fn resume_attempt(
         &self,
@@ -238,7 +259,7 @@ impl Attachment {
                 Some(stored) => stored,
                 None => self.store(attempt, &mut rounds).await?,
             };
-            let (epoch, acknowledged) = match stored {
+            let (epoch, mut acknowledged) = match stored {
                 Stored::Enough(epoch, acknowledged) => (epoch, acknowledged),
                 Stored::NotYet(lack) => {
                     let now = self.env.now();
@@ -260,6 +281,9 @@ impl Attachment {
                     continue;
                 }
             };
+            let may_wait = std::mem::take(&mut rounds.commit_may_wait);
+            let outstanding = std::mem::take(&mut rounds.outstanding);
+            (self.hear_outstanding(outstanding, &mut acknowledged, may_wait)).await;
             let is_more = former.difference(&acknowledged).next().is_some();
             let counted = match is_more && active(Mutant::StaleAcknowledgementsCount) {
                 true => former.union(&acknowledged).copied().collect(),
@@ -267,7 +291,6 @@ impl Attachment {
             };
             let low_water = attempt.container.with(|state| state.sequences.low_water());
             let command = self.command_of(attempt, epoch, &counted, low_water);
-            let may_wait = std::mem::take(&mut rounds.commit_may_wait);
             let commit = pin!(self.commit(attempt, command, low_water, may_wait));
             match self
                 .at_shard(trace, IoStage::Commit, attempt.container, commit)
@@ -331,29 +354,8 @@ impl Attachment {
             }
         };
         let mut tracker = AckTracker::new(quorum);
-        let mut ended = ControlFlow::Continue(());
-        if rounds
-            .held_under
-            .is_some_and(|epoch| epoch != placement.epoch)
-        {
-            ended = self
-                .ask_by_name(attempt, frame, &placement, &mut tracker)
-                .await?;
-        }
-        if ended.is_continue() {
-            let request = |store| HBlockRequest::Write {
-                store,
-                header: frame.header.clone(),
-                generation: self.generation(),
-                epoch: placement.epoch,
-                targets: targets.clone(),
-                write_quorum: placement.write_quorum,
-                domains: domains.clone(),
-            };
-            ended = self
-                .send_frame(attempt, frame, &placement, &request, &mut tracker)
-                .await?;
-        }
+        let round = (&placement, &targets[..], &domains[..]);
+        let ended = (self.ask_members(attempt, frame, round, rounds, &mut tracker)).await?;
         let acknowledged = tracker.acknowledged();
         if !acknowledged.is_empty() {
             rounds.held_under = Some(placement.epoch);
@@ -372,6 +374,47 @@ impl Attachment {
             self.substitute(container, &placement, acknowledged).await;
         }
         Ok(Stored::NotYet(tracker.lack()))
+    }
+
+    /// Tries one way after the other to have a quorum acknowledge the blob.
+    async fn ask_members(
+        &self,
+        attempt: &Attempt<'_>,
+        frame: &Frame,
+        (placement, targets, domains): (&Placement, &[WriteTarget], &[u16]),
+        rounds: &mut Rounds,
+        tracker: &mut AckTracker,
+    ) -> Result<ControlFlow<Round>, IoError> {
+        let (mut ended, began) = (ControlFlow::Continue(()), self.env.now());
+        let mut outstanding = Outstanding::default();
+        if std::mem::take(&mut rounds.is_first) && self.fans_out(frame, placement) {
+            ended = (self.fan_out(attempt, frame, placement, tracker, &mut outstanding)).await?;
+        } else if (rounds.held_under).is_some_and(|epoch| epoch != placement.epoch) {
+            ended = Box::pin(self.ask_by_name(attempt, frame, placement, tracker)).await?;
+        }
+        if ended.is_continue() {
+            let request = |store| HBlockRequest::Write {
+                store,
+                header: frame.header.clone(),
+                generation: self.generation(),
+                epoch: placement.epoch,
+                targets: targets.to_vec(),
+                write_quorum: placement.write_quorum,
+                domains: domains.to_vec(),
+            };
+            let mut coordinators = self.members_to_ask(placement, attempt.sequence);
+            if self.env.now().since(began) >= STORE_TIMEOUT {
+                // It would wait for the same members again.
+                coordinators.retain(|(_, peer)| peer.node != Some(self.rpc.identity().node));
+            }
+            let round = (placement, coordinators);
+            ended = Box::pin(self.send_frame(attempt, frame, round, &request, tracker)).await?;
+            outstanding = self.ask_later(frame, placement, tracker.acknowledged());
+        }
+        if matches!(ended, ControlFlow::Break(Round::Stored)) {
+            rounds.outstanding = outstanding;
+        }
+        Ok(ended)
     }
 
     /// Asks all members at once whether they hold the blob already, by its name.
@@ -411,11 +454,11 @@ impl Attachment {
         &self,
         attempt: &Attempt<'_>,
         frame: &Frame,
-        placement: &Placement,
+        (placement, coordinators): (&Placement, Vec<(StoreId, Peer)>),
         request: &(dyn Fn(StoreId) -> HBlockRequest + Sync),
         tracker: &mut AckTracker,
     ) -> Result<ControlFlow<Round>, IoError> {
-        for (store, peer) in self.members_to_ask(placement, attempt.sequence) {
+        for (store, peer) in coordinators {
             let message = Message::new(encode(&request(store)), frame.payload.clone());
             let mut wait = attempt
                 .operation

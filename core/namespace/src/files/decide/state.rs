@@ -19,6 +19,8 @@ use crate::files::{FileCounters, Timestamp};
 
 /// What a deleted row takes of a transaction: the longest key.
 const DELETION_BYTES: usize = 17;
+/// Transactions in flight: one applies while the others travel.
+const IN_FLIGHT_MAX: usize = 4;
 
 /// The exact times of a file that is being overwritten. Its row has the `ceiling` in their place,
 /// so an overwrite needs no transaction, and after a crash the file still looks changed.
@@ -62,7 +64,17 @@ pub(crate) struct Changes {
 #[derive(Default)]
 struct Batch {
     rows: BTreeMap<Key, Value>,
+    /// What those rows were before it; `None` if that was not known.
+    before: BTreeMap<Key, Option<Value>>,
     bytes: usize,
+}
+
+/// A transaction that leaves the queue.
+pub(crate) struct Outgoing {
+    pub(crate) batch: u64,
+    pub(crate) rows: BTreeMap<Key, Value>,
+    /// A row as it is only once the batch before has been applied, unless that is durable.
+    pub(crate) after: Option<(Key, Arc<Row>)>,
 }
 
 pub(crate) struct State {
@@ -89,8 +101,8 @@ pub(crate) struct State {
     pub(crate) clock: u64,
     pub(crate) metrics: FileCounters,
     queue: VecDeque<Batch>,
-    /// The latest batch that has left the queue.
-    sent: u64,
+    /// Those that have left the queue and are not known to be durable.
+    in_flight: VecDeque<Batch>,
     pub(crate) durable: u64,
 }
 
@@ -114,7 +126,7 @@ impl State {
             clock: 0,
             metrics: FileCounters::default(),
             queue: VecDeque::new(),
-            sent: 0,
+            in_flight: VecDeque::new(),
             durable: 0,
         }
     }
@@ -142,7 +154,7 @@ impl State {
 
     /// The batch of the latest change.
     pub(crate) fn latest(&self) -> u64 {
-        self.sent + self.queue.len() as u64
+        self.durable + (self.in_flight.len() + self.queue.len()) as u64
     }
 
     /// What counts against the share's size, with the writes under way.
@@ -211,6 +223,9 @@ impl State {
         }
         let number = self.latest();
         for (key, value) in &rows {
+            let before = self.cache.get((0, *key)).map(|(value, _)| value.clone());
+            let batch = self.queue.back_mut().expect("one that fits");
+            batch.before.entry(*key).or_insert(before);
             self.remember(*key, value, number, now);
         }
         let batch = self.queue.back_mut().expect("one that fits");
@@ -239,17 +254,41 @@ impl State {
         }
     }
 
-    /// The rows of the next transaction. The one before it must be durable.
-    pub(crate) fn next_batch(&mut self) -> Option<BTreeMap<Key, Value>> {
-        assert_eq!(self.sent, self.durable, "one transaction at a time");
-        let batch = self.queue.pop_front()?;
-        self.sent += 1;
-        Some(batch.rows)
+    /// The next transaction, if it may go now.
+    pub(crate) fn next_batch(&mut self) -> Option<Outgoing> {
+        let (next, mut after) = (self.queue.front()?, None);
+        if !self.in_flight.is_empty() {
+            let fits_condition = next.rows.len() < TRANSACTION_ROWS_MAX
+                && next.bytes + 2 * DELETION_BYTES <= TRANSACTION_BYTES_MAX;
+            if self.in_flight.len() >= IN_FLIGHT_MAX || !fits_condition {
+                return None;
+            }
+            after = Some(self.witness()?);
+        }
+        let next = self.queue.pop_front()?;
+        let rows = next.rows.clone();
+        self.in_flight.push_back(next);
+        let batch = self.durable + self.in_flight.len() as u64;
+        Some(Outgoing { batch, rows, after })
     }
 
-    pub(crate) fn batch_applied(&mut self) {
-        self.durable = self.sent;
-        self.metrics.transactions += 1;
+    /// A row to which the last batch in flight gives a value that it has not had since the last durable one.
+    fn witness(&self) -> Option<(Key, Arc<Row>)> {
+        let is_new = |(key, value): &(&Key, &Value)| {
+            let mut earlier = self.in_flight.iter().filter_map(|one| one.before.get(key));
+            value.is_some() && earlier.all(|it| it.as_ref().is_some_and(|it| it != *value))
+        };
+        let (key, value) = self.in_flight.back()?.rows.iter().find(is_new)?;
+        Some((*key, value.clone()?))
+    }
+
+    /// `batch` has been applied, and so have those before it.
+    pub(crate) fn batch_applied(&mut self, batch: u64) {
+        while self.durable < batch {
+            self.in_flight.pop_front();
+            self.durable += 1;
+            self.metrics.transactions += 1;
+        }
         self.cache.evict(self.durable);
     }
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Random};
-use hedgerow_protocol::{IoKind, RowChange, RowPage, RowScan, Transaction};
+use hedgerow_protocol::{IoKind, RowChange, RowCondition, RowPage, RowScan, Transaction, digest};
 use tokio::sync::Notify;
 
-use crate::files::disk::{ShareDisk, holder_gone};
+use crate::files::disk::{After, ShareDisk, holder_gone};
 use crate::files::{Admitted, FileError, Reply, ShareHost, ShareReader, SnapshotEntry};
 
 pub(crate) const BLOCK_BYTES: usize = 4096;
@@ -39,6 +39,10 @@ pub(crate) struct World {
     /// Writes fail after their first block.
     pub(crate) is_full: bool,
     pub(crate) lacks_lease: bool,
+    /// What a way to or from the disk may take beyond the usual.
+    pub(crate) delay_ms: u64,
+    /// The transactions in flight, and the most that there were.
+    pub(crate) transactions: (usize, usize),
     /// Called after every change.
     pub(crate) check: Option<fn(&Contents)>,
 }
@@ -84,7 +88,8 @@ impl MemoryDisk {
     }
 
     async fn travel(&self) -> Result<(), FileError> {
-        let delay = Duration::from_millis(self.world().below(4));
+        let bound = 4 + self.world().delay_ms;
+        let delay = Duration::from_millis(self.world().below(bound));
         if !delay.is_zero() {
             self.env.sleep(delay).await;
         }
@@ -165,20 +170,35 @@ impl ShareReader for MemoryDisk {
 }
 
 impl ShareDisk for MemoryDisk {
-    fn transact(&self, changes: Vec<(Bytes, RowChange)>) -> Reply<'_, ()> {
+    fn transact(&self, changes: Vec<(Bytes, RowChange)>, after: After) -> Reply<'_, bool> {
+        let condition = |(key, value): (Bytes, Bytes)| RowCondition {
+            key,
+            value: Some(digest(&value)),
+        };
         let transaction = Transaction {
-            conditions: Vec::new(),
+            conditions: Vec::from_iter(after.map(condition)),
             changes,
         };
         assert_eq!(transaction.check(), Ok(()));
-        self.change(move |world, _| {
-            for (key, change) in transaction.changes {
-                match change {
-                    RowChange::Put(value) => world.contents.rows.insert(key, value),
-                    _ => world.contents.rows.remove(&key),
-                };
-            }
-            Ok(())
+        Box::pin(async move {
+            let mut holds = false;
+            let (now, most) = self.world().transactions;
+            self.world().transactions = (now + 1, most.max(now + 1));
+            let applying = self.change(|world, _| {
+                let rows = &mut world.contents.rows;
+                let mut conditions = transaction.conditions.iter();
+                holds = conditions.all(|one| rows.get(&one.key).map(|it| digest(it)) == one.value);
+                for (key, change) in transaction.changes.into_iter().filter(|_| holds) {
+                    match change {
+                        RowChange::Put(value) => rows.insert(key, value),
+                        _ => rows.remove(&key),
+                    };
+                }
+                Ok(())
+            });
+            let applied = applying.await;
+            self.world().transactions.0 -= 1;
+            applied.map(|()| holds)
         })
     }
 

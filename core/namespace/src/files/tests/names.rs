@@ -173,6 +173,24 @@ async fn concurrent_creations_share_transactions_and_their_attributes_form_a_cha
     assert_eq!(rig.fs().counters().cache_misses, 2);
 }
 
+/// The disk audits the share after each transaction.
+#[tokio::test(start_paused = true)]
+async fn transactions_overlap_and_still_apply_in_order() {
+    let rig = Rig::new();
+    rig.file("first").await;
+    rig.world(|world| world.delay_ms = 40);
+    let create = async |number: u64| {
+        rig.env.sleep(Duration::from_millis(3 * number)).await;
+        rig.file(&number.to_string()).await
+    };
+    let files = join_all((0..60).map(create)).await;
+    assert!(rig.world(|world| world.transactions.1) >= 4);
+    rig.crash();
+    for (number, file) in files.into_iter().enumerate() {
+        assert_eq!(rig.find(rig.root, &number.to_string()).await, Ok(file));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_is_browsed_read_only_until_it_is_deleted() {
     let rig = Rig::new();
