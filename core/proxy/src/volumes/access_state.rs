@@ -54,6 +54,17 @@ impl State {
         self.is_confirmed &= self.user == user;
         (self.holder, self.user, self.paths) = (holder, user, None);
     }
+
+    /// A list that says nothing new must not undo what a probe has found. None makes a port active
+    /// that still refuses requests after a hand-over.
+    fn learn_listed(&mut self, listed: (Option<NodeId>, Option<NodeId>), now: Instant) {
+        let is_probed = self.probed_at.is_some_and(|at| now < at + PROBE_LIFETIME);
+        let is_yielding = self.yields_until.is_some_and(|until| now < until);
+        if !is_yielding && (self.listed != listed || !is_probed) {
+            self.listed = listed;
+            self.learn(listed.0, listed.1);
+        }
+    }
 }
 
 impl Ports {
@@ -88,11 +99,8 @@ impl Volume {
         let is_newest = entry.record.generation >= self.record().generation;
         let mut state = self.ports.state();
         (state.portals, state.paths) = (Some(portals), None);
-        // A list that says nothing new must not undo what a probe has found.
-        let is_probed = (state.probed_at).is_some_and(|at| self.env().now() < at + PROBE_LIFETIME);
-        if is_newest && (state.listed != listed || !is_probed) {
-            state.listed = listed;
-            state.learn(listed.0, listed.1);
+        if is_newest {
+            state.learn_listed(listed, self.env().now());
         }
     }
 
@@ -233,5 +241,25 @@ fn target_port(port: DiskPort) -> TargetPort {
             PortState::Standby => AccessState::Standby,
             PortState::Unavailable => AccessState::Unavailable,
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_from_the_middle_of_a_hand_over_counts_only_after_it() {
+        let (start, to) = (Instant::default(), Some(NodeId(2)));
+        let mut state = State {
+            yields_until: Some(start + YIELD_TIME),
+            probed_at: Some(start),
+            user: to,
+            ..State::default()
+        };
+        state.learn_listed((to, None), start);
+        assert_eq!(state.user, to);
+        state.learn_listed((to, None), start + YIELD_TIME);
+        assert_eq!(state.user, None);
     }
 }
