@@ -1,5 +1,6 @@
 //! Stories about cores and drivers, told on fakes of the ports.
 
+mod arrivals;
 mod background;
 mod comparison;
 mod disk;
