@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
-use anyhow::Context as _;
 use hedgerow_jepsen::run::fault_proxy::Identify;
 
 /// The process of each node that runs.
@@ -54,15 +54,22 @@ pub(crate) fn state(pid: u32) -> Option<char> {
     text.rsplit_once(") ")?.1.chars().next()
 }
 
-/// Addresses of loopback that are free now; held together, so that they differ.
+/// Addresses of loopback that are free now, and differ.
 pub(crate) fn free_addresses(count: usize) -> anyhow::Result<Vec<String>> {
-    let mut held = Vec::new();
-    for _ in 0..count {
-        held.push(TcpListener::bind("127.0.0.1:0").context("no free port on loopback")?);
-    }
-    held.iter()
-        .map(|listener| Ok(listener.local_addr()?.to_string()))
-        .collect()
+    // Below the ephemeral ports, one of which a connection could take while its node is down.
+    const PORTS: std::ops::Range<u32> = 11_000..21_000;
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    let next = |_| {
+        let turn = std::process::id() % 1000 * 211 + TRIED.fetch_add(1, Ordering::Relaxed);
+        format!(
+            "127.0.0.1:{}",
+            PORTS.start + turn % (PORTS.end - PORTS.start)
+        )
+    };
+    let is_free = |address: &String| TcpListener::bind(address).is_ok();
+    let addresses = Vec::from_iter(PORTS.map(next).filter(is_free).take(count));
+    anyhow::ensure!(addresses.len() == count, "no free port on loopback");
+    Ok(addresses)
 }
 
 /// Finds the node whose process holds the caller's end of a connection.
