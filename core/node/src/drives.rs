@@ -141,6 +141,9 @@ impl Drives {
         (store, mut found): (Store, Recovery),
     ) -> Result<(), String> {
         let serving = async {
+            if self.directory.view().state.is_removed_store(store.id()) {
+                return Err("it holds a store of a node that was removed: empty it".into());
+            }
             self.stores.insert(&pool, &store, found.created).await?;
             self.stores.show_in(&self.rpc);
             if !found.created && !active(Mutant::ReturningPoolUnjudged) {

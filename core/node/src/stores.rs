@@ -9,6 +9,7 @@ mod flash;
 mod list;
 mod metadata;
 mod opening;
+mod succession;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -145,6 +146,10 @@ impl Stores {
         let (opener, configured) = (Opener::new(env, config), list::configured(config, flash));
         let first = opener.open(&configured[0], configured.len(), None, marker.as_ref());
         let (system, recovery) = first.await?;
+        if let Some(marker) = &marker {
+            let inherited = succession::inherit(env, &system, &configured, marker).await;
+            inherited.map_err(StoreError::Superblock)?;
+        }
         let content = system.superblock().content();
         let changes = content.values.get(CHANGES_KEY).map(|value| decode(value));
         let changes: Option<PoolChanges> = changes.transpose().map_err(|error| {
@@ -193,9 +198,7 @@ impl Stores {
             marker,
             caches: Mutex::default(),
         };
-        if let Some(cluster) = stores.cluster() {
-            stores.write_marker(cluster).await;
-        }
+        stores.refresh_marker().await;
         Ok((stores, recoveries))
     }
 
@@ -251,12 +254,19 @@ impl Stores {
         }
     }
 
+    async fn refresh_marker(&self) {
+        if let Some(cluster) = self.cluster() {
+            self.write_marker(cluster).await;
+        }
+    }
+
     /// The marker only guards later starts, so a node that cannot write it serves all the same.
     async fn write_marker(&self, cluster: ClusterId) {
         let open = Vec::from_iter(self.all().iter().map(|it| it.directory().to_owned()));
+        let changes = list::changes(&self.configured, &self.listed());
         let written = async {
             let before = Marker::read(&self.env).await?;
-            pools::record(&self.env, before.as_ref(), cluster, open).await
+            pools::record(&self.env, before.as_ref(), cluster, open, &changes).await
         };
         if let Err(error) = written.await {
             event!(

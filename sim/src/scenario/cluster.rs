@@ -574,7 +574,7 @@ impl Cluster {
             .0
             .plan
             .pool_flash(index, self.0.world.incarnation(index));
-        let node = match Node::start_with(env.clone(), self.config(index), options).await {
+        let node = match super::several_disks::start(&env, self.config(index), options).await {
             Ok(node) => node,
             Err(error) => {
                 event!(env, Error, "sim", "node did not start: {error}");

@@ -8,7 +8,8 @@
 //! damaged that was not before, unless one may be; a node whose writes get lost is not ended by what is
 //! drawn here (see [`deep_damage`](super::deep_damage)).
 
-use hedgerow_env::Random;
+use hedgerow_env::{Env, OpenMode, Random};
+use hedgerow_node::{MARKER_FILE, Node, NodeConfig, NodeError, NodeOptions};
 
 use crate::world::{Crash, DiskArea, DiskFaults, DiskIndex, FaultAction, NodeIndex, TimedFault};
 
@@ -42,6 +43,24 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     }
     if plan.nodes > 1 && random.chance(1, 2) {
         plan.mix_up = Some(draw_mix_up(random, plan));
+    }
+}
+
+/// Starts a node. Where its first disk alone was wiped, and the marker with it, the operator creates an
+/// empty marker as the refusal advises.
+pub(super) async fn start(
+    env: &Env,
+    config: NodeConfig,
+    options: NodeOptions,
+) -> Result<Node, NodeError> {
+    let advice = format!("create an empty {MARKER_FILE}");
+    match Node::start_with(env.clone(), config.clone(), options.clone()).await {
+        Err(NodeError::PoolMissing(reason)) if reason.contains(&advice) => {
+            // If that fails, the node is refused again.
+            drop(env.disk().open(MARKER_FILE, OpenMode::Create).await);
+            Node::start_with(env.clone(), config, options).await
+        }
+        started => started,
     }
 }
 

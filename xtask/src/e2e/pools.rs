@@ -1,5 +1,5 @@
-//! A node with twelve pools loses one, gets a new drive for it, and has another drained and one added,
-//! while fio writes and verifies.
+//! A node with twelve pools loses one, gets a new drive for it, and has another drained, one added
+//! and the first replaced, while fio writes and verifies.
 
 use std::path::Path;
 use std::process::Command;
@@ -65,6 +65,10 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         site.await_pool("pool-new", |pool| pool["state"] == "ok")?;
         site.await_health()
     })?;
+    step(
+        "the first drive is replaced, and the others keep their data",
+        || site.replace_first_drive(),
+    )?;
     step("the writer has seen no error", || {
         writer.must_run()?;
         writer.kill()?;
@@ -96,6 +100,32 @@ impl Site<'_> {
     fn pools(&self) -> anyhow::Result<Vec<Value>> {
         let list = self.ask("pool list node-2")?;
         Ok(list["pools"].as_array().context("no pools")?.clone())
+    }
+
+    /// The second node comes back as a new one, with the stores of its other pools.
+    fn replace_first_drive(&mut self) -> anyhow::Result<()> {
+        let stores = |pools: &[Value]| Vec::from_iter(pools.iter().map(|it| it["id"].clone()));
+        let before = self.pools()?;
+        let first = before[0]["directory"].as_str().context("no first pool")?;
+        let first = self.folder.join("node-2").join(first);
+        let status = self.ask("status")?;
+        let mut nodes = status["nodes"].as_array().into_iter().flatten();
+        let former = nodes.find(|node| node["name"] == "node-2");
+        let former = former.and_then(|node| node["id"].as_str());
+        let former = former.context("no second node")?;
+        self.nodes[1].kill()?;
+        std::fs::remove_dir_all(&first)?;
+        std::fs::create_dir(&first)?;
+        self.nodes[1].start()?;
+        let removal = || self.ask(&format!("cluster remove {former}"));
+        wait_until(TIMEOUT, removal, |_| Some(()))?;
+        self.await_health()?;
+        let (before, after) = (stores(&before), stores(&self.pools()?));
+        ensure!(
+            before[0] != after[0] && before[1..] == after[1..],
+            "the stores were {before:?}, and are {after:?}"
+        );
+        Ok(())
     }
 
     /// The data pool of the second node with most containers.

@@ -27,7 +27,7 @@ pub(crate) struct EmptyPool<'a> {
     pub(crate) is_first: bool,
     /// Whether the node has a seed other than itself, through which it could rejoin.
     pub(crate) has_other_seeds: bool,
-    /// Beside an empty first pool: another pool that holds a store.
+    /// Beside an empty first pool, in a data directory without a marker: another pool that holds a store.
     pub(crate) used_sibling: Option<&'a str>,
 }
 
@@ -67,7 +67,8 @@ impl EmptyPool<'_> {
             return Verdict::Refuse(format!(
                 "pool {pool} is empty or missing, but pool {sibling} holds a store of this node. \
                  Mount the file system of {pool} and start the node again. If its disk was \
-                 replaced, empty the other pools too, and the node joins as a new one"
+                 replaced, create an empty {MARKER_FILE} in the data directory: the node then \
+                 joins as a new one, with the data of its other pools"
             ));
         }
         match marker {

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use hedgerow_disk::descriptors;
 use hedgerow_env::{DiskError, Env, OpenMode};
+use hedgerow_protocol::{PoolChanges, PoolSettings, Residence};
 use serde::{Deserialize, Serialize};
 
 /// Its name in the data directory. Not hidden, so that `rm -r DIRECTORY/*` starts over.
@@ -28,6 +29,22 @@ pub(crate) struct Marker {
     pub(crate) cluster: String,
     /// The pools that have held a store, by directory.
     pub(crate) pools: BTreeMap<String, PoolMark>,
+    /// This and the next two repeat the first pool's [`PoolChanges`], for the pool that replaces it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    added: Vec<AddedPool>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    draining: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    removed: Vec<String>,
+}
+
+/// A pool that the configuration does not list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct AddedPool {
+    directory: String,
+    capacity_bytes: Option<u64>,
+    residence: Option<Residence>,
+    journal_directory: Option<String>,
 }
 
 /// Where a pool was.
@@ -60,6 +77,30 @@ impl Marker {
         drop(file);
         env.disk().rename(&new, MARKER_FILE).await?;
         descriptors::sync_directory(env, "").await
+    }
+
+    pub(crate) fn changes(&self) -> PoolChanges {
+        let added = self.added.iter().map(|pool| {
+            let mut settings = PoolSettings::default();
+            (settings.capacity_bytes, settings.residence) = (pool.capacity_bytes, pool.residence);
+            settings.journal_directory = pool.journal_directory.clone();
+            (pool.directory.clone(), settings)
+        });
+        let mut changes = PoolChanges::default();
+        changes.added = added.collect();
+        (changes.draining, changes.removed) = (self.draining.clone(), self.removed.clone());
+        changes
+    }
+
+    pub(crate) fn set_changes(&mut self, changes: &PoolChanges) {
+        let added = changes.added.iter().map(|(directory, settings)| AddedPool {
+            directory: directory.clone(),
+            capacity_bytes: settings.capacity_bytes,
+            residence: settings.residence,
+            journal_directory: settings.journal_directory.clone(),
+        });
+        self.added = added.collect();
+        (self.draining, self.removed) = (changes.draining.clone(), changes.removed.clone());
     }
 
     /// The cluster, for messages.

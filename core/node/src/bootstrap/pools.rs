@@ -4,6 +4,7 @@
 
 use hedgerow_disk::{StoreError, Superblock, descriptors};
 use hedgerow_env::{ClusterId, DiskError, Env, event};
+use hedgerow_protocol::PoolChanges;
 
 use super::empty_pool::{EmptyPool, Place, Verdict};
 use super::marker::{Marker, PoolMark};
@@ -30,7 +31,10 @@ pub(crate) async fn check(
     };
     let is_first = directory == config.pools[0].directory;
     let mut used_sibling = None;
-    for other in config.pools[1..].iter().filter(|_| is_first) {
+    for other in config.pools[1..]
+        .iter()
+        .filter(|_| is_first && marker.is_none())
+    {
         // One whose disk fails or hangs is dealt with when its own turn comes.
         let exists = env.timeout(SIBLING_TIMEOUT, Superblock::exists(env, &other.directory));
         if matches!(exists.await, Ok(Ok(true))) {
@@ -53,13 +57,14 @@ pub(crate) async fn check(
     Ok(())
 }
 
-/// Brings the marker, which was `before`, up to date with the pools that are `open`. The entries
-/// of other pools stay: they may be absent for this start only.
+/// Brings the marker, which was `before`, up to date with the pools that are `open`, and with
+/// `changes`. The entries of other pools stay: they may be absent for this start only.
 pub(crate) async fn record(
     env: &Env,
     before: Option<&Marker>,
     cluster: ClusterId,
     open: Vec<String>,
+    changes: &PoolChanges,
 ) -> Result<(), DiskError> {
     let mut marker = before.cloned().unwrap_or_default();
     marker.cluster = cluster.to_string();
@@ -68,6 +73,7 @@ pub(crate) async fn record(
         let mark: &mut PoolMark = marker.pools.entry(directory).or_default();
         mark.mount_point = found.or(mark.mount_point.take());
     }
+    marker.set_changes(changes);
     if before == Some(&marker) {
         return Ok(());
     }

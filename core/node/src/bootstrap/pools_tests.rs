@@ -122,11 +122,36 @@ fn nothing_is_written_into_the_mount_point_of_a_first_pool() {
     for (mount, said) in [
         (Some("/"), "\"/mnt/a\", which held it, is not mounted"),
         (None, "link leads nowhere"),
-        (MOUNTED[0], "pool pool-1 holds a store"),
     ] {
         let refusal = machine.start([mount, MOUNTED[1]], false).unwrap_err();
         assert!(refusal.contains(said), "{refusal}");
         assert!(machine.is_empty("pool-0"));
+    }
+    // Nothing says any more where it was mounted.
+    machine.remove(MARKER_FILE);
+    let refusal = machine.start(MOUNTED, false).unwrap_err();
+    assert!(refusal.contains("pool pool-1 holds a store"), "{refusal}");
+    assert!(machine.is_empty("pool-0"));
+}
+
+#[test]
+fn a_replaced_first_pool_takes_over_the_others_unless_they_are_of_another_cluster() {
+    for (cluster, is_taken) in [(7, true), (8, false)] {
+        let machine = Machine::member(true);
+        let env = machine.world.env();
+        machine.world.run(async move {
+            let mut marker = Marker::read(&env).await.unwrap().unwrap();
+            marker.cluster = ClusterId(cluster).to_string();
+            marker.write(&env).await.unwrap();
+        });
+        // Also the successor's successor.
+        for _ in 0..2 {
+            machine.remove("pool-0");
+            match machine.start(MOUNTED, false) {
+                Ok(started) => assert_eq!((started, is_taken), ((2, None), true)),
+                Err(refusal) => assert!(refusal.contains("belongs to") && !is_taken, "{refusal}"),
+            }
+        }
     }
 }
 

@@ -22,7 +22,7 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 const HARMLESS_NAMES: [&str; 2] = ["lost+found", "superblock"];
 
 impl Stores {
-    fn listed(&self) -> Vec<Listed> {
+    pub(super) fn listed(&self) -> Vec<Listed> {
         self.pools().into_iter().map(|pool| pool.listed).collect()
     }
 
@@ -57,6 +57,7 @@ impl Stores {
         pool.ok_or("the node has no such pool")?.is_draining = is_on;
         self.keep(&pools).await?;
         self.change(directory, |pool| pool.listed.is_draining = is_on);
+        self.refresh_marker().await;
         Ok(())
     }
 
@@ -75,6 +76,7 @@ impl Stores {
         pools.retain(|other| other.directory() != directory);
         self.keep(&pools).await?;
         (self.lock()).retain(|other| other.listed.directory() != directory);
+        self.refresh_marker().await;
         Ok(pool.store().cloned())
     }
 
@@ -230,9 +232,7 @@ impl Stores {
         let count = pools.len();
         *self.lock() = pools;
         self.start_read_cache(pool, store, count);
-        if let Some(cluster) = self.cluster() {
-            self.write_marker(cluster).await;
-        }
+        self.refresh_marker().await;
         Ok(())
     }
 

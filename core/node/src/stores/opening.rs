@@ -12,8 +12,8 @@ use hedgerow_disk::{JournalPlace, Recovery, Store, StoreError, Superblock};
 use hedgerow_env::{AbortOnDrop, Env, StoreId, event};
 use tokio::sync::oneshot;
 
-use super::flash;
 use super::list::Listed;
+use super::{flash, succession};
 use crate::bootstrap::marker::Marker;
 use crate::bootstrap::pools;
 use crate::config::NodeConfig;
@@ -186,7 +186,7 @@ impl Opener {
             None => scale.store(),
             Some(_) => scale.data_store(capacity_bytes, segment_bytes),
         };
-        config.node = system.map(|store| store.superblock().content().node);
+        config.node = system.map(succession::pool_owner);
         (config.pool, config.is_system) = (pool.number, system.is_none());
         config.capacity_bytes = Some(capacity_bytes);
         let files = &mut config.extent.open_segments_max;

@@ -182,3 +182,34 @@ async fn an_old_image_of_a_pool_is_refused_and_its_node_goes_on() {
     cluster.env.sleep(A_WHILE).await;
     assert_eq!(*n2.process.halted.lock().unwrap(), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_loss_of_a_first_pool_costs_no_copy_in_the_others() {
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let admin = n1.admin();
+    mount(&n2.disk, "new").await;
+    for (directory, change) in [("new", add(Some(64 << 20))), ("pool-0", PoolChange::Drain)] {
+        admin.change_pool("n2", directory, change).await.unwrap();
+    }
+    let session = written(&n1).await;
+    let data_pools = async |node: &str| {
+        let pools = admin.pools_of(node).await.unwrap();
+        Vec::from_iter(pools[1..].iter().map(|it| (it.id.clone(), it.containers)))
+    };
+    let (former, before) = (n2.id(), data_pools("n2").await);
+    assert_eq!(before.iter().flat_map(|it| it.1).sum::<u64>(), CONTAINERS);
+
+    n2.process.kill();
+    cluster.network.unlisten("n2:1");
+    for path in n2.disk.paths("pool-0/") {
+        n2.disk.remove(&path).await.unwrap();
+    }
+    let n2 = cluster.start(2, Arc::clone(&n2.disk)).await;
+    assert_ne!(n2.id(), former);
+    assert_eq!(data_pools(&n2.id()).await, before);
+    admin.remove_node(&former).await.unwrap();
+    let _n2 = cluster.restart(2, n2).await;
+    assert_eq!(data_pools("n2").await, before);
+    assert_eq!(admin.status().await.unwrap().health, Health::Ok);
+    check(&session).await;
+}
