@@ -205,6 +205,8 @@ knobs! {
     DeadLogSegments = ("dead-log-segments", 1),
     /// Rows that the state of a replica must have lost before its file is compacted.
     CompactedRows = ("compacted-rows", 16),
+    /// Rows above which a leader hands its group over before it compacts its state.
+    LeaderRows = ("leader-rows", 1),
 }
 
 #[cfg(feature = "mutants")]

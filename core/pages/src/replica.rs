@@ -145,4 +145,8 @@ pub trait GroupReplica: Send + Sync {
     fn quorum_latency(&self) -> Option<Duration> {
         None
     }
+    /// Whether its file is due for a long compaction, during which it applies nothing: it should not lead.
+    fn needs_pause(&self) -> bool {
+        false
+    }
 }

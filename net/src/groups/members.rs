@@ -38,6 +38,13 @@ impl GroupClient {
         }
     }
 
+    /// Whether `member` answers, and is not about to compact its state.
+    pub async fn can_lead(&self, group: GroupId, member: &GroupMember, timeout: Duration) -> bool {
+        let (peer, body) = (self.peer_of(member), GroupBody::QuorumLatency);
+        let reply = self.ask_replica(group, &peer, body, timeout).await;
+        matches!(reply, Some(GroupReply::QuorumLatency { .. }))
+    }
+
     pub(super) fn peer_of(&self, member: &GroupMember) -> Peer {
         let newest = self.directory.address_of(member.node);
         let address = newest.unwrap_or_else(|| member.address.clone());

@@ -1,7 +1,8 @@
 //! Gives the space of deleted rows back: compacts the file of a state that has lost half of its rows.
 //!
 //! Invariants: a compaction follows at least as many deletions as it moves rows. Entries and reads wait
-//! for it, so a leader compacts only a state that takes a moment; a follower's log goes on meanwhile.
+//! for it, so the leader of a large state first hands the group over (`drivers/members.rs`); a follower's
+//! log goes on meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -17,7 +18,7 @@ use super::store::StateStore;
 const ROUND: Duration = Duration::from_secs(5);
 /// Fewer deleted rows free too little.
 const DELETED_ROWS_MIN: u64 = 50_000;
-/// A leader compacts no more rows than this.
+/// A leader compacts no more rows than this, unless it is the only voter and idle.
 const LEADER_ROWS_MAX: u64 = 100_000;
 /// A file that has more than this for each row has had more rows before this start.
 const ROW_BYTES_MAX: u64 = 2048;
@@ -28,12 +29,18 @@ struct Trend {
     /// Since the last compaction.
     most: u64,
     last: u64,
+    /// The applied index at the last look.
+    applied: u64,
 }
 
 impl Trend {
     fn new(file_bytes: u64) -> Self {
         let most = file_bytes / ROW_BYTES_MAX;
-        Self { most, last: most }
+        Self {
+            most,
+            last: most,
+            applied: 0,
+        }
     }
 
     /// Whether a compaction is due: half of the rows are gone, and their deletion has ended.
@@ -55,21 +62,25 @@ pub(super) async fn compact_states(env: Env, host: Weak<HostState>) {
         trends.retain(|group, _| replicas.iter().any(|replica| replica.group == *group));
         for replica in replicas {
             let (group, state) = (replica.group, replica.state.clone());
-            let leader = replica
-                .raft
-                .server_metrics()
-                .borrow_watched()
-                .current_leader;
-            let follows = leader.is_some_and(|leader| leader != replica.me.member);
+            let metrics = replica.raft.server_metrics().borrow_watched().clone();
+            let follows = (metrics.current_leader).is_some_and(|it| it != replica.me.member);
+            let is_alone = metrics.membership_config.voter_ids().count() == 1;
             drop(replica);
-            let (rows, before) = state.store.size();
+            let ((rows, before), applied) = (state.store.size(), state.store.applied_index());
             let trend = trends.entry(group).or_insert_with(|| Trend::new(before));
-            if !trend.look(rows) || (rows > LEADER_ROWS_MAX && !follows) {
+            let is_idle = std::mem::replace(&mut trend.applied, applied) == applied;
+            let (is_due, is_large) = (
+                trend.look(rows),
+                rows > Knob::LeaderRows.of(LEADER_ROWS_MAX),
+            );
+            state.store.set_needs_pause(is_due && is_large);
+            if !is_due || (is_large && !follows && !(is_alone && is_idle)) {
                 continue;
             }
             // A failure stays in the store, where the next entry meets it.
             if state.blocking(StateStore::compact).await == Ok(true) {
                 trend.most = rows;
+                state.store.set_needs_pause(false);
                 let (before, after) = (ByteCount(before), ByteCount(state.store.size().1));
                 event!(
                     env,

@@ -96,6 +96,7 @@ pub(crate) struct StateStore {
     /// The replica has stopped, so nobody else may begin a commit for it.
     is_closed: AtomicBool,
     is_compacting: AtomicBool,
+    needs_pause: AtomicBool,
     grant: Option<Grant>,
     /// Tells the feature level of the state.
     machine: Option<Arc<dyn Machine>>,
@@ -143,6 +144,7 @@ impl StateStore {
             committing: Mutex::new(()),
             is_closed: AtomicBool::new(false),
             is_compacting: AtomicBool::new(false),
+            needs_pause: AtomicBool::new(false),
             grant: None,
             machine: None,
         })
@@ -229,6 +231,15 @@ impl StateStore {
     /// Whether another replica that asked it to evict its rows would wait long.
     pub(super) fn is_compacting(&self) -> bool {
         self.is_compacting.load(Ordering::Acquire)
+    }
+
+    /// Whether a compaction that is too long for a leader is due, or under way.
+    pub(super) fn needs_pause(&self) -> bool {
+        self.needs_pause.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_needs_pause(&self, needs_pause: bool) {
+        self.needs_pause.store(needs_pause, Ordering::Release);
     }
 
     fn compact_now(&self) -> Result<bool, StateError> {
