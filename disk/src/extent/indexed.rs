@@ -116,6 +116,11 @@ impl Extents {
         (signed(live), payload)
     }
 
+    /// Whether a segment's dead bytes were estimated when it was opened.
+    pub(crate) fn is_estimated(&self, number: u64) -> bool {
+        (self.state().segments.get(&number)).is_some_and(|segment| segment.is_estimated)
+    }
+
     /// Replaces the estimate of a segment's dead bytes. Returns how much more payload is live.
     pub(crate) fn recount(&self, footer: &Footer) -> i64 {
         let places: Vec<_> = footer.entries().map(|found| found.place).collect();

@@ -61,6 +61,8 @@ pub(super) struct Segment {
     dead_bits: Vec<u8>,
     pub(super) dead_entries: usize,
     pub(super) dead: Size,
+    /// Entries died between its summary and the open, so `dead` is an estimate.
+    pub(super) is_estimated: bool,
     pub(super) data: Size,
     /// Bytes that the file takes.
     pub(super) file_bytes: u64,
@@ -113,6 +115,7 @@ impl Segment {
                 bytes: estimate(summary.data.bytes, summary.dead.bytes),
                 payload_bytes: estimate(summary.data.payload_bytes, summary.dead.payload_bytes),
             },
+            is_estimated: dead_entries > dead_then,
             data: summary.data,
             file_bytes: summary.file_bytes,
             footer_checksum: summary.footer_checksum,

@@ -30,7 +30,9 @@ impl DiskIndex {
                 drop(self.rebuild_now().await);
             }
         };
-        join(self.check(unchecked.into()), merge).await;
+        let estimated = unchecked.into_iter();
+        let estimated = estimated.filter(|segment| self.extents.is_estimated(*segment));
+        join(self.check(estimated.collect()), merge).await;
     }
 
     /// Has the runs looked at soon, after entries have died.
@@ -60,7 +62,7 @@ impl DiskIndex {
         }
     }
 
-    /// Reads each footer, which also corrects the estimate of how many bytes are dead.
+    /// Reads each footer, to correct the estimate of how many bytes are dead. The scrub checks the others.
     async fn check(&self, mut segments: VecDeque<u64>) {
         while let Some(segment) = segments.pop_front() {
             self.env.sleep(CHECK_PAUSE).await;

@@ -370,15 +370,15 @@ fn rot_entry_and_footer(world: &World) -> String {
 }
 
 #[test]
-fn an_open_reads_no_footer_of_an_indexed_segment_and_the_check_after_it_finds_their_damage() {
+fn an_open_reads_no_footer_of_an_indexed_segment_and_the_scrub_finds_their_damage() {
     let world = World::new(4);
     let mut model = filled(&world);
     let (path, env) = (rot_entry_and_footer(&world), eager(&world));
     let model = world.run(async move {
         let (store, recovery) = open(&env).await;
         assert_eq!((recovery.blobs, recovery.names_lost), (400, false));
-        let damaged = store.damage_met().await;
-        assert!(damaged.contains(&name(0)));
+        let scrubbed = store.scrub(u64::MAX).await.unwrap();
+        assert!(scrubbed.wrapped && store.damaged_blobs().contains(&name(0)));
         settle(&env).await;
         for name in store.damaged_blobs() {
             change(&env, &store, name.sequence.0, Some(1)).await;
@@ -402,6 +402,7 @@ fn names_that_are_lost_everywhere_stop_the_pool_and_the_next_open_reports_them()
         for path in files(&seen, ".index") {
             seen.disk().rot(&path, 0, 100);
         }
+        drop(store.scrub(u64::MAX).await);
         assert!(store.stopped().await.reason.contains("Restart the node"));
     });
     let env = eager(&world);
