@@ -233,7 +233,8 @@ impl Attachment {
         if *ended == Ok(Ended::Applied) {
             let blocks: u32 = ranges.iter().map(|range| range.end - range.start).sum();
             let bytes = u64::from(blocks) * BLOCK_UNIT_BYTES;
-            let changed = match attempt.frame {
+            let changed = match &attempt.frame {
+                Some(frame) if is_in_whole_grains(frame, ranges) => Changed::WrittenInGrains(bytes),
                 Some(_) => Changed::Written(bytes),
                 None => Changed::Discarded(bytes),
             };
@@ -313,4 +314,12 @@ impl Attachment {
             .map(known)
             .collect()
     }
+}
+
+/// Whether `frame` is uncompressed grains, each of which covers one of the disk's.
+fn is_in_whole_grains(frame: &Frame, ranges: &[Range<u32>]) -> bool {
+    let is_aligned = |block: u32| block.is_multiple_of(hedgerow_protocol::GRAIN_BLOCKS);
+    let mut encodings = frame.header.units.iter().map(|unit| unit.encoding);
+    encodings.all(|it| matches!(it, hedgerow_protocol::UnitEncoding::Grains { .. }))
+        && (ranges.iter()).all(|range| is_aligned(range.start) && is_aligned(range.end))
 }

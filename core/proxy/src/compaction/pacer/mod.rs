@@ -2,6 +2,8 @@
 //!
 //! A *pass* over a container counts its garbage and, if there is any, moves the live parts of its
 //! mostly dead blobs. Every written byte is *debt* until a pass has found it live or has freed as much.
+//! Whole grains are not, in a container without known garbage: what they overwrite there is freed by its
+//! stores, or else is older data, which cannot grow and which a gentle pass finds.
 //!
 //! Invariants: a pass leaves at most four stored bytes for each live one, so the disk stores at most
 //! 4 x live + debt; writers wait while debt exceeds live + [`DEBT_BYTES_MAX`]; discards are no debt,
@@ -80,6 +82,8 @@ pub(crate) enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Changed {
     Written(u64),
+    /// Written in whole, uncompressed grains, which the stores free themselves.
+    WrittenInGrains(u64),
     Discarded(u64),
 }
 
@@ -102,6 +106,8 @@ struct Account {
     is_unchanged: bool,
     /// The last count, at the present threshold, found no garbage.
     is_clean: bool,
+    /// The last count found some, so it has blobs of which overwrites make more.
+    had_garbage: bool,
     /// As last counted.
     live_bytes: u64,
     debt_bytes: u64,
@@ -147,6 +153,7 @@ impl Account {
         }
         self.is_uncounted = false;
         self.is_clean = pass.counted.garbage_bytes == 0;
+        self.had_garbage = !self.is_clean;
         if self.live_bytes != pass.counted.live_bytes {
             self.recounts = 0;
         }
@@ -229,7 +236,10 @@ impl Pacer {
         self.update(index, |account| {
             account.is_unchanged = false;
             match changed {
-                Changed::Written(bytes) => account.debt_bytes += bytes,
+                Changed::WrittenInGrains(_) if !account.had_garbage => {}
+                Changed::Written(bytes) | Changed::WrittenInGrains(bytes) => {
+                    account.debt_bytes += bytes;
+                }
                 Changed::Discarded(bytes) => account.discarded_bytes += bytes,
             }
         });

@@ -332,3 +332,20 @@ fn only_a_disk_with_history_is_recounted_and_ever_more_rarely_while_nothing_chan
     assert_eq!(counted_at(false), [0]);
     assert_eq!(counted_at(true), [0, 10, 30, 70, 150, 310, 470, 480, 500]);
 }
+
+#[test]
+fn whole_grains_are_debt_only_where_a_count_has_found_garbage() {
+    let mut pacer = Pacer::default();
+    pacer.note(FIRST, Changed::WrittenInGrains(1024 * MIB));
+    let now = Instant::default();
+    assert_eq!(pacer.plan(now, false), Some((FIRST, Pace::Gentle)));
+    pacer.begin(FIRST);
+    let count = GarbageCount {
+        live_bytes: MIB,
+        garbage_bytes: MIB,
+    };
+    pacer.end(FIRST, Outcome::Counted { count, next: None }, now);
+    assert!(!pacer.is_over_limit());
+    pacer.note(FIRST, Changed::WrittenInGrains(1024 * MIB));
+    assert!(pacer.is_over_limit());
+}
