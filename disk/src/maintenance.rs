@@ -29,6 +29,9 @@ use crate::store::{Inner, StoreError};
 /// Segments compacted in a round that flushed nothing, so that a flush never waits long.
 const COMPACTIONS_PER_ROUND: u64 = 4;
 
+/// A device writes this in a few milliseconds.
+const SMALL_BATCH_BYTES: u64 = 512 << 10;
+
 /// Pause after a round that found no space. Whoever is refused asks for a round, which frees nothing
 /// by itself: without a pause a full disk would be a busy one.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
@@ -186,7 +189,8 @@ async fn flush(inner: &Inner) -> Result<(), DiskError> {
     let _phase = inner.env.phase(Phase::Flush);
     let durable = inner.journal.durable();
     loop {
-        let metas = inner.index().oldest_unflushed(batch_limits(inner), durable);
+        let limits = flush_limits(inner);
+        let metas = inner.index().oldest_unflushed(limits, durable);
         if metas.is_empty() {
             return Ok(());
         }
@@ -225,6 +229,20 @@ async fn flush(inner: &Inner) -> Result<(), DiskError> {
         }
         appended?;
         spill_index(inner).await?;
+    }
+}
+
+/// A client's write to the journal waits behind a whole batch where they share the device. So batches are
+/// small, unless the flush is falling behind.
+fn flush_limits(inner: &Inner) -> (u64, usize) {
+    let ((bytes, entries), has_pressure) = (batch_limits(inner), inner.journal.usage().pressure);
+    let index = inner.index();
+    let is_behind = has_pressure
+        || index.unflushed_bytes() / 3 > inner.config.flush_bytes / 2
+        || index.unflushed_memory_bytes() > inner.index.budget().unflushed_bytes() / 2;
+    match is_behind {
+        true => (bytes, entries),
+        false => (bytes.min(SMALL_BATCH_BYTES), entries),
     }
 }
 
