@@ -166,11 +166,12 @@ impl GrainCounts {
         if !std::mem::take(&mut self.has_died) {
             return false;
         }
-        let (live, is_compressed) = (self.live(), self.is_compressed);
-        self.grains.retain(|grain| match is_compressed {
-            true => live.of_unit(grain.unit()) != GrainMask::NONE,
-            false => grain.count > 0,
-        });
+        if self.is_compressed {
+            let live = self.live();
+            (self.grains).retain(|grain| live.of_unit(grain.unit()) != GrainMask::NONE);
+        } else {
+            self.grains.retain(|grain| grain.count > 0);
+        }
         self.is_trimmed = true;
         true
     }
