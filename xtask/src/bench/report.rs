@@ -18,9 +18,6 @@ use crate::run::expected;
 
 /// With more foreign load than this, a run measures the scheduler.
 const NOISY_CORES: f64 = 0.5;
-/// Compaction takes blobs that are three quarters dead, which random writes reach at ln 4 times
-/// the size of the disk.
-const TURNOVER_TO_COMPACT: f64 = 1.4;
 
 /// The medians that follow the rate in a workload's table.
 const COLUMNS: [Metric; 11] = [
@@ -170,10 +167,10 @@ impl Report {
             (writes && self.plan.await_flush == AwaitFlush::None).then(|| {
                 "Runs did not wait for the flush, so their CPU and device bytes may lack it.".into()
             }),
-            (turnover > 0.0 && turnover < TURNOVER_TO_COMPACT).then(|| {
+            (turnover > 0.0 && turnover < 1.0 && self.plan.aged_percent.is_none()).then(|| {
                 format!(
-                    "Random writes covered the disk {turnover:.2} times; compaction sets in at \
-                     about {TURNOVER_TO_COMPACT}. Raise --seconds or lower --size."
+                    "Random writes covered the disk {turnover:.2} times, so these are the rates \
+                     of a new disk. --aged gives those of a used one."
                 )
             }),
             self.is_profiled
@@ -381,13 +378,13 @@ mod tests {
             series(target, Workload::SMALL_WRITES, metric, values)
         };
         let rate = f64::from(25 << 20);
-        let (short, long) = ([rate; 2], [rate; 3]);
+        let (short, long) = ([rate * 0.9; 2], [rate; 3]);
         report.series = vec![of(Metric::Throughput, &long), of(Metric::Foreign, &[0.1])];
         assert_eq!(report.warnings(), [""; 0]);
 
         report.series = vec![of(Metric::Throughput, &short), of(Metric::Foreign, &[0.9])];
         let warnings = report.warnings();
         assert!(warnings[0].starts_with("1 of 3 runs had"), "{warnings:?}");
-        assert!(warnings[1].contains("disk 1.00 times"), "{warnings:?}");
+        assert!(warnings[1].contains("disk 0.90 times"), "{warnings:?}");
     }
 }

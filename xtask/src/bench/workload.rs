@@ -69,7 +69,7 @@ impl Workload {
     pub(super) const SMALL_WRITES: Workload = Workload::new(SMALL_BYTES, 100, 32);
 
     /// In the order in which they run. Reads find a disk that was written in sequence, and the
-    /// random writes of all rounds add up, so that compaction sets in.
+    /// random writes of all rounds add up.
     const ALL: [Workload; 14] = [
         Workload::new(LARGE_BYTES, 0, 4),
         Workload::LARGE_READ,
