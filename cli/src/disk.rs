@@ -6,6 +6,8 @@
 mod access;
 mod clone;
 mod export;
+mod image_decoder;
+mod image_format;
 mod image_source;
 mod image_target;
 mod import;

@@ -10,34 +10,15 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
 use std::path::Path;
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use hedgerow_admin::Extent;
 use hedgerow_protocol::TRANSFER_BYTES_MAX;
 use rustix::fd::OwnedFd;
 use rustix::fs::{Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 
-use crate::client::shell_word;
-
 /// The largest block size. Extents begin at multiples of it.
 const ALIGNMENT_BYTES: u64 = 64 << 10;
-/// Holds every signature of [`FORMATS`].
-const HEAD_BYTES: u64 = 512;
-const CONVERT: &str = "qemu-img convert -O raw FILE image.raw";
-
-/// What is not a raw image: its name, the offset and bytes of its signature, and the conversion.
-const FORMATS: [(&str, usize, &[u8], &str); 10] = [
-    ("qcow2", 0, b"QFI\xfb", CONVERT),
-    ("VMDK", 0, b"KDMV", CONVERT),
-    ("VMDK", 0, b"# Disk DescriptorFile", CONVERT),
-    ("VHDX", 0, b"vhdxfile", CONVERT),
-    ("VHD", 0, b"conectix", CONVERT),
-    ("VDI", 64, b"\x7f\x10\xda\xbe", CONVERT),
-    ("gzip", 0, b"\x1f\x8b\x08", "gzip -dc FILE > image.raw"),
-    ("xz", 0, b"\xfd7zXZ\0", "xz -dc FILE > image.raw"),
-    ("zstd", 0, b"\x28\xb5\x2f\xfd", "zstd -dc FILE > image.raw"),
-    ("bzip2", 4, b"1AY&SY", "bzip2 -dc FILE > image.raw"),
-];
 
 /// A raw image, open for reading.
 pub(super) struct ImageSource {
@@ -48,12 +29,12 @@ pub(super) struct ImageSource {
 }
 
 impl ImageSource {
-    /// Refuses what is evidently no raw image, unless `is_raw`.
+    /// Opens a file or a block device.
     #[expect(
         clippy::disallowed_methods,
         reason = "the user's file is no part of a node's disk"
     )]
-    pub(super) fn open(path: &Path, is_raw: bool) -> anyhow::Result<Self> {
+    pub(super) fn open_file(path: &Path) -> anyhow::Result<File> {
         let unsized_input = "its size must be known beforehand: save it to a file first";
         ensure!(
             path != Path::new("-"),
@@ -61,28 +42,21 @@ impl ImageSource {
         );
         // Before it is opened, since opening a FIFO waits for a writer.
         let kind = std::fs::metadata(path)?.file_type();
-        ensure!(!kind.is_dir(), "it is a directory, not a raw image");
+        ensure!(!kind.is_dir(), "it is a directory, not an image");
         let has_size = kind.is_file() || kind.is_block_device();
         ensure!(
             has_size,
             "it is no file or block device, and {unsized_input}"
         );
-        let mut file = File::open(path)?;
+        Ok(File::open(path)?)
+    }
+
+    /// The raw image in `file`.
+    pub(super) fn new(mut file: File) -> anyhow::Result<Self> {
         // The metadata of a block device has no length.
         let size_bytes = file.seek(io::SeekFrom::End(0))?;
         ensure!(size_bytes > 0, "it is empty");
-        let mut head = vec![0; usize::try_from(size_bytes.min(HEAD_BYTES))?];
-        file.read_exact_at(&mut head, 0)?;
-        let mut formats = FORMATS.iter().filter(|_| !is_raw);
-        let found =
-            formats.find(|(_, at, magic, _)| head.get(*at..at + magic.len()) == Some(magic));
-        if let Some((format, _, _, command)) = found {
-            let command = command.replace("FILE", &shell_word(&path.to_string_lossy()));
-            bail!(
-                "its format is {format}, not raw: convert it with `{command}`, or add --raw to \
-                 import its bytes as they are"
-            );
-        }
+        let kind = file.metadata()?.file_type();
         // Not by its path, which may name another file by now.
         let same = CString::new(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
         let flags = OFlags::RDONLY | OFlags::CLOEXEC;
@@ -153,7 +127,7 @@ mod tests {
         let file = File::create(&path).unwrap();
         file.write_all_at(b"first", 70_000).unwrap();
         file.write_all_at(b"last", far).unwrap();
-        let source = ImageSource::open(&path, false).unwrap();
+        let source = ImageSource::new(ImageSource::open_file(&path).unwrap()).unwrap();
         std::fs::remove_file(&path).unwrap();
         let next = |offset| source.next_extent(offset, far + 4096).unwrap();
         let first = next(0).unwrap();
@@ -166,18 +140,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_raw_image_is_refused_with_its_remedy() {
+    fn an_empty_file_and_a_directory_are_refused() {
         let path = scratch("image");
-        let refusal = |path: &Path| ImageSource::open(path, false).err().unwrap().to_string();
-        for (bytes, expected) in [
-            (&b""[..], "it is empty"),
-            (b"QFI\xfb\0\0\0\x03", "qemu-img convert -O raw /"),
-            (b"\xfd7zXZ\0\0", "xz -dc /"),
-        ] {
-            std::fs::write(&path, bytes).unwrap();
-            assert!(refusal(&path).contains(expected), "{}", refusal(&path));
-        }
-        assert_eq!(ImageSource::open(&path, true).unwrap().size_bytes, 7);
+        let refusal = |path: &Path| {
+            let opened = ImageSource::open_file(path).and_then(ImageSource::new);
+            opened.err().unwrap().to_string()
+        };
+        std::fs::write(&path, "").unwrap();
+        assert!(refusal(&path).contains("it is empty"));
         std::fs::remove_file(&path).unwrap();
         assert!(refusal(&std::env::temp_dir()).contains("a directory"));
     }

@@ -14,6 +14,7 @@ use hedgerow_admin::{Disk, IncompleteDisk};
 use hedgerow_env::ByteCount;
 use serde_json::json;
 
+use super::image_decoder::Decoder;
 use super::image_source::ImageSource;
 use super::schedule::{self, ScheduleFlags};
 use super::{DiskFlags, print_created};
@@ -24,11 +25,11 @@ use crate::{failure, process, progress, render};
 /// `hedgerow disk import`
 #[derive(Args, Debug)]
 pub(crate) struct ImportDisk {
-    /// A raw image, or a block device. Nothing may write to it meanwhile
+    /// A raw, qcow2, VMDK, VHD(X) or VDI image, which may be compressed, or a block device. Nothing may write to it meanwhile
     file: PathBuf,
     /// The new disk's name: 1 to 128 lower-case letters, digits, hyphens and dots
     name: String,
-    /// Import the bytes as they are, even if they look like qcow2, VMDK, VHDX or a compressed file
+    /// Import the bytes as they are, even if they look like qcow2, VMDK, VHDX, a compressed file or an archive
     #[arg(long)]
     raw: bool,
     #[command(flatten)]
@@ -39,7 +40,7 @@ pub(crate) struct ImportDisk {
 
 pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Result<()> {
     let (client, path) = (&session.client, options.file.display());
-    let source = ImageSource::open(&options.file, options.raw);
+    let source = open(session, &options).await;
     let source = Arc::new(source.with_context(|| format!("cannot import {path}"))?);
     let (image_bytes, block_size) = (source.size_bytes, options.flags.block_size(session).await?);
     // The cluster refuses a block size of 0.
@@ -78,6 +79,17 @@ pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Resul
         print_created(session, &details);
     }
     Ok(())
+}
+
+async fn open(session: &Session, options: &ImportDisk) -> anyhow::Result<ImageSource> {
+    let file = ImageSource::open_file(&options.file)?;
+    if options.raw {
+        return ImageSource::new(file);
+    }
+    let decoder = Arc::new(Decoder::new(session.env.random("import").bits()));
+    let own = Arc::clone(&decoder);
+    let decoding = session.env.blocking("decode", move || own.decode(file));
+    ImageSource::new(session.show(|| decoder.progress(), decoding).await?)
 }
 
 /// Returns how many bytes were written.

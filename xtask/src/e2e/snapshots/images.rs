@@ -17,7 +17,7 @@ const DATA_BYTES: u64 = 5 * MIB + 1024;
 
 pub(super) fn tell(site: &Site, folder: &Path) -> anyhow::Result<()> {
     let name = |file| folder.join(file).to_string_lossy().into_owned();
-    let (image, back, qcow2) = (name("in.raw"), name("out.raw"), name("in.qcow2"));
+    let (image, back) = (name("in.raw"), name("out.raw"));
     let file = File::create(&image)?;
     file.write_all_at(&vec![0; 1 << 20], 0)?;
     file.write_all_at(&image::noise(1, 5 << 20), 1022 * MIB)?;
@@ -51,11 +51,47 @@ pub(super) fn tell(site: &Site, folder: &Path) -> anyhow::Result<()> {
         "a file was overwritten without --force"
     );
 
-    qemu_img(&["create", "-f", "qcow2", &qcow2, "1M"])?;
-    let refusal = site.dev.ask(&["disk", "import", &qcow2, "wrong"]).err();
-    ensure!(
-        format!("{refusal:?}").contains("qemu-img convert"),
-        "{refusal:?}"
-    );
-    site.refuses("disk show wrong", "\"not_found\"")
+    decodes(site, folder)
+}
+
+/// Images as they are downloaded are decoded, unless they name another file or are archives.
+fn decodes(site: &Site, folder: &Path) -> anyhow::Result<()> {
+    let run = |line: &str| {
+        let (program, arguments) = line.split_once(' ').expect("it has arguments");
+        let mut command = limited(CLIENT_TIMEOUT, program);
+        expected(command.args(arguments.split(' ')).current_dir(folder))
+    };
+    let import = |name: &str| {
+        let path = folder.join(name);
+        (site.dev).ask(&["disk", "import", &path.to_string_lossy(), name])
+    };
+    File::create(folder.join("small"))?.write_all_at(&image::noise(2, 1 << 18), 3 << 18)?;
+    for line in [
+        "qemu-img convert -O qcow2 small small.qcow2",
+        "qemu-img convert -O vmdk -o subformat=streamOptimized small small.vmdk",
+        "qemu-img convert -O vhdx small small.vhdx",
+        "qemu-img create -f qcow2 -F raw -b small overlay",
+        "xz -0 small.qcow2",
+        "gzip -k small",
+        "tar czf archive small",
+    ] {
+        run(line)?;
+    }
+    for name in ["small.qcow2.xz", "small.vmdk", "small.vhdx", "small.gz"] {
+        import(name)?;
+        let disk = site.nbd(name);
+        run(&format!("qemu-img compare -f raw -F raw small {disk}"))?;
+    }
+    let whole = std::fs::read(folder.join("small.gz"))?;
+    std::fs::write(folder.join("cut"), &whole[..whole.len() / 2])?;
+    for (name, cause) in [
+        ("overlay", "names another file"),
+        ("archive", "it is an archive"),
+        ("cut", "gzip failed"),
+    ] {
+        let refusal = format!("{:?}", import(name).err());
+        ensure!(refusal.contains(cause), "{name}: {refusal}");
+        site.refuses(&format!("disk show {name}"), "\"not_found\"")?;
+    }
+    Ok(())
 }

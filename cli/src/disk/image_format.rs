@@ -1,0 +1,112 @@
+//! Tells from its first bytes what kind of file an image is. Pure.
+//!
+//! Invariant: an image that names another file is refused here, before `qemu-img` could open that.
+
+/// Holds every signature, and a VMDK's embedded descriptor: 20 sectors after the first.
+pub(super) const HEAD_BYTES: usize = 21 * 512;
+
+/// How a file becomes a raw image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Raw,
+    /// By this program, with `-dc`.
+    Compressed(&'static str),
+    /// By `qemu-img`, with this driver.
+    Virtual(&'static str),
+    /// Not at all; why.
+    Refused(&'static str),
+}
+
+const ARCHIVE: Format = Format::Refused("it is an archive: unpack it, and import the image in it");
+const NAMES_FILE: Format = Format::Refused(
+    "it names another file, such as a backing file or an extent, which is never followed. If you \
+     trust it, convert it with `qemu-img convert -O raw`",
+);
+
+/// The offset and the bytes of each signature.
+const SIGNATURES: [(usize, &[u8], Format); 18] = [
+    (0, b"QFI\xfb", Format::Virtual("qcow2")),
+    (0, b"KDMV", Format::Virtual("vmdk")),
+    (0, b"vhdxfile", Format::Virtual("vhdx")),
+    (0, b"conectix", Format::Virtual("vpc")),
+    (64, b"\x7f\x10\xda\xbe", Format::Virtual("vdi")),
+    (0, b"QED\0", Format::Virtual("qed")),
+    (0, b"# Disk DescriptorFile", NAMES_FILE),
+    (0, b"\x1f\x8b\x08", Format::Compressed("gzip")),
+    (0, b"\xfd7zXZ\0", Format::Compressed("xz")),
+    (0, b"\x28\xb5\x2f\xfd", Format::Compressed("zstd")),
+    // A skippable frame (RFC 8878 3.1.2), with which pzstd begins.
+    (0, b"\x50\x2a\x4d\x18", Format::Compressed("zstd")),
+    (4, b"1AY&SY", Format::Compressed("bzip2")),
+    (0, b"\x04\x22\x4d\x18", Format::Compressed("lz4")),
+    (257, b"ustar\0", ARCHIVE),
+    (257, b"ustar  \0", ARCHIVE),
+    (0, b"PK\x03\x04", ARCHIVE),
+    (0, b"7z\xbc\xaf\x27\x1c", ARCHIVE),
+    (0, b"Rar!\x1a\x07", ARCHIVE),
+];
+
+impl Format {
+    /// Of the file that begins with `head`.
+    pub(super) fn of(head: &[u8]) -> Self {
+        let mut signatures = SIGNATURES.iter();
+        let found =
+            signatures.find(|(at, magic, _)| head.get(*at..at + magic.len()) == Some(magic));
+        match found.map_or(Self::Raw, |(_, _, format)| *format) {
+            Self::Virtual(driver) if names_another_file(driver, head) => NAMES_FILE,
+            format => format,
+        }
+    }
+}
+
+/// `qemu-img` itself refuses a VHDX or VDI that has a parent.
+fn names_another_file(driver: &str, head: &[u8]) -> bool {
+    let byte = |at: usize| head.get(at).copied().unwrap_or(0);
+    let is_zero = |at: usize, length: usize| (at..at + length).all(|at| byte(at) == 0);
+    match driver {
+        // A backing file; from version 3 on, the feature bit of an external data file.
+        "qcow2" => !is_zero(8, 8) || (byte(7) >= 3 && byte(79) & 4 != 0),
+        // Without a capacity, its descriptor lists the files that hold the data.
+        "vmdk" => {
+            let key = b"parentFileNameHint";
+            is_zero(12, 8) || head.windows(key.len()).any(|text| text == key)
+        }
+        // The disk type "differencing".
+        "vpc" => byte(63) == 4,
+        "qed" => byte(16) & 1 != 0,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn head(parts: &[(usize, &[u8])]) -> Format {
+        let mut head = vec![0; HEAD_BYTES];
+        for (at, bytes) in parts {
+            head[*at..at + bytes.len()].copy_from_slice(bytes);
+        }
+        Format::of(&head)
+    }
+
+    #[test]
+    fn an_image_is_converted_only_if_it_stands_alone() {
+        let qcow2: (usize, &[u8]) = (0, b"QFI\xfb\0\0\0\x03");
+        let vmdk: [(usize, &[u8]); 2] = [(0, b"KDMV"), (13, b"\x08")];
+        assert_eq!(head(&[qcow2]), Format::Virtual("qcow2"));
+        assert_eq!(head(&vmdk), Format::Virtual("vmdk"));
+        for dependent in [
+            head(&[qcow2, (14, b"\x02")]),
+            head(&[qcow2, (79, b"\x04")]),
+            head(&vmdk[..1]),
+            head(&[vmdk[0], vmdk[1], (700, b"parentFileNameHint=")]),
+            head(&[(0, b"conectix"), (63, b"\x04")]),
+            head(&[(0, b"QED\0"), (16, b"\x01")]),
+        ] {
+            assert_eq!(dependent, NAMES_FILE);
+        }
+        assert_eq!(head(&[(257, b"ustar\0")]), ARCHIVE);
+        assert_eq!([Format::of(b"QF"), head(&[])], [Format::Raw; 2]);
+    }
+}
