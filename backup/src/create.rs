@@ -22,6 +22,9 @@ use crate::manifest::{
 use crate::repository::{MARKS_MAX, Marks};
 use crate::{Backup, BackupError, Progress, Repository, Result};
 
+/// With a repository's id, the name of its holds.
+const HOLD_PREFIX: &str = "backup-";
+
 /// A backup to be made.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -130,7 +133,8 @@ impl Repository {
                 policy: disk.policy,
                 access,
             };
-            let hold = format!("backup-{}", self.id_or_new(progress).await?);
+            let (id, warning) = self.id_for(client, &disk.name, new.full, progress).await?;
+            let hold = format!("{HOLD_PREFIX}{id}");
             let (mode, work) = (
                 Mode::Backup(disk.identity()),
                 format!("a backup of {}", disk.name),
@@ -160,14 +164,50 @@ impl Repository {
                 };
                 job.run(new).await
             };
-            lock.during(Box::pin(work)).await
+            let mut created = lock.during(Box::pin(work)).await?;
+            created.warnings.extend(warning);
+            Ok(created)
         })
     }
 
-    async fn id_or_new(&self, progress: &Progress) -> Result<String> {
-        if let Some(id) = self.id().await? {
-            return Ok(id);
+    /// The id of the repository, which is created unless an earlier one of `disk` has vanished from
+    /// this place. With it a warning, if the disk has backups in a repository that was here before.
+    async fn id_for(
+        &self,
+        client: &AdminClient,
+        disk: &str,
+        is_full: bool,
+        progress: &Progress,
+    ) -> Result<(String, Option<String>)> {
+        let (found, at) = (self.id().await?, &self.location);
+        let snapshots = client.with_retries(|| client.list_snapshots(disk, false));
+        let digits = self.location_digits();
+        let is_former = |hold: &String| {
+            let id = hold.strip_prefix(HOLD_PREFIX);
+            id.is_some_and(|id| id.starts_with(&digits) && Some(id) != found.as_deref())
+        };
+        let snapshots = snapshots.await?;
+        let former = (snapshots.iter()).find(|one| one.holds.iter().any(is_former));
+        let former = former.map(Snapshot::label);
+        if let Some(label) = former.as_ref().filter(|_| found.is_none() && !is_full) {
+            return Err(BackupError::not_found(format!(
+                "{label} was backed up to {at}, but there is no repository now. Mount its file \
+                 system, or add --full to begin a new one"
+            )));
         }
+        let warning = former.map(|label| {
+            format!(
+                "{label} was backed up to another repository at {at}. If that is given up, run \
+                 `hedgerow snapshot delete --force` on this snapshot"
+            )
+        });
+        match found {
+            Some(id) => Ok((id, warning)),
+            None => Ok((self.new_id(progress).await?, warning)),
+        }
+    }
+
+    async fn new_id(&self, progress: &Progress) -> Result<String> {
         match (self.lock(Mode::Exclusive, "its first backup", progress)).await {
             Ok(lock) => lock.during(Box::pin(self.initialize())).await,
             // A backup that started at the same time may have created it.

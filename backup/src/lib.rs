@@ -38,7 +38,7 @@ pub use error::BackupError;
 pub use expire::{ExpiryRule, Removal};
 pub use progress::{Progress, ProgressView};
 pub use repository::Repository;
-pub use restore::RestoredBackup;
+pub use restore::{RestoredBackup, SkippedRange};
 pub use store::{BearerClient, S3Client, S3ClientError};
 pub use target::{S3_REGION_DEFAULT, Target};
 pub use verify::{Verification, VerifiedBackup};

@@ -15,7 +15,8 @@ use crate::object::{self, CHUNK_BYTES, Contents, Hash, STORED_BYTES_MAX, is_hex}
 use crate::store::{self, Store};
 use crate::{BackupError, Result, Target};
 
-const MARKER: &str = "hedgerow-backup.json";
+pub(crate) const MARKER: &str = "hedgerow-backup.json";
+pub(crate) const GONE: &str = "is gone: is its file system still mounted?";
 /// Also bounds a lock, and leaves room for an S3 error in place of either.
 pub(crate) const SMALL_FILE_BYTES_MAX: usize = 64 << 10;
 /// The folder of the marks.
@@ -103,12 +104,19 @@ impl Repository {
         id.map(drop).ok_or_else(|| BackupError::not_found(absent()))
     }
 
+    /// How the id of a repository that is created here begins. So a hold tells where its backup went.
+    pub(crate) fn location_digits(&self) -> String {
+        let location = self.location.trim_end_matches('/');
+        hex::encode(&Hash::of(location.as_bytes()).0[..4])
+    }
+
     /// Needs the exclusive lock.
     pub(crate) async fn initialize(&self) -> Result<String> {
         if let Some(id) = self.id().await? {
             return Ok(id);
         }
-        let id = format!("{:016x}", self.env.random("repository-id").bits());
+        let random = self.env.random("repository-id").bits() >> 32;
+        let id = format!("{}{random:08x}", self.location_digits());
         let version = FORMAT_VERSION;
         let marker = Marker { version, id };
         let line = serde_json::to_string(&marker).expect("it has only string keys") + "\n";
@@ -123,7 +131,8 @@ impl Repository {
                 let unpack = move || object::unpack(&stored, hash);
                 self.env.blocking("backup-unpack", unpack).await
             }
-            None => Err("is missing"),
+            None if self.store.exists(MARKER).await? => Err("is missing"),
+            None => return Err(BackupError::Store(format!("{} {GONE}", self.location))),
         };
         unpacked.map_err(|cause| damage(kind, entry, cause))
     }

@@ -1,10 +1,10 @@
 //! Copies a backup into a new disk, bucket or share.
 //!
-//! Invariant: the disk is described as incomplete until every chunk has been checked and written,
-//! and is deleted after a failure.
+//! Invariants: the disk is described as incomplete until every chunk has been checked and written,
+//! and is deleted after a failure; damage is skipped only on request, and then listed.
 
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -17,6 +17,7 @@ use serde::Serialize;
 use crate::catalog::Item;
 use crate::keys::{self, MaybeCipher};
 use crate::manifest::{Entry, INDEX_BYTES, LEAF_BYTES, Manifest, total_bytes};
+use crate::object::CHUNK_BYTES;
 use crate::repository::damage;
 use crate::{Backup, BackupError, IN_FLIGHT, Progress, Repository, Result, access, bucket};
 
@@ -28,6 +29,20 @@ pub struct RestoredBackup {
     pub backup: Backup,
     /// The new disk.
     pub disk: DiskDetails,
+    /// What was damaged and now reads as zeros, in ascending order.
+    pub skipped: Vec<SkippedRange>,
+}
+
+/// Bytes of a disk that a restore has left out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct SkippedRange {
+    /// The first byte.
+    pub offset: u64,
+    /// How many. All that a damaged page covers is listed, also what was never written.
+    pub length: u64,
+    /// The file, and what is wrong with it.
+    pub problem: String,
 }
 
 /// `spec`, with what it leaves open taken from the backup. A class comes before the backup, except
@@ -95,9 +110,45 @@ pub(crate) struct Reader<'a> {
     pub(crate) manifest: &'a Manifest,
     cipher: MaybeCipher,
     pub(crate) progress: &'a Progress,
+    /// `None` unless damage is skipped.
+    skipped: Option<Mutex<Vec<SkippedRange>>>,
 }
 
 impl Reader<'_> {
+    /// What was read of `entry`, which covers `span` bytes; `None` if it is damaged and skipped.
+    pub(crate) fn unless_skipped<T>(
+        &self,
+        entry: &Entry,
+        span: u64,
+        read: Result<T>,
+    ) -> Result<Option<T>> {
+        let (Err(BackupError::Damaged(problem)), Some(skipped)) = (&read, &self.skipped) else {
+            return read.map(Some);
+        };
+        let range = SkippedRange {
+            offset: entry.offset,
+            length: span.min(self.manifest.size_bytes.saturating_sub(entry.offset)),
+            problem: problem.clone(),
+        };
+        (skipped.lock().expect("no panic under this lock")).push(range);
+        Ok(None)
+    }
+
+    /// The entries of a page; none if it is skipped.
+    async fn page(&self, page: &Entry, span: u64) -> Result<Vec<Entry>> {
+        let read = self.repository.page(page, span).await;
+        let read = self.repository.marking(page, read).await;
+        Ok(self.unless_skipped(page, span, read)?.unwrap_or_default())
+    }
+
+    fn into_skipped(self) -> Vec<SkippedRange> {
+        let skipped = self.skipped.unwrap_or_default().into_inner();
+        let mut skipped = skipped.expect("no panic under this lock");
+        skipped.sort_by_key(|range| range.offset);
+        skipped.dedup_by_key(|range| range.offset);
+        skipped
+    }
+
     pub(crate) async fn chunk(&self, chunk: &Entry) -> Result<Bytes> {
         self.progress.check()?;
         let repository = self.repository;
@@ -113,8 +164,27 @@ impl Reader<'_> {
     }
 }
 
-fn not_restored(id: &str, problem: &str) -> BackupError {
-    BackupError::Damaged(format!("{id} is damaged and was not restored: {problem}"))
+/// `may_skip` if another restore could leave the damage out.
+fn not_restored(id: &str, problem: &str, may_skip: bool) -> BackupError {
+    let advice = match may_skip {
+        true => ". `hedgerow backup restore` with --skip-damaged restores the rest",
+        false => "",
+    };
+    BackupError::Damaged(format!(
+        "{id} is damaged and was not restored: {problem}{advice}"
+    ))
+}
+
+/// `error`, with the news that the disk `name` could not be deleted.
+fn with_disk_left(error: BackupError, name: &str) -> BackupError {
+    let text = format!("; the incomplete disk {name} is left: delete it");
+    match error {
+        BackupError::Request(AdminError { code, message }) => {
+            AdminError::new(code, message + &text).into()
+        }
+        BackupError::Damaged(message) => BackupError::Damaged(message + &text),
+        other => BackupError::Store(format!("{other}{text}")),
+    }
 }
 
 impl Repository {
@@ -131,7 +201,21 @@ impl Repository {
         spec: DiskSpec,
         progress: &Progress,
     ) -> Result<RestoredBackup> {
-        self.restore_boxed(client, which, spec, progress).await
+        (self.restore_boxed(client, which, spec, false, progress)).await
+    }
+
+    /// As [`Repository::restore`], but damaged data reads as zeros, and is listed.
+    ///
+    /// # Errors
+    /// The same, except for damage to data, and to the pages of a disk's backup.
+    pub async fn restore_skipping_damage(
+        &self,
+        client: &AdminClient,
+        which: &str,
+        spec: DiskSpec,
+        progress: &Progress,
+    ) -> Result<RestoredBackup> {
+        (self.restore_boxed(client, which, spec, true, progress)).await
     }
 
     #[inline(never)]
@@ -140,6 +224,7 @@ impl Repository {
         client: &'a AdminClient,
         which: &'a str,
         spec: DiskSpec,
+        skips: bool,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<RestoredBackup>> {
         Box::pin(async move {
@@ -149,12 +234,16 @@ impl Repository {
             let work = async {
                 let item = self.choose(which).await?;
                 let problem = item.problem.as_deref().unwrap_or_default();
-                let manifest = item.good().ok_or_else(|| not_restored(&item.id, problem))?;
+                let readable = item.manifest.as_ref().filter(|_| item.is_finished);
+                let manifest = if skips { readable } else { item.good() };
+                let refused = || not_restored(&item.id, problem, readable.is_some());
+                let manifest = manifest.ok_or_else(refused)?;
                 let reader = Reader {
                     repository: self,
                     manifest,
                     cipher: keys::of_backup(client, manifest).await?,
                     progress,
+                    skipped: skips.then(Mutex::default),
                 };
                 let mut spec = completed(spec, manifest);
                 let notes = access::inherit(&self.env, client, &manifest.disk, &mut spec).await?;
@@ -164,30 +253,28 @@ impl Repository {
                 progress.begin(total_bytes(&manifest.pages));
                 let filled = match manifest.has_inventory() {
                     true => Box::pin(bucket::fill(&reader, client, disk)).await,
-                    false => self.fill(&reader, client, disk).await.map(|()| Vec::new()),
+                    false => fill(&reader, client, disk).await.map(|()| Vec::new()),
                 };
-                match filled {
-                    Err(BackupError::Damaged(problem)) => Err(not_restored(&item.id, &problem)),
-                    result => result.map(|grants| (item.report(), [notes, grants].concat())),
-                }
+                let grants = filled.map_err(|error| match error {
+                    BackupError::Damaged(problem) => not_restored(&item.id, &problem, !skips),
+                    other => other,
+                })?;
+                let notes = [notes, grants].concat();
+                Ok((item.report(), notes, reader.into_skipped()))
             };
             let result = self.reading("a restore", progress, Box::pin(work)).await;
             match (result, created.get()) {
-                (Ok((backup, notes)), created) => {
+                (Ok((backup, notes, skipped)), created) => {
                     let mut disk = (client.complete_disk(created.expect("it was filled"))).await?;
                     disk.warnings.extend(notes);
-                    Ok(RestoredBackup { backup, disk })
+                    Ok(RestoredBackup {
+                        backup,
+                        disk,
+                        skipped,
+                    })
                 }
                 (Err(error), Some(new)) if client.abandon_disk(new).await.is_err() => {
-                    let name = &new.disk.name;
-                    let text = format!("; the incomplete disk {name} is left: delete it");
-                    Err(match error {
-                        BackupError::Request(AdminError { code, message }) => {
-                            AdminError::new(code, message + &text).into()
-                        }
-                        BackupError::Damaged(message) => BackupError::Damaged(message + &text),
-                        other => BackupError::Store(format!("{other}{text}")),
-                    })
+                    Err(with_disk_left(error, &new.disk.name))
                 }
                 (Err(error), _) => Err(error),
             }
@@ -222,21 +309,21 @@ impl Repository {
         }
         items.pop().ok_or_else(|| self.no_such_backup(which))
     }
+}
 
-    async fn fill(&self, reader: &Reader<'_>, client: &AdminClient, disk: &Disk) -> Result<()> {
-        let read = |chunk: Entry| async move {
-            let (offset, data) = (chunk.offset, reader.chunk(&chunk).await?);
-            Ok::<Extent, BackupError>(Extent { offset, data })
-        };
-        for index in &reader.manifest.pages {
-            let leaves = self.page(index, INDEX_BYTES).await;
-            for leaf in self.marking(index, leaves).await? {
-                let chunks = self.page(&leaf, LEAF_BYTES).await;
-                let chunks = stream::iter(self.marking(&leaf, chunks).await?);
-                let extents = chunks.map(read).buffered(IN_FLIGHT).boxed();
-                client.write_extents(disk, extents, drop).await?;
-            }
+async fn fill(reader: &Reader<'_>, client: &AdminClient, disk: &Disk) -> Result<()> {
+    let read = |chunk: Entry| async move {
+        let data = reader.unless_skipped(&chunk, CHUNK_BYTES, reader.chunk(&chunk).await);
+        let offset = chunk.offset;
+        (data.transpose()).map(|data| data.map(|data| Extent { offset, data }))
+    };
+    for index in &reader.manifest.pages {
+        for leaf in reader.page(index, INDEX_BYTES).await? {
+            let chunks = stream::iter(reader.page(&leaf, LEAF_BYTES).await?);
+            let extents = chunks.map(read).buffered(IN_FLIGHT);
+            let extents = extents.filter_map(std::future::ready).boxed();
+            client.write_extents(disk, extents, drop).await?;
         }
-        Ok(())
     }
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! The commands `hedgerow backup ...`.
 //!
-//! Invariant: only `create`, `restore`, `target` and `verify --keys` connect to a cluster.
+//! Invariant: only `create`, `restore`, `target`, `verify --keys` and the name of a target need a cluster.
 
 mod location;
 mod targets;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::AdminClient;
+use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
 use hedgerow_backup::{BackupError, ExpiryRule, NewBackup, Progress, Removal, Repository};
 use hedgerow_env::Env;
 use serde::Serialize;
@@ -74,7 +74,7 @@ pub(crate) enum BackupCommand {
     },
     /// Delete each disk's old backups, but never its last good one. Needs no cluster
     Expire(Expire),
-    /// Add, list and remove the named targets that the REST API and the web UI use
+    /// Add, list and remove the named targets
     Target {
         #[command(subcommand)]
         command: targets::TargetCommand,
@@ -92,6 +92,9 @@ pub(crate) struct Restore {
     /// The new disk's name: 1 to 128 lower-case letters, digits, hyphens and dots
     #[arg(value_name = "NEW")]
     name: String,
+    /// Restore a damaged backup as far as it is intact. The rest reads as zeros, and is listed
+    #[arg(long)]
+    skip_damaged: bool,
     #[command(flatten)]
     flags: DiskFlags,
 }
@@ -171,8 +174,35 @@ fn failure(error: BackupError) -> anyhow::Error {
 }
 
 impl Runner {
-    fn repository(&self, location: &Location) -> anyhow::Result<Repository> {
-        Ok(Repository::new(self.env.clone(), &location.target()?))
+    async fn repository(&self, location: &Location) -> anyhow::Result<Repository> {
+        Ok(self.look_up(location).await?.0)
+    }
+
+    /// A repository at a relative path comes before a named target, and that before a new directory.
+    /// With the last comes the error, if the cluster did not say whether it has such a target.
+    async fn look_up(
+        &self,
+        location: &Location,
+    ) -> anyhow::Result<(Repository, Option<anyhow::Error>)> {
+        let at_path = Repository::new(self.env.clone(), &location.target()?);
+        let name = match location.name() {
+            Some(name) if at_path.exists().await == Ok(false) => name,
+            _ => return Ok((at_path, None)),
+        };
+        let asking = async { anyhow::Ok(self.client()?.backup_target(name).await?) };
+        let line = || format!("looking for the target {name}");
+        let error = match progress::shown(&self.env, line, Box::pin(asking)).await {
+            Ok(named) => {
+                let target = location.named(named)?;
+                return Ok((Repository::new(self.env.clone(), &target), None));
+            }
+            Err(error) => error,
+        };
+        let has_none = matches!(
+            error.downcast_ref().map(|it: &AdminError| it.code),
+            Some(ErrorCode::NotFound | ErrorCode::NeedsUpgrade | ErrorCode::Forbidden)
+        );
+        Ok((at_path, (!has_none).then_some(error)))
     }
 
     fn client(&self) -> anyhow::Result<AdminClient> {
@@ -203,7 +233,8 @@ impl Runner {
     }
 
     async fn create(&self, location: &Location, new: &NewBackup) -> anyhow::Result<()> {
-        let (repository, client) = (self.repository(location)?, self.client()?);
+        let ((repository, doubt), client) = (self.look_up(location).await?, self.client()?);
+        doubt.map_or(Ok(()), Err)?;
         let creating = repository.create(&client, new, &self.progress);
         let created = self.wait(creating).await?;
         let text = format!("{}: {}", repository.location(), created.summary());
@@ -212,7 +243,7 @@ impl Runner {
     }
 
     async fn list(&self, location: &Location, disk: Option<&str>) -> anyhow::Result<()> {
-        let repository = self.repository(location)?;
+        let repository = self.repository(location).await?;
         let line = || String::from("reading the manifests");
         let listing = progress::shown(&self.env, line, repository.list(disk));
         let backups = listing.await.map_err(failure)?;
@@ -226,7 +257,7 @@ impl Runner {
         id: Option<&str>,
         keys: bool,
     ) -> anyhow::Result<()> {
-        let repository = self.repository(location)?;
+        let repository = self.repository(location).await?;
         if keys {
             (self.wait(repository.verify_keys(&self.client()?, id, &self.progress))).await?;
         }
@@ -236,9 +267,15 @@ impl Runner {
     }
 
     async fn restore(&self, restore: Restore) -> anyhow::Result<()> {
-        let (repository, client) = (self.repository(&restore.location)?, self.client()?);
+        let (repository, client) = (self.repository(&restore.location).await?, self.client()?);
         let spec = restore.flags.into_spec(restore.name, 0)?;
-        let restoring = repository.restore(&client, &restore.backup, spec, &self.progress);
+        let (which, progress) = (&restore.backup, &self.progress);
+        let restoring = async {
+            match restore.skip_damaged {
+                true => (repository.restore_skipping_damage(&client, which, spec, progress)).await,
+                false => repository.restore(&client, which, spec, progress).await,
+            }
+        };
         let restored = self.wait(restoring).await?;
         self.print(
             &restored,
@@ -250,7 +287,7 @@ impl Runner {
     }
 
     async fn delete(&self, location: &Location, id: &str, yes: bool) -> anyhow::Result<()> {
-        let repository = self.repository(location)?;
+        let repository = self.repository(location).await?;
         if !yes && confirm::is_interactive() {
             let consequence = "A deleted backup cannot be restored. Other backups stay whole.";
             confirm::ask(consequence, &format!("Delete {id}?"))?;
@@ -260,7 +297,7 @@ impl Runner {
     }
 
     async fn expire(&self, expire: Expire) -> anyhow::Result<()> {
-        let repository = self.repository(&expire.location)?;
+        let repository = self.repository(&expire.location).await?;
         let rule = ExpiryRule {
             keep_last: expire.keep_last,
             keep_within_seconds: expire.keep_within.map(|time| time.as_secs()),

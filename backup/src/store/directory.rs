@@ -17,6 +17,8 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env};
 
 use super::{Listed, Store, TEMPORARY_SUFFIX};
+use crate::lock::LOCKS;
+use crate::repository::{GONE, MARKER};
 use crate::{BackupError, Result};
 
 pub(super) struct Directory {
@@ -119,7 +121,12 @@ impl Store for Directory {
         let unique = self.env.random("backup-file").bits();
         let root = self.root.clone();
         let temporary = root.join(format!("{key}.{unique:016x}{TEMPORARY_SUFFIX}"));
+        // The first backup takes a lock before it writes the marker.
+        let needs_marker = key != MARKER && !key.starts_with(LOCKS);
         self.run("write", key, move |path| {
+            if needs_marker && !root.join(MARKER).try_exists()? {
+                return Err(io::Error::other(format!("the repository {GONE}")));
+            }
             create_folder(path.parent().unwrap_or(&root), &root)?;
             write(path, &temporary, &contents)
         })

@@ -9,10 +9,13 @@ pub(crate) mod once;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hedgerow_env::{Backoff, BoxFuture, Env};
 use http_body_util::Full;
 use hyper::{Method, Request, StatusCode};
+use md5::{Digest as _, Md5};
 
 use super::http::Client;
 use super::signature::{self, Signed};
@@ -154,6 +157,8 @@ impl S3 {
         if call.method == Method::PUT {
             // S3 wants it for an empty body too.
             request = request.header("content-length", call.body.len());
+            // A bucket with Object Lock demands a checksum, and not every service knows the newer ones.
+            request = request.header("content-md5", STANDARD.encode(Md5::digest(&call.body)));
         }
         for (name, value) in signed.headers(&self.bucket.access) {
             request = request.header(name, value);
@@ -174,6 +179,9 @@ impl S3 {
                 }
                 Ok((status, body)) => {
                     let code = error_code(&body);
+                    if !code.is_empty() || status == StatusCode::TOO_MANY_REQUESTS {
+                        self.has_answered.store(true, Ordering::Relaxed);
+                    }
                     let is_absent = code == "NoSuchKey" || call.method == Method::HEAD;
                     if status == StatusCode::NOT_FOUND && is_absent && call.method != Method::PUT {
                         return Ok(None);

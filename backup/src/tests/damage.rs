@@ -108,3 +108,48 @@ async fn only_a_repository_of_this_version_is_used() {
     assert!(refusal().await.contains("is missing"));
     rig.try_back_up("db", false).await.unwrap_err();
 }
+
+#[tokio::test(start_paused = true)]
+async fn on_request_a_restore_skips_a_damaged_chunk_and_lists_it() {
+    let rig = Rig::new(3 * M);
+    rig.write_chunks(3);
+    rig.back_up().await;
+    HARMS[0](&rig.chunk(2), &rig.root);
+    // This also marks the chunk, and so the backup.
+    let refusal = rig.restore("db").await.unwrap_err().to_string();
+    assert!(refusal.contains("--skip-damaged"), "{refusal}");
+    let spec = hedgerow_admin::DiskSpec {
+        name: "rest".into(),
+        ..Default::default()
+    };
+    let progress = crate::Progress::default();
+    let restoring = (rig.repository).restore_skipping_damage(&rig.client, "db", spec, &progress);
+    let skipped = restoring.await.unwrap().skipped;
+    assert!(skipped.iter().map(|it| (it.offset, it.length)).eq([(M, M)]));
+    rig.cluster.state().fill("db", M..2 * M, None);
+    let expected = rig.cluster.state().image("db");
+    assert_eq!(rig.cluster.state().image("rest"), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repository_that_has_vanished_is_neither_begun_anew_nor_taken_for_damaged() {
+    let rig = Rig::new(M);
+    rig.write_chunks(1);
+    let id = rig.back_up().await.backup.id;
+    let index = rig.repository.finished(&id).await.unwrap();
+    let index = index.manifest.unwrap().pages[0];
+    fs::remove_dir_all(&rig.root).unwrap();
+    fs::create_dir(&rig.root).unwrap();
+
+    // What a job meets that was under way.
+    let read = rig.repository.page(&index, crate::manifest::INDEX_BYTES);
+    assert!(matches!(read.await, Err(BackupError::Store(text)) if text.contains("is gone")));
+    let written = rig.repository.store.put("chunks/00/0", "".into()).await;
+    assert!(written.unwrap_err().to_string().contains("is gone"));
+
+    let refusal = rig.try_back_up("db", false).await.unwrap_err().to_string();
+    assert!(refusal.contains("no repository now"), "{refusal}");
+    assert_eq!(fs::read_dir(&rig.root).unwrap().count(), 0);
+    let warnings = rig.try_back_up("db", true).await.unwrap().warnings;
+    assert!(warnings.concat().contains("another repository"));
+}

@@ -24,6 +24,9 @@ async fn scripted(responses: Vec<String>) -> (Arc<dyn Store>, Arc<Mutex<Vec<Stri
             while !head.contains("\r\n\r\n") {
                 head += std::str::from_utf8(&stream.reader.read(4096).await.unwrap()).unwrap();
             }
+            // The MD5 of an empty body, which is all that these tests put.
+            let has_checksum = head.contains("content-md5: 1B2M2Y8AsgTpgAmY7PhCfg==");
+            assert_eq!(has_checksum, head.starts_with("PUT"));
             (heard.lock().unwrap()).push(head.lines().next().unwrap().to_owned());
             if response.is_empty() {
                 silent.push(stream);
@@ -65,6 +68,14 @@ async fn a_busy_a_silent_and_a_truncating_service_are_asked_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_service_that_throttles_from_the_start_is_waited_for() {
+    let mut script = vec![error(503, "SlowDown"); 10];
+    script.push(response(200, "whole"));
+    let (store, _) = scripted(script).await;
+    assert_eq!(store.get("k", 1000).await.unwrap().unwrap(), "whole");
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_no_such_key_means_absent_and_no_error_quotes_a_secret() {
     let (store, _) = scripted(vec![error(404, "NoSuchKey")]).await;
     assert_eq!(store.get("k", 1000).await, Ok(None));
@@ -103,4 +114,10 @@ async fn a_list_follows_its_pages_and_is_never_taken_in_part() {
     for wrong in [page("a", more), response(200, "<html></html>")] {
         scripted(vec![wrong]).await.0.list("f").await.unwrap_err();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_put_has_the_checksum_that_a_locked_bucket_demands() {
+    let (store, _) = scripted(vec![response(200, "")]).await;
+    store.put("k", "".into()).await.unwrap();
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
-use hedgerow_admin::{AdminError, ErrorCode};
+use hedgerow_admin::{AdminError, BackupTarget, ErrorCode};
 use hedgerow_backup::{S3_REGION_DEFAULT, Target};
 use hedgerow_protocol::{S3Access, S3Secret};
 
@@ -17,7 +17,7 @@ const CA_FILE_BYTES_MAX: u64 = 4 << 20;
 /// A target, and how to reach it if it is at S3.
 #[derive(Args, Debug)]
 pub(crate) struct Location {
-    /// A directory, or s3://BUCKET/PREFIX with the keys in AWS_ACCESS_KEY_ID and
+    /// A named target, a directory, or s3://BUCKET/PREFIX with the keys in AWS_ACCESS_KEY_ID and
     /// AWS_SECRET_ACCESS_KEY
     target: String,
     /// The S3 service, such as https://s3.example.org:9000 [default: AWS_ENDPOINT_URL_S3,
@@ -85,6 +85,32 @@ impl Location {
             }
             false => Ok((self.target.clone(), None)),
         }
+    }
+
+    /// What was typed, if that could be the name of a target.
+    pub(super) fn name(&self) -> Option<&str> {
+        let name = self.target.as_str();
+        let is_name = hedgerow_protocol::check_label("backup target", name, "").is_ok();
+        (is_name && !name.starts_with('.')).then_some(name)
+    }
+
+    /// The place that `named` stands for. The cluster gives no secret away, so keys come from the
+    /// environment.
+    pub(super) fn named(&self, named: BackupTarget) -> anyhow::Result<Target> {
+        let (name, url) = (&named.name, &named.url);
+        if !Target::is_s3(url) {
+            anyhow::ensure!(
+                Path::new(url).is_dir(),
+                "the target {name} is the nodes' directory {url}, which this machine lacks: mount \
+                 it here, or run the command on a node"
+            );
+            return Target::new(url, None).map_err(super::failure);
+        }
+        let access = self.access();
+        let mut access = access.with_context(|| format!("the target {name} is {url}"))?;
+        access.endpoint = named.endpoint;
+        access.region = named.region.unwrap_or(access.region);
+        Target::new(url, Some(access)).map_err(super::failure)
     }
 
     /// A relative path starts at the working directory.

@@ -61,7 +61,12 @@ pub(super) fn restored(restored: &RestoredBackup) -> String {
         "Restored {} as {}: {size}, {data} of data",
         backup.id, disk.name
     );
-    let lines = std::iter::once(&head).chain(&disk.urls);
-    let lines: Vec<String> = lines.map(|line| printable(line)).collect();
+    let skipped = restored.skipped.iter().map(|range| {
+        let (length, offset) = (ByteCount(range.length), range.offset);
+        format!("SKIPPED {length} from byte {offset}: {}", range.problem)
+    });
+    let lines = std::iter::once(head).chain(skipped);
+    let lines = lines.chain(disk.urls.iter().cloned());
+    let lines: Vec<String> = lines.map(|line| printable(&line)).collect();
     lines.join("\n")
 }
