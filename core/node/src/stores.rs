@@ -266,7 +266,8 @@ impl Stores {
         let changes = list::changes(&self.configured, &self.listed());
         let written = async {
             let before = Marker::read(&self.env).await?;
-            pools::record(&self.env, before.as_ref(), cluster, open, &changes).await
+            let ids = (cluster, succession::pool_owner(&self.system));
+            pools::record(&self.env, before.as_ref(), ids, open, &changes).await
         };
         if let Err(error) = written.await {
             event!(

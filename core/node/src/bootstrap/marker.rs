@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use hedgerow_disk::descriptors;
-use hedgerow_env::{DiskError, Env, OpenMode};
+use hedgerow_env::{DiskError, Env, NodeId, OpenMode};
 use hedgerow_protocol::{PoolChanges, PoolSettings, Residence};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,9 @@ pub(crate) struct Marker {
     pub(crate) cluster: String,
     /// The pools that have held a store, by directory.
     pub(crate) pools: BTreeMap<String, PoolMark>,
+    /// The node id in the superblocks of the data pools, in hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pool_owner: Option<String>,
     /// This and the next two repeat the first pool's [`PoolChanges`], for the pool that replaces it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     added: Vec<AddedPool>,
@@ -77,6 +80,11 @@ impl Marker {
         drop(file);
         env.disk().rename(&new, MARKER_FILE).await?;
         descriptors::sync_directory(env, "").await
+    }
+
+    pub(crate) fn pool_owner(&self) -> Option<NodeId> {
+        let digits = self.pool_owner.as_deref()?;
+        u64::from_str_radix(digits, 16).ok().map(NodeId)
     }
 
     pub(crate) fn changes(&self) -> PoolChanges {

@@ -3,7 +3,7 @@
 //! Invariant: looking writes nothing. Does not: decide; `empty_pool.rs` does.
 
 use hedgerow_disk::{StoreError, Superblock, descriptors};
-use hedgerow_env::{ClusterId, DiskError, Env, event};
+use hedgerow_env::{ClusterId, DiskError, Env, NodeId, event};
 use hedgerow_protocol::PoolChanges;
 
 use super::empty_pool::{EmptyPool, Place, Verdict};
@@ -62,7 +62,7 @@ pub(crate) async fn check(
 pub(crate) async fn record(
     env: &Env,
     before: Option<&Marker>,
-    cluster: ClusterId,
+    (cluster, pool_owner): (ClusterId, NodeId),
     open: Vec<String>,
     changes: &PoolChanges,
 ) -> Result<(), DiskError> {
@@ -73,6 +73,7 @@ pub(crate) async fn record(
         let mark: &mut PoolMark = marker.pools.entry(directory).or_default();
         mark.mount_point = found.or(mark.mount_point.take());
     }
+    marker.pool_owner = Some(format!("{:016x}", pool_owner.0));
     marker.set_changes(changes);
     if before == Some(&marker) {
         return Ok(());

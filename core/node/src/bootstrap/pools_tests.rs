@@ -135,13 +135,23 @@ fn nothing_is_written_into_the_mount_point_of_a_first_pool() {
 }
 
 #[test]
-fn a_replaced_first_pool_takes_over_the_others_unless_they_are_of_another_cluster() {
-    for (cluster, is_taken) in [(7, true), (8, false)] {
+fn a_replaced_first_pool_takes_over_the_pools_of_its_predecessor_and_no_others() {
+    type Change = fn(&mut Marker);
+    let changes: [(Change, bool); 4] = [
+        (|_| {}, true),
+        (|marker| *marker = Marker::default(), true),
+        (|marker| marker.pool_owner = Some("5".into()), false),
+        (
+            |marker| (marker.pool_owner, marker.cluster) = (None, ClusterId(8).to_string()),
+            false,
+        ),
+    ];
+    for (change, is_taken) in changes {
         let machine = Machine::member(true);
         let env = machine.world.env();
         machine.world.run(async move {
             let mut marker = Marker::read(&env).await.unwrap().unwrap();
-            marker.cluster = ClusterId(cluster).to_string();
+            change(&mut marker);
             marker.write(&env).await.unwrap();
         });
         // Also the successor's successor.
@@ -153,6 +163,25 @@ fn a_replaced_first_pool_takes_over_the_others_unless_they_are_of_another_cluste
             }
         }
     }
+}
+
+#[test]
+fn a_pool_that_is_absent_while_the_first_is_replaced_is_taken_over_later() {
+    let machine = Machine::member(true);
+    machine.remove("pool-0");
+    let disk = machine.world.disk();
+    let superblock = disk.content("pool-1/superblock");
+    machine.remove("pool-1/superblock");
+    assert_eq!(machine.start([MOUNTED[0], None], true), Ok((1, None)));
+    let env = machine.world.env();
+    machine.world.run(async move {
+        let mode = hedgerow_env::OpenMode::Create;
+        let file = env.disk().open("pool-1/superblock", mode).await.unwrap();
+        file.write_at(0, vec![superblock.into()]).await.unwrap();
+        file.sync().await.unwrap();
+        env.disk().sync_directory("pool-1").await.unwrap();
+    });
+    assert_eq!(machine.start(MOUNTED, false), Ok((2, None)));
 }
 
 #[test]

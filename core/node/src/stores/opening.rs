@@ -211,7 +211,15 @@ impl Opener {
 /// For a blank pool in a node that has long been in its cluster, such as on a disk that was replaced.
 pub(super) async fn follow_into_cluster(store: &Store, system: &Store) -> Result<(), StoreError> {
     let cluster = system.superblock().content().cluster;
-    if cluster.is_some() && store.superblock().content().cluster.is_none() {
+    let own = store.superblock().content().cluster;
+    if let Some((found, expected)) = own.zip(cluster).filter(|(own, cluster)| own != cluster) {
+        return Err(StoreError::Foreign {
+            directory: store.directory().to_owned(),
+            found: format!("cluster {found}"),
+            expected: format!("cluster {expected}"),
+        });
+    }
+    if cluster.is_some() && own.is_none() {
         let superblock = store.superblock();
         superblock
             .update(move |content| content.cluster = cluster)

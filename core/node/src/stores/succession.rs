@@ -2,7 +2,7 @@
 //!
 //! Invariants: the data pools are not written to, so the former first pool can return to them; the
 //! successor belongs to their cluster before it opens one; only a data directory with a marker
-//! inherits, and from no other cluster than the marker's.
+//! inherits, and only the pools of one node.
 
 use futures_util::future::join_all;
 use hedgerow_disk::superblock::{SuperblockContent, SuperblockError};
@@ -40,31 +40,40 @@ pub(super) async fn inherit(
     let changes = marker.changes();
     let listed = list::changed(configured, &changes);
     let found = join_all(listed[1..].iter().map(|pool| read(env, pool.directory()))).await;
-    let is_inherited = |content: &SuperblockContent| {
-        let cluster = content.cluster.map(|cluster| cluster.to_string());
-        content.node != own.node
-            && (marker.cluster.is_empty() || cluster.is_none_or(|it| it == marker.cluster))
-    };
-    let predecessor = found.into_iter().flatten().find(is_inherited);
-    let predecessor = predecessor.map(|content| (content.node, content.cluster));
+    let found = Vec::from_iter(found.into_iter().flatten());
+    let owner = marker.pool_owner().or_else(|| common_owner(&found, marker));
+    let owner = owner.filter(|owner| *owner != own.node);
+    let inherited = found.iter().filter(|pool| Some(pool.node) == owner);
+    let cluster = inherited.filter_map(|pool| pool.cluster).next();
     let changes = (changes != PoolChanges::default()).then(|| encode(&changes).to_vec());
-    if predecessor.is_none() && changes.is_none() {
+    let values = [
+        changes.map(|value| (CHANGES_KEY.to_vec(), value)),
+        owner.map(|node| (OWNER_KEY.to_vec(), node.0.to_le_bytes().to_vec())),
+    ];
+    if values == [None, None] {
         return Ok(());
     }
     let updated = system.superblock().update(move |content| {
-        (content.values).extend(changes.map(|value| (CHANGES_KEY.to_vec(), value)));
-        if let Some((node, cluster)) = predecessor {
-            let value = node.0.to_le_bytes().to_vec();
-            content.values.insert(OWNER_KEY.to_vec(), value);
-            content.cluster = cluster;
-        }
+        content.values.extend(values.into_iter().flatten());
+        content.cluster = cluster;
     });
     updated.await?;
-    if let Some((node, _)) = predecessor {
+    if let Some(node) = owner.filter(|_| cluster.is_some()) {
         let text = format!("{} takes over the data pools of {node}", own.node);
         event!(env, Warn, "node", "the first pool is new: {text}");
     }
     Ok(())
+}
+
+/// For a marker that names no owner: the one that all `pools` have, if they are of its cluster.
+fn common_owner(pools: &[SuperblockContent], marker: &Marker) -> Option<NodeId> {
+    let owner = pools.first()?.node;
+    let is_alike = |pool: &SuperblockContent| {
+        let cluster = pool.cluster.map(|cluster| cluster.to_string());
+        pool.node == owner
+            && (marker.cluster.is_empty() || cluster.is_none_or(|it| it == marker.cluster))
+    };
+    pools.iter().all(is_alike).then_some(owner)
 }
 
 /// A pool that fails or hangs is dealt with when it is opened.
