@@ -74,17 +74,29 @@ impl Decoder {
         *self.progress.lock().expect("no panic under this lock") = line;
     }
 
-    /// `file` if it is raw, or else a raw copy.
-    pub(super) fn decode(&self, mut file: File) -> anyhow::Result<File> {
+    /// `file` if it is raw, or else a raw copy. With it, the formats that were decoded.
+    pub(super) fn decode(&self, mut file: File) -> anyhow::Result<(File, Vec<&'static str>)> {
+        // A guest may have written any header to a device, and may change it after the check.
+        ensure!(
+            file.metadata()?.is_file() || format_of(&file)? == Format::Raw,
+            "it is a device that does not begin like a raw image: copy it to a file; {FORCE}"
+        );
+        let mut formats = Vec::new();
         if let Format::Compressed(program) = format_of(&file)? {
             file = self.decompress(&file, program)?;
+            formats.push(program);
         }
         match format_of(&file)? {
-            Format::Raw => Ok(file),
-            Format::Virtual(driver) => self.convert(&file, driver),
+            Format::Raw => {}
+            Format::Virtual(driver) => {
+                self.check(&file, driver)?;
+                file = self.convert(&file, driver)?;
+                formats.push(driver);
+            }
             Format::Compressed(_) => bail!("it is compressed twice: decompress it once; {FORCE}"),
             Format::Refused(reason) => bail!("{reason}; {FORCE}"),
         }
+        Ok((file, formats))
     }
 
     fn temporary(&self) -> anyhow::Result<File> {
@@ -144,6 +156,21 @@ impl Decoder {
             raw.set_len(offset).with_context(cannot_write)
         })?;
         Ok(raw)
+    }
+
+    /// qemu reads what lies beyond the end of a file as zeros, so a cut image would convert.
+    fn check(&self, file: &File, driver: &str) -> anyhow::Result<()> {
+        const CORRUPT: i32 = 2;
+        self.show(format!("checking the {driver} image"));
+        let mut command = Command::new("qemu-img");
+        command.args(["check", "-q", "-f", driver, &path_of(file)]);
+        let status = command.stdin(Stdio::null()).stderr(Stdio::null()).status();
+        // The conversion reports any other failure.
+        ensure!(
+            !status.is_ok_and(|status| status.code() == Some(CORRUPT)),
+            "it is damaged or cut short: `qemu-img check` has the details"
+        );
+        Ok(())
     }
 
     fn convert(&self, file: &File, driver: &str) -> anyhow::Result<File> {

@@ -89,7 +89,11 @@ async fn open(session: &Session, options: &ImportDisk) -> anyhow::Result<ImageSo
     let decoder = Arc::new(Decoder::new(session.env.random("import").bits()));
     let own = Arc::clone(&decoder);
     let decoding = session.env.blocking("decode", move || own.decode(file));
-    ImageSource::new(session.show(|| decoder.progress(), decoding).await?)
+    let (file, formats) = session.show(|| decoder.progress(), decoding).await?;
+    if !formats.is_empty() && !session.options.json {
+        eprintln!("Decoded from {}.", formats.join(" and "));
+    }
+    ImageSource::new(file)
 }
 
 /// Returns how many bytes were written.

@@ -71,7 +71,7 @@ fn decodes(site: &Site, folder: &Path) -> anyhow::Result<()> {
         "qemu-img convert -O vmdk -o subformat=streamOptimized small small.vmdk",
         "qemu-img convert -O vhdx small small.vhdx",
         "qemu-img create -f qcow2 -F raw -b small overlay",
-        "xz -0 small.qcow2",
+        "xz -0k small.qcow2",
         "gzip -k small",
         "tar czf archive small",
     ] {
@@ -82,12 +82,16 @@ fn decodes(site: &Site, folder: &Path) -> anyhow::Result<()> {
         let disk = site.nbd(name);
         run(&format!("qemu-img compare -f raw -F raw small {disk}"))?;
     }
-    let whole = std::fs::read(folder.join("small.gz"))?;
-    std::fs::write(folder.join("cut"), &whole[..whole.len() / 2])?;
+    for kind in ["gz", "qcow2"] {
+        let whole = std::fs::read(folder.join(format!("small.{kind}")))?;
+        let cut = &whole[..whole.len() / 4 * 3];
+        std::fs::write(folder.join(format!("cut.{kind}")), cut)?;
+    }
     for (name, cause) in [
         ("overlay", "names another file"),
         ("archive", "it is an archive"),
-        ("cut", "gzip failed"),
+        ("cut.gz", "gzip failed"),
+        ("cut.qcow2", "cut short"),
     ] {
         let refusal = format!("{:?}", import(name).err());
         ensure!(refusal.contains(cause), "{name}: {refusal}");
