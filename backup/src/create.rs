@@ -181,10 +181,10 @@ impl Repository {
     ) -> Result<(String, Option<String>)> {
         let (found, at) = (self.id().await?, &self.location);
         let snapshots = client.with_retries(|| client.list_snapshots(disk, false));
-        let digits = self.location_digits();
+        let digits = self.location_digits.as_str();
         let is_former = |hold: &String| {
             let id = hold.strip_prefix(HOLD_PREFIX);
-            id.is_some_and(|id| id.starts_with(&digits) && Some(id) != found.as_deref())
+            id.is_some_and(|id| id.starts_with(digits) && Some(id) != found.as_deref())
         };
         let snapshots = snapshots.await?;
         let former = (snapshots.iter()).find(|one| one.holds.iter().any(is_former));

@@ -3,6 +3,7 @@
 //! Invariant: an object's contents are returned only if they match its name.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use crate::cipher::plain_length;
 use crate::manifest::{Entry, FORMAT_VERSION, LEAF_BYTES, Manifest, decode_page};
 use crate::object::{self, CHUNK_BYTES, Contents, Hash, STORED_BYTES_MAX, is_hex};
 use crate::store::{self, Store};
+use crate::target::Place;
 use crate::{BackupError, Result, Target};
 
 pub(crate) const MARKER: &str = "hedgerow-backup.json";
@@ -39,13 +41,20 @@ pub struct Repository {
     pub(crate) env: Env,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) location: String,
+    /// How the id of a repository that is created here begins. So a hold tells where its backup went.
+    pub(crate) location_digits: String,
 }
 
 impl Repository {
     /// The repository at `target`. Nothing is read yet; the first backup creates it.
     #[must_use]
     pub fn new(env: Env, target: &Target) -> Self {
+        let place = match &target.0 {
+            Place::Directory(path) => path.components().collect::<PathBuf>().display().to_string(),
+            Place::Bucket(bucket) => format!("{bucket} {}", bucket.endpoint.address()),
+        };
         Self {
+            location_digits: hex::encode(&Hash::of(place.as_bytes()).0[..4]),
             store: store::open(&env, target),
             location: target.to_string(),
             env,
@@ -104,19 +113,13 @@ impl Repository {
         id.map(drop).ok_or_else(|| BackupError::not_found(absent()))
     }
 
-    /// How the id of a repository that is created here begins. So a hold tells where its backup went.
-    pub(crate) fn location_digits(&self) -> String {
-        let location = self.location.trim_end_matches('/');
-        hex::encode(&Hash::of(location.as_bytes()).0[..4])
-    }
-
     /// Needs the exclusive lock.
     pub(crate) async fn initialize(&self) -> Result<String> {
         if let Some(id) = self.id().await? {
             return Ok(id);
         }
         let random = self.env.random("repository-id").bits() >> 32;
-        let id = format!("{}{random:08x}", self.location_digits());
+        let id = format!("{}{random:08x}", self.location_digits);
         let version = FORMAT_VERSION;
         let marker = Marker { version, id };
         let line = serde_json::to_string(&marker).expect("it has only string keys") + "\n";

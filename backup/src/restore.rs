@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, stream};
 use hedgerow_admin::{
     AdminClient, AdminError, Disk, DiskDetails, DiskSpec, Extent, IncompleteDisk,
 };
-use hedgerow_env::BoxFuture;
+use hedgerow_env::{BoxFuture, ByteCount};
 use serde::Serialize;
 
 use crate::catalog::Item;
@@ -167,12 +167,18 @@ impl Reader<'_> {
 /// `may_skip` if another restore could leave the damage out.
 fn not_restored(id: &str, problem: &str, may_skip: bool) -> BackupError {
     let advice = match may_skip {
-        true => ". `hedgerow backup restore` with --skip-damaged restores the rest",
+        true => ". `hedgerow backup restore` with --skip-damaged may restore the rest",
         false => "",
     };
     BackupError::Damaged(format!(
         "{id} is damaged and was not restored: {problem}{advice}"
     ))
+}
+
+fn skip_warning(skipped: &[SkippedRange]) -> Option<String> {
+    let bytes = ByteCount(skipped.iter().map(|range| range.length).sum());
+    let text = || format!("{bytes} of the backup were damaged, and read as zeros");
+    (!skipped.is_empty()).then(text)
 }
 
 /// `error`, with the news that the disk `name` could not be deleted.
@@ -267,6 +273,7 @@ impl Repository {
                 (Ok((backup, notes, skipped)), created) => {
                     let mut disk = (client.complete_disk(created.expect("it was filled"))).await?;
                     disk.warnings.extend(notes);
+                    disk.warnings.extend(skip_warning(&skipped));
                     Ok(RestoredBackup {
                         backup,
                         disk,

@@ -175,7 +175,11 @@ fn failure(error: BackupError) -> anyhow::Error {
 
 impl Runner {
     async fn repository(&self, location: &Location) -> anyhow::Result<Repository> {
-        Ok(self.look_up(location).await?.0)
+        let (repository, doubt) = self.look_up(location).await?;
+        if let Some(error) = doubt {
+            eprintln!("warning: {}", render::printable(&format!("{error:#}")));
+        }
+        Ok(repository)
     }
 
     /// A repository at a relative path comes before a named target, and that before a new directory.
@@ -200,9 +204,10 @@ impl Runner {
         };
         let has_none = matches!(
             error.downcast_ref().map(|it: &AdminError| it.code),
-            Some(ErrorCode::NotFound | ErrorCode::NeedsUpgrade | ErrorCode::Forbidden)
+            Some(ErrorCode::NotFound | ErrorCode::NeedsUpgrade)
         );
-        Ok((at_path, (!has_none).then_some(error)))
+        let text = format!("{name} may be a named target; ./{name} is a directory");
+        Ok((at_path, (!has_none).then(|| error.context(text))))
     }
 
     fn client(&self) -> anyhow::Result<AdminClient> {

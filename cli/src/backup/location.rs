@@ -17,8 +17,8 @@ const CA_FILE_BYTES_MAX: u64 = 4 << 20;
 /// A target, and how to reach it if it is at S3.
 #[derive(Args, Debug)]
 pub(crate) struct Location {
-    /// A named target, a directory, or s3://BUCKET/PREFIX with the keys in AWS_ACCESS_KEY_ID and
-    /// AWS_SECRET_ACCESS_KEY
+    /// A directory, or s3://BUCKET/PREFIX with the keys in AWS_ACCESS_KEY_ID and
+    /// AWS_SECRET_ACCESS_KEY. Except in `target add`, a target's name will do
     target: String,
     /// The S3 service, such as https://s3.example.org:9000 [default: AWS_ENDPOINT_URL_S3,
     /// AWS_ENDPOINT_URL, or the region's at AWS]
