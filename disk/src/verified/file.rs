@@ -23,6 +23,8 @@ use crate::codec::{align_up, narrow, wide};
 use crate::descriptors;
 use crate::read_around::fill_around;
 
+/// A pages file that is longer than needed by less is not worth a checkpoint.
+const SLACK_BYTES_MIN: u64 = 1 << 20;
 /// The log is read this much at a time when it is searched for a later frame.
 const SEARCH_BYTES: usize = 1 << 20;
 
@@ -320,9 +322,13 @@ impl VerifiedFile {
         if self.state.read().expect(UNPOISONED).is_clean() {
             return Ok(());
         }
+        let is_cut = self.state.read().expect(UNPOISONED).is_cut();
         self.spill(&mut writer, true)?;
-        let table = table_bytes(self.len());
-        if writer.end >= self.config.log_bytes.max(4 * table) {
+        let (table, length) = (table_bytes(self.len()), self.len());
+        // Only a checkpoint shortens the pages file, and an idle file would never have another.
+        let tolerated = length + (length / 2).max(SLACK_BYTES_MIN);
+        let has_shrunk = is_cut && self.pages.length().is_ok_and(|taken| taken > tolerated);
+        if has_shrunk || writer.end >= self.config.log_bytes.max(4 * table) {
             self.checkpoint(&mut writer)?;
         }
         Ok(())

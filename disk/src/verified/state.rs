@@ -110,6 +110,11 @@ impl State {
         self.dirty.len() * PAGE_BYTES
     }
 
+    /// Whether it was shortened since the last commit.
+    pub(super) fn is_cut(&self) -> bool {
+        self.cut != UNCUT
+    }
+
     /// Whether a sync would have anything to say.
     pub(super) fn is_clean(&self) -> bool {
         self.dirty.is_empty()

@@ -368,3 +368,19 @@ fn golden_bytes() {
     ];
     assert_eq!(hex(&frame[..88]), golden_frame.concat().replace(' ', ""));
 }
+
+#[test]
+fn a_file_that_has_shrunk_gives_its_space_back_at_the_sync() {
+    let world = World::new(1);
+    let (env, disk) = (world.env(), world.disk().clone());
+    world.run(async move {
+        let mut config = VerifiedConfig::small();
+        config.log_bytes = 1 << 30;
+        let file = VerifiedFile::open(&env, "pages/cut", config).await.unwrap();
+        for length in [8 << 20, 4096] {
+            file.set_len(length).unwrap();
+            file.sync().unwrap();
+            assert_eq!(disk.content("pages/cut").len() as u64, length);
+        }
+    });
+}
