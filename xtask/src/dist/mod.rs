@@ -38,6 +38,9 @@ const COPIED: &[(&str, &str)] = &[
     ("integrations/vsphere/", "share/hedgerow/vsphere/"),
 ];
 
+/// `release` with link-time optimisation. Its folder is not `target/dist`, which gets the packages.
+const PROFILE: &str = "lto";
+
 /// `cargo xtask dist`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
@@ -58,7 +61,8 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     require_tools()?;
     if options.programs.is_none() {
         for package in PACKAGES {
-            shown(repository::cargo().args(["build", "--release", "--locked", "-p", package]))?;
+            let build = ["build", "--profile", PROFILE, "--locked", "-p", package];
+            shown(repository::cargo().args(build))?;
         }
     }
     let or_in_target = |given: &Option<PathBuf>, name| {
@@ -66,7 +70,7 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
         folder.unwrap_or_else(|| repository::target().join(name))
     };
     let packages = make(
-        &or_in_target(&options.programs, "release"),
+        &or_in_target(&options.programs, PROFILE),
         &or_in_target(&options.out, "dist"),
     )?;
     println!("{}\n{}", packages.tarball.display(), packages.deb.display());
