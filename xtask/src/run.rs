@@ -320,7 +320,7 @@ mod tests {
     #[test]
     fn a_background_program_is_waited_for_by_line_and_stopped_by_signal() {
         let script =
-            "echo starting; echo ready at 7; trap 'exit 0' INT; while :; do sleep 0.05; done";
+            "echo starting; trap 'exit 0' INT; echo ready at 7; while :; do sleep 0.05; done";
         let mut program =
             Background::start("script", Command::new("sh").args(["-c", script])).unwrap();
         let rest = program
