@@ -11,7 +11,9 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use futures_util::future::{Either, select};
 use hedgerow_admin::{AdminClient, Task, TaskState};
-use hedgerow_backup::{Backup, BackupError, ExpiryRule, NewBackup, Progress, Repository, Target};
+use hedgerow_backup::{
+    Backup, BackupError, BackupOptions, ExpiryRule, NewBackup, Progress, Repository, Target,
+};
 use hedgerow_env::{Backoff, Env, event};
 use hedgerow_protocol::{BACKUP_REPORT_INTERVAL_MS, BackupAction, TaskPhase};
 use tokio::sync::Semaphore;
@@ -27,7 +29,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a job does.
 pub(crate) enum Job {
-    Create(NewBackup),
+    Create(NewBackup, BackupOptions),
     Verify(Option<String>),
     Restore(String, Box<hedgerow_admin::DiskSpec>),
     Delete(String),
@@ -41,12 +43,14 @@ impl Job {
         let flag = |is_set: bool| is_set.then(|| "true".to_owned());
         let number = |number: Option<u64>| number.map(|number| number.to_string());
         let (action, parameters) = match self {
-            Self::Create(new) => (
+            Self::Create(new, options) => (
                 BackupAction::Create,
                 vec![
                     ("disk", text(&new.disk)),
                     ("snapshot", new.snapshot.clone()),
                     ("full", flag(new.full)),
+                    ("encrypt", flag(options.encrypt)),
+                    ("skip_lost", flag(options.skip_lost)),
                 ],
             ),
             Self::Verify(id) => (BackupAction::Verify, vec![("backup", id.clone())]),
@@ -77,8 +81,10 @@ impl Job {
         progress: &Progress,
     ) -> Result<String, BackupError> {
         let (summary, warnings) = match self {
-            Self::Create(new) => {
-                let created = repository.create(client, &new, progress).await?;
+            Self::Create(new, options) => {
+                let created = repository
+                    .create_with(client, &new, options, progress)
+                    .await?;
                 (created.summary(), created.warnings)
             }
             Self::Verify(id) => {

@@ -73,6 +73,8 @@ pub struct Backup {
     pub share: bool,
     /// The master key that a restore needs; `null` if it is not encrypted.
     pub master_key: Option<String>,
+    /// Bytes that the cluster had lost when it was made. They may read as zeros.
+    pub lost_bytes: u64,
 }
 
 /// A backup as the repository has it.
@@ -125,6 +127,7 @@ impl Item {
             data_bytes: finished.map(|known| total_bytes(&known.pages)),
             base: manifest.and_then(|known| known.base.clone()),
             policy: manifest.map(|known| known.disk.policy.clone()),
+            lost_bytes: manifest.and_then(|known| known.lost_bytes).unwrap_or(0),
             bucket: manifest.is_some_and(|known| known.bucket.is_some()),
             share: manifest.is_some_and(|known| known.share.is_some()),
             master_key: manifest

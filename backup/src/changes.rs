@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use hedgerow_admin::{AdminClient, ChangePage, ChangedRange, Snapshot};
 use hedgerow_protocol::CHANGES_PAGE_MAX;
+use hedgerow_protocol::DamagedBytes;
 
 use crate::Result;
 use crate::manifest::image_bytes;
@@ -60,6 +61,8 @@ pub(crate) struct Changes<'a> {
     pub(crate) base: Option<&'a Snapshot>,
     /// It is a bucket's or a share's, which cannot be read as an image.
     pub(crate) has_rows: bool,
+    /// What is not read, and taken for zeros.
+    pub(crate) lost: &'a [DamagedBytes],
     /// Where the next page begins.
     pub(crate) offset: u64,
 }
@@ -79,6 +82,20 @@ impl Changes<'_> {
 
     /// The bytes of one chunk of the snapshot.
     pub(crate) async fn read(&self, range: &Range<u64>) -> Result<Bytes> {
+        let parts = DamagedBytes::around(self.lost, range.clone());
+        if parts.first() == Some(range) {
+            return self.read_intact(range).await;
+        }
+        let within = |offset: u64| usize::try_from(offset - range.start).expect("one chunk");
+        let mut data = vec![0; within(range.end)];
+        for part in parts {
+            let read = self.read_intact(&part).await?;
+            data[within(part.start)..within(part.end)].copy_from_slice(&read);
+        }
+        Ok(data.into())
+    }
+
+    async fn read_intact(&self, range: &Range<u64>) -> Result<Bytes> {
         let (client, snapshot, offset) = (self.client, self.snapshot, range.start);
         let length = u32::try_from(range.end - offset).expect("one chunk");
         let read = || async move {

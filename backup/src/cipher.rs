@@ -91,7 +91,12 @@ impl Cipher {
 
     /// What `manifest` needs as its `encryption`.
     pub(crate) fn protection(&self, manifest: &Manifest) -> Protection {
-        let mac = hmac::sign(&self.manifests, &authenticated(manifest));
+        self.sign(&authenticated(manifest))
+    }
+
+    /// The wrapped key, and the MAC of `fields`.
+    pub(crate) fn sign(&self, fields: &[u8]) -> Protection {
+        let mac = hmac::sign(&self.manifests, fields);
         Protection {
             master_key: self.wrapped.master.clone(),
             wrapped_key: hex::encode(&self.wrapped.wrapped),
@@ -99,11 +104,14 @@ impl Cipher {
         }
     }
 
+    /// Whether `protection` comes from [`Cipher::sign`] of `fields`.
+    pub(crate) fn verifies(&self, fields: &[u8], protection: &Protection) -> bool {
+        hmac::verify(&self.manifests, fields, &protection.mac.0).is_ok()
+    }
+
     /// Whether `manifest` is as somebody with this key wrote it.
     pub(crate) fn has_signed(&self, manifest: &Manifest) -> bool {
-        manifest.encryption.as_ref().is_some_and(|protection| {
-            hmac::verify(&self.manifests, &authenticated(manifest), &protection.mac.0).is_ok()
-        })
+        (manifest.encryption.as_ref()).is_some_and(|it| self.verifies(&authenticated(manifest), it))
     }
 }
 

@@ -17,6 +17,8 @@ use crate::{BackupError, IN_FLIGHT, Progress, Repository, Result};
 /// Hashes in memory at once, about 200 MB. A larger repository takes several passes over its leaf
 /// pages, each for a part of the hashes.
 const PASS_HASHES_MAX: u64 = 4 << 20;
+/// A pass takes one hash, of about 50 bytes, for so many bytes of the process's memory.
+const MEMORY_BYTES_PER_HASH: u64 = 1024;
 
 fn refusal(id: &str, problem: &str) -> BackupError {
     BackupError::Damaged(format!(
@@ -48,8 +50,15 @@ impl Repository {
         let items = self.catalog(None).await?;
         check_readable(&items)?;
         let needed = self.needed(&items).await?;
+        // A file system that was unmounted has listed no backup, and may come back.
+        lock.confirm().await?;
         let chunks = (needed.leaves.keys()).map(|leaf| leaf.bytes.div_ceil(CHUNK_BYTES));
-        let passes = chunks.sum::<u64>().div_ceil(PASS_HASHES_MAX).clamp(1, 256);
+        let passes = chunks
+            .sum::<u64>()
+            .div_ceil(
+                (self.env.tuning().memory_bytes / MEMORY_BYTES_PER_HASH).clamp(1, PASS_HASHES_MAX),
+            )
+            .clamp(1, 256);
         let folders = u8::try_from(256 / passes - 1).expect("at most 255");
         let (marks, mut freed_bytes) = (self.marks().await?, 0);
         for first in (0..=u8::MAX).step_by(usize::from(folders) + 1) {

@@ -5,7 +5,9 @@
 
 use bytes::Bytes;
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode, NewSnapshot, Snapshot};
+use hedgerow_env::WallTime;
 use hedgerow_env::{BoxFuture, ByteCount};
+use hedgerow_protocol::{DamagedBytes, Encryption};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -16,8 +18,8 @@ use crate::copy::{Run, Transferred};
 use crate::keys::{self, MaybeCipher};
 use crate::lock::{Lock, Mode};
 use crate::manifest::{
-    EXTENDED_VERSION, FORMAT_VERSION, MANIFEST_BYTES_MAX, Manifest, SHARE_VERSION, SourceBucket,
-    SourceDisk, SourceShare, SourceSnapshot, Unfinished, backup_id, image_bytes,
+    EXTENDED_VERSION, FORMAT_VERSION, MANIFEST_BYTES_MAX, Manifest, OPTIONS_VERSION, SHARE_VERSION,
+    SourceBucket, SourceDisk, SourceShare, SourceSnapshot, Unfinished, backup_id, image_bytes,
 };
 use crate::repository::{MARKS_MAX, Marks};
 use crate::{Backup, BackupError, Progress, Repository, Result};
@@ -40,6 +42,28 @@ pub struct NewBackup {
     pub full: bool,
 }
 
+/// How a backup is made.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupOptions {
+    /// Encrypt it even if its disk is not. The disk's later backups in this repository then are too.
+    pub encrypt: bool,
+    /// Take ranges that are marked as lost for zeros, instead of failing.
+    pub skip_lost: bool,
+}
+
+/// Says that a backup lacks data.
+pub(crate) fn loss_warning(backup: &Backup) -> Option<String> {
+    let bytes = ByteCount(backup.lost_bytes);
+    let text = || {
+        format!(
+            "{bytes} of {} were lost, and may be zeros in this backup",
+            backup.disk
+        )
+    };
+    (backup.lost_bytes > 0).then(text)
+}
+
 /// A backup that was made, and what that took.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -56,6 +80,9 @@ pub struct CreatedBackup {
     pub stored_bytes: u64,
     /// What could not be cleaned up.
     pub warnings: Vec<String>,
+    /// The time of its snapshot.
+    #[serde(skip)]
+    pub(crate) taken: WallTime,
 }
 
 impl CreatedBackup {
@@ -82,6 +109,9 @@ struct Job<'a> {
     disk: SourceDisk,
     bucket: Option<SourceBucket>,
     cipher: MaybeCipher,
+    skips_lost: bool,
+    /// Of the chosen snapshot, if they are skipped or were in some earlier backup.
+    lost: Vec<DamagedBytes>,
     /// The name of our holds, and the start of the names of the snapshots that we take.
     hold: String,
     marks: Marks,
@@ -103,7 +133,21 @@ impl Repository {
         new: &NewBackup,
         progress: &Progress,
     ) -> Result<CreatedBackup> {
-        self.create_boxed(client, new, progress).await
+        (self.create_with(client, new, BackupOptions::default(), progress)).await
+    }
+
+    /// As [`Repository::create`], with `options`.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn create_with(
+        &self,
+        client: &AdminClient,
+        new: &NewBackup,
+        options: BackupOptions,
+        progress: &Progress,
+    ) -> Result<CreatedBackup> {
+        self.create_boxed(client, new, options, progress).await
     }
 
     #[inline(never)]
@@ -111,6 +155,7 @@ impl Repository {
         &'a self,
         client: &'a AdminClient,
         new: &'a NewBackup,
+        options: BackupOptions,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<CreatedBackup>> {
         Box::pin(async move {
@@ -141,12 +186,15 @@ impl Repository {
             );
             let lock = &self.lock(mode, &work, progress).await?;
             let work = async move {
+                self.keep_reserve().await?;
                 let marks = self.marks().await?;
                 let mut items = self.catalog(Some(&disk.name)).await?;
                 let is_ours = |known: &Manifest| known.disk.identity() == disk.identity();
                 items.retain(|item| item.manifest.as_ref().is_some_and(is_ours));
                 self.apply_marks(&mut items, &marks).await?;
-                let cipher = keys::for_backup(client, &disk, &mut items, new.full).await?;
+                let cipher =
+                    keys::for_backup(client, &disk, &mut items, (new.full, options.encrypt))
+                        .await?;
                 let list = || client.list_snapshots(&disk.name, false);
                 let snapshots = client.with_retries(list).await?;
                 let job = Job {
@@ -157,6 +205,8 @@ impl Repository {
                     disk,
                     bucket,
                     cipher,
+                    skips_lost: options.skip_lost,
+                    lost: Vec::new(),
                     hold,
                     marks,
                     items,
@@ -207,7 +257,7 @@ impl Repository {
         }
     }
 
-    async fn new_id(&self, progress: &Progress) -> Result<String> {
+    pub(crate) async fn new_id(&self, progress: &Progress) -> Result<String> {
         match (self.lock(Mode::Exclusive, "its first backup", progress)).await {
             Ok(lock) => lock.during(Box::pin(self.initialize())).await,
             // A backup that started at the same time may have created it.
@@ -226,11 +276,15 @@ impl Job<'_> {
         let hold = || self.client.set_hold(&snapshot, &self.hold, true);
         let snapshot = self.client.with_retries(hold).await?;
         self.snapshots.retain(|other| other.id != snapshot.id);
+        self.release_abandoned().await;
         self.snapshots.push(snapshot.clone());
 
         let id = backup_id(&self.disk, &SourceSnapshot::of(&snapshot));
         let existing = self.good(&id).filter(|_| !new.full).cloned();
         let existed = existing.is_some();
+        if !existed {
+            self.find_lost(&snapshot).await?;
+        }
         let (manifest, transferred, resumed) = match existing {
             Some(manifest) => (manifest, Transferred::default(), false),
             None => self.copy(&snapshot, new.full).await?,
@@ -253,14 +307,54 @@ impl Job<'_> {
         let item = Item::of(manifest);
         let backup = item.report();
         self.items.push(item);
+        let mut warnings = self.clean_up(&id).await;
+        warnings.extend(loss_warning(&backup));
         Ok(CreatedBackup {
+            taken: WallTime(snapshot.created_ms),
             backup,
             resumed,
             existed,
             read_bytes: transferred.read_bytes,
             stored_bytes: transferred.stored_bytes,
-            warnings: self.clean_up(&id).await,
+            warnings,
         })
+    }
+
+    /// Zeros that a base or a checkpoint has for lost ranges are not read again, so those are looked up.
+    async fn find_lost(&mut self, snapshot: &Snapshot) -> Result<()> {
+        let mut earlier = self.items.iter().flat_map(|item| &item.manifest);
+        if self.skips_lost || earlier.any(|known| known.lost_bytes.is_some()) {
+            self.progress.doing("looking for lost ranges");
+            self.lost = self.client.lost_ranges(&snapshot.label()).await?;
+        }
+        match self
+            .lost_bytes()
+            .filter(|_| !self.skips_lost)
+            .map(ByteCount)
+        {
+            Some(bytes) => Err(BackupError::invalid(format!(
+                "{bytes} of {} is lost; --skip-lost backs that up as zeros",
+                self.disk.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn lost_bytes(&self) -> Option<u64> {
+        self.lost
+            .iter()
+            .map(|range| range.length)
+            .reduce(u64::saturating_add)
+    }
+
+    fn version(&self, snapshot: &Snapshot) -> u32 {
+        let is_plain_disk = self.disk.policy.encryption == Encryption::None;
+        match self.bucket.is_some() || self.cipher.is_some() {
+            _ if !self.lost.is_empty() || is_plain_disk && self.cipher.is_some() => OPTIONS_VERSION,
+            _ if snapshot.is_share => SHARE_VERSION,
+            true => EXTENDED_VERSION,
+            false => FORMAT_VERSION,
+        }
     }
 
     fn good(&self, id: &str) -> Option<&Manifest> {
@@ -271,8 +365,8 @@ impl Job<'_> {
         snapshot.name.starts_with(&format!("{}-", self.hold))
     }
 
-    async fn choose_snapshot(&self, new: &NewBackup) -> Result<Snapshot> {
-        let (client, disk) = (self.client, &self.disk.name);
+    async fn choose_snapshot(&mut self, new: &NewBackup) -> Result<Snapshot> {
+        let (client, disk) = (self.client, &self.disk.name.clone());
         if let Some(name) = &new.snapshot {
             return Ok(client.find_snapshot(disk, name).await?);
         }
@@ -286,8 +380,10 @@ impl Job<'_> {
             .filter_map(|known| known.snapshot.among(&self.snapshots))
             .filter(|snapshot| self.was_taken_by_us(snapshot))
             .max_by_key(|snapshot| snapshot.id);
-        if let Some(snapshot) = interrupted {
-            return Ok(snapshot.clone());
+        if let Some(snapshot) = interrupted.cloned()
+            && !self.give_up_if_lost(&snapshot).await?
+        {
+            return Ok(snapshot);
         }
         let nonce = self.repository.env.random("backup-snapshot").bits();
         let new = NewSnapshot {
@@ -297,6 +393,19 @@ impl Job<'_> {
         };
         let take = || client.create_snapshot(disk, new.clone(), Some(nonce));
         Ok(client.with_retries(take).await?)
+    }
+
+    /// Deletes the checkpoint of a snapshot with lost ranges: the disk may have been healed since.
+    async fn give_up_if_lost(&mut self, snapshot: &Snapshot) -> Result<bool> {
+        // An older cluster refuses the question, and has no such ranges.
+        let ranges = self.client.damaged_ranges(&snapshot.label()).await;
+        if self.skips_lost || !ranges.is_ok_and(|all| all.iter().any(|it| it.is_lost)) {
+            return Ok(false);
+        }
+        let id = backup_id(&self.disk, &SourceSnapshot::of(snapshot));
+        (self.repository.store.delete(&format!("{UNFINISHED}/{id}"))).await?;
+        self.items.retain(|item| item.id != id);
+        Ok(true)
     }
 
     /// The newest good backup before the snapshot `before` whose own snapshot exists.
@@ -312,11 +421,8 @@ impl Job<'_> {
         let source = SourceSnapshot::of(snapshot);
         let size_bytes = snapshot.size_bytes;
         Manifest {
-            version: match self.bucket.is_some() || self.cipher.is_some() {
-                _ if snapshot.is_share => SHARE_VERSION,
-                true => EXTENDED_VERSION,
-                false => FORMAT_VERSION,
-            },
+            version: self.version(snapshot),
+            lost_bytes: self.lost_bytes(),
             bucket: self.bucket.clone(),
             share: snapshot.is_share.then_some(SourceShare { size_bytes }),
             encryption: None,
@@ -372,10 +478,11 @@ impl Job<'_> {
 
     async fn copy_from(
         &self,
-        checkpoint: Manifest,
+        mut checkpoint: Manifest,
         snapshot: &Snapshot,
         marks: &Marks,
     ) -> Result<(Manifest, Transferred)> {
+        (checkpoint.version, checkpoint.lost_bytes) = (self.version(snapshot), self.lost_bytes());
         let state = checkpoint.unfinished.as_ref();
         let base = state.and_then(|state| state.base_snapshot.as_ref()?.among(&self.snapshots));
         if let Some(base) = base.filter(|base| !base.holds.contains(&self.hold)) {
@@ -387,6 +494,7 @@ impl Job<'_> {
             snapshot,
             base,
             has_rows: checkpoint.has_inventory(),
+            lost: &self.lost,
             offset: 0,
         };
         let run = Run::new(
@@ -430,6 +538,21 @@ impl Job<'_> {
             }
         }
         warnings
+    }
+
+    /// Lets go of what runs took that failed before their first checkpoint: retries must not pile them up.
+    async fn release_abandoned(&mut self) {
+        let mut kept = Vec::new();
+        for snapshot in std::mem::take(&mut self.snapshots) {
+            let mut known = self.items.iter().flat_map(|item| &item.manifest);
+            let is_abandoned = self.was_taken_by_us(&snapshot)
+                && snapshot.disk_id == self.disk.id
+                && known.all(|manifest| manifest.snapshot.id < snapshot.id);
+            if !is_abandoned || self.release(&snapshot).await.is_err() {
+                kept.push(snapshot);
+            }
+        }
+        self.snapshots = kept;
     }
 
     async fn release(&self, snapshot: &Snapshot) -> std::result::Result<(), AdminError> {

@@ -15,7 +15,7 @@ use crate::collect::check_readable;
 use crate::lock::{Lock, Mode};
 use crate::manifest::id_parts;
 use crate::verify::Checker;
-use crate::{BackupError, Progress, Repository, Result};
+use crate::{Backup, BackupError, Progress, Repository, Result};
 
 /// Which backups of each disk to keep. One that either limit covers is kept, and so is always the
 /// newest good one.
@@ -80,7 +80,11 @@ impl ExpiryRule {
     }
 
     /// Which of a disk's backups to keep. They are given newest first, as (time, is good).
-    fn keeps(&self, backups: impl Iterator<Item = (u64, bool)>, now_ms: u64) -> Vec<bool> {
+    pub(crate) fn keeps(
+        &self,
+        backups: impl Iterator<Item = (u64, bool)>,
+        now_ms: u64,
+    ) -> Vec<bool> {
         let (wanted, mut good) = (self.keep_last.unwrap_or(1), 0);
         let within_ms = (self.keep_within_seconds).map_or(0, |limit| limit.saturating_mul(1000));
         let keep = |(taken_ms, is_good): (u64, bool)| {
@@ -147,49 +151,73 @@ impl Repository {
     /// # Errors
     /// A manifest or a page is unreadable, another job uses the repository, or the store fails.
     pub async fn expire(&self, rule: &ExpiryRule, progress: &Progress) -> Result<Removal> {
-        self.expire_boxed(rule, progress).await
+        self.expire_boxed(rule, None, true, progress).await
     }
 
+    /// With `like`, only among the backups of that one's disk and cluster. Chunks stay unless it `collects`.
     #[inline(never)]
-    fn expire_boxed<'a>(
+    pub(crate) fn expire_boxed<'a>(
         &'a self,
         rule: &'a ExpiryRule,
+        like: Option<&'a Backup>,
+        collects: bool,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Removal>> {
         Box::pin(async move {
             rule.check()?;
             self.require().await?;
+            let plan = self.plan_expiry((rule, like), collects, progress);
+            if rule.dry_run {
+                return self
+                    .reading("an expiry's dry run", progress, Box::pin(plan))
+                    .await;
+            }
             let lock = &self.lock(Mode::Exclusive, "an expiry", progress).await?;
             let work = async {
-                let mut items = self.catalog(None).await?;
-                check_readable(&items)?;
-                let is_wanted = |item: &Item| rule.disk.iter().all(|name| name == item.disk_name());
-                items.retain(|item| item.is_finished && is_wanted(item));
-                let mut checker = Checker::new(self, progress).await?;
-                self.apply_marks(&mut items, &checker.marks).await?;
-                let mut disks = BTreeMap::<_, Vec<Item>>::new();
-                for item in items {
-                    let identity = item.manifest.as_ref().map(|known| known.disk.identity());
-                    disks.entry(identity).or_default().push(item);
+                let mut removal = plan.await?;
+                for id in &removal.deleted {
+                    self.remove(id, lock).await?;
                 }
-                let mut removal = Removal {
-                    dry_run: rule.dry_run,
-                    ..Removal::default()
-                };
-                progress.doing("checking the backups that are kept");
-                for items in disks.into_values() {
-                    self.plan(items, rule, &mut checker, &mut removal).await?;
-                }
-                if !rule.dry_run {
-                    for id in &removal.deleted {
-                        self.remove(id, lock).await?;
-                    }
+                if collects {
                     removal.freed_bytes = self.collect(lock, progress).await?;
                 }
                 Ok(removal)
             };
             lock.during(Box::pin(work)).await
         })
+    }
+
+    /// The backups that are to go. If it `reads_all` manifests, an unreadable one of any disk stops it.
+    async fn plan_expiry(
+        &self,
+        (rule, like): (&ExpiryRule, Option<&Backup>),
+        reads_all: bool,
+        progress: &Progress,
+    ) -> Result<Removal> {
+        let mut items = self
+            .catalog(rule.disk.as_deref().filter(|_| !reads_all))
+            .await?;
+        check_readable(&items)?;
+        let is_wanted = |item: &Item| rule.disk.iter().all(|name| name == item.disk_name());
+        items.retain(|item| item.is_finished && is_wanted(item));
+        let source = |backup: &Backup| (backup.cluster.clone(), backup.disk_id);
+        items.retain(|item| like.is_none_or(|like| source(like) == source(&item.report())));
+        let mut checker = Checker::new(self, progress).await?;
+        self.apply_marks(&mut items, &checker.marks).await?;
+        let mut disks = BTreeMap::<_, Vec<Item>>::new();
+        for item in items {
+            let identity = item.manifest.as_ref().map(|known| known.disk.identity());
+            disks.entry(identity).or_default().push(item);
+        }
+        let mut removal = Removal {
+            dry_run: rule.dry_run,
+            ..Removal::default()
+        };
+        progress.doing("checking the backups that are kept");
+        for items in disks.into_values() {
+            self.plan(items, rule, &mut checker, &mut removal).await?;
+        }
+        Ok(removal)
     }
 
     /// Adds those of one disk's backups that are to go to `removal`.

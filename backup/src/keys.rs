@@ -24,12 +24,15 @@ pub(crate) async fn for_backup(
     client: &AdminClient,
     disk: &SourceDisk,
     items: &mut [Item],
-    is_full: bool,
+    (is_full, encrypts): (bool, bool),
 ) -> Result<MaybeCipher> {
-    if disk.policy.encryption == Encryption::None {
+    let manifests = items.iter().flat_map(|item| &item.manifest);
+    let manifests = manifests.filter(|known| known.encryption.is_some());
+    // A flag that is forgotten once must not put plaintext beside encrypted backups.
+    if disk.policy.encryption == Encryption::None && !encrypts && manifests.clone().next().is_none()
+    {
         return Ok(None);
     }
-    let manifests = items.iter().flat_map(|item| &item.manifest);
     let newest = manifests.max_by_key(|known| (known.snapshot.id, known.written_ms));
     let earlier = newest.and_then(Manifest::wrapped_key);
     let has_earlier = earlier.is_some();

@@ -21,10 +21,12 @@ mod expire;
 mod keys;
 mod lock;
 mod manifest;
+mod metadata;
 mod object;
 mod progress;
 mod repository;
 mod restore;
+mod scheduled;
 mod store;
 mod target;
 #[cfg(test)]
@@ -33,12 +35,14 @@ mod tree;
 mod verify;
 
 pub use catalog::{Backup, BackupState};
-pub use create::{CreatedBackup, NewBackup};
+pub use create::{BackupOptions, CreatedBackup, NewBackup};
 pub use error::BackupError;
 pub use expire::{ExpiryRule, Removal};
+pub use metadata::MetadataBackup;
 pub use progress::{Progress, ProgressView};
 pub use repository::Repository;
 pub use restore::{RestoredBackup, SkippedRange};
+pub use scheduled::run_scheduled;
 pub use store::{BearerClient, S3Client, S3ClientError};
 pub use target::{S3_REGION_DEFAULT, Target};
 pub use verify::{Verification, VerifiedBackup};

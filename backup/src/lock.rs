@@ -17,6 +17,9 @@ use crate::repository::SMALL_FILE_BYTES_MAX;
 use crate::{BackupError, Progress, Repository, Result};
 
 pub(crate) const LOCKS: &str = "locks";
+/// A file that is deleted when the exclusive lock cannot be written.
+const RESERVE: &str = "reserve";
+const RESERVE_BYTES: usize = 256 << 10;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// A job whose lock could not be refreshed for this long stops.
 const HELD_MAX: Duration = Duration::from_secs(5 * 60);
@@ -147,7 +150,11 @@ impl Repository {
                 key: format!("{LOCKS}/{:016x}", random.bits()),
                 file: file.clone(),
             };
-            lock.write().await?;
+            match lock.write().await {
+                // Nothing could ever be deleted from a full file system otherwise.
+                Err(_) if file.mode == Mode::Exclusive && self.give_up_reserve().await => continue,
+                written => written?,
+            }
             let found = lock.conflict().await.transpose();
             let Some(found) = found else {
                 return Ok(lock);
@@ -170,6 +177,24 @@ impl Repository {
             let pause = Duration::from_millis(random.below(PAUSE_MAX_MS));
             self.env.sleep(pause).await;
         }
+    }
+
+    /// Sets room aside for the exclusive lock, in a directory.
+    pub(crate) async fn keep_reserve(&self) -> Result<()> {
+        if !self.is_directory || self.store.exists(RESERVE).await? {
+            return Ok(());
+        }
+        // A file system that compresses would keep no room for zeros.
+        let mut contents = vec![0; RESERVE_BYTES];
+        self.env.random("backup-reserve").fill(&mut contents);
+        self.store.put(RESERVE, contents.into()).await
+    }
+
+    /// Whether there was one, and it is gone.
+    async fn give_up_reserve(&self) -> bool {
+        self.is_directory
+            && self.store.exists(RESERVE).await == Ok(true)
+            && self.store.delete(RESERVE).await.is_ok()
     }
 
     /// Runs `work`, which only reads, under a lock; or without one if none can be written, as on

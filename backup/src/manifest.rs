@@ -21,6 +21,8 @@ pub(crate) const FORMAT_VERSION: u32 = 1;
 pub(crate) const EXTENDED_VERSION: u32 = 2;
 /// The version of a manifest with `share`, which a reader of version 2 would ignore.
 pub(crate) const SHARE_VERSION: u32 = 3;
+/// The version of a manifest with `lost_bytes`, or with `encryption` although its disk has none.
+pub(crate) const OPTIONS_VERSION: u32 = 4;
 /// A leaf page lists the chunks of this many bytes: at most 1,024 lines.
 pub(crate) const LEAF_BYTES: u64 = CHUNK_BYTES << 10;
 /// An index page lists the leaf pages of this many bytes: at most 1,024 lines.
@@ -201,6 +203,9 @@ pub(crate) struct Manifest {
     pub(crate) share: Option<SourceShare>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) encryption: Option<Protection>,
+    /// Bytes that were lost in the cluster, and may be zeros here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lost_bytes: Option<u64>,
 }
 
 impl Manifest {
@@ -219,17 +224,21 @@ impl Manifest {
         let manifest: Self = serde_json::from_slice(line)
             .map_err(|error| format!("its manifest cannot be read: {error}"))?;
         let version = manifest.version;
-        if ![FORMAT_VERSION, EXTENDED_VERSION, SHARE_VERSION].contains(&version) {
+        if !(FORMAT_VERSION..=OPTIONS_VERSION).contains(&version) {
             return Err(format!("its manifest has the unknown version {version}"));
         }
-        let is_share = manifest.share.is_some() && manifest.bucket.is_none();
-        if [is_share, manifest.share.is_some()] != [version == SHARE_VERSION; 2] {
+        let is_share = manifest.share.is_some();
+        let has_options = version == OPTIONS_VERSION;
+        if is_share && manifest.bucket.is_some()
+            || !has_options && is_share != (version == SHARE_VERSION)
+        {
             return Err("its manifest's kind of disk does not go with its version".into());
         }
         if manifest.id != id {
             return Err("its manifest is that of another backup".into());
         }
-        let is_encrypted = manifest.disk.policy.encryption != Encryption::None;
+        let is_encrypted = manifest.disk.policy.encryption != Encryption::None
+            || has_options && manifest.encryption.is_some();
         if [
             manifest.encryption.is_some(),
             manifest.wrapped_key().is_some(),
@@ -348,7 +357,7 @@ mod tests {
     #[test]
     fn a_wrong_manifest_is_refused_even_with_a_right_checksum() {
         for (from, to, cause) in [
-            ("\"version\":1", "\"version\":4", "unknown version 4"),
+            ("\"version\":1", "\"version\":5", "unknown version 5"),
             ("\"version\":1", "\"version\":3", "kind of disk"),
             ("\"none\"", "\"aes-256-gcm\"", "does not go with"),
             ("db_1970", "db_1971", "another backup"),

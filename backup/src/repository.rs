@@ -41,6 +41,7 @@ pub struct Repository {
     pub(crate) env: Env,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) location: String,
+    pub(crate) is_directory: bool,
     /// How the id of a repository that is created here begins. So a hold tells where its backup went.
     pub(crate) location_digits: String,
 }
@@ -57,6 +58,7 @@ impl Repository {
             location_digits: hex::encode(&Hash::of(place.as_bytes()).0[..4]),
             store: store::open(&env, target),
             location: target.to_string(),
+            is_directory: matches!(target.0, Place::Directory(_)),
             env,
         }
     }

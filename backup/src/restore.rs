@@ -273,6 +273,7 @@ impl Repository {
                 (Ok((backup, notes, skipped)), created) => {
                     let mut disk = (client.complete_disk(created.expect("it was filled"))).await?;
                     disk.warnings.extend(notes);
+                    disk.warnings.extend(crate::create::loss_warning(&backup));
                     disk.warnings.extend(skip_warning(&skipped));
                     Ok(RestoredBackup {
                         backup,

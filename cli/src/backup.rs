@@ -1,8 +1,11 @@
 //! The commands `hedgerow backup ...`.
 //!
-//! Invariant: only `create`, `restore`, `target`, `verify --keys` and the name of a target need a cluster.
+//! Invariant: only `create`, `restore`, `target`, `schedule`, `verify --keys` and the name of a target need a
+//! cluster.
 
 mod location;
+mod metadata;
+pub(crate) mod schedules;
 mod targets;
 mod text;
 
@@ -12,12 +15,14 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
-use hedgerow_backup::{BackupError, ExpiryRule, NewBackup, Progress, Removal, Repository};
+use hedgerow_backup::{
+    BackupError, BackupOptions, ExpiryRule, NewBackup, Progress, Removal, Repository,
+};
 use hedgerow_env::Env;
 use serde::Serialize;
 use serde_json::json;
 
-use self::location::Location;
+pub(crate) use self::location::{Location, S3Flags};
 use crate::client::{ClientOptions, Session};
 use crate::disk::DiskFlags;
 use crate::out::say;
@@ -41,6 +46,8 @@ pub(crate) enum BackupCommand {
         /// Read and store every chunk, also those that the target has
         #[arg(long)]
         full: bool,
+        #[command(flatten)]
+        flags: ContentFlags,
     },
     /// List the backups at a target. Needs no cluster
     List {
@@ -74,11 +81,33 @@ pub(crate) enum BackupCommand {
     },
     /// Delete each disk's old backups, but never its last good one. Needs no cluster
     Expire(Expire),
+    /// Have the cluster back a disk, a class or its metadata up by itself, and show how that goes
+    Schedule {
+        #[command(subcommand)]
+        command: schedules::ScheduleCommand,
+    },
+    /// Back the cluster's metadata up, for `hedgerow recover`
+    Metadata {
+        #[command(subcommand)]
+        command: metadata::MetadataCommand,
+    },
     /// Add, list and remove the named targets
     Target {
         #[command(subcommand)]
         command: targets::TargetCommand,
     },
+}
+
+/// What a backup holds.
+#[derive(Args, Debug, Clone, Copy)]
+pub(crate) struct ContentFlags {
+    /// Encrypt it under the cluster's master key, even if the disk is not encrypted. The disk's later
+    /// backups at this target then are too
+    #[arg(long)]
+    encrypt: bool,
+    /// Back ranges that are marked as lost up as zeros, instead of failing
+    #[arg(long)]
+    skip_lost: bool,
 }
 
 /// `hedgerow backup restore`
@@ -143,13 +172,14 @@ pub(crate) fn run(
                 source: Source { disk, snapshot },
                 location,
                 full,
+                flags,
             } => {
                 let new = NewBackup {
                     disk,
                     snapshot,
                     full,
                 };
-                runner.create(&location, &new).await
+                runner.create(&location, &new, flags).await
             }
             BackupCommand::List { location, disk } => runner.list(&location, disk.as_deref()).await,
             BackupCommand::Verify { location, id, keys } => {
@@ -158,6 +188,10 @@ pub(crate) fn run(
             BackupCommand::Restore(restore) => runner.restore(*restore).await,
             BackupCommand::Delete { location, id, yes } => runner.delete(&location, &id, yes).await,
             BackupCommand::Expire(expire) => runner.expire(expire).await,
+            BackupCommand::Schedule { command } => {
+                schedules::run(&Session::open(runner.env, runner.options)?, command).await
+            }
+            BackupCommand::Metadata { command } => runner.metadata(command).await,
             BackupCommand::Target { command } => {
                 targets::run(&Session::open(runner.env, runner.options)?, command).await
             }
@@ -166,7 +200,7 @@ pub(crate) fn run(
 }
 
 /// Keeps the code of a request's error, which decides the exit code.
-fn failure(error: BackupError) -> anyhow::Error {
+pub(crate) fn failure(error: BackupError) -> anyhow::Error {
     match error {
         BackupError::Request(error) => error.into(),
         other => other.into(),
@@ -237,10 +271,17 @@ impl Runner {
         }
     }
 
-    async fn create(&self, location: &Location, new: &NewBackup) -> anyhow::Result<()> {
+    async fn create(
+        &self,
+        location: &Location,
+        new: &NewBackup,
+        flags: ContentFlags,
+    ) -> anyhow::Result<()> {
+        let mut options = BackupOptions::default();
+        (options.encrypt, options.skip_lost) = (flags.encrypt, flags.skip_lost);
         let ((repository, doubt), client) = (self.look_up(location).await?, self.client()?);
         doubt.map_or(Ok(()), Err)?;
-        let creating = repository.create(&client, new, &self.progress);
+        let creating = repository.create_with(&client, new, options, &self.progress);
         let created = self.wait(creating).await?;
         let text = format!("{}: {}", repository.location(), created.summary());
         self.print(&created, &render::printable(&text), &created.warnings);

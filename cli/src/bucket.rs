@@ -186,7 +186,7 @@ pub(crate) fn run(
                     say!("{}", text::table(&buckets));
                 }
             }
-            BucketCommand::Show { name } => print_details(session, &show(session, &name).await?),
+            BucketCommand::Show { name } => show_with_backup(session, &name).await?,
             BucketCommand::Set(options) => set(session, options).await?,
             BucketCommand::Delete { name, force, yes } => {
                 delete(session, &name, force, yes).await?
@@ -294,6 +294,21 @@ async fn find(session: &Session, name: &str) -> Result<Bucket, AdminError> {
 async fn show(session: &Session, name: &str) -> Result<BucketDetails, AdminError> {
     let showing = session.client.show_bucket(name);
     session.wait("looking up the bucket", showing).await
+}
+
+async fn show_with_backup(session: &Session, name: &str) -> Result<(), AdminError> {
+    let details = show(session, name).await?;
+    let backup = crate::backup::schedules::of_disk(session, name).await;
+    if session.options.json {
+        say!(
+            "{}",
+            render::json(&json!({ "bucket": details, "backup": backup }))
+        );
+    } else {
+        let fields = backup.as_ref().map(crate::backup::schedules::fields);
+        say!("{}{}", text::details(&details), fields.unwrap_or_default());
+    }
+    Ok(())
 }
 
 fn print_details(session: &Session, details: &BucketDetails) {

@@ -65,6 +65,9 @@ pub(crate) enum Operation {
     Remove {
         /// The node's name or id
         node: String,
+        /// Give up the data that only this dead node and failed pools hold, which `disk damage` lists. A script needs --yes
+        #[arg(long)]
+        accept_loss: bool,
         /// Do not ask for confirmation (only a terminal is asked)
         #[arg(long, short)]
         yes: bool,
@@ -116,7 +119,11 @@ async fn operate(session: &Session, command: Operation) -> anyhow::Result<()> {
             force,
             off: false,
         } => lifecycle::begin_maintenance(session, &node, duration.as_deref(), force).await,
-        Operation::Remove { node, yes } => lifecycle::remove(session, &node, yes).await,
+        Operation::Remove {
+            node,
+            accept_loss,
+            yes,
+        } => lifecycle::remove(session, &node, accept_loss, yes).await,
         Operation::Upgrade { restarts, .. } if restarts.plan => roll::plan(session).await,
         Operation::Upgrade {
             check,

@@ -546,7 +546,7 @@ async fn make_ready(
     directory: &Path,
 ) -> anyhow::Result<(Endpoints, Credentials)> {
     for (number, node) in nodes.iter().enumerate() {
-        crate::api::start_notifier(node, &node_name(number));
+        crate::api::start_background_work(node, &node_name(number));
     }
     let first = &nodes[0];
     let forming = || {

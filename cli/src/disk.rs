@@ -5,6 +5,7 @@
 
 mod access;
 mod clone;
+mod damage;
 mod export;
 mod image_decoder;
 mod image_format;
@@ -34,6 +35,7 @@ use hedgerow_protocol::{BUCKET_ADDRESS_BYTES, Policy, RootRefusal};
 use serde_json::json;
 
 pub(crate) use self::clone::{ExportFlags, export_snapshot};
+pub(crate) use self::damage::accept_loss;
 pub(crate) use self::list::all_pages;
 pub(crate) use self::policy::PolicyFlags;
 pub(crate) use self::text::{health, warn_of_unhealthy};
@@ -84,6 +86,8 @@ pub(crate) enum DiskCommand {
         /// The disk's name
         name: String,
     },
+    /// List the ranges, files and objects that have no copy, and give them up
+    Damage(damage::DamageOptions),
     /// Show the iSCSI portals that export a disk, and the ALUA state of each
     Paths {
         /// The disk's name
@@ -282,6 +286,7 @@ pub(crate) fn run(
             DiskCommand::Export(options) => export::run(session, options).await?,
             DiskCommand::List(options) => list::run(session, options).await?,
             DiskCommand::Show { name } => show_with_copies(session, &name).await?,
+            DiskCommand::Damage(options) => damage::run(session, options).await?,
             DiskCommand::Paths { name } => paths::show_paths(session, &name).await?,
             DiskCommand::Reservations { name, clear, yes } => {
                 paths::reservations(session, &name, clear, yes).await?;
@@ -358,14 +363,18 @@ async fn show_with_copies(session: &Session, name: &str) -> anyhow::Result<()> {
     // A node of an older release cannot locate them, and the rest is still worth showing.
     let (mut details, copies) = (details?, copies.ok());
     let space = space(session, &mut details).await;
+    let backup = crate::backup::schedules::of_disk(session, name).await;
     if session.options.json {
-        let document =
-            json!({ "disk": details, "copies": copies, "space": space, "savings": savings });
+        let document = json!({ "disk": details, "copies": copies, "space": space, "savings": savings, "backup": backup });
         say!("{}", render::json(&document));
     } else {
+        let backup = backup
+            .as_ref()
+            .map(crate::backup::schedules::fields)
+            .unwrap_or_default();
         let copies = copies.as_ref().map(text::copies).unwrap_or_default();
         say!(
-            "{}{copies}",
+            "{}{backup}{copies}",
             text::details(&details, space.as_ref(), savings, &session.options)
         );
     }

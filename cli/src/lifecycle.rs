@@ -109,8 +109,22 @@ pub(crate) async fn end_maintenance(session: &Session, node: &str) -> anyhow::Re
     Ok(())
 }
 
+/// Fails if something else than last copies is in the way of removing the node.
+async fn holds_last_copies(session: &Session, id: &str) -> Result<bool, AdminError> {
+    let checked = session.wait("checking the cluster", session.client.check_removal(id));
+    match checked.await {
+        Err(error) if error.message.contains("has no live copy elsewhere") => Ok(true),
+        checked => checked.map(|_| false),
+    }
+}
+
 /// Runs `hedgerow cluster remove`.
-pub(crate) async fn remove(session: &Session, node: &str, yes: bool) -> anyhow::Result<()> {
+pub(crate) async fn remove(
+    session: &Session,
+    node: &str,
+    accepts_loss: bool,
+    yes: bool,
+) -> anyhow::Result<()> {
     let client = &session.client;
     let node = session.wait("finding the node", client.node(node)).await?;
     let (name, id) = (&node.name, &node.id);
@@ -122,7 +136,10 @@ pub(crate) async fn remove(session: &Session, node: &str, yes: bool) -> anyhow::
         );
         return Ok(());
     };
-    if !yes && confirm::is_interactive() {
+    let gives_up_data = accepts_loss && holds_last_copies(session, id).await?;
+    if gives_up_data {
+        crate::disk::accept_loss(session, std::slice::from_ref(id), yes).await?;
+    } else if !yes && confirm::is_interactive() {
         let checking = client.check_removal(id);
         session.wait("checking the cluster", checking).await?;
         let consequence = format!(
@@ -131,7 +148,14 @@ pub(crate) async fn remove(session: &Session, node: &str, yes: bool) -> anyhow::
         );
         confirm::ask(&consequence, &format!("Remove {name}?"))?;
     }
-    let removed = session.wait("removing", client.remove_node(id)).await?;
+    let removed = match session.wait("removing", client.remove_node(id)).await {
+        Err(error) if gives_up_data => {
+            let note =
+                format!("what only {name} held is now marked as lost, but it is not removed yet");
+            return Err(crate::failure::with_note(error.into(), &note));
+        }
+        removed => removed?,
+    };
     let text = format!(
         "removed {name} ({id}); if no node listens at {address} any more, take it out of `seeds`"
     );

@@ -38,6 +38,7 @@ mod process_metrics;
 mod production;
 mod progress;
 mod proxy;
+mod recover;
 #[cfg(test)]
 mod reference;
 mod render;
@@ -113,6 +114,9 @@ enum Command {
         /// The configuration file (docs/operations/configuration.md)
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
+        /// Serve nothing, and only take part in `hedgerow recover`
+        #[arg(long)]
+        recovery: bool,
         /// Print endpoints and errors as JSON
         #[arg(long)]
         json: bool,
@@ -233,6 +237,14 @@ enum Command {
         #[command(subcommand)]
         command: cluster::ClusterCommand,
     },
+    /// Bring a cluster back that has lost the majority of its metadata for good
+    #[command(after_help = recover::STEPS)]
+    Recover {
+        #[command(flatten)]
+        options: ClientOptions,
+        #[command(subcommand)]
+        command: recover::RecoverCommand,
+    },
     /// List the proxies and their active/passive pairs, and fail a pair over
     Proxy {
         #[command(flatten)]
@@ -313,6 +325,7 @@ impl Command {
             | Self::Drain { options, .. }
             | Self::Pool { options, .. }
             | Self::Cluster { options, .. }
+            | Self::Recover { options, .. }
             | Self::Scrub { options, .. }
             | Self::Task { options, .. }
             | Self::Token { options, .. }
@@ -398,7 +411,11 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
             process::stop_with_terminal();
             dev::run(options, logging).await
         }
-        Command::Node { config, json } => node_command::run(&config, json, logging).await,
+        Command::Node {
+            config,
+            recovery,
+            json,
+        } => node_command::run(&config, (recovery, json), logging).await,
         Command::Disk { options, command } => disk::run(&open(options)?, *command).await,
         Command::Bucket { options, command } => bucket::run(&open(options)?, command).await,
         Command::Share { options, command } => share::run(&open(options)?, command).await,
@@ -432,6 +449,7 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         Command::Pool { options, command } => pool::run(&open(options)?, command).await,
         Command::Cluster { options, command } => cluster::run(command, options, logging).await,
         Command::Proxy { options, command } => proxy::run(&open(options)?, command).await,
+        Command::Recover { options, command } => recover::run(&open(options)?, command).await,
         Command::Scrub { options, scrub } => scrub::run(&open(options)?, scrub).await,
         Command::Task { options, command } => task::run(&open(options)?, command).await,
         Command::Token { options, command } => token::run(&open(options)?, command).await,

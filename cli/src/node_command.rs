@@ -39,7 +39,7 @@ fn node_env(file: &config_file::NodeFile, logging: Logging) -> anyhow::Result<En
 #[inline(never)]
 pub(crate) fn run(
     path: &std::path::Path,
-    in_json: bool,
+    (recovery, in_json): (bool, bool),
     logging: Logging,
 ) -> LocalBoxFuture<'_, anyhow::Result<()>> {
     Box::pin(async move {
@@ -55,6 +55,7 @@ pub(crate) fn run(
         let env = tls.as_ref().map_or(env, NodeTls::env);
         let mut options = file.options;
         options.certified = tls.as_ref().map(NodeTls::node);
+        options.recovery = recovery;
         let node = tokio::select! {
             biased;
             // Opening a large pool takes minutes. It can be abandoned at any point, as by a crash.
@@ -67,10 +68,13 @@ pub(crate) fn run(
         };
         tls::report(&node, tls.as_ref());
         node.set_disk_metrics(file.disk_metrics);
+        if recovery {
+            return wait_in_recovery_mode(&node, &name, in_json).await;
+        }
         if let Some(tls) = &tls {
             pki::start(&node, site, tls)?;
         }
-        api::start_notifier(&node, &name);
+        api::start_background_work(&node, &name);
         let credential = tls.as_ref().map(|tls| tls.path());
         let server = match file.api {
             Some(options) => Some(api::serve(&node, options, credential).await?),
@@ -107,6 +111,14 @@ pub(crate) fn run(
         node.shutdown().await;
         Ok(())
     })
+}
+
+/// Only its RPC listens.
+async fn wait_in_recovery_mode(node: &Node, name: &str, in_json: bool) -> anyhow::Result<()> {
+    out::offer(&ready(name, &node.rpc_address(), None, in_json));
+    stop_signal().await;
+    node.shutdown().await;
+    Ok(())
 }
 
 /// Warns of each file with a password that other users can read. `file` was read from `path`.

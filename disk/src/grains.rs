@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, DiskError};
-use hedgerow_protocol::{BlobHeader, GrainSet, LEVEL_GRAINS, decode, encode};
+use hedgerow_protocol::{BlobHeader, GrainMask, GrainSet, LEVEL_GRAINS, decode, encode};
 
 use crate::blocking_file::Io;
 use crate::codec::word;
@@ -96,6 +96,38 @@ impl Store {
             Some(())
         };
         inner.index.with(name, Io::Async, trim).await.map(drop)
+    }
+
+    /// The header of a blob, if it is here, and the grains that this copy lacks or may lose at any time.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub async fn header_and_dead_grains(
+        &self,
+        name: BlobName,
+    ) -> Result<Option<(BlobHeader, GrainSet)>, DiskError> {
+        let inner = &self.inner;
+        let read = |index: &mut Index| {
+            let entry = index.get(name)?;
+            let header = header_of(&entry.meta)?;
+            let count = header.stored_grains().count();
+            let trimmed = match entry.location.place() {
+                Some(place) => inner.extents.trimmed(place, count),
+                None => index.unflushed_trims(entry.meta.origin, count),
+            };
+            let mut kept = GrainSet::default();
+            for ((unit, grain), is_dead) in header.stored_grains().zip(trimmed) {
+                kept.add(unit, if is_dead { GrainMask::NONE } else { grain.mask });
+            }
+            let mut dead = GrainSet::default();
+            for (unit, record) in (0..=u16::MAX).zip(&header.units) {
+                let all = (0..record.grain_count()).map(GrainMask::of);
+                let all = all.fold(GrainMask::NONE, GrainMask::with);
+                dead.add(unit, all.without(kept.of_unit(unit)));
+            }
+            Some((header, dead))
+        };
+        inner.index.with(name, Io::Async, read).await
     }
 }
 

@@ -226,3 +226,18 @@ tests:
           - exp_labels: { job: "hedgerow", severity: "warning", node: "node-1", certificate: "node" }
             exp_annotations:
               summary: "The node certificate of node-1 expires soon."
+
+  - interval: 1m
+    input_series:
+      - series: hedgerow_cluster_scheduled_backups{job="hedgerow", state="ok"}
+        values: 5x40
+      - series: hedgerow_cluster_scheduled_backups{job="hedgerow", state="failed"}
+        values: 0x9 2x30
+    alert_rule_test:
+      - { alertname: HedgerowBackupsBehind, eval_time: 24m }
+      - alertname: HedgerowBackupsBehind
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { job: "hedgerow", state: "failed", severity: "warning" }
+            exp_annotations:
+              summary: "Scheduled backups in the state failed: 2."

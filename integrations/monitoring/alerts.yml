@@ -69,6 +69,13 @@ groups:
         annotations:
           summary: "Damaged copies that are not repaired: {{ $value }}."
 
+      - alert: HedgerowBackupsBehind
+        expr: max by (job, state) (hedgerow_cluster_scheduled_backups{state=~"failed|overdue"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Scheduled backups in the state {{ $labels.state }}: {{ $value }}."
+
       - alert: HedgerowKeyUnavailable
         expr: hedgerow_conditions{cause="key"} > 0
         for: 1m

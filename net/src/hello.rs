@@ -36,9 +36,10 @@ impl VersionRange {
     /// - 13: it knows feature level 11.
     /// - 14: it knows feature level 12.
     /// - 15: it knows feature level 13.
+    /// - 16: it knows feature level 14, and takes part in a recovery.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 15,
+        newest: 16,
     };
 }
 

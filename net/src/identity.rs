@@ -173,4 +173,6 @@ pub trait PeerObserver: Send + Sync {
     fn judged(&self, by: NodeId, known: &[StoreStamp]);
     /// The authenticated node `by` refused this one as removed from the cluster.
     fn removed(&self, _by: NodeId) {}
+    /// The authenticated node `by` is of a cluster that was recovered from this one.
+    fn superseded(&self, _by: NodeId) {}
 }

@@ -256,6 +256,12 @@ impl Inner {
         {
             observer.met(peer.node, &peer.address);
         }
+        if let (Some(ours), Some(theirs)) = (ours, peer.cluster)
+            && theirs.succeeds(ours)
+            && let Some(observer) = self.observer()
+        {
+            observer.superseded(peer.node);
+        }
     }
 
     pub(crate) fn tell_learned(&self, peer: &Identity) {

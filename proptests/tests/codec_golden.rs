@@ -58,6 +58,9 @@ macro_rules! for_each_kind {
             hedgerow_protocol::PortalRecord, hedgerow_protocol::ScsiOptions,
             hedgerow_protocol::ScsiEdit, hedgerow_protocol::PeriodicScrub,
             hedgerow_protocol::CatchingUp, hedgerow_protocol::PoolChanges,
+            hedgerow_protocol::RecoveryRecord, hedgerow_protocol::RecoveryReport,
+            hedgerow_protocol::DumpPage, hedgerow_protocol::BackupScheduleRecord,
+            hedgerow_protocol::BackupJobRecord, hedgerow_protocol::BackupHealth,
             ObjectRequest, ObjectResponse)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
@@ -222,9 +225,10 @@ const RELEASED: &[&str] = &[
     include_str!("../golden/envelopes-10.txt"),
     include_str!("../golden/envelopes-11.txt"),
     include_str!("../golden/envelopes-12.txt"),
+    include_str!("../golden/envelopes-13.txt"),
 ];
 /// Those of the newest level.
-const GOLDEN: &str = include_str!("../golden/envelopes-13.txt");
+const GOLDEN: &str = include_str!("../golden/envelopes-14.txt");
 
 const HEAD: &str = "\
 # Golden vectors of the codec (docs/format/envelope.md). A value as Rust prints it, then its bytes.
@@ -289,7 +293,7 @@ fn every_kind_and_variant_has_a_golden_vector() {
     let mut text = String::from(HEAD);
     for_each_kind!(write_vectors, &mut exemplars, &mut text);
     if std::env::var("HEDGEROW_GOLDEN").as_deref() == Ok("write") {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-13.txt");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/envelopes-14.txt");
         write_file(path, &text);
         return;
     }

@@ -1,5 +1,5 @@
-// Derives TypeScript types from docs/openapi.json, so that a change of the API that the UI has not
-// followed fails the type check.
+// Derives TypeScript types from docs/openapi-schemas.json, so that a change of the API that the UI
+// has not followed fails the type check.
 
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 
@@ -31,7 +31,7 @@ function objectOf({ properties = {}, required = [] }) {
   return `{ ${fields.join(" ")} }`;
 }
 
-const source = readFileSync(new URL("../../docs/openapi.json", import.meta.url), "utf8");
+const source = readFileSync(new URL("../../docs/openapi-schemas.json", import.meta.url), "utf8");
 const types = Object.entries(JSON.parse(source).components.schemas).map(
   ([name, schema]) => `export type ${name} = ${typeOf(schema)};\n`,
 );

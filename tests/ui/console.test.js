@@ -262,6 +262,21 @@ step("a pool is drained and takes data again, and a mistyped drive is refused", 
   await keyboard.press("Escape");
 });
 
+step("a backup schedule is set, and says why its backup has failed", async () => {
+  await api("POST", "/backup-targets", { name: "far", url: "/dev/null/backups" });
+  await visit("backups", "Backups");
+  await button("Add schedule").click();
+  await dialog.getByLabel("Disk", { exact: true }).selectOption(SHARE);
+  await dialog.getByLabel("Counted from (UTC)").fill("02:30");
+  await button("Save schedule").click();
+  const row = page.getByRole("table", { name: "Scheduled backups" }).getByRole("row").nth(1);
+  await row.getByText("Not a directory").waitFor({ timeout: 60_000 });
+  const { schedule } = (await (await api("GET", "/backup-schedules")).json()).items[0];
+  assert.deepEqual([schedule.every_seconds, schedule.at_seconds], [86_400, 9000]);
+  await visit(`disks/${SHARE}`, SHARE);
+  await page.getByText("Last good: None").waitFor();
+});
+
 step("no page or dialog is wider than a phone", async () => {
   await page.setViewportSize({ width: 360, height: 740 });
   for (const [route, heading] of PAGES) {

@@ -10,7 +10,7 @@ use axum::response::Response;
 use hedgerow_admin::{
     BackupTarget, DiskAccessChange, DiskSpec, HasPolicy as _, QosChange, Task, with_policy_fields,
 };
-use hedgerow_backup::{Backup, ExpiryRule, NewBackup, S3_REGION_DEFAULT, Target};
+use hedgerow_backup::{Backup, BackupOptions, ExpiryRule, S3_REGION_DEFAULT, Target};
 use hedgerow_protocol::{S3Access, S3Secret};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -221,6 +221,43 @@ async fn start<T: Send + 'static>(
     starting.await
 }
 
+/// A backup to be made.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewBackup {
+    /// The name of the disk, the bucket or the share.
+    #[schema(pattern = "^[a-z0-9.-]{1,128}$", example = "db-1")]
+    disk: String,
+    /// The name of its snapshot. By default one is taken, unless an interrupted backup has one.
+    #[schema(pattern = "^[A-Za-z0-9][A-Za-z0-9_.:-]{0,127}$")]
+    snapshot: Option<String>,
+    /// Read and store every chunk, also those that the target has.
+    #[serde(default)]
+    full: bool,
+    /// Encrypt it even if its disk is not. The disk's later backups at this target then are too.
+    #[serde(default)]
+    encrypt: bool,
+    /// Back ranges that are marked as lost up as zeros, instead of failing.
+    #[serde(default)]
+    skip_lost: bool,
+}
+
+impl From<NewBackup> for Job {
+    fn from(new: NewBackup) -> Self {
+        let mut options = BackupOptions::default();
+        (options.encrypt, options.skip_lost) = (new.encrypt, new.skip_lost);
+        let (disk, snapshot, full) = (new.disk, new.snapshot, new.full);
+        Self::Create(
+            hedgerow_backup::NewBackup {
+                disk,
+                snapshot,
+                full,
+            },
+            options,
+        )
+    }
+}
+
 /// Back a disk or a snapshot up
 ///
 /// Incrementally where that is possible. The same request resumes an interrupted backup. The
@@ -235,7 +272,7 @@ async fn create_backup(
     Path(path): Path<TargetPath>,
     request: Keyed<NewBackup>,
 ) -> Result<Response, Problem> {
-    start(caller, path.name, request, |new| Ok(Job::Create(new))).await
+    start(caller, path.name, request, |new| Ok(new.into())).await
 }
 
 /// Delete a backup

@@ -5,6 +5,7 @@
 
 mod access;
 mod backup;
+mod backup_schedules;
 mod buckets;
 mod clones;
 mod cluster;
@@ -62,6 +63,7 @@ fn routes() -> OpenApiRouter {
         .merge(pki::routes())
         .merge(kms::routes())
         .merge(backup::routes())
+        .merge(backup_schedules::routes())
         .merge(tasks::routes());
     OpenApiRouter::with_openapi(document::base()).nest(PREFIX, routes)
 }

@@ -11,12 +11,14 @@ use axum::http::{Request, StatusCode};
 use axum::response::Response;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{openapi, router};
 use crate::problem::PROBLEM_JSON;
 
-const COPY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/openapi.json");
+const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
+/// The file that holds the copy's schemas. `openapi.json` refers to each of them.
+const SCHEMAS: &str = "openapi-schemas.json";
 const REGENERATE: &str =
     "HEDGEROW_GOLDEN=write cargo test -p hedgerow-api --lib committed_document";
 
@@ -72,15 +74,19 @@ fn compact(value: &Value) -> String {
     reason = "the test writes a file of the repository"
 )]
 fn the_committed_document_is_current() {
-    let current = compact(&document()) + "\n";
-    if std::env::var_os("HEDGEROW_GOLDEN").is_some_and(|mode| mode == "write") {
-        std::fs::write(COPY, &current).unwrap();
+    let mut routes = document();
+    let schemas = json!({"components": {"schemas": routes["components"]["schemas"]}});
+    for (name, schema) in routes["components"]["schemas"].as_object_mut().unwrap() {
+        *schema = json!({"$ref": format!("{SCHEMAS}#/components/schemas/{name}")});
     }
-    let kept = std::fs::read_to_string(COPY).unwrap_or_default();
-    assert!(
-        kept == current,
-        "docs/openapi.json is stale; run: {REGENERATE}"
-    );
+    for (name, part) in [("openapi.json", routes), (SCHEMAS, schemas)] {
+        let (path, current) = (format!("{DOCS}/{name}"), compact(&part) + "\n");
+        if std::env::var_os("HEDGEROW_GOLDEN").is_some_and(|mode| mode == "write") {
+            std::fs::write(&path, &current).unwrap();
+        }
+        let kept = std::fs::read_to_string(&path).unwrap_or_default();
+        assert!(kept == current, "docs/{name} is stale; run: {REGENERATE}");
+    }
 }
 
 #[test]

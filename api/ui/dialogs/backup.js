@@ -22,16 +22,19 @@ import { AccessRules, accessChange, accessValues } from "./access-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
 
+export const ENCRYPT_HINT = "Under the master key. Backups of an encrypted disk always are.";
+
 /** @param {{ target?: string, disk?: string, snapshot?: string }} props the first choices */
 export function BackUp({ target = "", disk = "", snapshot = "" }) {
-  const { values, bind, set } = useForm({ target, disk, snapshot, full: false });
+  const { values, bind, set } = useForm({ target, disk, snapshot, full: false, encrypt: false });
   const targets = useList("/backup-targets");
   const disks = useList("/disks");
   const snapshots = useList(!!values.disk && path`/disks/${values.disk}/snapshots?space=false`);
   const chosen = values.target || (targets.data?.items[0]?.name ?? "");
   const start = async () => {
+    const { full, encrypt } = values;
     /** @type {Api.NewBackup} */
-    const backup = { disk: values.disk, snapshot: values.snapshot || null, full: values.full };
+    const backup = { disk: values.disk, snapshot: values.snapshot || null, full, encrypt };
     await send("POST", path`/backup-targets/${chosen}/backups`, backup);
     navigate(link("backups", chosen));
     return `Backing up ${values.disk}.`;
@@ -51,6 +54,7 @@ export function BackUp({ target = "", disk = "", snapshot = "" }) {
       ...${bind("target")} value=${chosen} />
     <${Checkbox} label="Full backup" ...${bind("full")}
       hint="Reads and sends all data, not only what the target lacks." />
+    <${Checkbox} label="Encrypt" hint=${ENCRYPT_HINT} ...${bind("encrypt")} />
   <//>`;
 }
 

@@ -39,9 +39,10 @@ export function scheduleOf({ backup, every, keep }) {
 export function ScheduleFields({ form: { values, bind } }) {
   const schedule = scheduleOf(values);
   const hint = schedule
-    ? `${scheduleSummary(schedule)}, within this cluster.`
+    ? `${scheduleSummary(schedule)}. They are lost with the cluster: schedule backups as well.`
     : "No snapshots are taken on a schedule.";
-  return html`<${Segments} label="Backup" options=${CHOICES} hint=${hint} ...${bind("backup")} />
+  return html`<${Segments} label="Local snapshots" options=${CHOICES} hint=${hint}
+      ...${bind("backup")} />
     ${
       values.backup === "custom" &&
       html`<div class="columns fields">

@@ -13,6 +13,7 @@ import { SLOW_POLL_MS } from "../lib/resource.js";
 import { link } from "../lib/router.js";
 import { may } from "../lib/session.js";
 import { BackupJobs } from "./backup-jobs.js";
+import { BackupSchedules } from "./backup-schedules.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { List } from "../components/pager.js" */
@@ -66,6 +67,7 @@ export function Backups() {
   return html`<${Page} title="Backups" actions=${[add, backUp]}
     summary="Copies of snapshots outside the cluster. Open a target to see and restore them.">
     <${Card}><${Loaded} resource=${targets}>${list}<//>${targets.pager}<//>
+    ${hasTargets && html`<${BackupSchedules} />`}
     <${BackupJobs} />
   <//>`;
 }

@@ -34,6 +34,7 @@ import { link, route } from "../lib/router.js";
 import { may } from "../lib/session.js";
 import { INCOMPLETE, scheduleSummary } from "../lib/snapshots.js";
 import { useStore } from "../lib/store.js";
+import { DiskBackups } from "./backup-schedules.js";
 import { Clones, Parent } from "./disk-clones.js";
 import { Connect } from "./disk-connect.js";
 import { Copies } from "./disk-copies.js";
@@ -275,7 +276,8 @@ function settings({ policy, access, qos, clients, ...disk }) {
       ["Residence", RESIDENCES[policy.residence]],
       !!disk.tiers && ["Data is on", tierSummary(disk.tiers)],
       ...serviceFacts(policy),
-      ["Backup", disk.schedule ? scheduleSummary(disk.schedule) : "No schedule"],
+      ["Local snapshots", disk.schedule ? scheduleSummary(disk.schedule) : "No schedule"],
+      may("view") && ["Backups", html`<${DiskBackups} disk=${disk.name} />`],
       ["QoS limits", qosSummary(qos)],
       !!disk.space_threshold_percent && ["Space threshold", `${disk.space_threshold_percent}%`],
       ...(disk.kind === "block" ? rules : [isMasked && ranges]),

@@ -84,3 +84,36 @@ async fn a_manifest_with_the_pages_of_another_is_neither_restored_nor_a_base() {
     );
     assert_eq!(rig.back_up().await.backup.base, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_plain_disk_is_encrypted_on_request_and_from_then_on() {
+    let rig = Rig::new(4 * M);
+    rig.cluster.state().master_keys = vec![1];
+    rig.write_chunks(2);
+    assert_eq!(rig.back_up().await.backup.master_key, None);
+
+    rig.write(2 * M, M, 7);
+    let new = crate::NewBackup {
+        disk: "db".into(),
+        ..crate::NewBackup::default()
+    };
+    let options = crate::BackupOptions {
+        encrypt: true,
+        ..crate::BackupOptions::default()
+    };
+    let progress = Progress::default();
+    let created = rig
+        .repository
+        .create_with(&rig.client, &new, options, &progress);
+    // The plain backup is no base, or its chunks would be part of this one.
+    assert_eq!(created.await.unwrap().read_bytes, 3 * M);
+
+    rig.write(3 * M, M, 8);
+    let next = rig.back_up().await;
+    assert_eq!(
+        (next.read_bytes, next.backup.master_key.as_deref()),
+        (M, Some("1"))
+    );
+    rig.expire(1).await.unwrap();
+    assert!([1, 2, 7, 8].iter().all(|value| !rig.chunk(*value).exists()));
+}

@@ -84,9 +84,14 @@ impl Host for NodeHost {
     }
 }
 
-/// Starts posting alerts. Every node does, with or without `[api]`, since any may lead the root.
-pub(crate) fn start_notifier(node: &Node, name: &str) {
+/// Starts posting alerts and running scheduled backups. Every node does, with or without `[api]`.
+pub(crate) fn start_background_work(node: &Node, name: &str) {
     let (env, host) = (node.env(), Arc::new(NodeHost(node.clone())));
+    let client = hedgerow_admin::AdminClient::local(env.clone(), host.clone(), Principal::local());
+    env.spawn(
+        "backups",
+        hedgerow_backup::run_scheduled(env.clone(), client),
+    );
     env.spawn(
         "alerts",
         hedgerow_api::notify(env.clone(), name.into(), host),

@@ -20,6 +20,13 @@ pub(crate) struct Location {
     /// A directory, or s3://BUCKET/PREFIX with the keys in AWS_ACCESS_KEY_ID and
     /// AWS_SECRET_ACCESS_KEY. Except in `target add`, a target's name will do
     target: String,
+    #[command(flatten)]
+    s3: S3Flags,
+}
+
+/// How to reach a target at S3.
+#[derive(Args, Debug)]
+pub(crate) struct S3Flags {
     /// The S3 service, such as https://s3.example.org:9000 [default: AWS_ENDPOINT_URL_S3,
     /// AWS_ENDPOINT_URL, or the region's at AWS]
     #[arg(long, value_name = "URL")]
@@ -54,14 +61,18 @@ fn read_ca_file(path: &Path) -> anyhow::Result<String> {
 }
 
 impl Location {
+    pub(crate) fn new(target: String, s3: S3Flags) -> Self {
+        Self { target, s3 }
+    }
+
     fn access(&self) -> anyhow::Result<S3Access> {
         let given = |flag: &Option<String>, names| flag.clone().or_else(|| variable(names));
-        let region = given(&self.s3_region, &["AWS_REGION", "AWS_DEFAULT_REGION"]);
+        let region = given(&self.s3.s3_region, &["AWS_REGION", "AWS_DEFAULT_REGION"]);
         let bundle = || variable(&["AWS_CA_BUNDLE"]).map(PathBuf::from);
-        let ca_file = self.s3_ca_file.clone().or_else(bundle);
+        let ca_file = self.s3.s3_ca_file.clone().or_else(bundle);
         Ok(S3Access {
             endpoint: given(
-                &self.s3_endpoint,
+                &self.s3.s3_endpoint,
                 &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"],
             ),
             region: region.unwrap_or_else(|| S3_REGION_DEFAULT.into()),
@@ -74,8 +85,9 @@ impl Location {
 
     /// The URL as it was typed, and the access to it. They have not been checked.
     pub(super) fn parts(&self) -> anyhow::Result<(String, Option<S3Access>)> {
-        let has_flags =
-            self.s3_endpoint.is_some() || self.s3_region.is_some() || self.s3_ca_file.is_some();
+        let has_flags = self.s3.s3_endpoint.is_some()
+            || self.s3.s3_region.is_some()
+            || self.s3.s3_ca_file.is_some();
         match Target::is_s3(&self.target) {
             true => Ok((self.target.clone(), Some(self.access()?))),
             // `bucket/prefix` would silently become a local directory.
@@ -114,7 +126,7 @@ impl Location {
     }
 
     /// A relative path starts at the working directory.
-    pub(super) fn target(&self) -> anyhow::Result<Target> {
+    pub(crate) fn target(&self) -> anyhow::Result<Target> {
         let (mut url, access) = self.parts()?;
         if !url.is_empty() && !url.contains("://") {
             let path = std::path::absolute(&url)?;

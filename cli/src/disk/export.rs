@@ -12,7 +12,7 @@ use clap::Args;
 use futures_util::TryStreamExt as _;
 use hedgerow_admin::Snapshot;
 use hedgerow_env::ByteCount;
-use hedgerow_protocol::Encryption;
+use hedgerow_protocol::{DamagedBytes, Encryption};
 use serde_json::json;
 
 use super::image_target::ImageTarget;
@@ -35,6 +35,9 @@ pub(crate) struct ExportDisk {
     /// Overwrite the file or the block device
     #[arg(long)]
     force: bool,
+    /// Write zeros for ranges that are marked as lost, instead of failing
+    #[arg(long)]
+    skip_lost: bool,
 }
 
 pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Result<()> {
@@ -50,7 +53,7 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
     session.client.refuse_bucket(&found, what).await?;
     session.client.refuse_share(&found, what).await?;
     let target = ImageTarget::open(path, options.force).with_context(|| cannot_write(path))?;
-    let warnings = Vec::from_iter((found.policy.encryption != Encryption::None).then(|| {
+    let mut warnings = Vec::from_iter((found.policy.encryption != Encryption::None).then(|| {
         format!(
             "{disk} is encrypted, but its image is plaintext; `hedgerow backup` keeps it encrypted"
         )
@@ -67,7 +70,11 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
             session.wait("taking a snapshot", taking).await?
         }
     };
-    let copied = process::unless_stopped(copy(session, &snapshot, target, path)).await;
+    let copying = async {
+        let lost = lost_ranges(session, &snapshot, options.skip_lost, &mut warnings).await?;
+        copy(session, (&snapshot, &lost), target, path).await
+    };
+    let copied = process::unless_stopped(copying).await;
     if let Some(file) = temporary_file.filter(|_| copied.is_err()) {
         // After Ctrl-C the process may end before the thread that holds the target drops it.
         std::fs::remove_file(file).ok();
@@ -101,6 +108,39 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
     Ok(())
 }
 
+/// What is to be skipped. It gets a warning.
+async fn lost_ranges(
+    session: &Session,
+    snapshot: &Snapshot,
+    skips: bool,
+    warnings: &mut Vec<String>,
+) -> anyhow::Result<Vec<DamagedBytes>> {
+    if !skips {
+        return Ok(Vec::new());
+    }
+    let label = snapshot.label();
+    let lost = session
+        .wait(
+            "looking for lost ranges",
+            session.client.lost_ranges(&label),
+        )
+        .await?;
+    if let Some(bytes) = lost
+        .iter()
+        .map(|range| range.length)
+        .reduce(u64::saturating_add)
+    {
+        warnings.push(format!(
+            "{} is lost, and zeros in the image",
+            ByteCount(bytes)
+        ));
+        if !session.options.json {
+            crate::confirm::warn(&warnings[warnings.len() - 1..]);
+        }
+    }
+    Ok(lost)
+}
+
 fn cannot_write(path: &Path) -> String {
     match path == Path::new("-") {
         true => "cannot write to standard output".into(),
@@ -122,14 +162,14 @@ async fn on_target(
 /// Returns how many bytes are not zeros.
 async fn copy(
     session: &Session,
-    snapshot: &Snapshot,
+    (snapshot, lost): (&Snapshot, &[DamagedBytes]),
     mut target: ImageTarget,
     path: &Path,
 ) -> anyhow::Result<u64> {
     let (position, data_bytes, size) = (Cell::new(0), Cell::new(0), snapshot.size_bytes);
     target.begin(size).with_context(|| cannot_write(path))?;
     let copying = async {
-        let mut extents = session.client.read_data(snapshot, 0..size);
+        let mut extents = session.client.read_data_around(snapshot, lost);
         loop {
             let extent = extents.try_next().await?;
             let hole_end = extent.as_ref().map_or(size, |extent| extent.offset);

@@ -23,12 +23,17 @@ const NAMES_FILE: Format = Format::Refused(
      trust it, convert it with `qemu-img convert -O raw`",
 );
 
+const VHD: Format = Format::Refused(
+    "it is a VHD image, whose size programs disagree on. Convert it with `qemu-img convert -O raw`, \
+     and check the size",
+);
+
 /// The offset and the bytes of each signature.
 const SIGNATURES: [(usize, &[u8], Format); 18] = [
     (0, b"QFI\xfb", Format::Virtual("qcow2")),
     (0, b"KDMV", Format::Virtual("vmdk")),
     (0, b"vhdxfile", Format::Virtual("vhdx")),
-    (0, b"conectix", Format::Virtual("vpc")),
+    (0, b"conectix", VHD),
     (64, b"\x7f\x10\xda\xbe", Format::Virtual("vdi")),
     (0, b"QED\0", Format::Virtual("qed")),
     (0, b"# Disk DescriptorFile", NAMES_FILE),
@@ -72,7 +77,6 @@ fn names_another_file(driver: &str, head: &[u8]) -> bool {
             is_zero(12, 8) || head.windows(key.len()).any(|text| text == key)
         }
         // The disk type "differencing".
-        "vpc" => byte(63) == 4,
         "qed" => byte(16) & 1 != 0,
         _ => false,
     }
@@ -101,7 +105,6 @@ mod tests {
             head(&[qcow2, (79, b"\x04")]),
             head(&vmdk[..1]),
             head(&[vmdk[0], vmdk[1], (700, b"parentFileNameHint=")]),
-            head(&[(0, b"conectix"), (63, b"\x04")]),
             head(&[(0, b"QED\0"), (16, b"\x01")]),
         ] {
             assert_eq!(dependent, NAMES_FILE);

@@ -25,7 +25,7 @@ use crate::{failure, process, progress, render};
 /// `hedgerow disk import`
 #[derive(Args, Debug)]
 pub(crate) struct ImportDisk {
-    /// A raw, qcow2, VMDK, VHD(X) or VDI image, which may be compressed, or a block device. Nothing may write to it meanwhile
+    /// A raw, qcow2, VMDK, VHDX or VDI image, which may be compressed, or a block device. Nothing may write to it meanwhile
     file: PathBuf,
     /// The new disk's name: 1 to 128 lower-case letters, digits, hyphens and dots
     name: String,

@@ -50,6 +50,12 @@ pub enum AlertKind {
     ClockSkew,
     /// A tenant's quota has no room for its scheduled snapshots.
     SnapshotsRefused,
+    /// The last attempt at a scheduled backup has failed.
+    BackupFailed,
+    /// A scheduled backup has missed a whole interval.
+    BackupOverdue,
+    /// Part of some disk or snapshot is marked as lost.
+    DataLost,
 }
 
 impl AlertKind {
@@ -70,6 +76,9 @@ impl AlertKind {
             Self::IoBlocked => "io_blocked",
             Self::ReplicaLagging => "replica_lagging",
             Self::SnapshotsRefused => "snapshots_refused",
+            Self::BackupFailed => "backup_failed",
+            Self::BackupOverdue => "backup_overdue",
+            Self::DataLost => "data_lost",
         }
     }
 }
@@ -130,8 +139,11 @@ pub(crate) fn firing(status: &ClusterStatus, now: WallTime) -> Vec<Alert> {
     alerts.extend(crate::conditions::alerts(status).cloned());
     alerts.extend(copies(status));
     alerts.extend(certificates(status, now));
-    let is_of_tenant = |alert: &&Alert| alert.kind == AlertKind::SnapshotsRefused;
-    alerts.extend(status.alerts.iter().filter(is_of_tenant).cloned());
+    let is_of_schedule = |alert: &&Alert| {
+        use AlertKind::{BackupFailed, BackupOverdue, SnapshotsRefused};
+        matches!(alert.kind, SnapshotsRefused | BackupFailed | BackupOverdue)
+    };
+    alerts.extend(status.alerts.iter().filter(is_of_schedule).cloned());
     alerts.sort_by_key(|alert| (alert.severity, alert.kind));
     alerts
 }
@@ -227,6 +239,10 @@ fn copies(status: &ClusterStatus) -> Vec<Alert> {
             ByteCount(status.under_replicated_bytes)
         );
         alerts.push(warning(AlertKind::UnderReplicated, message));
+    }
+    let mut disks = status.disk_health.iter().flatten();
+    if let Some((name, loss)) = disks.find_map(|disk| Some((&disk.name, disk.copies.loss()?))) {
+        alerts.push(warning(AlertKind::DataLost, format!("disk {name}: {loss}")));
     }
     if status.damaged > 0 {
         let message = format!("damaged copies await repair: {}", status.damaged);

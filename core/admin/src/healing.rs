@@ -27,6 +27,8 @@ pub struct DiskHealth {
     pub blocked_containers: u64,
     /// What those lack.
     pub blocked_reason: Option<String>,
+    /// Logical bytes that it wrote and that are marked as lost, in it or in its snapshots.
+    pub lost_bytes: u64,
 }
 
 impl From<DiskReplication> for DiskHealth {
@@ -35,6 +37,7 @@ impl From<DiskReplication> for DiskHealth {
             Health::Critical
         } else if copies.under_replicated_bytes > copies.in_flight_bytes
             || copies.blocked_containers > 0
+            || copies.lost_bytes() > 0
         {
             Health::Degraded
         } else {
@@ -42,6 +45,7 @@ impl From<DiskReplication> for DiskHealth {
         };
         Self {
             health,
+            lost_bytes: copies.lost_bytes(),
             under_replicated_bytes: copies.under_replicated_bytes,
             in_flight_bytes: copies.in_flight_bytes,
             misplaced_bytes: copies.misplaced_bytes,
@@ -68,6 +72,18 @@ impl DiskHealth {
         }
         let stalled = counted(self.stalled_containers, "container");
         (self.stalled_containers > 0).then(|| format!("writes wait for a quorum in {stalled}"))
+    }
+
+    /// What is marked as lost, for people.
+    #[must_use]
+    pub fn loss(&self) -> Option<String> {
+        let bytes = ByteCount(self.lost_bytes);
+        (self.lost_bytes > 0).then(|| {
+            format!(
+                "{bytes} is lost, and cannot be read until it is overwritten: see `hedgerow disk \
+                 damage --snapshots`"
+            )
+        })
     }
 
     /// What the cluster cannot mend by itself, for people.

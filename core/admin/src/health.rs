@@ -2,6 +2,8 @@
 //!
 //! Invariant: a verdict other than [`Health::Ok`] always comes with its reasons.
 
+use std::collections::BTreeSet;
+
 use hedgerow_env::{ByteCount, NodeId};
 use hedgerow_protocol::{
     ClusterReport, HealthReport, LEVEL_1_WARNING, LEVEL_DISK_OPTIONS, LEVEL_HEALING, NodeRecord,
@@ -11,7 +13,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::healing::counted;
-use crate::{ClusterStatus, NamedDiskHealth, Node, Pool, PoolState};
+use crate::{AlertKind, ClusterStatus, NamedDiskHealth, Node, Pool, PoolState};
 
 /// A pool this full gets a warning: early enough to order disks, or to delete data.
 pub const USED_PERCENT_WARNING: u8 = 80;
@@ -56,6 +58,7 @@ pub(crate) fn assess(
     findings.extend(pools.iter().filter_map(flash));
     findings.extend(unreported(pools));
     findings.extend(suspects(status));
+    findings.extend(protection(status));
     findings.extend(healing.and_then(unreported_shards));
     findings.extend(plaintext(&status.nodes));
     findings.extend(status.nodes.iter().filter_map(client_cache));
@@ -75,7 +78,25 @@ fn metadata(report: &ClusterReport) -> Vec<Finding> {
         (Health::Critical, text)
     };
     let silent = &report.status.view.silent_groups;
-    silent.iter().map(leaderless).collect()
+    let mut findings = Vec::from_iter(silent.iter().map(leaderless));
+    let mut missing = BTreeSet::new();
+    for shard in (report.status.shards.iter()).filter(|it| silent.contains(&it.shard.0)) {
+        let nodes = report.status.view.nodes.iter();
+        let absent = nodes.filter(|it| shard.members.contains(&it.node) && is_absent(report, it));
+        let absent = Vec::from_iter(absent.map(|node| node.name.as_str()));
+        if 2 * absent.len() >= shard.members.len() {
+            missing.extend(absent);
+        }
+    }
+    if !missing.is_empty() {
+        let text = format!(
+            "the metadata has no quorum without {}: start these nodes. If they are lost for good, \
+             see `hedgerow recover --help`",
+            Vec::from_iter(missing).join(", ")
+        );
+        findings.push((Health::Critical, text));
+    }
+    findings
 }
 
 /// Whether a node is down, or does not answer and will soon be marked so.
@@ -154,6 +175,8 @@ fn disks(all: &[NamedDiskHealth]) -> Vec<Finding> {
         .filter_map(|one| Some((one, one.copies.obstacle()?)));
     let mut findings = some_disks(Health::Critical, outages);
     findings.extend(some_disks(Health::Degraded, obstacles));
+    let losses = all.iter().filter_map(|one| Some((one, one.copies.loss()?)));
+    findings.extend(some_disks(Health::Degraded, losses));
     findings
 }
 
@@ -173,6 +196,22 @@ fn some_disks<'a>(
         findings.push((health, text));
     }
     findings
+}
+
+/// A recovery that is not finished, and backups that fail.
+fn protection(status: &ClusterStatus) -> Vec<Finding> {
+    let held = "the cluster was recovered, and frees no space: check its data, and then run `hedgerow \
+                recover finish`";
+    let held = status.held.then(|| (Health::Degraded, held.into()));
+    let backups = (status.alerts.iter())
+        .filter(|alert| {
+            matches!(
+                alert.kind,
+                AlertKind::BackupFailed | AlertKind::BackupOverdue
+            )
+        })
+        .map(|alert| (Health::Ok, alert.message.clone()));
+    held.into_iter().chain(backups).collect()
 }
 
 fn suspects(status: &ClusterStatus) -> Vec<Finding> {

@@ -316,6 +316,10 @@ pub struct ClusterStatus {
     pub split: Option<Split>,
     /// The nodes on which a voting replica of the metadata is behind its group.
     pub catching_up: Vec<String>,
+    /// The scheduled backups.
+    pub backups: crate::BackupSummary,
+    /// Whether a recovery has not been finished, so that nothing is deleted.
+    pub held: bool,
 }
 
 /// The pools of every node that has not been replaced.
@@ -368,6 +372,9 @@ impl From<HealthReport> for ClusterStatus {
                 .alerts
                 .push(crate::alerts::snapshots_refused(&tenant));
         }
+        let (backups, alerts) = crate::backup_schedules::summary(report.backups());
+        (status.backups, status.held) = (backups, report.state.settings.settings.is_held());
+        status.alerts.extend(alerts);
         let activities = report.replication.activities.iter();
         status.activities = activities.map(Into::into).collect();
         if report.unreported.is_empty() {
@@ -433,6 +440,8 @@ impl ClusterStatus {
             used_percent: used_percent(used_bytes, available_bytes),
             savings: None,
             catching_up: Vec::new(),
+            backups: crate::BackupSummary::default(),
+            held: false,
             pools,
             nodes,
             shards: shards.map(|shard| ShardSummary::new(shard, name)).collect(),

@@ -30,6 +30,30 @@ id!(
     /// A cluster, drawn at bootstrap.
     ClusterId(u128), "c", "{:032x}"
 );
+
+/// A recovery keeps the upper 64 bits of the id, counts the next 16 up, and draws the rest.
+impl ClusterId {
+    const DRAWN_BITS: u32 = 48;
+
+    fn recoveries(self) -> u16 {
+        u16::try_from((self.0 >> Self::DRAWN_BITS) & 0xffff).expect("masked")
+    }
+
+    /// The id of a cluster that is recovered from this one.
+    #[must_use]
+    pub fn successor(self, random: u64) -> Self {
+        let count = u128::from(self.recoveries().wrapping_add(1));
+        let drawn = u128::from(random >> (u64::BITS - Self::DRAWN_BITS));
+        Self((self.0 >> 64 << 64) | (count << Self::DRAWN_BITS) | drawn)
+    }
+
+    /// Whether this cluster was recovered from `other`, once or more often.
+    #[must_use]
+    pub fn succeeds(self, other: Self) -> bool {
+        let steps = self.recoveries().wrapping_sub(other.recoveries());
+        self.0 >> 64 == other.0 >> 64 && steps.cast_signed() > 0
+    }
+}
 id!(
     /// A node: one process with its stores. Random, kept in the node's first superblock.
     NodeId(u64), "n", "{:016x}"

@@ -577,6 +577,18 @@ catalogue! {
     SplitKeepsDeletedRow = "split-keeps-deleted-row",
     /// What the entry that freezes a split has changed before is not copied.
     SplitMissesLastEntry = "split-misses-last-entry",
+    /// A recovery calls a group complete of which only a minority has survived.
+    MinorityCalledComplete = "minority-called-complete",
+    /// A recovery takes a replica's state without the rest of its log.
+    RecoveryIgnoresLog = "recovery-ignores-log",
+    /// A recovery leaves out the blobs that a map lacks.
+    RecoveryReplaysNothing = "recovery-replays-nothing",
+    /// A recovery believes the map that a survivor holds a blob.
+    RecoveryTrustsHolders = "recovery-trusts-holders",
+    /// A store deletes blobs before a recovery is finished.
+    HeldStoreDeletes = "held-store-deletes",
+    /// A range that is marked as lost becomes a hole.
+    LostRangeIsHole = "lost-range-is-hole",
     /// Rows that share bytes after a revert are each counted.
     SharedRowsCountedTwice = "shared-rows-counted-twice",
     /// The step that counts an older shard's rows makes no index of their history.

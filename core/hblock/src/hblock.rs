@@ -151,6 +151,14 @@ impl HBlock {
         drop(loops);
     }
 
+    /// Frees what the stores have kept while they were held.
+    pub async fn free_kept(&self) {
+        for local in self.0.front.locals() {
+            local.sweep_soon();
+            Box::pin(drop_what_came_back(&self.0.context.env, &local)).await;
+        }
+    }
+
     /// Answers one request.
     pub async fn answer(
         &self,

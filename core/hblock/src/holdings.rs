@@ -139,7 +139,7 @@ pub(crate) async fn free_regained(
             context.env.sleep(context.config.sweep_pause).await;
         }
     }
-    if freed > 0 {
+    if freed > 0 && !local.store().is_held() {
         let store = local.id();
         event!(
             context.env,

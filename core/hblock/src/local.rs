@@ -332,7 +332,7 @@ impl LocalStore {
 
     /// The shard says that only these grains of these blobs are live.
     pub(crate) async fn trim(&self, blobs: Vec<BlobGrains>) -> StoreResult {
-        if blobs.is_empty() {
+        if blobs.is_empty() || self.is_held() {
             return Ok(());
         }
         self.enable_trims().await?;
@@ -482,10 +482,16 @@ impl LocalStore {
         Ok((header, payload))
     }
 
-    /// Deletes blobs, and forgets what was known of them.
+    fn is_held(&self) -> bool {
+        self.store.is_held() && !active(Mutant::HeldStoreDeletes)
+    }
+
+    /// Deletes blobs, and forgets what was known of them. A held store keeps them for a later sweep.
     pub(crate) async fn delete(&self, names: Vec<BlobName>) -> StoreResult {
-        let result = self.store.delete(names.clone()).await;
-        result.map_err(|fault| self.refusal(fault))?;
+        if !self.is_held() {
+            let result = self.store.delete(names.clone()).await;
+            result.map_err(|fault| self.refusal(fault))?;
+        }
         let mut state = self.lock();
         for name in names {
             state.repair_queue.settled(name);

@@ -83,6 +83,10 @@ pub trait BlobStore: Send + Sync {
     fn id(&self) -> StoreId;
     /// Whether it is the system pool: when it stops, the node does.
     fn is_system(&self) -> bool;
+    /// Whether a recovery has not been finished, so that nothing is to be deleted or trimmed.
+    fn is_held(&self) -> bool {
+        false
+    }
     /// Its room.
     fn usage(&self) -> StoreUsage;
     /// Completes when the store has stopped, with the reason.

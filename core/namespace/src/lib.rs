@@ -7,6 +7,7 @@
 //! bucket's copies inherit.
 
 mod bucket;
+mod damage;
 mod download;
 pub mod files;
 mod format;
@@ -17,6 +18,7 @@ mod store;
 mod upload;
 
 pub use bucket::Bucket;
+pub use damage::NameSearch;
 pub use download::Download;
 pub use format::audit::{Audit, audit};
 pub use format::sealing::open_row;

@@ -38,6 +38,12 @@ pub enum NodeError {
     /// A role cannot start.
     #[error(transparent)]
     Roles(#[from] RolesError),
+    /// It was started with `--recovery` and must not be, or the reverse.
+    #[error("{0}")]
+    Recovery(String),
+    /// Its cluster was recovered without it.
+    #[error("{0}")]
+    Superseded(String),
 }
 
 impl NodeError {
@@ -136,11 +142,13 @@ pub(crate) fn of_start(error: &NodeError) -> HaltReason {
     let text = error.to_string();
     match error {
         NodeError::RolledBack(_) => HaltReason::RolledBack(text),
+        NodeError::Superseded(_) => HaltReason::Removed(text),
         NodeError::Roles(error) => of_roles(error),
         NodeError::Store(error) => named(store_failed(error), text),
-        NodeError::Configuration(_) | NodeError::PoolMissing(_) | NodeError::Rpc(_) => {
-            HaltReason::CannotServe(text)
-        }
+        NodeError::Configuration(_)
+        | NodeError::PoolMissing(_)
+        | NodeError::Rpc(_)
+        | NodeError::Recovery(_) => HaltReason::CannotServe(text),
     }
 }
 

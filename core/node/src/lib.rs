@@ -20,6 +20,7 @@ mod node;
 mod objects;
 mod pair;
 mod pools;
+mod recovery;
 mod refresh;
 mod removal;
 mod reserve;
@@ -27,6 +28,7 @@ mod roles;
 mod rollback;
 mod service;
 mod shares;
+mod start;
 mod stores;
 #[cfg(test)]
 mod tests;

@@ -11,13 +11,12 @@ use futures_util::future::{Either, select};
 use hedgerow_disk::Recovery;
 use hedgerow_disk::journal::CLOSED;
 use hedgerow_disk::superblock::SuperblockError;
-use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
     BoxFuture, ClusterId, Env, HaltReason, NodeId, Phase, StoreId, VirtualDiskId, event,
 };
-use hedgerow_net::{Directory, GroupClient, Identity, RoleSet, Rpc, ServiceId};
+use hedgerow_net::{GroupClient, Rpc, ServiceId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, NodeRecord, NodeState, SERVICE_ADMIN, SERVICE_NODE, SecurityReport,
+    AdminReply, AdminRequest, NodeRecord, SERVICE_ADMIN, SERVICE_NODE, SecurityReport,
 };
 use hedgerow_proxy::Proxy;
 use tokio::sync::Notify;
@@ -26,7 +25,6 @@ use crate::admin::endpoint::{AdminEndpoint, AdminState};
 use crate::admin::snapshots::scheduler::Scheduler;
 use crate::bootstrap;
 use crate::config::NodeConfig;
-use crate::config::check::ConfigError;
 use crate::config::options::NodeOptions;
 use crate::control::ControlSlot as _;
 use crate::drives::Drives;
@@ -36,14 +34,17 @@ use crate::metrics::{self, StatusCache};
 use crate::objects::{self, Objects, Visits};
 use crate::pair::Pair;
 use crate::pools;
+use crate::recovery::dumps::Dumps;
+use crate::recovery::hold;
+use crate::recovery::mode::RecoveryMode;
 use crate::refresh;
 use crate::removal;
 use crate::reserve;
 use crate::roles::Running;
 use crate::rollback::exchange;
-use crate::rollback::peers::Peers;
 use crate::service::{NodeEndpoint, NodeService};
 use crate::shares::ShareVisits;
+use crate::start;
 use crate::stores::Stores;
 use crate::watch;
 
@@ -145,33 +146,22 @@ impl Node {
         options.pair.iter().try_for_each(|it| it.check(&config))?;
         env.set_clock_readings(None);
         let _phase = env.phase(Phase::Recovery);
-        let (stores, recoveries) = Stores::open_with(&env, &config, &options.pool_flash).await?;
-        check_certified(stores.node, options.certified)?;
-        let stores = Arc::new(stores);
-        check_not_rolled_back(&stores)?;
-        let identity = Identity {
-            cluster: stores.cluster(),
-            node: stores.node,
-            stores: stores.stamps(),
-            roles: RoleSet(config.roles.0),
-            address: config.advertise.clone(),
-        };
+        let (stores, mut recoveries) = start::open_stores(&env, &config, &options).await?;
         let limits = config.scale.rpc(config.versions);
-        let rpc = Rpc::start(env.clone(), identity, limits.clone(), &config.listen).await?;
-        let directory = Arc::new(Directory::new(config.seeds.clone()));
-        let peers = Peers::start(
-            env.clone(),
-            config.name.clone(),
-            Arc::clone(&stores),
-            Arc::clone(&directory),
-        );
-        rpc.on_peer(peers);
-        if let Some(root) = bootstrap::contacts::known_root(&stores) {
-            directory.bootstrap_root(root);
+        let (rpc, groups) = start::listen(&env, &config, &stores, options.recovery).await?;
+        let directory = Arc::clone(groups.directory());
+        let own = start::own_record(&config, &stores);
+        let mut admin_state = AdminState::new(env.clone(), config.name.clone(), groups.clone());
+        if options.recovery {
+            let (found, seeds) = ((&stores, recoveries.remove(0)), config.seeds.clone());
+            let mode = Box::pin(RecoveryMode::open(
+                (&env, &groups),
+                found,
+                own.clone(),
+                seeds,
+            ));
+            admin_state.enter_recovery_mode(mode.await);
         }
-        let groups = GroupClient::new(env.clone(), rpc.clone(), Arc::clone(&directory));
-        let own = own_record(&config, &stores);
-        let admin_state = AdminState::new(env.clone(), config.name.clone(), "opening the metadata");
         let admin_state = Arc::new(admin_state);
         let running = Running::new(env.clone(), rpc.clone(), groups.clone());
         running.set_client_cache(options.client_cache.clone());
@@ -203,7 +193,9 @@ impl Node {
             security: Arc::default(),
         }));
         node.serve();
-        node.spawn_main(recoveries);
+        if !options.recovery {
+            node.spawn_main(recoveries);
+        }
         Ok(node)
     }
 
@@ -220,6 +212,8 @@ impl Node {
             running: Arc::clone(&inner.running),
             claimed: Arc::clone(&inner.claimed),
             security: Arc::clone(&inner.security),
+            recovery: inner.admin_state.recovery.clone(),
+            dumps: Dumps::default(),
         });
         inner
             .rpc
@@ -360,19 +354,7 @@ impl Node {
         }
         self.spawn_store_reports();
         watch::read_clocks(&inner.env, &inner.groups, inner.own.node).await;
-        let mut admin = inner
-            .running
-            .start_data(&inner.config, &inner.stores, pools)
-            .await?;
-        admin.signer = Arc::clone(&inner.admin_state.signer);
-        admin.objects = Some(inner.objects.store());
-        inner.running.start_compaction();
-        crate::conditions::start(&inner.env, &inner.groups, &inner.running);
-        inner.running.start_pair();
-        inner.drives.begin().await;
-        let admin = Arc::new(admin);
-        inner.admin_state.open(Arc::clone(&admin));
-        inner.env.spawn("secrets-sweep", admin.sweep_secrets());
+        self.start_data(pools).await?;
         let (env, name) = (&inner.env, &inner.config.name);
         event!(env, Info, "node", "{name} serves in cluster {cluster}");
         exchange::keep_known(
@@ -383,6 +365,32 @@ impl Node {
             || self.show_identity(),
         )
         .await;
+        Ok(())
+    }
+
+    /// Starts the roles that serve data, and then answers operators.
+    async fn start_data(&self, pools: Vec<hedgerow_hblock::DiskStore>) -> Result<(), RolesError> {
+        let inner = &self.0;
+        let mut admin = inner
+            .running
+            .start_data(&inner.config, &inner.stores, pools)
+            .await?;
+        admin.signer = Arc::clone(&inner.admin_state.signer);
+        admin.objects = Some(inner.objects.store());
+        admin.metadata_directory = inner.stores.metadata_directory();
+        hold::start(
+            &inner.env,
+            &inner.stores,
+            &inner.groups,
+            inner.running.hblock(),
+        );
+        inner.running.start_compaction();
+        crate::conditions::start(&inner.env, &inner.groups, &inner.running);
+        inner.running.start_pair();
+        inner.drives.begin().await;
+        let admin = Arc::new(admin);
+        inner.admin_state.open(Arc::clone(&admin));
+        inner.env.spawn("secrets-sweep", admin.sweep_secrets());
         Ok(())
     }
 
@@ -717,42 +725,5 @@ impl Node {
             self.0.rpc.shutdown().await;
             self.0.stores.close().await;
         })
-    }
-}
-
-fn own_record(config: &NodeConfig, stores: &Stores) -> NodeRecord {
-    NodeRecord {
-        node: stores.node,
-        name: config.name.clone(),
-        address: config.advertise.clone(),
-        roles: config.roles,
-        location: config.location.clone(),
-        stores: stores.records(config.roles),
-        state: NodeState::Up,
-        reason: String::new(),
-    }
-}
-
-fn check_not_rolled_back(stores: &Stores) -> Result<(), NodeError> {
-    for store in stores.all() {
-        let barred = store.superblock().content().rolled_back;
-        if barred && !active(Mutant::RolledBackStarts) {
-            return Err(NodeError::RolledBack(store.directory().to_owned()));
-        }
-    }
-    Ok(())
-}
-
-fn check_certified(node: NodeId, certified: Option<NodeId>) -> Result<(), ConfigError> {
-    match certified {
-        Some(certified) if certified != node => Err(ConfigError {
-            key: "tls.credential",
-            entry: 0,
-            problem: format!(
-                "the certificate is that of {certified}, but the pools are those of {node}. A node \
-                 whose first pool was emptied is a new node: get it a certificate with `hedgerow cluster join`"
-            ),
-        }),
-        _ => Ok(()),
     }
 }

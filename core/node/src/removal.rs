@@ -18,9 +18,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Why the node called `name` stops after its removal.
 pub(crate) fn removed(name: &str) -> HaltReason {
     HaltReason::Removed(format!(
-        "an operator removed {name:?} with `hedgerow cluster remove`, and its data is no longer \
-         used. To add this machine again, empty its pools, keep its {MARKER_FILE}, and start it: \
-         it joins as a new node"
+        "an operator removed {name:?} with `hedgerow cluster remove` or `hedgerow recover`, and its \
+         data is no longer used. To add this machine again, empty its pools, keep its \
+         {MARKER_FILE}, and start it: it joins as a new node"
     ))
 }
 

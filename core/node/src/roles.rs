@@ -85,7 +85,7 @@ impl Running {
         act(&mut self.parts.lock().expect("no panic under this lock"))
     }
 
-    fn pages(&self) -> Option<Arc<PagesHost>> {
+    pub(crate) fn pages(&self) -> Option<Arc<PagesHost>> {
         self.with(|parts| parts.pages.clone())
     }
 

@@ -7,8 +7,8 @@ use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
     ClockReport, FEATURE_LEVEL, NodeRecord, NodeReply, NodeRequest, PoolReport, PoolScrub,
-    ScrubAction, SecretsKeyReply, SecretsKeyRequest, SecurityReport, ShardTable, decode, encode,
-    protocol_version_of,
+    RecoveryAnswer, RecoveryCall, ScrubAction, SecretsKeyReply, SecretsKeyRequest, SecurityReport,
+    ShardTable, decode, encode, protocol_version_of,
 };
 use tokio::sync::Notify;
 
@@ -16,6 +16,8 @@ use crate::bootstrap::accept_claim;
 use crate::drives::Drives;
 use crate::error;
 use crate::pools;
+use crate::recovery::dumps::Dumps;
+use crate::recovery::mode::RecoveryMode;
 use crate::roles::Running;
 use crate::stores::Stores;
 
@@ -34,6 +36,9 @@ pub(crate) struct NodeService {
     pub(crate) claimed: Arc<Notify>,
     /// `None` until the process that runs the node sets it.
     pub(crate) security: Arc<Mutex<Option<SecurityReport>>>,
+    /// Set on a node that was started with `--recovery`.
+    pub(crate) recovery: Option<Arc<RecoveryMode>>,
+    pub(crate) dumps: Dumps,
 }
 
 /// The RPC service around it.
@@ -85,6 +90,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::Share(_)
             | NodeRequest::Path(_)
             | NodeRequest::Conditions
+            | NodeRequest::Recovery(_)
             | NodeRequest::ChangePool { .. }
     )
 }
@@ -164,7 +170,23 @@ impl NodeService {
             NodeRequest::Scrub(action) => self.scrub(action).await,
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
+            NodeRequest::Recovery(call) => Box::pin(self.recovery(*call)).await,
         }
+    }
+
+    async fn recovery(&self, call: RecoveryCall) -> NodeReply {
+        let running = self.running.pages().zip(self.stores.cluster());
+        let answer = match (&self.recovery, call, running) {
+            (Some(mode), call, _) => mode.answer_node(call).await,
+            (None, RecoveryCall::Inventory, _) => Ok(RecoveryAnswer::Inventory(None)),
+            (None, RecoveryCall::Dump(cursor), Some((host, cluster))) => {
+                let page = self.dumps.page((&self.env, cluster), host, cursor);
+                page.await.map(RecoveryAnswer::Dump)
+            }
+            (None, RecoveryCall::Dump(_), None) => Err("it is starting".into()),
+            (None, ..) => Err("it is not in recovery mode".into()),
+        };
+        answer.map_or_else(NodeReply::Refused, |it| NodeReply::Recovery(it.into()))
     }
 
     async fn change(&self, directory: String, change: hedgerow_protocol::PoolChange) -> NodeReply {

@@ -222,6 +222,12 @@ impl Stores {
         metadata::directory(&self.system)
     }
 
+    /// The files of Pages' states.
+    pub(crate) fn state_files(&self) -> hedgerow_pages::raft::StateFiles {
+        let (directory, verified) = (self.metadata_directory(), self.config.scale.verified());
+        hedgerow_pages::raft::StateFiles::new(self.env.clone(), directory, verified)
+    }
+
     /// The cluster has `feature_level`, which may let the next start move the metadata.
     pub(crate) async fn note_level(&self, feature_level: u16) {
         metadata::note_level(&self.system, feature_level).await;
@@ -254,7 +260,7 @@ impl Stores {
         }
     }
 
-    async fn refresh_marker(&self) {
+    pub(crate) async fn refresh_marker(&self) {
         if let Some(cluster) = self.cluster() {
             self.write_marker(cluster).await;
         }

@@ -4,7 +4,7 @@
 //! holds the placement rules, and `reconcile` plans the moves that restore them.
 //! `service` and the drivers answer requests and keep the cluster's promises in time; they see a
 //! group only through [`GroupReplica`]. `raft/` alone names openraft and redb, and implements
-//! [`GroupReplica`].
+//! [`GroupReplica`]. `recovery` makes a new cluster of what survives a lost majority.
 
 mod fields;
 mod read_graph;
@@ -15,6 +15,7 @@ mod state;
 pub mod drivers;
 pub mod placement;
 pub mod raft;
+pub mod recovery;
 pub mod root;
 pub mod service;
 pub mod shard;

@@ -515,6 +515,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         ShardRequest::Rows(query) => crate::shard::partition::answer(view, &query),
         ShardRequest::Dedup(query) => crate::shard::dedup::answer(view, &query),
         ShardRequest::Size => crate::shard::counters::size(view),
+        ShardRequest::Damage(query) => crate::shard::damage::answer(view, &query),
         ShardRequest::Moving { to, from } => moving::page(view, to, &from),
         ShardRequest::Propose(_)
         | ShardRequest::EnsurePlaced { .. }

@@ -238,6 +238,12 @@ pub enum AdminRequest {
         /// What to do.
         change: crate::PoolChange,
     },
+    /// Recovery from a lost majority, and dumps of the metadata. Since protocol version 16.
+    Recovery(Box<crate::RecoveryRequest>),
+    /// Data without a copy. Since protocol version 16.
+    Damage(Box<crate::DamageRequest>),
+    /// Scheduled backups. Since protocol version 16.
+    BackupSchedules(Box<crate::BackupScheduleRequest>),
 }
 
 impl AdminRequest {
@@ -272,6 +278,7 @@ impl AdminRequest {
             Self::Pairs(_) | Self::Paths(_) => 12,
             Self::ReportSavings { .. } => 10,
             Self::ChangePool { .. } => 15,
+            Self::Recovery(_) | Self::Damage(_) | Self::BackupSchedules(_) => 16,
             Self::ReportSettings
             | Self::SetSettings { .. }
             | Self::ReportNode { .. }
@@ -302,6 +309,16 @@ impl AdminRequest {
             Self::Buckets(request) => return request.is_read_only(),
             Self::Kms(request) => return request.is_read_only(),
             Self::Paths(request) => return request.is_read_only(),
+            Self::BackupSchedules(request) => {
+                return matches!(**request, crate::BackupScheduleRequest::List(_));
+            }
+            Self::Damage(request) => {
+                return !matches!(**request, crate::DamageRequest::Accept { .. });
+            }
+            Self::Recovery(request) => {
+                use crate::RecoveryRequest::{Dump, Report};
+                return matches!(**request, Report | Dump { .. });
+            }
             _ => {}
         }
         matches!(
@@ -503,6 +520,12 @@ pub enum AdminReply {
     Pairs(Vec<crate::PairStatus>),
     /// To `Paths`.
     Paths(Box<crate::PathReply>),
+    /// To `Recovery`.
+    Recovery(Box<crate::RecoveryReply>),
+    /// To `Damage`.
+    Damage(Box<crate::DamageReply>),
+    /// To `BackupSchedules`.
+    BackupSchedules(Box<crate::BackupScheduleReply>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

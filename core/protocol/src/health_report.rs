@@ -58,6 +58,7 @@ impl ReplicationReport {
                     sum.set_lent_to(domain);
                 }
                 sum.add_shared(part.shared());
+                sum.add_lost_bytes(part.lost_bytes());
                 sum.blocked_reason = sum.blocked_reason.take().or(part.blocked_reason);
             },
         );

@@ -48,6 +48,9 @@ pub const LEVEL_COUNTERS: u16 = 13;
 /// made of those of grains.
 pub const LEVEL_FAN_OUT: u16 = 13;
 
+/// The feature level that brought lost ranges, recovery and scheduled backups.
+pub const LEVEL_RECOVERY: u16 = 14;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -69,7 +72,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         10 => 12,
         11 => 13,
         12 => 14,
-        13.. => 15,
+        13 => 15,
+        14.. => 16,
     }
 }
 
@@ -186,6 +190,7 @@ impl ShardCommand {
             Self::Dedup(_) => LEVEL_SERVICES,
             Self::CommitIf(_) => LEVEL_CLUSTERED,
             Self::Count | Self::Track { .. } => LEVEL_COUNTERS,
+            Self::MarkLost(_) => LEVEL_RECOVERY,
         }
     }
 }
@@ -250,6 +255,7 @@ impl GroupBody {
                 | ShardRequest::History(crate::HistoryQuery::SparseBelow { .. }),
             ) => 14,
             Self::Shard(ShardRequest::Size) => 15,
+            Self::Shard(ShardRequest::Damage(_)) => 16,
             Self::Shard(ShardRequest::Copies { .. }) => 6,
             Self::Shard(ShardRequest::Heat(_)) => 10,
             Self::Root(RootRequest::Query(RootQuery::Pairs | RootQuery::Paths(_))) => 12,

@@ -110,6 +110,8 @@ pub enum NodeRequest {
         /// What to do.
         change: crate::PoolChange,
     },
+    /// A step of a recovery, or of a dump. Since protocol version 16.
+    Recovery(Box<crate::RecoveryCall>),
 }
 
 impl NodeRequest {
@@ -130,6 +132,7 @@ impl NodeRequest {
             Self::Path(_) => 12,
             Self::Conditions | Self::SecretsKey(_) => 13,
             Self::ChangePool { .. } => 15,
+            Self::Recovery(_) => 16,
             _ => 1,
         }
     }
@@ -231,6 +234,8 @@ pub enum NodeReply {
     Conditions(Box<crate::NodeConditions>),
     /// To `SecretsKey`.
     SecretsKey(crate::SecretsKeyReply),
+    /// To `Recovery`.
+    Recovery(Box<crate::RecoveryAnswer>),
 }
 
 envelope! {

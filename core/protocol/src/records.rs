@@ -44,6 +44,10 @@ impl RecordTable {
     pub const ACCOUNTS: Self = Self(10);
     /// The rotation of the master key that has not finished (level 8), and the secrets keys (11).
     pub const KMS: Self = Self(11);
+    /// Schedules of backups. Level 14.
+    pub const BACKUP_SCHEDULES: Self = Self(12);
+    /// What has become of each scheduled backup. Level 14.
+    pub const BACKUP_JOBS: Self = Self(13);
 }
 
 /// Writes or deletes one record, if it is still as the requester saw it.

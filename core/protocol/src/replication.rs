@@ -50,7 +50,7 @@ pub struct DiskReplication {
     /// What the first of those lacks, for people.
     pub blocked_reason: Option<String>,
     /// Later fields: [`crate::TAG_TIER_USAGE`], [`crate::TAG_LENT_TO`],
-    /// [`crate::TAG_SHARED_COPIES`], [`crate::TAG_FAULTY_SOURCES`].
+    /// [`crate::TAG_SHARED_COPIES`], [`crate::TAG_FAULTY_SOURCES`], [`crate::TAG_LOST_BYTES`].
     pub extensions: Extensions,
 }
 

@@ -261,6 +261,8 @@ pub enum ShardCommand {
         /// The half that is to move.
         range: ShardRange,
     },
+    /// Marks data without a copy as lost; answered [`ShardOutcome::MarkedLost`]. Level 14.
+    MarkLost(Box<crate::MarkLost>),
 }
 
 /// How an attempt ended.
@@ -418,6 +420,8 @@ pub enum ShardOutcome {
     Pinned(Box<crate::Located>),
     /// To [`crate::DedupCommand::PinGrains`]: as `Pinned`, with the grains that each pin has now.
     PinnedGrains(Box<crate::Located>, Vec<BlobGrains>),
+    /// To `MarkLost`: the cursor of the next step, unless that was the last.
+    MarkedLost(Option<Vec<u8>>),
 }
 
 /// What a range of blocks of a disk refers to.
@@ -645,6 +649,8 @@ pub enum ShardRequest {
     LiveGrains(Vec<BlobName>),
     /// How large the shard is: answered [`ShardReply::Size`]. Since protocol version 15.
     Size,
+    /// Data without a copy. Since protocol version 16.
+    Damage(Box<crate::DamageQuery>),
 }
 
 /// Counters of a shard.
@@ -771,6 +777,8 @@ pub enum ShardReply {
         /// Once every table was passed: the log entries whose changes are left.
         lag: Option<u64>,
     },
+    /// To `Damage`.
+    Damage(crate::DamageAnswer),
 }
 
 /// A batch of shard commands: one log entry.

@@ -1,12 +1,13 @@
 //! Rebuilds a cache's index from its index files, without reading any value.
 //!
-//! Invariants: nothing is changed in a directory that holds another owner's cache; a segment that
-//! cannot be read is removed, so that every file counts against the size.
+//! Invariants: nothing is changed in a directory that holds another owner's cache, unless the owner
+//! was recovered from that one; a segment that cannot be read is removed, so that every file counts against
+//! the size.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use hedgerow_env::{DiskError, File, OpenMode};
+use hedgerow_env::{ClusterId, DiskError, File, OpenMode};
 
 use super::format::{ENTRY_BYTES, SegmentName, parse_entry};
 use super::queues::Segment;
@@ -22,8 +23,14 @@ impl Writer {
         let files = self.call(self.disk.list(&shared.config.directory)).await?;
         let names = files.iter().filter_map(|file| SegmentName::parse(file));
         let names: BTreeSet<SegmentName> = names.collect();
-        if let Some(other) = names.iter().find(|name| name.owner != shared.config.owner) {
+        let (names, others): (Vec<_>, Vec<_>) =
+            (names.into_iter()).partition(|name| name.owner == shared.config.owner);
+        let is_former = |owner| ClusterId(shared.config.owner).succeeds(ClusterId(owner));
+        if let Some(other) = others.iter().find(|name| !is_former(name.owner)) {
             return Err(Failure::Foreign(other.owner));
+        }
+        for name in others {
+            self.delete(name).await?;
         }
         for name in names {
             self.next_number = name.number.wrapping_add(1);

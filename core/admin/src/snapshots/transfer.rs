@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use hedgerow_env::VirtualDiskId;
-use hedgerow_protocol::{SnapshotReply, SnapshotRequest, TRANSFER_BYTES_MAX};
+use hedgerow_protocol::{DamagedBytes, SnapshotReply, SnapshotRequest, TRANSFER_BYTES_MAX};
 
 use super::{ChangedRange, Snapshot, unexpected};
 use crate::{AdminClient, AdminError, Disk, ErrorCode};
@@ -221,6 +221,22 @@ impl AdminClient {
             .try_flatten();
         let extents = self.read_pieces(snapshot, ranges, window);
         extents.map_ok(move |extent| extent.within(&span)).boxed()
+    }
+
+    /// As [`AdminClient::read_data`] for all of `snapshot`, without the ascending ranges `lost`.
+    #[must_use]
+    pub fn read_data_around<'a>(
+        &'a self,
+        snapshot: &'a Snapshot,
+        lost: &'a [DamagedBytes],
+    ) -> BoxStream<'a, Result<Extent, AdminError>> {
+        let size = snapshot.size_bytes;
+        let intact = move |page: Vec<ChangedRange>| {
+            let ranges = joined(&page, &(0..size)).into_iter();
+            stream::iter(ranges.flat_map(|range| DamagedBytes::around(lost, range))).map(Ok)
+        };
+        let pages = self.change_pages(snapshot, None, (0, size));
+        self.read_ranges(snapshot, pages.map_ok(intact).try_flatten())
     }
 
     /// Writes up to 4 MiB of whole blocks with one request. They are durable when it returns.

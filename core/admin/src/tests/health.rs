@@ -124,7 +124,8 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "savings": null,
         "available_bytes": 2100, "used_percent": 12,
         "misplaced_bytes": null, "disk_health": null, "activities": [], "alerts": [],
-        "catching_up": [],
+        "catching_up": [], "held": false,
+        "backups": { "ok": 0, "pending": 0, "failed": 0, "overdue": 0, "oldest_age_seconds": null },
     });
     assert_eq!(status, rest);
 }

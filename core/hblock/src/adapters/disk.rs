@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_disk::journal::{
-    AppendError, CLOSED, CopyForward, Journal, Position, Receipt, Record, Stopped, StreamTag,
+    AppendError, CLOSED, Class, CopyForward, Journal, Position, Receipt, Record, RecoveredRecord,
+    Stopped, StreamTag,
 };
 use hedgerow_disk::{ReadError, Recovery, Store, StoreError, WriteClass};
 use hedgerow_env::mutants::{Mutant, active};
@@ -26,6 +27,7 @@ use hedgerow_env::{
 use hedgerow_protocol::{BlobGrains, BlobHeader, UnitRecord, decode, encode};
 
 use super::ReadCache;
+use crate::member::ContainerRecord;
 use crate::ports::{BlobStore, ControlKey, ScrubStretch, StoreFault, StoreUsage};
 use crate::pull::FeedRecord;
 
@@ -65,6 +67,53 @@ struct Records {
 }
 
 impl DiskStore {
+    /// The empty value of a superblock whose store deletes nothing: a recovery is not finished.
+    pub const HELD_KEY: &[u8] = b"cluster.held";
+
+    /// Resets the record of every container and feed, durably and in `recovery`: their epochs and
+    /// positions are those of a cluster that was superseded.
+    ///
+    /// # Errors
+    /// The journal has stopped.
+    pub async fn forget_cluster(store: &Store, recovery: &mut Recovery) -> Result<(), StoreError> {
+        let stream = recovery.control.entry(StreamTag::HBLOCK).or_default();
+        let keyed = |it: &RecoveredRecord| {
+            let key = decode_key(it.record.kind, &it.record.header)?;
+            Some((key, it.record.payload.clone()))
+        };
+        let mut last = None;
+        for (key, former) in BTreeMap::from_iter(stream.iter().filter_map(keyed)) {
+            let payload = match key {
+                ControlKey::Feed(group) => encode(&FeedRecord { group, handled: 0 }),
+                ControlKey::Container(container) => encode(&ContainerRecord {
+                    container,
+                    ..ContainerRecord::default()
+                }),
+            };
+            if payload == former {
+                continue;
+            }
+            let (kind, header) = encode_key(key);
+            let record = Record {
+                stream: StreamTag::HBLOCK,
+                kind,
+                header,
+                payload,
+            };
+            let receipt = store.journal().append_when_ready(record.clone()).await?;
+            stream.push(RecoveredRecord {
+                position: receipt.position(),
+                record,
+                class: Class::Control,
+            });
+            last = Some(receipt);
+        }
+        match last {
+            Some(receipt) => Ok(receipt.durable().await?),
+            None => Ok(()),
+        }
+    }
+
     /// Takes HBlock's part out of `recovery`.
     #[must_use]
     pub fn new(env: &Env, store: Store, recovery: &mut Recovery) -> Self {
@@ -276,6 +325,10 @@ impl BlobStore for DiskStore {
 
     fn is_system(&self) -> bool {
         self.shared.store.superblock().content().is_system
+    }
+
+    fn is_held(&self) -> bool {
+        self.shared.store.superblock().has_value(Self::HELD_KEY)
     }
 
     fn usage(&self) -> StoreUsage {

@@ -16,6 +16,7 @@ pub(crate) enum Table {
     Current = b'c',
     Deleted = b'd',
     RevocationsSeen = b'e',
+    AddressFloor = hedgerow_protocol::ADDRESS_FLOOR_KEY[0],
     Garbage = b'g',
     Lock = b'l',
     Manifest = b'm',

@@ -212,8 +212,14 @@ impl Holder {
         if self.geometry.is_read_only {
             self.disk.set_read_only();
         }
-        let singles =
-            [Table::Config, Table::Cursors, Table::RuleScan, Table::Lock].map(Table::prefix);
+        let singles = [
+            Table::Config,
+            Table::Cursors,
+            Table::RuleScan,
+            Table::Lock,
+            Table::AddressFloor,
+        ]
+        .map(Table::prefix);
         let arenas = Table::Arena.prefix();
         let (totals, singles, arenas) = join3(
             self.read_totals(),
@@ -221,10 +227,13 @@ impl Holder {
             self.rows(FIRST_PARTITION, &arenas, Bytes::new(), usize::MAX),
         )
         .await;
-        let (totals, [config, cursors, scan, locks]) = (totals?, singles?);
+        let (totals, [config, cursors, scan, locks, floor]) = (totals?, singles?);
         let config = config.as_deref().map(read).transpose()?;
         let cursors = cursors.as_deref().map(read).transpose()?;
         let scan = scan.as_deref().map(read).transpose()?;
+        let floor = floor.map_or(Ok([0; 8]), |value| value[..].try_into());
+        let floor = floor.map_err(|_| ObjectError::Damaged("its address floor".into()))?;
+        let floor = u64::from_be_bytes(floor);
         self.load_revocations(totals.versions == 0).await?;
         let mut abandoned = Vec::new();
         for (row, value) in arenas?.rows {
@@ -234,7 +243,8 @@ impl Holder {
         self.load_lock_index(locks.as_deref());
         self.set_config(config.unwrap_or_default());
         if !self.geometry.is_read_only {
-            self.space.with(|space| space.load(cursors, abandoned));
+            self.space
+                .with(|space| space.load(cursors, floor, abandoned));
             self.schedule.with(|schedule| schedule.scan = scan);
             for partition in self.geometry.all_partitions() {
                 self.note_garbage(partition);

@@ -73,11 +73,21 @@ impl Space {
         }
     }
 
-    pub(super) fn load(&mut self, cursors: Option<Cursors>, abandoned: Vec<Range<u64>>) {
+    pub(super) fn load(
+        &mut self,
+        cursors: Option<Cursors>,
+        floor: u64,
+        abandoned: Vec<Range<u64>>,
+    ) {
         self.cursors = cursors.unwrap_or_else(|| Cursors {
             top: u64::from(PARTITIONS_MAX) * self.geometry.container_bytes,
             ..Cursors::default()
         });
+        // Stale cursors may point at addresses that were handed out.
+        if floor > self.cursors.top {
+            self.cursors.top = floor;
+            self.cursors.lanes.clear();
+        }
         self.cursors.lanes.resize(LANES, 0..0);
         self.abandoned = abandoned;
     }

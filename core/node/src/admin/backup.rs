@@ -61,6 +61,14 @@ impl AdminService {
             }
             BackupRequest::RemoveTarget { name } => {
                 self.backup_target(&name).await?;
+                let schedules = self.scheduled_backups().await?.schedules;
+                if let Some((subject, _)) = schedules.iter().find(|(_, it)| it.target == name) {
+                    let text = format!(
+                        "{subject} is backed up to {name}: run `hedgerow backup schedule remove` first"
+                    );
+                    return Err(AdminError::Refused(RefusalKind::IN_USE, text));
+                }
+                self.forget_backups_at(&name).await?;
                 let remove = |_: Option<BackupTargetRecord>| Ok(None);
                 self.update_record(TABLE, name.as_bytes(), remove).await?;
                 BackupReply::Done
@@ -88,7 +96,7 @@ impl AdminService {
         })
     }
 
-    async fn backup_target(&self, name: &str) -> Result<BackupTargetRecord, AdminError> {
+    pub(super) async fn backup_target(&self, name: &str) -> Result<BackupTargetRecord, AdminError> {
         check_label("backup target", name, "").map_err(|_| no_such_target(name))?;
         let (found, _) = self.record(TABLE, name.as_bytes()).await?;
         found.ok_or_else(|| no_such_target(name))

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use hedgerow_protocol::{AdminReply as Reply, AdminRequest, Principal};
+use hedgerow_protocol::{AdminReply as Reply, AdminRequest, AdminRequest as R, Principal};
 
 use super::create::Creation;
 use super::disks::new_disk;
@@ -42,7 +42,6 @@ impl AdminService {
         caller: &'a Principal,
         request: AdminRequest,
     ) -> Pending<'a, Reply> {
-        use AdminRequest as R;
         let owner = caller.tenant();
         match_boxed!(request {
             // Disks.
@@ -106,12 +105,15 @@ impl AdminService {
             R::Access(it) => Ok(Reply::Access(self.answer_access(caller, it).await?.into())),
             R::Alerts(it) => Ok(Reply::Alerts(self.answer_alerts(caller, it).await?.into())),
             R::Backup(it) => Ok(Reply::Backup(self.answer_backup(caller, it).await?.into())),
+            R::BackupSchedules(it) => self.reply_on_backup_schedules(caller, *it).await,
             R::Buckets(it) => Ok(Reply::Buckets(self.answer_buckets(caller, it).await?.into())),
+            R::Damage(it) => Ok(Reply::Damage(self.answer_damage(*it).await?.into())),
             R::Kms(it) => Ok(Reply::Kms(self.answer_kms(it).await?.into())),
             R::Metrics(it) => Ok(Reply::Metrics(self.answer_metrics(caller, it).await?.into())),
             R::Pairs(it) => Ok(Reply::Pairs(self.answer_pairs(it).await?)),
             R::Paths(it) => Ok(Reply::Paths(self.answer_paths(owner, it).await?.into())),
             R::Pki(it) => Ok(Reply::Pki(self.answer_pki(caller, it).await?.into())),
+            R::Recovery(it) => Ok(Reply::Recovery(self.answer_recovery(*it).await?.into())),
             R::Snapshots(it) =>
                 Ok(Reply::Snapshots(self.answer_snapshots(caller, it).await?.into())),
             R::Tenancy(it) => Ok(Reply::Tenancy(self.answer_tenancy(owner, it).await?.into())),

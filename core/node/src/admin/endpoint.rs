@@ -12,16 +12,19 @@ use bytes::Bytes;
 use hedgerow_env::{
     Authentication, BoxFuture, CertificateSubject, ClientRole, Env, Instant, WallTime, event,
 };
-use hedgerow_net::{Caller, Message, Origin, Refusal, RefusalCode, Service};
+use hedgerow_net::{Caller, GroupClient, Message, Origin, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    AccessReply, AdminReply, AdminRequest, BucketRequest, BucketTransfer, PkiRequest, Principal,
-    Role, SnapshotRequest, TRANSFER_BYTES_MAX, decode, encode,
+    AccessReply, AdminReply, AdminRequest, BucketRequest, BucketTransfer, KmsReply, KmsRequest,
+    PkiRequest, Principal, RecoveryRequest, Role, SnapshotRequest, TRANSFER_BYTES_MAX, decode,
+    encode,
 };
 use tokio::sync::oneshot;
 
 use crate::admin::AdminService;
 use crate::admin::pki::SignerSlot;
 use crate::control::{ControlPlane, ControlSlot};
+use crate::recovery::mode::RecoveryMode;
+use crate::recovery::quorum;
 
 /// A start that takes longer than this is told in the log, and again when it waits for something
 /// else.
@@ -38,6 +41,9 @@ pub(crate) struct AdminState {
     name: String,
     state: Mutex<State>,
     pub(crate) signer: SignerSlot,
+    groups: GroupClient,
+    /// Set for good on a node that was started with `--recovery`.
+    pub(crate) recovery: Option<Arc<RecoveryMode>>,
 }
 
 struct State {
@@ -46,9 +52,9 @@ struct State {
 }
 
 impl AdminState {
-    pub(crate) fn new(env: Env, name: String, waits_for: &str) -> Self {
+    pub(crate) fn new(env: Env, name: String, groups: GroupClient) -> Self {
         let state = State {
-            waits_for: Some(waits_for.to_owned()),
+            waits_for: Some("opening the metadata".into()),
             admin: None,
         };
         Self {
@@ -56,7 +62,15 @@ impl AdminState {
             name,
             state: Mutex::new(state),
             signer: SignerSlot::default(),
+            groups,
+            recovery: None,
         }
+    }
+
+    /// From here on `mode` answers, and nothing else is served.
+    pub(crate) fn enter_recovery_mode(&mut self, mode: Arc<RecoveryMode>) {
+        self.wait_for("it is in recovery mode; `hedgerow recover --help` has the steps");
+        self.recovery = Some(mode);
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
@@ -108,15 +122,61 @@ impl AdminState {
         request: AdminRequest,
     ) -> BoxFuture<'a, AdminReply> {
         Box::pin(async move {
-            let admin = self.state().admin.clone();
-            match admin {
-                Some(admin) => AdminService::reply(&admin, principal, request).await,
-                None => {
-                    let reason = self.waits_for().unwrap_or_else(|| "starting".into());
-                    AdminReply::TryAgain(format!("node {} does not serve yet: {reason}", self.name))
-                }
+            if let Some(mode) = &self.recovery {
+                return self.reply_in_recovery_mode(mode, principal, request).await;
             }
+            let wants_advice = quorum::is_advised(&request);
+            let mut reply = match self.service() {
+                Some(admin) => AdminService::reply(&admin, principal, request).await,
+                None => AdminReply::TryAgain(self.why_closed()),
+            };
+            if let AdminReply::TryAgain(text) = &mut reply
+                && wants_advice
+                && let Some(advice) = Box::pin(quorum::advice(&self.groups)).await
+            {
+                *text = format!("{text}; {advice}");
+            }
+            reply
         })
+    }
+
+    fn why_closed(&self) -> String {
+        let reason = self.waits_for().unwrap_or_else(|| "starting".into());
+        format!("node {} does not serve yet: {reason}", self.name)
+    }
+
+    /// Without a root there is no audit log, and no token: the caller's certificate decides.
+    async fn reply_in_recovery_mode(
+        &self,
+        mode: &Arc<RecoveryMode>,
+        principal: &Principal,
+        request: AdminRequest,
+    ) -> AdminReply {
+        let answer = match unwrapped(request) {
+            Some(AdminRequest::Recovery(_) | AdminRequest::Kms(_))
+                if principal.role != Role::Admin =>
+            {
+                Err("a recovery needs a credential with the role admin".into())
+            }
+            Some(AdminRequest::Recovery(request)) => {
+                (mode.answer(*request).await).map(|reply| AdminReply::Recovery(reply.into()))
+            }
+            Some(AdminRequest::Kms(KmsRequest::OpenBackupKey { key, .. })) => {
+                let opened = super::kms::open_backup_key(&self.env, &key).await;
+                let reply = |opened| AdminReply::Kms(KmsReply::BackupKey(opened, key).into());
+                opened.map(reply).map_err(|error| error.to_string())
+            }
+            _ => return AdminReply::TryAgain(self.why_closed()),
+        };
+        answer.unwrap_or_else(AdminReply::Refused)
+    }
+}
+
+/// The request without its wrapper.
+fn unwrapped(request: AdminRequest) -> Option<AdminRequest> {
+    match request {
+        AdminRequest::WithErrorCodes { request } => decode(&request).ok(),
+        bare => Some(bare),
     }
 }
 
@@ -215,7 +275,7 @@ impl AdminEndpoint {
     }
 }
 
-/// Only a write may exceed the limit, by its data. A caller without a certificate has none to make,
+/// Only a write may exceed the limit, by its data, and a page of a dump. A caller without a certificate has none to make,
 /// so its request is not even decoded.
 fn is_too_large(origin: Option<&Origin>, request: &[u8]) -> bool {
     let excess = request.len().saturating_sub(REQUEST_BYTES_MAX);
@@ -226,13 +286,10 @@ fn is_too_large(origin: Option<&Origin>, request: &[u8]) -> bool {
     if excess == 0 || excess > TRANSFER_BYTES_MAX as usize || is_unauthenticated {
         return excess > 0;
     }
-    let unwrapped = match decode(request) {
-        Ok(AdminRequest::WithErrorCodes { request }) => decode(&request),
-        bare => bare,
-    };
-    match unwrapped {
-        Ok(AdminRequest::Snapshots(SnapshotRequest::Write { data, .. })) => data.len() < excess,
-        Ok(AdminRequest::Buckets(BucketRequest::Transfer(transfer))) => {
+    match decode(request).ok().and_then(unwrapped) {
+        Some(AdminRequest::Snapshots(SnapshotRequest::Write { data, .. })) => data.len() < excess,
+        Some(AdminRequest::Recovery(request)) => !matches!(*request, RecoveryRequest::Stage { .. }),
+        Some(AdminRequest::Buckets(BucketRequest::Transfer(transfer))) => {
             !matches!(*transfer, BucketTransfer::Restore { data, .. } if data.len() >= excess)
         }
         _ => true,

@@ -6,11 +6,13 @@
 mod access;
 mod alerts;
 mod backup;
+mod backup_schedules;
 mod buckets;
 mod conditions;
 mod control;
 mod copies;
 mod create;
+mod damage;
 mod disks;
 mod dispatch;
 pub(crate) mod drain;
@@ -27,6 +29,7 @@ pub(crate) mod pki;
 mod policy;
 mod pools;
 mod records;
+mod recovery;
 mod report;
 pub(crate) mod resize;
 mod savings;
@@ -87,6 +90,8 @@ pub(crate) struct AdminService {
     pub(crate) clearing: Clearing,
     /// Set on a node that has a certificate.
     pub(crate) signer: pki::SignerSlot,
+    /// Where the node keeps the report of a recovery.
+    pub(crate) metadata_directory: String,
     write_holders: snapshots::WriteHolders,
     recent_usage: snapshots::RecentUsage,
     savings: savings::SavingsCache,
@@ -133,6 +138,7 @@ impl AdminService {
             objects: None,
             clearing: Clearing::default(),
             signer: pki::SignerSlot::default(),
+            metadata_directory: String::new(),
             write_holders: snapshots::WriteHolders::default(),
             recent_usage: snapshots::RecentUsage::default(),
             savings: savings::SavingsCache::default(),

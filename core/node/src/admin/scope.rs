@@ -189,6 +189,9 @@ impl AdminService {
             | R::Scrub { .. }
             | R::Alerts(_)
             | R::Backup(_)
+            | R::BackupSchedules(_)
+            | R::Damage(_)
+            | R::Recovery(_)
             | R::Kms(_)
             | R::Pairs(_)
             | R::Pki(_)

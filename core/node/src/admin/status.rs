@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use futures_util::future::{join, join_all};
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
-    ClusterReport, ClusterView, DiskRecord, Extensions, FullStatus, HealthReport, NodeRecord,
-    NodeReply, NodeRequest, NodeState, ReplicationReport, RootAnswer, RootQuery, ShardReply,
-    ShardRequest, ShardView, StatusView,
+    BackupHealth, ClusterReport, ClusterView, DiskRecord, Extensions, FullStatus, HealthReport,
+    LEVEL_RECOVERY, NodeRecord, NodeReply, NodeRequest, NodeState, ReplicationReport, RootAnswer,
+    RootQuery, ShardReply, ShardRequest, ShardView, StatusView,
 };
 
 use crate::admin::copies::Copies;
@@ -128,6 +128,10 @@ impl AdminService {
             };
             health.set_conditions(&conditions.of_cluster(&disks));
             self.add_refused_schedules(&disks, &mut health).await?;
+            if health.cluster.feature_level >= LEVEL_RECOVERY {
+                let jobs = self.scheduled_backups().await?.jobs;
+                health.set_backups(&BackupHealth::of(&jobs, self.backup_time()));
+            }
             Ok(health)
         })
     }

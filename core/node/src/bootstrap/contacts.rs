@@ -16,7 +16,7 @@ use crate::error;
 use crate::stores::Stores;
 
 /// Where the superblock keeps the root's members as last seen.
-const CONTACTS_KEY: &[u8] = b"cluster.contacts";
+pub(crate) const CONTACTS_KEY: &[u8] = b"cluster.contacts";
 /// As often as the directory is refreshed. Replacing all members of the root takes longer.
 const PERIOD: Duration = Duration::from_secs(1);
 

@@ -108,7 +108,7 @@ pub(crate) async fn accept_claim(
     stores.enter(cluster, vec![root_value(root)]).await
 }
 
-fn root_value(root: Vec<GroupMember>) -> (Vec<u8>, Vec<u8>) {
+pub(crate) fn root_value(root: Vec<GroupMember>) -> (Vec<u8>, Vec<u8>) {
     let record = GroupRecord {
         group: ROOT_GROUP,
         members: root,

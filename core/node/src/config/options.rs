@@ -19,4 +19,6 @@ pub struct NodeOptions {
     pub nfs: Option<super::nfs::NfsConfig>,
     /// The pair that its proxy is a member of.
     pub pair: Option<super::pair::PairConfig>,
+    /// Recovery mode: it runs no replica and no role, and only takes part in a recovery.
+    pub recovery: bool,
 }

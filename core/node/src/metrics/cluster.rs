@@ -2,9 +2,9 @@
 //!
 //! Invariant: a label with a fixed set of values has a sample for each, so that rules see zeros.
 
-use hedgerow_admin::{ClusterStatus, Exposition, Health, Savings, Severity};
+use hedgerow_admin::{BackupSummary, ClusterStatus, Exposition, Health, Savings, Severity};
 use hedgerow_env::WallTime;
-use hedgerow_protocol::{ActivityKind, NodeState};
+use hedgerow_protocol::{ActivityKind, BackupJobState, NodeState};
 
 const HEALTHS: [(Health, &str); 3] = [
     (Health::Ok, "ok"),
@@ -31,6 +31,7 @@ pub(super) fn status(page: &mut Exposition, status: Option<&ClusterStatus>, now:
         health(page, status);
         totals(page, status);
         activities(page, status);
+        backups(page, &status.backups);
         alerts(page, status, now);
     }
 }
@@ -141,6 +142,31 @@ pub(super) fn savings(page: &mut Exposition, savings: &Savings) {
     gauge("hedgerow_cluster_stored_bytes", help, savings.stored_bytes);
     let (help, age) = ("The age of the figures on savings.", savings.age_seconds);
     gauge("hedgerow_cluster_savings_age_seconds", help, age);
+}
+
+fn backups(page: &mut Exposition, backups: &BackupSummary) {
+    let BackupSummary {
+        ok,
+        pending,
+        failed,
+        overdue,
+        ..
+    } = *backups;
+    for (state, count) in BackupJobState::ALL
+        .into_iter()
+        .zip([ok, pending, failed, overdue])
+    {
+        let help = "Disks with a backup schedule, and the metadata, by the state of their backups.";
+        page.gauge(
+            "hedgerow_cluster_scheduled_backups",
+            help,
+            &[("state", state.name())],
+            count,
+        );
+    }
+    let help = "The age of the oldest among their last good backups; 0 without any.";
+    let age = backups.oldest_age_seconds.unwrap_or(0);
+    page.gauge("hedgerow_cluster_backup_age_seconds", help, &[], age);
 }
 
 fn activities(page: &mut Exposition, status: &ClusterStatus) {

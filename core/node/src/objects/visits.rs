@@ -87,6 +87,9 @@ impl Visits {
             let Some(replica) = (self.root)().filter(|one| one.leadership().is_leader) else {
                 continue;
             };
+            if (self.groups.directory().view().state.settings.settings).is_held() {
+                continue;
+            }
             let mut due = read_due(
                 &*replica,
                 self.env.cluster_time().earliest,

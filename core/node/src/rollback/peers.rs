@@ -39,6 +39,8 @@ pub(crate) struct Peers {
     directory: Arc<Directory>,
     pending: Mutex<BTreeMap<StoreId, PeerKnowledge>>,
     wake: Notify,
+    /// The node may be about to enter the cluster that supersedes its own.
+    is_in_recovery_mode: bool,
 }
 
 impl Peers {
@@ -47,6 +49,7 @@ impl Peers {
         name: String,
         stores: Arc<Stores>,
         directory: Arc<Directory>,
+        is_in_recovery_mode: bool,
     ) -> Arc<Self> {
         let peers = Arc::new(Self {
             env: env.clone(),
@@ -55,6 +58,7 @@ impl Peers {
             directory,
             pending: Mutex::default(),
             wake: Notify::new(),
+            is_in_recovery_mode,
         });
         let keeping = Arc::clone(&peers);
         env.spawn("peer-knowledge", async move { keeping.keep().await });
@@ -93,6 +97,14 @@ impl PeerObserver for Peers {
     /// Its peers refuse it, so it cannot read its tombstone from them.
     fn removed(&self, _by: NodeId) {
         self.env.halt(removal::removed(&self.name));
+    }
+
+    fn superseded(&self, by: NodeId) {
+        if !self.is_in_recovery_mode {
+            let (env, system) = (self.env.clone(), self.stores.system().clone());
+            let halting = crate::recovery::record::halt_superseded(env, system, by);
+            self.env.spawn("superseded", halting);
+        }
     }
 
     fn knowledge(&self, store: StoreId) -> Option<StoreStamp> {

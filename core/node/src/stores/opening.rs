@@ -200,8 +200,10 @@ impl Opener {
             Some(None) => JournalPlace::InPool,
             Some(Some(directory)) => JournalPlace::Below(directory),
         };
-        let (store, recovery) = Store::open_with(&env, pool.directory(), config, &place).await?;
+        let (store, mut recovery) =
+            Store::open_with(&env, pool.directory(), config, &place).await?;
         if let Some(system) = system {
+            crate::recovery::record::follow(&store, &mut recovery, system).await?;
             follow_into_cluster(&store, system).await?;
         }
         Ok((store, recovery))

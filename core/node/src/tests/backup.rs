@@ -1,12 +1,13 @@
-//! Named backup targets, and the tasks of their jobs.
+//! Named backup targets, the tasks of their jobs, and the leases of scheduled ones.
 
-use hedgerow_admin::{ErrorCode, RoleName, TaskState};
+use hedgerow_admin::{AdminClient, BackupSchedule, ErrorCode, RoleName, TaskState};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BackupAction, BackupRequest, Principal, S3Access, S3Secret, TaskPhase,
+    AdminReply, AdminRequest, BackupAction, BackupJob, BackupOutcome, BackupRequest,
+    BackupScheduleReply, BackupSubject, Principal, S3Access, S3Secret, TaskPhase,
 };
 
 use super::access::{audited, log_in};
-use super::cluster::Cluster;
+use super::cluster::{A_WHILE, Cluster};
 
 #[tokio::test(start_paused = true)]
 async fn only_the_node_itself_gets_a_targets_secret_and_reports_on_its_jobs() {
@@ -47,4 +48,94 @@ async fn only_the_node_itself_gets_a_targets_secret_and_reports_on_its_jobs() {
     assert_eq!((seen.state, seen.progress.done), (TaskState::Running, 1));
     let entry = audited(&admin).await.pop().unwrap();
     assert_eq!(entry, "token:olga backup.verify far done");
+}
+
+/// The job that a node is given, if any.
+async fn lease(client: &AdminClient) -> Option<BackupJob> {
+    match client.lease_backup().await.unwrap() {
+        BackupScheduleReply::Leased { job, .. } => Some(*job),
+        _ => None,
+    }
+}
+
+async fn schedule_by_class(first: &AdminClient) {
+    let spec = serde_json::json!({ "name": "db", "size_bytes": 1 << 20, "class": "bronze" });
+    (first
+        .provision_disk(serde_json::from_value(spec).unwrap(), None)
+        .await)
+        .unwrap();
+    (first
+        .add_backup_target("far".into(), "/far".into(), None, None)
+        .await)
+        .unwrap();
+    let schedule = serde_json::json!({ "target": "far", "every_seconds": 600, "keep_last": 2 });
+    let schedule: BackupSchedule = serde_json::from_value(schedule).unwrap();
+    let set = async |subject| {
+        first
+            .set_backup_schedule(subject, Some(schedule.clone()))
+            .await
+    };
+    let refusal = set(BackupSubject::Metadata).await.unwrap_err();
+    assert!(refusal.message.contains("[kms]"), "{refusal}");
+    set(BackupSubject::Class("bronze".into())).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scheduled_backup_has_one_runner_and_passes_on_when_that_dies() {
+    let (cluster, [n1, n2, n3]) = Cluster::of_three().await;
+    let (first, second) = (n1.admin(), n2.admin());
+    schedule_by_class(&first).await;
+    let stranger = log_in(&n1, "ana", RoleName::Admin).await;
+    assert_eq!(
+        stranger.lease_backup().await.unwrap_err().code,
+        ErrorCode::Forbidden
+    );
+
+    let dying = lease(&n3.admin()).await.unwrap();
+    assert_eq!(lease(&first).await, None);
+    n3.process.kill();
+    cluster.network.unlisten("n3:1");
+    cluster.env.sleep(A_WHILE).await;
+    let job = lease(&second).await.unwrap();
+    let ended = |good: Option<&str>, error: Option<&str>| BackupOutcome::Ended {
+        good: good.map(|id| (id.into(), n1.node.env().wall())),
+        error: error.map(Into::into),
+    };
+    let late = first.report_backup(&dying, ended(Some("late"), None)).await;
+    assert_eq!(late.unwrap_err().code, ErrorCode::Changed);
+
+    let alerts = async || {
+        let ids = first
+            .alerts()
+            .await
+            .unwrap()
+            .into_iter()
+            .map(|alert| alert.id);
+        Vec::from_iter(ids.filter(|id| id.starts_with("backup")))
+    };
+    (second
+        .report_backup(&job, ended(None, Some("no room")))
+        .await)
+        .unwrap();
+    assert_eq!(
+        (alerts().await, lease(&first).await),
+        (vec!["backup_failed:db".into()], None)
+    );
+    cluster.env.sleep(2 * A_WHILE).await;
+    let job = lease(&first).await.unwrap();
+    (first.report_backup(&job, ended(Some("good"), None)).await).unwrap();
+    let shown = second
+        .scheduled_backups(Some("db"))
+        .await
+        .unwrap()
+        .remove(0);
+    assert_eq!(
+        (shown.last_good.as_deref(), alerts().await.len()),
+        (Some("good"), 0)
+    );
+
+    cluster.set_clock(1, 3_600_000);
+    cluster.set_clock(2, 3_600_000);
+    cluster.env.sleep(A_WHILE).await;
+    assert_eq!(alerts().await, ["backup_overdue:db"]);
 }

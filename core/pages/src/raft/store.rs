@@ -586,6 +586,31 @@ impl StateStore {
         self.commit_changes(&committing, Durability::Immediate)
     }
 
+    /// Lets `change` write rows outside any log. They are committed when they take `bytes_max`.
+    pub(super) fn edit<T>(
+        &self,
+        bytes_max: usize,
+        change: impl FnOnce(&mut dyn Update) -> Result<T, StateError>,
+    ) -> Result<T, StateError> {
+        let (value, bytes) = self.write(|now| {
+            now.is_committed = false;
+            now.rows.keep_changes_only();
+            let (rows, table) = (&mut now.rows, &now.table);
+            let value = change(&mut Applying { rows, table })?;
+            Ok((value, now.rows.memory_bytes()))
+        })?;
+        if bytes >= bytes_max {
+            self.commit_changes(&self.committing(), Durability::Immediate)?;
+        }
+        Ok(value)
+    }
+
+    /// Declares the rows to be the outcome of a log up to `applied`, durably.
+    pub(super) fn seal(&self, applied: Applied) -> Result<(), StateError> {
+        self.progress().applied = applied;
+        self.edit(0, |_| Ok(()))
+    }
+
     /// Lets `look` see the present, and the index that it reflects. Entries wait meanwhile.
     pub(crate) fn look<T>(&self, look: impl FnOnce(Result<&dyn View, StateError>, u64) -> T) -> T {
         match &*self.now.read().expect("no panic under this lock") {

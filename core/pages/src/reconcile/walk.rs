@@ -146,6 +146,15 @@ impl Walk {
         }
     }
 
+    /// Notes blocks of `disk` that are marked as lost.
+    pub(crate) fn note_lost(&mut self, disk: VirtualDiskId, blocks: u64) {
+        if blocks > 0 {
+            let sums = self.disks.entry(disk).or_default();
+            sums.disk = disk;
+            sums.add_lost_bytes(blocks * hedgerow_env::BLOCK_UNIT_BYTES);
+        }
+    }
+
     /// Notes that `disk` refers to pinned blobs. It may have no placed container.
     pub(crate) fn note_references(&mut self, disk: VirtualDiskId) {
         self.shared.entry(disk).or_default().has_references = true;

@@ -188,7 +188,8 @@ pub fn check_removal_of_data(
         if !unavailable.is_empty() {
             let disks = listed(unavailable);
             text.push_str(&format!(
-                ". If the data is lost for good, delete the disks that lack it first: {disks}"
+                ". If the data is lost for good, see `hedgerow disk damage` and add --accept-loss, or \
+                 delete the disks that lack it first: {disks}"
             ));
         }
         return Err(text);

@@ -326,7 +326,7 @@ pub(super) fn delete(
     index: u64,
     disk: VirtualDiskId,
 ) -> Result<RootOutcome, Stop> {
-    let Some(mut record) = tables::disk(state, disk)? else {
+    let Some(record) = tables::disk(state, disk)? else {
         return Err(RootRefusal::NoSuchDisk {
             disk: disk.to_string(),
         }
@@ -337,6 +337,16 @@ pub(super) fn delete(
     }
     options::check_unprotected(state, &record)?;
     buckets::check_unlocked(state, &record)?;
+    discard(state, index, record)
+}
+
+/// Deletes a disk that is ready, whatever protects it.
+pub(super) fn discard(
+    state: &mut dyn Update,
+    index: u64,
+    mut record: DiskRecord,
+) -> Result<RootOutcome, Stop> {
+    let disk = record.disk;
     state.delete(&keys::name(&record.name))?;
     quota::remove_disk(state, &record)?;
     buckets::remove(state, &record)?;

@@ -59,12 +59,15 @@ use crate::StateError;
 use crate::fields::{Put, Take};
 
 pub(super) const NODE: u8 = 2;
+pub(super) const REPLICA: u8 = 5;
 pub(super) const DISK: u8 = 6;
 pub(super) const NAME: u8 = 7;
 pub(super) const LEASE: u8 = 10;
 pub(super) const PENDING_FLOOR: u8 = 13;
 pub(super) const PENDING_DROP: u8 = 14;
 pub(super) const FEATURE: u8 = 16;
+pub(super) const OFFERED: u8 = 17;
+pub(super) const SPLIT: u8 = 20;
 const NEWEST_ATTACH: u8 = 21;
 pub(super) const OPTIONS: u8 = 22;
 pub(super) const CLIENTS: u8 = 23;
@@ -108,7 +111,7 @@ pub(super) fn table() -> Vec<u8> {
 }
 
 pub(super) fn replica(group: GroupId) -> Vec<u8> {
-    Put::new(5).u32(group.0).done()
+    Put::new(REPLICA).u32(group.0).done()
 }
 
 pub(super) fn disk(disk: VirtualDiskId) -> Vec<u8> {
@@ -132,11 +135,11 @@ pub(super) fn start(node: NodeId, store: StoreId) -> Vec<u8> {
 }
 
 pub(super) fn split() -> Vec<u8> {
-    kind(20)
+    kind(SPLIT)
 }
 
 pub(super) fn split_copying() -> Vec<u8> {
-    Put::new(20).u8(1).done()
+    Put::new(SPLIT).u8(1).done()
 }
 
 pub(super) fn newest_attach(disk: VirtualDiskId, session: ProxySession) -> Vec<u8> {
@@ -250,7 +253,7 @@ pub(super) fn feature() -> Vec<u8> {
 }
 
 pub(super) fn offered(group: GroupId, store: StoreId) -> Vec<u8> {
-    Put::new(17).u32(group.0).u64(store.0).done()
+    Put::new(OFFERED).u32(group.0).u64(store.0).done()
 }
 
 pub(super) fn options(disk: VirtualDiskId) -> Vec<u8> {

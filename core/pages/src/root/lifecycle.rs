@@ -163,16 +163,20 @@ pub(super) fn report_drains(
     Ok(RootOutcome::Done)
 }
 
+fn view_of(state: &dyn View) -> Result<ClusterView, StateError> {
+    Ok(ClusterView {
+        topology: Arc::new(query::topology(state)?),
+        state: Arc::new(status::read(state)?),
+    })
+}
+
 /// The present view and the record of `node`, if the view is still the one that was checked.
 fn checked_view(
     state: &dyn View,
     node: NodeId,
     seen: ViewIndex,
 ) -> Result<(ClusterView, NodeRecord), Stop> {
-    let view = ClusterView {
-        topology: Arc::new(query::topology(state)?),
-        state: Arc::new(status::read(state)?),
-    };
+    let view = view_of(state)?;
     if ViewIndex::of(&view) != seen {
         let index = view.topology.index;
         return Err(RootRefusal::NodesChanged { index }.into());
@@ -232,6 +236,13 @@ pub(super) fn remove(
     let (table, split) = (tables::table(state)?, tables::split(state)?);
     let groups = absence::groups(&table, split.as_ref());
     absence::check_removal(&view, &groups, &record).map_err(invalid)?;
+    bury(state, index, record)?;
+    Ok(RootOutcome::Done)
+}
+
+/// Replaces the record of a node by its tombstone.
+pub(super) fn bury(state: &mut dyn Update, index: u64, record: NodeRecord) -> Result<(), Stop> {
+    let (view, node) = (view_of(state)?, record.node);
     let tombstone = RemovedNode {
         node,
         stores: absence::stores_of(&view, &record).into_iter().collect(),
@@ -247,6 +258,5 @@ pub(super) fn remove(
     super::paths::remove_node(state, node)?;
     state.put(&keys::removed(node), &encode(&tombstone))?;
     tables::write_number(state, &keys::topology_index(), index)?;
-    status::touch(state, index)?;
-    Ok(RootOutcome::Done)
+    Ok(status::touch(state, index)?)
 }

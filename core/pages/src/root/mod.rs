@@ -26,6 +26,7 @@ mod paths;
 mod policy;
 pub mod query;
 mod records;
+pub(crate) mod recovery;
 mod settings;
 mod shares;
 mod sites;

@@ -309,6 +309,15 @@ pub(super) fn revert_to(
     Ok(start_from(state, record, snapshot)?)
 }
 
+/// Makes the file handles of a disk that is a share stale.
+pub(super) fn raise_epoch(state: &mut dyn Update, record: &DiskRecord) -> Result<(), StateError> {
+    let Some((_, mut shape)) = read(state, record)? else {
+        return Ok(());
+    };
+    shape.raise_epoch();
+    write_shape(state, record, &shape)
+}
+
 /// Whether the cluster has a share.
 ///
 /// # Errors

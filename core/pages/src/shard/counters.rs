@@ -13,6 +13,7 @@ use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, Knob, LayerId, Virtual
 use hedgerow_protocol::{LEVEL_COUNTERS, ShardOutcome, ShardReply};
 
 use super::apply::{Apply, Stop};
+use super::history::row::HistoryRow;
 use super::history::{expiry, lifetimes};
 use super::map::{Entry, LayerAt};
 use super::moving::Own;
@@ -50,6 +51,8 @@ pub(super) enum Counter {
     Restored(LayerId, u32),
     /// Blocks in a layer that belong to this disk, and were written and overwritten by these writers.
     Lifetime(LayerId, VirtualDiskId, WriterId, WriterId),
+    /// Blocks of entries and history rows that this disk wrote, and that are marked as lost.
+    Lost(VirtualDiskId),
 }
 
 impl Counter {
@@ -57,6 +60,7 @@ impl Counter {
         let put = Put::new(keys::COUNTER).u64(family.0).u32(index.0);
         match self {
             Self::Rows => put.u8(0),
+            Self::Lost(disk) => put.u8(8).u64(disk.0),
             Self::Used(disk) => put.u8(1).u64(disk.0),
             Self::Repeated(disk) => put.u8(2).u64(disk.0),
             Self::Lent(disk) => put.u8(3).u64(disk.0),
@@ -165,11 +169,21 @@ pub(super) fn add_row(
     }
     let weight = 1 + (key.len() + value.len()) / ROW_BYTES;
     add(Counter::Rows, u32::try_from(weight).unwrap_or(u32::MAX));
-    if table == keys::MAP {
-        let at = keys::map_layer_of_key(key)?;
-        let entry = Entry::decode(at, key, value)?;
-        let is_short = entry.span().is_some() && entry.blocks < UNIT_BLOCKS;
-        add(Counter::ShortEntries(at.layer), is_short.into());
+    let entry = match table {
+        keys::MAP => {
+            let at = keys::map_layer_of_key(key)?;
+            let entry = Entry::decode(at, key, value)?;
+            let is_short = entry.span().is_some() && entry.blocks < UNIT_BLOCKS;
+            add(Counter::ShortEntries(at.layer), is_short.into());
+            entry
+        }
+        keys::HISTORY => HistoryRow::decode(key, value)?.1.entry,
+        _ => return Ok(()),
+    };
+    if let hedgerow_protocol::MapTarget::Data { blob, .. } = entry.target
+        && entry.target.is_lost()
+    {
+        add(Counter::Lost(blob.container.disk), entry.blocks);
     }
     Ok(())
 }

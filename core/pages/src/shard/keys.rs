@@ -57,7 +57,7 @@ macro_rules! tables {
 
 tables! {
     pub(super) CONTAINER = 1 => InKey;
-    FLOOR = 2 => Everywhere;
+    pub(super) FLOOR = 2 => Everywhere;
     pub(super) MAP = 3 => InKey;
     pub(super) BLOB = 4 => InKey;
     MARKS = 5 => InKey;
@@ -65,8 +65,8 @@ tables! {
     HOLE = 7 => InKey;
     FEED = 8 => InFeed;
     COLLECTED = 9 => InCollected;
-    STORE = 10 => Everywhere;
-    RETIRING = 11 => InKey;
+    pub(super) STORE = 10 => Everywhere;
+    pub(super) RETIRING = 11 => InKey;
     pub(super) SWEEP = 12 => BehindStore;
     FEATURE = 13 => Everywhere;
     SHARD = 14 => Nowhere;

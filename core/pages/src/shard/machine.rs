@@ -131,6 +131,7 @@ fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutco
         ShardCommand::Finalise { feature_level } => finalise(apply, *feature_level),
         ShardCommand::ForgetStore { store } => forget::forget_store(apply, *store),
         ShardCommand::Count => counters::count(apply),
+        ShardCommand::MarkLost(command) => super::loss::mark_lost(apply, command),
         ShardCommand::Split { .. }
         | ShardCommand::Track { .. }
         | ShardCommand::Begin { .. }

@@ -54,18 +54,20 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// What counts its blocks; nothing for a hole.
+    /// What counts its blocks; nothing for a hole or a lost range.
     pub(super) fn owner(&self) -> Option<Owner> {
         match (self.target, self.pinned_by) {
+            (target, _) if target.is_lost() => None,
             (MapTarget::Hole, _) => None,
             (MapTarget::Data { blob, .. }, None) => Some(Owner::Blob(blob)),
             (MapTarget::Data { blob, .. }, Some(by)) => Some(Owner::Pin(Pin { blob, by })),
         }
     }
 
-    /// The blocks of its unit that it refers to; none for a hole.
+    /// The blocks of its unit that it refers to; none for a hole or a lost range.
     pub(super) fn span(&self) -> Option<Span> {
         match self.target {
+            target if target.is_lost() => None,
             MapTarget::Hole => None,
             MapTarget::Data {
                 unit,

@@ -7,7 +7,8 @@
 //! reconciler, and `forget` clears what a removed store leaves behind. `garbage` finds what
 //! is to be compacted, `history` keeps what snapshots see, `partition` holds a disk's rows, and `dedup`
 //! what disks share. `counting` keeps the rows of blobs, with the counts of their `grains`,
-//! and `counters` the sums over all rows.
+//! and `counters` the sums over all rows. `damage` finds data without a copy, `loss` marks it, and
+//! `recovery` repairs a state that has survived a lost majority.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, nodes' liveness, Raft or the network.
@@ -21,6 +22,7 @@ mod condition;
 pub(crate) mod copies;
 pub(crate) mod counters;
 mod counting;
+pub(crate) mod damage;
 pub mod dedup;
 mod drop;
 pub(crate) mod feeds;
@@ -32,6 +34,7 @@ mod grains;
 pub mod history;
 pub mod inspect;
 mod keys;
+pub(crate) mod loss;
 mod machine;
 mod map;
 mod marks;
@@ -40,6 +43,7 @@ pub mod moving;
 pub mod partition;
 mod place;
 pub mod query;
+pub(crate) mod recovery;
 mod relocate;
 mod rows;
 pub mod split;

@@ -106,6 +106,7 @@ pub(super) fn view_of(
     let row = tables::container(view, container)?;
     let names: BTreeSet<BlobName> = extents
         .iter()
+        .filter(|extent| !extent.target.is_lost())
         .filter_map(|extent| match extent.target {
             MapTarget::Data { blob, .. } => Some(blob),
             MapTarget::Hole => None,

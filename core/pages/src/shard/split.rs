@@ -153,6 +153,7 @@ fn container_of(command: &ShardCommand) -> Option<ContainerId> {
         | ShardCommand::Retired { container, .. } => Some(*container),
         ShardCommand::Commit(commit) => Some(commit.container),
         ShardCommand::CommitIf(command) => Some(command.commit.container),
+        ShardCommand::MarkLost(command) => Some(command.container),
         ShardCommand::History(command) => command.container(),
         ShardCommand::Rows(command) => Some(command.container()),
         ShardCommand::Staging(command) => Some(command.container()),

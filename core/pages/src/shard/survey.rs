@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hedgerow_env::{ContainerId, GroupId, Knob, PlacementEpoch};
 use hedgerow_protocol::{LEVEL_HEALING, Layout, ShardCommand};
 
+use super::counters::Counter;
 use super::rows::{BlobRow, ContainerRow, FeedRow, PlacementRow};
 use super::split::Stage;
 use super::tables::{self, standing_fence};
@@ -56,6 +57,9 @@ pub(crate) fn step(
         let row = ContainerRow::decode(&value)?;
         if row.sharing.referenced_blocks > 0 && (is_own || counts_moved) {
             walk.note_references(id.disk);
+        }
+        if is_own || counts_moved {
+            walk.note_lost(id.disk, Counter::Lost(id.disk).read(view, id)?);
         }
         let Some(placement) = row.placement.as_ref().filter(|_| is_own || counts_moved) else {
             continue;

@@ -12,8 +12,8 @@ use std::sync::{Arc, MutexGuard};
 use bytes::Bytes;
 use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, ContainerIndex, Phase, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, FlattenStep, HistoryAnswer, HistoryQuery, HolderReply, InheritedHole, LayerView,
-    Lineage, MapTarget, ShardReply, ShardRequest,
+    DiskRecord, FlattenStep, HistoryAnswer, HistoryQuery, HolderReply, INHERITED_LOSS,
+    InheritedHole, LayerView, Lineage, MapTarget, ShardReply, ShardRequest,
 };
 use tokio::sync::oneshot;
 
@@ -101,7 +101,12 @@ impl Attachment {
         let Some(ShardReply::History(HistoryAnswer::Inherited { view, next })) = reply else {
             return Ok(None);
         };
-        let listed = self.extents_to_move(container, &view)?;
+        let mut listed = self.extents_to_move(container, &view)?;
+        // A lost range has nothing to read either. Its flag makes the shard write it as lost.
+        for extent in listed.iter_mut().filter(|extent| extent.target.is_lost()) {
+            extent.target = MapTarget::Hole;
+            (extent.version.iter_mut()).for_each(|it| it.sequence.0 |= INHERITED_LOSS);
+        }
         let _phase = self.env.phase(Phase::Relocation);
         let Some((read, units)) = self.fetch_intact(container, &listed).await else {
             return Ok(None);

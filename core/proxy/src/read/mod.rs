@@ -50,15 +50,28 @@ pub(crate) enum Holes {
 }
 
 impl Holes {
+    /// Fails at a lost range too, whatever is made of holes.
     fn check(self, container: &Container, extents: &[KnownExtent]) -> Result<(), IoError> {
-        let fails = |extent: &&KnownExtent| self == Self::Fail && extent.target == MapTarget::Hole;
-        extents.iter().find(fails).map_or(Ok(()), |hole| {
-            let (block, id) = (hole.first_block, container.id);
-            Err(IoError::Damaged(format!(
-                "block {block} of {id}: it is a hole"
-            )))
-        })
+        let is_hole =
+            |extent: &&KnownExtent| self == Self::Fail && extent.target == MapTarget::Hole;
+        let hole = extents.iter().find(is_hole).map(|hole| {
+            format!(
+                "block {} of {}: it is a hole",
+                hole.first_block, container.id
+            )
+        });
+        let cause = hole.or_else(|| first_lost(container, extents));
+        cause.map_or(Ok(()), |cause| Err(IoError::Damaged(cause)))
     }
+}
+
+/// Names the first of `extents` that is marked as lost.
+fn first_lost(container: &Container, extents: &[KnownExtent]) -> Option<String> {
+    let lost = extents.iter().find(|extent| extent.target.is_lost())?;
+    Some(format!(
+        "block {} of {}: it is lost",
+        lost.first_block, container.id
+    ))
 }
 
 impl Attachment {

@@ -313,6 +313,11 @@ impl SnapshotReader {
                     container.learn(*id, placement.clone());
                 }
                 let (mut extents, fresh) = (known_extents(&view), Freshness::Fresh);
+                if let Some(lost) = super::first_lost(container, &extents) {
+                    let advice = "`hedgerow disk damage` lists the lost ranges, and --skip-lost \
+                                  reads them as zeros";
+                    return Err(SnapshotReadError::Damaged(format!("{lost}; {advice}")));
+                }
                 if !source.disk.policy.deduplication
                     || locate((env, groups), container, &mut extents, fresh).await
                 {

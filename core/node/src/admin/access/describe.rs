@@ -5,9 +5,10 @@
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{
-    AccessRequest, AdminRequest, BackupAction, BackupRequest, BucketRef, BucketRequest,
-    BucketTransfer, DiskEdit, Edit, KmsRequest, NewClone, PkiRequest, PlacementRule, Policy,
-    PolicyChange, PoolChange, Residence, ScrubAction, Settings, SnapshotRef, SnapshotRequest,
+    AccessRequest, AdminRequest, BackupAction, BackupRequest, BackupScheduleRequest, BackupSubject,
+    BucketRef, BucketRequest, BucketTransfer, DamageCursor, DamageRequest, DiskEdit, Edit,
+    KmsRequest, NewClone, PkiRequest, PlacementRule, Policy, PolicyChange, PoolChange,
+    RecoveryRequest, Residence, ScrubAction, Settings, SnapshotRef, SnapshotRequest,
     TenancyRequest, TierSettings, TokenGrant, access_key_id,
 };
 
@@ -209,6 +210,9 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::Backup(request) => return describe_backup(request),
         R::Buckets(request) => return describe_buckets(request),
         R::Kms(request) => return describe_kms(request),
+        R::BackupSchedules(request) => return describe_backup_schedules(request),
+        R::Damage(request) => return describe_damage(request),
+        R::Recovery(request) => return describe_recovery(request),
         R::Alerts(request) =>
             return request.describe().map(|(action, url)| Description::named(action, url)),
         R::ListDisks | R::ShowDisk { .. } | R::ReportDisk { .. } | R::ReportDisks
@@ -218,6 +222,50 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         | R::Scrub { action: ScrubAction::Follow { .. } | ScrubAction::Latest, .. }
         | R::ListShards | R::ShowSplit | R::Metrics(_) | R::WithErrorCodes { .. } => return None,
     })
+}
+
+fn describe_backup_schedules(request: &BackupScheduleRequest) -> Option<Description> {
+    let BackupScheduleRequest::Set(subject, schedule) = request else {
+        return None;
+    };
+    let named = |action| match subject {
+        BackupSubject::Disk(name) => Description::new(action, Target::DiskNamed(name.clone())),
+        other => Description::named(action, other.to_string()),
+    };
+    Some(match schedule {
+        None => named("backup-schedule.remove"),
+        Some(schedule) => named("backup-schedule.set")
+            .with("target", &schedule.target)
+            .with("every_ms", schedule.every_ms)
+            .given("keep_last", schedule.keep_last)
+            .given("keep_within_ms", schedule.keep_within_ms)
+            .flag("encrypt", schedule.encrypt)
+            .flag("skip_lost", schedule.skip_lost),
+    })
+}
+
+/// Of the requests of one walk, only the first is described.
+fn describe_damage(request: &DamageRequest) -> Option<Description> {
+    match request {
+        DamageRequest::Accept { nodes, cursor } if *cursor == DamageCursor::default() => {
+            Some(Description::named("cluster.accept-loss", "").with("nodes", nodes.join(",")))
+        }
+        DamageRequest::Accept { .. }
+        | DamageRequest::Ranges { .. }
+        | DamageRequest::Rows { .. } => None,
+    }
+}
+
+fn describe_recovery(request: &RecoveryRequest) -> Option<Description> {
+    use RecoveryRequest as R;
+    match request {
+        R::Finish => Some(Description::named("recovery.finish", "")),
+        R::Dump { cursor, node: None } => Some(Description::named(
+            "metadata.dump",
+            cursor.group.0.to_string(),
+        )),
+        R::Dump { .. } | R::Run(_) | R::Stage { .. } | R::Report => None,
+    }
 }
 
 fn describe_pairs(request: &hedgerow_protocol::PairRequest) -> Option<Description> {

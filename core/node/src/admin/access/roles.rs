@@ -4,9 +4,10 @@
 //! Does not: look at the target. A tenant that passes here is still confined to what it owns.
 
 use hedgerow_protocol::{
-    AccessRequest, AdminRequest, AlertsRequest, BackupRequest, BucketRequest, KmsRequest,
-    MetricsRequest, PkiRequest, PoolChange, Principal, RefusalKind, Role, ScrubAction,
-    SnapshotRequest, TenancyRequest,
+    AccessRequest, AdminRequest, AlertsRequest, BackupRequest, BackupScheduleRequest,
+    BackupSubject, BucketRequest, DamageRequest, KmsRequest, MetricsRequest, PkiRequest,
+    PoolChange, Principal, RecoveryRequest, RefusalKind, Role, ScrubAction, SnapshotRequest,
+    TenancyRequest,
 };
 
 use crate::admin::AdminError;
@@ -114,6 +115,9 @@ fn allowed(request: &AdminRequest) -> Allowed {
             Allowed::Everyone
         }
         R::Backup(request) => allowed_backup(request),
+        R::BackupSchedules(request) => allowed_backup_schedules(request),
+        R::Damage(request) => allowed_damage(request),
+        R::Recovery(request) => allowed_recovery(request),
         R::Buckets(request) => allowed_buckets(request),
         R::Kms(KmsRequest::Status | KmsRequest::Rotate { .. } | KmsRequest::Rewrap { .. }) => {
             Allowed::Admins
@@ -188,6 +192,32 @@ fn allowed_backup(request: &BackupRequest) -> Allowed {
         R::AddTarget(_) | R::RemoveTarget { .. } | R::OpenTarget { .. } | R::Report { .. } => {
             Allowed::Admins
         }
+    }
+}
+
+fn allowed_backup_schedules(request: &BackupScheduleRequest) -> Allowed {
+    use BackupScheduleRequest as R;
+    match request {
+        R::List(_) => Allowed::Viewers,
+        R::Set(BackupSubject::Disk(_), _) => Allowed::Operators,
+        R::Set(..) | R::Lease | R::Report { .. } => Allowed::Admins,
+    }
+}
+
+fn allowed_damage(request: &DamageRequest) -> Allowed {
+    match request {
+        DamageRequest::Ranges { .. } => Allowed::Viewers,
+        // The names of files and objects are data.
+        DamageRequest::Rows { .. } => Allowed::Operators,
+        DamageRequest::Accept { .. } => Allowed::Admins,
+    }
+}
+
+fn allowed_recovery(request: &RecoveryRequest) -> Allowed {
+    use RecoveryRequest as R;
+    match request {
+        R::Report => Allowed::Viewers,
+        R::Run(_) | R::Stage { .. } | R::Finish | R::Dump { .. } => Allowed::Admins,
     }
 }
 

@@ -95,7 +95,7 @@ impl AdminService {
     }
 
     /// Reads rows as they are stored, without an attachment.
-    pub(super) async fn ask_partition(
+    pub(in crate::admin) async fn ask_partition(
         &self,
         source: &ReadSource,
         partition: u32,
@@ -125,7 +125,7 @@ impl AdminService {
     }
 
     /// A restored disk has other keys, so a backup gets the values of rows unsealed.
-    pub(super) async fn opened(
+    pub(in crate::admin) async fn opened(
         &self,
         (disk, is_share): (&DiskRecord, bool),
         mut page: RowPage,

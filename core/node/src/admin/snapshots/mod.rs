@@ -172,6 +172,16 @@ impl AdminService {
         source.await?.ok_or_else(|| no_such_disk(name))
     }
 
+    /// What `DISK` or `DISK@SNAPSHOT` names.
+    pub(super) async fn source_called(&self, label: &str) -> Result<ReadSource, AdminError> {
+        let Some((disk, snapshot)) = label.split_once('@') else {
+            return self.disk_source(None, label).await;
+        };
+        let (disk, snapshot) = (disk.to_owned(), Some(snapshot.to_owned()));
+        let source = self.source(None, SnapshotQuery::Named { disk, snapshot });
+        source.await?.ok_or_else(|| no_such_snapshot(label))
+    }
+
     async fn snapshot_named(
         &self,
         owner: Option<TenantId>,

@@ -55,7 +55,10 @@ impl AdminService {
         Ok(classes)
     }
 
-    pub(super) async fn class_named(&self, name: &str) -> Result<ClassRecord, AdminError> {
+    pub(in crate::admin) async fn class_named(
+        &self,
+        name: &str,
+    ) -> Result<ClassRecord, AdminError> {
         if let Some(class) = ClassRecord::built_in_named(name) {
             return self.within_level(class).await;
         }

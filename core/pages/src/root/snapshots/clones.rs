@@ -133,7 +133,7 @@ pub(super) fn parent_of(view: &dyn View, id: SnapshotId) -> Result<Option<Snapsh
 }
 
 /// The views of a snapshot of `record`, or of the disk as it is now; its own layer first.
-pub(super) fn chain(
+pub(in crate::root) fn chain(
     view: &dyn View,
     record: &DiskRecord,
     watermark: Option<WriterId>,

@@ -31,6 +31,7 @@ use hedgerow_protocol::{
 pub(super) use self::keys::{PENDING_PRUNE, PENDING_REVERT};
 pub use self::query::flattens;
 pub(super) use self::query::{add_ancestries, answer, flag_retained, retained};
+pub(super) use self::reclaim::prune_all;
 use super::tables::{self, Stop, refusal};
 use super::tenancy::check_owner;
 use crate::{StateError, Update, View};
@@ -96,6 +97,32 @@ pub(super) fn apply(
 /// The snapshots of a disk that are not deleted.
 pub(super) fn count(view: &dyn View, disk: VirtualDiskId) -> Result<u64, StateError> {
     Ok(rows::Summary::read(view, disk)?.ancestry.snapshots)
+}
+
+/// The different chains of ancestors that the snapshots of a disk read. Those from before it was
+/// flattened still have theirs.
+pub(super) fn inherited_chains(
+    view: &dyn View,
+    record: &DiskRecord,
+) -> Result<Vec<Vec<hedgerow_protocol::LayerView>>, StateError> {
+    let mut chains = Vec::new();
+    for (key, _) in tables::rows(view, &keys::of_disk(keys::SNAPSHOT, record.disk))? {
+        let watermark = Some(keys::snapshot_in(&key)?.watermark);
+        let ancestors = clones::chain(view, record, watermark)?.split_off(1);
+        if !ancestors.is_empty() && !chains.contains(&ancestors) {
+            chains.push(ancestors);
+        }
+    }
+    Ok(chains)
+}
+
+/// The retention of a disk, and whether it is being reverted.
+pub(super) fn retention_of(
+    view: &dyn View,
+    disk: VirtualDiskId,
+) -> Result<(hedgerow_protocol::Retention, bool), StateError> {
+    let summary = rows::Summary::read(view, disk)?;
+    Ok((summary.retention, summary.ancestry.is_reverting))
 }
 
 fn snapshots_outcome(records: Vec<SnapshotRecord>) -> RootOutcome {

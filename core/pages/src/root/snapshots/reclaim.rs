@@ -38,6 +38,32 @@ pub(super) fn release(
     summary.write(state, disk)
 }
 
+/// Has every gap between the snapshots of a disk pruned, under a revision above `seen`. After a
+/// recovery a shard may have missed a prune, or keep history for a snapshot that the root has missed.
+pub(in crate::root) fn prune_all(
+    state: &mut dyn Update,
+    index: u64,
+    record: &DiskRecord,
+    seen: Option<u64>,
+) -> Result<(), Stop> {
+    let disk = record.disk;
+    let mut summary = Summary::read(state, disk)?;
+    if seen.is_none() && summary.retention.revision == 0 {
+        return Ok(());
+    }
+    summary.retention.revision = summary.retention.revision.max(seen.unwrap_or(0));
+    summary.revise(state, disk)?;
+    summary.write(state, record)?;
+    for (key, _) in tables::rows(state, &keys::of_disk(keys::SNAPSHOT, disk))? {
+        let id = keys::snapshot_in(&key)?;
+        rows::set(state, &keys::of_snapshot(keys::RELEASED, id), true)?;
+    }
+    let watermark = NO_WRITER;
+    let last_gap = keys::of_snapshot(keys::RELEASED, SnapshotId { disk, watermark });
+    rows::set(state, &last_gap, true)?;
+    advance(state, index, disk)
+}
+
 /// Removes the rows that [`delete::hide`] leaves.
 fn erase(state: &mut dyn Update, snapshot: &SnapshotRecord) -> Result<(), StateError> {
     quota::remove(state, snapshot)?;

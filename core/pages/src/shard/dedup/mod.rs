@@ -7,7 +7,7 @@
 
 pub(super) mod audit;
 pub(super) mod index;
-mod pins;
+pub(super) mod pins;
 mod query;
 pub(super) mod references;
 pub(super) mod rows;

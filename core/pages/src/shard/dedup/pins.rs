@@ -18,7 +18,7 @@ use crate::shard::grains::{GrainCounts, decode_set, encode_set};
 use crate::shard::{drop, keys, tables};
 
 /// PIN, of whole blobs or of these `grains` of each.
-pub(super) fn pin(
+pub(in crate::shard) fn pin(
     apply: &mut Apply<'_>,
     wanted: &PinBlobs,
     grains: Option<&[GrainSet]>,

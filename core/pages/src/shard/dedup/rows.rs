@@ -26,7 +26,7 @@ pub(super) fn key_of_name(kind: u8, name: BlobName) -> Vec<u8> {
 }
 
 /// The key of a pin in a table that moves with its blob.
-pub(super) fn key_at_blob(kind: u8, pin: Pin) -> Vec<u8> {
+pub(in crate::shard) fn key_at_blob(kind: u8, pin: Pin) -> Vec<u8> {
     put_name(put_name(Put::new(kind), pin.blob), pin.by).done()
 }
 

@@ -34,7 +34,7 @@ pub struct Kept {
     pub writer: WriterId,
     /// Who overwrote them.
     pub overwriter: WriterId,
-    /// The blob that has them; `None` for a hole.
+    /// The blob that has them; `None` for a hole or a lost range.
     pub blob: Option<BlobName>,
     /// For a reference: the write whose pin keeps the blob, which may be in another shard.
     pub pinned_by: Option<BlobName>,
@@ -51,7 +51,7 @@ impl Kept {
             writer: entry.version.writer,
             overwriter,
             blob: match entry.target {
-                MapTarget::Data { blob, .. } => Some(blob),
+                MapTarget::Data { blob, .. } => Some(blob).filter(|_| !entry.target.is_lost()),
                 MapTarget::Hole => None,
             },
             pinned_by: entry.pinned_by,

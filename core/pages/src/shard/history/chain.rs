@@ -81,7 +81,7 @@ pub(in crate::shard) fn check(
 }
 
 /// Refuses a chain that is empty or too long; returns its first view.
-pub(super) fn check_length(chain: &[LayerView]) -> Result<LayerView, ShardRefusal> {
+pub(in crate::shard) fn check_length(chain: &[LayerView]) -> Result<LayerView, ShardRefusal> {
     match chain.first() {
         Some(own) if chain.len() <= CHAIN_LAYERS_MAX => Ok(*own),
         _ => Err(malformed(format!(

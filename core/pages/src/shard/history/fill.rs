@@ -7,8 +7,8 @@
 
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Knob};
 use hedgerow_protocol::{
-    BLOB_BYTES_MAX, Fill, HistoryAnswer, INHERITED_ROWS_FOLLOW, LEVEL_SERVICES, LayerView,
-    MOVES_MAX, MapTarget, ShardOutcome, ShardRefusal,
+    BLOB_BYTES_MAX, Fill, HistoryAnswer, INHERITED_LOSS, INHERITED_ROWS_FOLLOW, LEVEL_SERVICES,
+    LayerView, MOVES_MAX, MapTarget, ShardOutcome, ShardRefusal,
 };
 
 use super::chain::{self, Seen};
@@ -112,11 +112,16 @@ pub(super) fn fill(apply: &mut Apply<'_>, fill: &Fill) -> Result<ShardOutcome, S
         retention::record(apply, container.disk, fill.retention)?;
         let taken = copy_data(apply, fill, name)?;
         for hole in &fill.holes {
+            let mut version = hole.version;
+            version.sequence.0 &= !INHERITED_LOSS;
             let entry = Entry {
                 first_block: hole.first_block,
                 blocks: hole.blocks,
-                target: MapTarget::Hole,
-                version: hole.version,
+                target: match version == hole.version {
+                    true => MapTarget::Hole,
+                    false => MapTarget::lost(container),
+                },
+                version,
                 pinned_by: None,
             };
             fill_gaps(apply, fill, &entry)?;

@@ -37,7 +37,7 @@ pub(in crate::shard) fn version_of(
         }
         _ => return Ok(None),
     };
-    Ok((row.entry.target != MapTarget::Hole).then_some((at, row)))
+    Ok(row.entry.owner().map(|_| (at, row)))
 }
 
 /// A revert gives its entries its first sequence, and the blob of another write.

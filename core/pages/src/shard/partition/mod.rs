@@ -12,6 +12,8 @@ mod query;
 mod row;
 mod transact;
 
+pub(super) use self::row::plant;
+
 use hedgerow_env::ContainerId;
 use hedgerow_protocol::{LayerView, PARTITIONS_MAX, RowCommand, ShardOutcome, ShardRefusal};
 

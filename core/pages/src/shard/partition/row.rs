@@ -205,6 +205,22 @@ pub(super) fn live(view: &dyn View, at: LayerAt, key: &[u8]) -> Result<Option<Ro
     view.get(&live_key(at, key))?.map(Row::decode).transpose()
 }
 
+/// Sets a row that no writer changes to what `change` makes of its value. Every snapshot sees it.
+pub(in crate::shard) fn plant(
+    apply: &mut Apply<'_>,
+    (at, key): (LayerAt, &[u8]),
+    shadows: bool,
+    change: impl FnOnce(Option<&[u8]>) -> Vec<u8>,
+) -> Result<(), StateError> {
+    let former = live(apply.view(), at, key)?;
+    let bytes = change(former.as_ref().and_then(|row| row.content.value()));
+    let row = Row {
+        writer: WriterId(0),
+        content: Content::Value { bytes, shadows },
+    };
+    apply.put(&live_key(at, key), &row.encode())
+}
+
 /// The overwritten version of `key` that the snapshot at `watermark` sees.
 pub(super) fn overwritten_at(
     view: &dyn View,

@@ -100,6 +100,14 @@ impl Scheduler {
                     let surely_due = read_due(&*replica, now.earliest).await;
                     due.1 = surely_due.is_some_and(|(_, has_expired)| has_expired);
                 }
+                due.1 &= !admin
+                    .groups
+                    .directory()
+                    .view()
+                    .state
+                    .settings
+                    .settings
+                    .is_held();
                 self.start_jobs(&admin, due, now.latest);
             }
             self.env.sleep(ROUND_PAUSE).await;

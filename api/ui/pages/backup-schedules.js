@@ -1,0 +1,98 @@
+// The backups that the cluster runs by itself: the card with all of them, and the line of one disk.
+
+import { confirmAction, openDialog } from "../components/dialog.js";
+import { Ago, Badge, Button, Card } from "../components/layout.js";
+import { useList, usePages } from "../components/pager.js";
+import { Empty, Loaded } from "../components/states.js";
+import { table, twoLines } from "../components/table.js";
+import { ScheduleBackups, schedulePath } from "../dialogs/backup-schedule.js";
+import { send, withQuery } from "../lib/api.js";
+import { UNKNOWN, capitalise, period } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { POLL_MS } from "../lib/resource.js";
+import { link } from "../lib/router.js";
+import { may } from "../lib/session.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { List } from "../components/pager.js" */
+
+/** @type {Record<string, string>} */
+const TONES = { ok: "ok", failed: "warn", overdue: "warn" };
+
+/** @param {Api.ScheduledBackup} one */
+function subject({ kind, name }) {
+  return { disk: name, class: `Class ${name}` }[kind] ?? "Metadata";
+}
+
+/** @param {Api.ScheduledBackup} one */
+function state({ state: name, error, progress }) {
+  const text = name === "ok" ? "OK" : name && capitalise(name);
+  const badge = name ? html`<${Badge} tone=${TONES[name]}>${text}<//>` : UNKNOWN;
+  const detail = progress ?? error;
+  return detail ? twoLines(badge, detail) : badge;
+}
+
+/** @param {Api.ScheduledBackup} one */
+function lastGood({ kind, last_good_at: time }) {
+  if (time) return html`<${Ago} time=${time} />`;
+  return kind === "class" ? UNKNOWN : "None";
+}
+
+/** @param {Api.ScheduledBackup} one */
+function where({ schedule: { target, every_seconds: every }, class: from }) {
+  return twoLines(
+    html`<a href=${link("backups", target)}>${target}</a>`,
+    `Every ${period(every)}${from ? `, by class ${from}` : ""}`,
+  );
+}
+
+/** @param {Api.ScheduledBackup} one */
+function actions(one) {
+  if (one.class || !may(one.kind === "disk" ? "operate" : "administer")) return null;
+  const name = subject(one);
+  const remove = () =>
+    confirmAction({
+      title: `Remove the schedule of ${name}?`,
+      action: "Remove schedule",
+      text: "No more backups are made or deleted by it. Those that exist stay.",
+      onSubmit: () => send("DELETE", schedulePath(one)).then(() => "Removed the schedule."),
+    });
+  return html`<${Button} kind="small" label="Edit the schedule of ${name}"
+      onClick=${() => openDialog(ScheduleBackups, { present: one })}>Edit<//>
+    <${Button} kind="small danger" label="Remove the schedule of ${name}"
+      onClick=${remove}>Remove<//>`;
+}
+
+export function BackupSchedules() {
+  const all = usePages("/backup-schedules", {}, POLL_MS);
+  const add =
+    may("operate") &&
+    html`<${Button} kind="small" icon="plus" onClick=${() => openDialog(ScheduleBackups, {})}>
+      Add schedule
+    <//>`;
+  const list = (/** @type {List<Api.ScheduledBackup>} */ { items }) =>
+    items.length === 0
+      ? html`<${Empty} icon="backup" title="Nothing is backed up on a schedule">
+          A disk's local snapshots stay in the cluster, and are lost with it.
+        <//>`
+      : table("Scheduled backups", items, ({ kind, name }) => `${kind}:${name}`, [
+          { title: "Of", cell: subject },
+          { title: "Target", cell: where },
+          { title: "Last good backup", cell: lastGood },
+          { title: "State", kind: "wide", cell: state },
+          may("operate") && { title: "Actions", kind: "actions", cell: actions },
+        ]);
+  return html`<${Card} title="Scheduled backups" actions=${add}>
+    <${Loaded} resource=${all}>${list}<//>${all.pager}
+  <//>`;
+}
+
+/** @param {{ disk: string }} props */
+export function DiskBackups({ disk }) {
+  const { data } = useList(withQuery("/backup-schedules", { disk }));
+  /** @type {Api.ScheduledBackup | undefined} */
+  const one = data?.items[0];
+  if (!one) return data ? html`<a href=${link("backups")}>No schedule</a>` : UNKNOWN;
+  return html`${where(one)}<div>Last good: ${lastGood(one)}</div>
+    ${one.state !== "ok" && state(one)}`;
+}

@@ -1,0 +1,170 @@
+//! Runs scheduled backups in a node's process, one at a time, under leases from the cluster.
+//!
+//! Invariants: old backups are deleted only after a good one; a job whose lease has ended stops.
+//! Does not: decide what is due (the node does), or keep anything: the next attempt, on any node, goes on
+//! from the repository's checkpoint.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use hedgerow_admin::{AdminClient, ErrorCode};
+use hedgerow_env::{BoxFuture, Env, WallTime, event};
+use hedgerow_protocol::{BackupJob, BackupOutcome, BackupScheduleReply, BackupSubject};
+
+use crate::{
+    Backup, BackupError, BackupOptions, BackupState, ExpiryRule, NewBackup, Progress, Repository,
+    Result, Target,
+};
+
+/// Before the first request for work, and after one that has failed.
+const PAUSE: Duration = Duration::from_secs(5);
+/// Between two renewals of a lease.
+const RENEWAL_PERIOD: Duration = Duration::from_secs(10);
+
+/// Runs for ever. `client` acts as the node in whose process this is.
+#[must_use]
+pub fn run_scheduled(env: Env, client: AdminClient) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        env.sleep(PAUSE).await;
+        loop {
+            match client.lease_backup().await {
+                Ok(BackupScheduleReply::Leased { job, collects }) => {
+                    let attempt = Attempt {
+                        env: &env,
+                        client: &client,
+                        job: &job,
+                        collects,
+                        progress: Progress::default(),
+                    };
+                    attempt.run().await;
+                }
+                Ok(BackupScheduleReply::Idle(pause_ms)) => {
+                    env.sleep(Duration::from_millis(pause_ms)).await
+                }
+                _ => env.sleep(PAUSE).await,
+            }
+        }
+    })
+}
+
+struct Attempt<'a> {
+    env: &'a Env,
+    client: &'a AdminClient,
+    job: &'a BackupJob,
+    collects: bool,
+    progress: Progress,
+}
+
+impl Attempt<'_> {
+    async fn run(&self) {
+        let mut good = None;
+        let result = {
+            let (work, renewals) = (Box::pin(self.work(&mut good)), pin!(self.keep_lease()));
+            let (Either::Left((result, _)) | Either::Right((result, _))) =
+                select(work, renewals).await;
+            result
+        };
+        let error = match (result, &good) {
+            (Ok(()), _) => None,
+            // Somebody reads the repository. The next backup's expiry makes up for this one.
+            (Err(BackupError::Request(error)), Some(_)) if error.code == ErrorCode::InUse => None,
+            (Err(error), Some(_)) => Some(format!("old backups were not deleted: {error}")),
+            (Err(error), None) => Some(error.to_string()),
+        };
+        let (subject, target) = (&self.job.subject, &self.job.schedule.target);
+        match &error {
+            Some(error) => event!(self.env, Warn, "backup", "{subject} to {target}: {error}"),
+            None => event!(
+                self.env,
+                Info,
+                "backup",
+                "{subject} is backed up to {target}"
+            ),
+        }
+        let outcome = BackupOutcome::Ended { good, error };
+        let report = || self.client.report_backup(self.job, outcome.clone());
+        // Unrecorded, the job is due again.
+        drop(self.client.with_retries(report).await);
+    }
+
+    /// Never returns.
+    async fn keep_lease<T>(&self) -> T {
+        loop {
+            self.env.sleep(RENEWAL_PERIOD).await;
+            let doing = BackupOutcome::Running(self.progress.view().to_string());
+            let renewed = self.client.report_backup(self.job, doing).await;
+            if renewed.is_err_and(|error| error.code == ErrorCode::Changed) {
+                self.progress.interrupt();
+            }
+        }
+    }
+
+    /// Sets `good` before it deletes old backups.
+    async fn work(&self, good: &mut Option<(String, WallTime)>) -> Result<()> {
+        let (client, schedule, progress) = (self.client, &self.job.schedule, &self.progress);
+        let record = client.open_backup_target(&schedule.target).await?;
+        let repository = Repository::new(self.env.clone(), &Target::new(&record.url, record.s3)?);
+        if let Some((id, _)) = &self.job.record.last_good
+            && !repository.exists().await?
+        {
+            return Err(BackupError::Store(format!(
+                "{} held {id}, but this node finds no repository there. Mount its file system, or \
+                 begin a new one with `hedgerow backup create --full`",
+                repository.location()
+            )));
+        }
+        let mut rule = ExpiryRule {
+            keep_last: schedule.keep_last,
+            keep_within_seconds: schedule.keep_within_ms.map(|ms| ms / 1000),
+            ..ExpiryRule::default()
+        };
+        let BackupSubject::Disk(disk) = &self.job.subject else {
+            let made = repository.back_up_metadata(client, progress).await?;
+            *good = Some((made.id.clone(), made.taken));
+            return repository
+                .expire_metadata(&made, &rule, progress)
+                .await
+                .map(drop);
+        };
+        let new = NewBackup {
+            disk: disk.clone(),
+            ..NewBackup::default()
+        };
+        let options = BackupOptions {
+            encrypt: schedule.encrypt,
+            skip_lost: schedule.skip_lost,
+        };
+        let made = repository
+            .create_with(client, &new, options, progress)
+            .await?;
+        *good = Some((made.backup.id.clone(), made.taken));
+        rule.disk = Some(new.disk);
+        let expiry = repository.expire_boxed(&rule, Some(&made.backup), self.collects, progress);
+        let removal = expiry.await;
+        let mut notes = made.warnings;
+        notes.extend(removal.iter().flat_map(|it| it.warnings.clone()));
+        for note in &notes {
+            event!(
+                self.env,
+                Warn,
+                "backup",
+                "{disk} to {}: {note}",
+                schedule.target
+            );
+        }
+        // It shares chunks and pages with its base, which only an expiry has read.
+        let is_sound = |it: &Backup| it.id == made.backup.id && it.state == BackupState::Complete;
+        if (removal.is_err() || !notes.is_empty())
+            && !repository.list(Some(disk)).await?.iter().any(is_sound)
+        {
+            *good = None;
+            let text = format!(
+                "{} is damaged; the next backup reads all data",
+                made.backup.id
+            );
+            return Err(BackupError::Damaged(text));
+        }
+        removal.map(drop)
+    }
+}

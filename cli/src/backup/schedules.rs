@@ -1,0 +1,207 @@
+//! The commands `hedgerow backup schedule ...`.
+
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, Subcommand};
+use hedgerow_admin::{BackupSchedule, ScheduledBackup};
+use hedgerow_protocol::BackupSubject;
+use serde_json::json;
+
+use super::ContentFlags;
+use crate::client::Session;
+use crate::duration;
+use crate::out::say;
+use crate::render::{self, Column};
+
+/// `hedgerow backup schedule ...`
+#[derive(Subcommand, Debug)]
+pub(crate) enum ScheduleCommand {
+    /// Set or replace a schedule. The first backup begins at once
+    Set(SetSchedule),
+    /// List the schedules, and each disk's last good backup
+    List,
+    /// Remove a schedule. Its backups stay where they are
+    Remove(Subject),
+}
+
+/// What a schedule is of.
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+pub(crate) struct Subject {
+    /// A disk, share or bucket
+    disk: Option<String>,
+    /// Each disk of this class, now and later, that has no schedule of its own
+    #[arg(long)]
+    class: Option<String>,
+    /// The cluster's metadata, for `hedgerow recover`. It is always encrypted
+    #[arg(long)]
+    metadata: bool,
+}
+
+impl From<Subject> for BackupSubject {
+    fn from(subject: Subject) -> Self {
+        let named = (subject.disk.map(Self::Disk)).or(subject.class.map(Self::Class));
+        named
+            .filter(|_| !subject.metadata)
+            .unwrap_or(Self::Metadata)
+    }
+}
+
+/// `hedgerow backup schedule set`
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("keep").required(true).multiple(true)))]
+pub(crate) struct SetSchedule {
+    #[command(flatten)]
+    subject: Subject,
+    /// The name of a target, from `backup target add`
+    #[arg(long, value_name = "NAME")]
+    target: String,
+    /// The interval, such as 1h or 1d
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_long)]
+    every: Duration,
+    /// The time of day, in UTC, that the intervals count from
+    #[arg(long, value_name = "HH:MM", value_parser = time_of_day, default_value = "00:00")]
+    at: u64,
+    /// Keep this many of the newest good backups
+    #[arg(long, value_name = "N", group = "keep")]
+    keep_last: Option<u32>,
+    /// Keep the backups that are younger than this, such as 30d or 6mo
+    #[arg(long, value_name = "TIME", group = "keep", value_parser = duration::parse_long)]
+    keep_within: Option<Duration>,
+    #[command(flatten)]
+    flags: ContentFlags,
+}
+
+/// In seconds after midnight.
+fn time_of_day(text: &str) -> Result<u64, &'static str> {
+    let numbers = text
+        .split_once(':')
+        .filter(|(_, minutes)| minutes.len() == 2);
+    match numbers.map(|(hours, minutes)| (hours.parse::<u64>(), minutes.parse::<u64>())) {
+        Some((Ok(hours @ ..24), Ok(minutes @ ..60))) => Ok(hours * 3600 + minutes * 60),
+        _ => Err("write a time from 00:00 to 23:59"),
+    }
+}
+
+pub(super) async fn run(session: &Session, command: ScheduleCommand) -> anyhow::Result<()> {
+    let client = &session.client;
+    let (document, text) = match command {
+        ScheduleCommand::Set(set) => {
+            let mut schedule = BackupSchedule::default();
+            (schedule.target, schedule.keep_last) = (set.target, set.keep_last);
+            (schedule.every_seconds, schedule.at_seconds) = (set.every.as_secs(), set.at);
+            schedule.keep_within_seconds = set.keep_within.map(|time| time.as_secs());
+            (schedule.encrypt, schedule.skip_lost) = (set.flags.encrypt, set.flags.skip_lost);
+            let subject = BackupSubject::from(set.subject);
+            let text = format!("{subject} is backed up {}", summary(&schedule));
+            let setting = client.set_backup_schedule(subject, Some(schedule.clone()));
+            session.wait("setting the schedule", setting).await?;
+            (json!({ "schedule": schedule }), render::printable(&text))
+        }
+        ScheduleCommand::List => {
+            let all = session
+                .wait("listing the schedules", client.scheduled_backups(None))
+                .await?;
+            (json!({ "schedules": all }), table(&all))
+        }
+        ScheduleCommand::Remove(subject) => {
+            let removing = client.set_backup_schedule(subject.into(), None);
+            session.wait("removing the schedule", removing).await?;
+            (json!({}), "done".to_owned())
+        }
+    };
+    match session.options.json {
+        true => say!("{}", render::json(&document)),
+        false => say!("{text}"),
+    }
+    Ok(())
+}
+
+fn every(schedule: &BackupSchedule) -> String {
+    let every = duration::text(schedule.every_seconds.saturating_mul(1000));
+    match schedule.at_seconds / 60 {
+        0 => every,
+        minutes => format!("{every} from {:02}:{:02} UTC", minutes / 60, minutes % 60),
+    }
+}
+
+fn keep(schedule: &BackupSchedule) -> String {
+    let last = schedule.keep_last.map(|count| format!("last {count}"));
+    let within = (schedule.keep_within_seconds).map(|it| duration::text(it.saturating_mul(1000)));
+    Vec::from_iter(last.into_iter().chain(within)).join(" and ")
+}
+
+fn summary(schedule: &BackupSchedule) -> String {
+    let encrypted = if schedule.encrypt { ", encrypted" } else { "" };
+    let (target, every, keep) = (&schedule.target, every(schedule), keep(schedule));
+    format!("to {target} every {every}{encrypted}, keeping {keep}")
+}
+
+/// The lines of `disk show` and `bucket show`, each after a line break.
+pub(crate) fn fields(backup: &ScheduledBackup) -> String {
+    let class = (backup.class.as_ref()).map_or(String::new(), |class| format!(" (class {class})"));
+    let last = backup.last_good.clone().unwrap_or_else(|| "none".into());
+    let state = backup.state.unwrap_or_default();
+    let mut fields = vec![
+        (
+            "backups",
+            format!("{state}; {}{class}", summary(&backup.schedule)),
+        ),
+        ("last good backup", last),
+    ];
+    fields.extend(backup.error.clone().map(|error| ("backup error", error)));
+    format!("\n{}", render::fields(fields))
+}
+
+/// The scheduled backups of a disk; `None` without any, and if the caller may not see them.
+pub(crate) async fn of_disk(session: &Session, name: &str) -> Option<ScheduledBackup> {
+    session
+        .client
+        .scheduled_backups(Some(name))
+        .await
+        .ok()?
+        .pop()
+}
+
+fn label(backup: &ScheduledBackup) -> String {
+    match backup.kind {
+        "disk" => backup.name.clone(),
+        "class" => format!("(class {})", backup.name),
+        other => format!("({other})"),
+    }
+}
+
+fn table(all: &[ScheduledBackup]) -> String {
+    let columns = [
+        "OF",
+        "TARGET",
+        "EVERY",
+        "KEEP",
+        "STATE",
+        "LAST GOOD",
+        "NEXT",
+    ];
+    let time = |time: &Option<String>| match time.as_ref().and_then(|it| it.split_once('.')) {
+        Some((seconds, _)) => format!("{seconds}Z"),
+        None => "-".into(),
+    };
+    let row = |backup: &ScheduledBackup| {
+        let schedule = &backup.schedule;
+        [
+            label(backup),
+            schedule.target.clone(),
+            every(schedule),
+            keep(schedule),
+            backup.state.unwrap_or("-").into(),
+            time(&backup.last_good_at),
+            (backup.progress.clone()).unwrap_or_else(|| time(&backup.next_at)),
+        ]
+    };
+    let error =
+        |backup: &ScheduledBackup| Some(format!("{}: {}", label(backup), backup.error.as_ref()?));
+    let errors = Vec::from_iter(all.iter().filter_map(error));
+    render::table(
+        columns.map(|name| Column::Left(name, 7)),
+        all.iter().map(row),
+    ) + &render::warnings(&errors)
+}

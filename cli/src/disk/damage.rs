@@ -1,0 +1,243 @@
+//! `hedgerow disk damage`, and the step of `cluster remove` that accepts a loss.
+
+use std::cell::RefCell;
+use std::sync::Mutex;
+
+use clap::Args;
+use hedgerow_admin::{AdminError, DiskFilter, DiskKind, ErrorCode};
+use hedgerow_env::ByteCount;
+use hedgerow_namespace::NameSearch;
+use hedgerow_protocol::DamagedBytes;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::client::Session;
+use crate::confirm;
+use crate::out::say;
+use crate::render::{self, printable};
+use crate::snapshot::Source;
+
+/// Of each disk, when all are listed as text.
+const LINES_MAX: usize = 10;
+
+/// `hedgerow disk damage`
+#[derive(Args, Debug)]
+pub(crate) struct DamageOptions {
+    /// A disk, share or bucket, or one of its snapshots [default: all]
+    #[arg(value_name = "NAME[@SNAPSHOT]")]
+    source: Option<Source>,
+    /// Also list each snapshot
+    #[arg(long)]
+    snapshots: bool,
+    /// First mark as lost, in every disk, what only failed and removed pools held. Its reads then fail
+    /// at once, and it can be overwritten. `cluster remove --accept-loss` does so for a node
+    #[arg(long, conflicts_with = "source")]
+    accept_loss: bool,
+    /// Also count these dead nodes as lost, separated by commas: for data that is on several of them
+    #[arg(
+        long,
+        value_name = "NODES",
+        value_delimiter = ',',
+        requires = "accept_loss"
+    )]
+    nodes: Vec<String>,
+    /// Confirm that it cannot be undone
+    #[arg(long, short, requires = "accept_loss")]
+    yes: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Damage {
+    /// `DISK` or `DISK@SNAPSHOT`.
+    name: String,
+    kind: DiskKind,
+    /// Marked as lost.
+    lost_bytes: u64,
+    /// Only on nodes and pools that are away.
+    unavailable_bytes: u64,
+    ranges: Vec<DamagedBytes>,
+    /// The paths of a share's files, or the keys of a bucket's objects. `None` for a block disk, and
+    /// with an `error`.
+    names: Option<Vec<String>>,
+    /// Why the names are not known.
+    error: Option<String>,
+}
+
+pub(super) async fn run(session: &Session, options: DamageOptions) -> anyhow::Result<()> {
+    if options.accept_loss {
+        accept_loss(session, &super::trimmed(&options.nodes), options.yes).await?;
+    }
+    let found = survey(session, options.source.as_ref(), options.snapshots).await?;
+    match session.options.json {
+        true => say!("{}", render::json(&json!({ "damage": found }))),
+        false if found.is_empty() => say!("no data lacks a copy that can be read"),
+        false => say!(
+            "{}",
+            text(
+                &found,
+                options.source.as_ref().map_or(LINES_MAX, |_| usize::MAX)
+            )
+        ),
+    }
+    Ok(())
+}
+
+/// Marks what only `nodes`, or failed and removed pools, held as lost. Without `yes` a person is asked, and
+/// a script refused.
+pub(crate) async fn accept_loss(
+    session: &Session,
+    nodes: &[String],
+    yes: bool,
+) -> anyhow::Result<()> {
+    if !yes {
+        if !confirm::is_interactive() {
+            let text =
+                "--accept-loss cannot be undone: look at `hedgerow disk damage`, and add --yes";
+            return Err(AdminError::new(ErrorCode::Invalid, text).into());
+        }
+        eprintln!("{}", text(&survey(session, None, false).await?, LINES_MAX));
+        let consequence = "What only the named nodes and failed pools hold is given up, also in snapshots and clones. It does \
+                           not come back with its node or its drive.";
+        confirm::ask(consequence, "Accept the loss?")?;
+    }
+    let shard = Mutex::new(String::new());
+    let at = || shard.lock().expect("no panic under this lock");
+    let accept = || {
+        session
+            .client
+            .accept_loss(nodes, |group| *at() = format!(", at {group}"))
+    };
+    let line = || format!("marking what is lost{}", at());
+    Ok(session
+        .show(line, session.client.with_retries(accept))
+        .await?)
+}
+
+async fn survey(
+    session: &Session,
+    only: Option<&Source>,
+    snapshots: bool,
+) -> Result<Vec<Damage>, AdminError> {
+    let (client, at) = (&session.client, RefCell::new(String::from("the disks")));
+    let work = async {
+        let disks = match only {
+            Some(source) => vec![client.show_disk(&source.disk).await?],
+            None => super::all_pages(session, DiskFilter::default()).await?,
+        };
+        let mut found = Vec::new();
+        for details in disks {
+            let disk = &details.disk.name;
+            let mut labels = vec![match only.and_then(|it| it.snapshot.as_ref()) {
+                Some(snapshot) => format!("{disk}@{snapshot}"),
+                None => disk.clone(),
+            }];
+            if snapshots && labels[0] == *disk {
+                labels.extend(
+                    client
+                        .list_snapshots(disk, false)
+                        .await?
+                        .iter()
+                        .map(|it| it.label()),
+                );
+            }
+            for label in labels {
+                at.replace(label.clone());
+                match damage_of(session, label, details.kind).await {
+                    Err(error) if error.code == ErrorCode::NotFound && only.is_none() => {}
+                    damage => found.extend(damage?),
+                }
+            }
+        }
+        Ok(found)
+    };
+    session
+        .show(|| format!("looking at {}", at.borrow()), work)
+        .await
+}
+
+async fn damage_of(
+    session: &Session,
+    name: String,
+    kind: DiskKind,
+) -> Result<Option<Damage>, AdminError> {
+    let ranges = session.client.damaged_ranges(&name).await?;
+    if ranges.is_empty() {
+        return Ok(None);
+    }
+    let names = match kind {
+        DiskKind::Block => None,
+        _ => Some(names_in(session, &name, &ranges).await),
+    };
+    let sum = |is_lost| {
+        ranges
+            .iter()
+            .filter(|it| it.is_lost == is_lost)
+            .map(|it| it.length)
+            .sum()
+    };
+    Ok(Some(Damage {
+        name,
+        kind,
+        lost_bytes: sum(true),
+        unavailable_bytes: sum(false),
+        error: names
+            .as_ref()
+            .and_then(|names| Some(names.as_ref().err()?.to_string())),
+        names: names.and_then(Result::ok),
+        ranges,
+    }))
+}
+
+async fn names_in(
+    session: &Session,
+    source: &str,
+    ranges: &[DamagedBytes],
+) -> anyhow::Result<Vec<String>> {
+    let client = &session.client;
+    let (_, partitions) = client.rows_of(source, (0, bytes::Bytes::new())).await?;
+    let ranges = ranges.iter().map(|it| it.offset..it.offset + it.length);
+    let mut search = NameSearch::new(ranges.collect(), partitions);
+    while let Some(wanted) = search.wanted() {
+        let (page, _) = client.rows_of(source, wanted).await?;
+        search.take(&page).map_err(anyhow::Error::msg)?;
+    }
+    Ok(search.names())
+}
+
+fn text(found: &[Damage], lines_max: usize) -> String {
+    let mut lines = Vec::new();
+    for damage in found {
+        let sums = [
+            (damage.lost_bytes, "lost"),
+            (damage.unavailable_bytes, "unavailable"),
+        ];
+        let sums = sums.into_iter().filter(|(bytes, _)| *bytes > 0);
+        let sums = Vec::from_iter(sums.map(|(bytes, word)| format!("{} {word}", ByteCount(bytes))));
+        let range = |range: &DamagedBytes| {
+            let word = if range.is_lost { "lost" } else { "unavailable" };
+            format!(
+                "{} from byte {}: {word}",
+                ByteCount(range.length),
+                range.offset
+            )
+        };
+        let (items, noun) = match (&damage.names, damage.kind) {
+            (Some(names), DiskKind::Bucket) => (names.clone(), "object"),
+            (Some(names), _) => (names.clone(), "file"),
+            (None, _) => (damage.ranges.iter().map(range).collect(), "range"),
+        };
+        let (name, count) = (&damage.name, render::count(items.len() as u64, noun));
+        lines.push(format!("{name}: {}, in {count}", sums.join(" and ")));
+        lines.extend(
+            damage
+                .error
+                .iter()
+                .map(|error| format!("  its names are unknown: {error}")),
+        );
+        lines.extend(items.iter().take(lines_max).map(|item| format!("  {item}")));
+        if items.len() > lines_max {
+            lines.push(format!("  `hedgerow disk damage {name}` lists all"));
+        }
+    }
+    Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
+}

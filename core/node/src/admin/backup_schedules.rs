@@ -1,0 +1,351 @@
+//! Schedules of backups, and the leases by which the nodes' processes share their jobs.
+//!
+//! Invariants: a job has one lease at a time, and a report under an older one changes nothing; a lease
+//! ends when its node is down, silent or asks for another; one target is given one job at a time.
+//! Does not: run a job (`hedgerow-backup` does).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hedgerow_admin::INCOMPLETE_PREFIX;
+use hedgerow_env::{VirtualDiskId, WallTime};
+use hedgerow_protocol::{
+    AdminReply, BACKUP_SILENCE_MAX_MS, BackupFailure, BackupJob, BackupJobRecord, BackupLease,
+    BackupOutcome, BackupScheduleRecord, BackupScheduleReply, BackupScheduleRequest, BackupSubject,
+    Encryption, LEVEL_RECOVERY, Liveness, Principal, RECORDS_MAX, RecordTable, RefusalKind, Roles,
+};
+
+use super::{AdminError, AdminService, GROUP_TIMEOUT, check_extensions};
+
+const SCHEDULES: RecordTable = RecordTable::BACKUP_SCHEDULES;
+const JOBS: RecordTable = RecordTable::BACKUP_JOBS;
+const METADATA_KEY: &[u8] = b"m";
+const CLASS_PREFIX: &[u8] = b"c";
+
+/// All proxies together ask for work once in this time, however many they are.
+const POLL_MS: u64 = 3000;
+/// Records that one request for work adds or deletes.
+const UPKEEP_MAX: usize = 32;
+/// What is kept of a job's texts.
+const TEXT_BYTES_MAX: usize = 512;
+
+fn disk_key(disk: VirtualDiskId) -> Vec<u8> {
+    [&b"d"[..], &disk.0.to_be_bytes()].concat()
+}
+
+fn class_key(name: &str) -> Vec<u8> {
+    [CLASS_PREFIX, name.as_bytes()].concat()
+}
+
+fn clipped(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+}
+
+/// The two tables, joined with the disks.
+#[derive(Default)]
+pub(super) struct Scheduled {
+    pub(super) schedules: Vec<(BackupSubject, BackupScheduleRecord)>,
+    pub(super) jobs: Vec<BackupJob>,
+    /// The keys of the jobs that need a key service.
+    encrypted: BTreeSet<Vec<u8>>,
+    /// The keys of the jobs whose record is not stored yet.
+    unrecorded: BTreeSet<Vec<u8>>,
+    /// The records of what is deleted, or no longer scheduled.
+    orphans: Vec<(RecordTable, Vec<u8>)>,
+}
+
+impl AdminService {
+    pub(super) async fn reply_on_backup_schedules(
+        &self,
+        principal: &Principal,
+        request: BackupScheduleRequest,
+    ) -> Result<AdminReply, AdminError> {
+        let reply = self.answer_backup_schedules(principal, request).await?;
+        Ok(AdminReply::BackupSchedules(Box::new(reply)))
+    }
+
+    async fn answer_backup_schedules(
+        &self,
+        principal: &Principal,
+        request: BackupScheduleRequest,
+    ) -> Result<BackupScheduleReply, AdminError> {
+        use BackupScheduleRequest as R;
+        match request {
+            R::List(disk) => {
+                let mut all = self.scheduled_backups().await?;
+                if let Some(subject) = disk.map(BackupSubject::Disk) {
+                    all.jobs.retain(|job| job.subject == subject);
+                    all.schedules.retain(|(own, _)| *own == subject);
+                }
+                let (now, schedules, jobs) = (self.backup_time(), all.schedules, all.jobs);
+                Ok(BackupScheduleReply::Listed {
+                    now,
+                    schedules,
+                    jobs,
+                })
+            }
+            R::Set(subject, schedule) => self.set_backup_schedule(&subject, schedule).await,
+            R::Lease | R::Report { .. } if *principal != Principal::local() => {
+                let text = "only a node runs scheduled backups".into();
+                Err(AdminError::Refused(RefusalKind::FORBIDDEN, text))
+            }
+            R::Lease => self.lease_backup().await,
+            R::Report {
+                key,
+                nonce,
+                outcome,
+            } => self.report_backup(&key, nonce, &outcome).await,
+        }
+    }
+
+    pub(super) fn backup_time(&self) -> WallTime {
+        self.env.cluster_time().estimate
+    }
+
+    /// Without a schedule it costs one small query.
+    pub(super) async fn scheduled_backups(&self) -> Result<Scheduled, AdminError> {
+        let (mut all, now) = (Scheduled::default(), self.backup_time());
+        let schedules = self.records::<BackupScheduleRecord>(SCHEDULES, &[]).await?;
+        if schedules.is_empty() {
+            return Ok(all);
+        }
+        let mut schedules = BTreeMap::from_iter(schedules);
+        let mut records = BTreeMap::from_iter(self.records::<BackupJobRecord>(JOBS, &[]).await?);
+        let cluster = self.rpc.identity().cluster;
+        let is_full = records.len() as u64 >= RECORDS_MAX;
+        // Last, so that a record without a disk is that of a deleted one.
+        let entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
+        let disks = entries.into_iter().map(|entry| {
+            let is_filled = !entry.record.description.starts_with(INCOMPLETE_PREFIX);
+            let class = entry.labels().class.filter(|_| is_filled);
+            let is_encrypted = entry.record.policy.encryption != Encryption::None;
+            let subject = BackupSubject::Disk(entry.record.name);
+            (disk_key(entry.record.disk), subject, class, is_encrypted)
+        });
+        let metadata = (METADATA_KEY.to_vec(), BackupSubject::Metadata, None, true);
+        for (key, subject, class, is_encrypted) in std::iter::once(metadata).chain(disks) {
+            let own = schedules.remove(&key);
+            (all.schedules).extend(own.clone().map(|own| (subject.clone(), own)));
+            let class = class.filter(|_| own.is_none());
+            let inherited = || schedules.get(&class_key(class.as_ref()?)).cloned();
+            let Some(schedule) = own.or_else(inherited) else {
+                continue;
+            };
+            (all.encrypted).extend((is_encrypted || schedule.encrypt).then(|| key.clone()));
+            let stored = records
+                .remove(&key)
+                .filter(|it| it.target == schedule.target && it.cluster == cluster);
+            (all.unrecorded).extend((stored.is_none() && !is_full).then(|| key.clone()));
+            let record = stored.unwrap_or_else(|| BackupJobRecord {
+                target: schedule.target.clone(),
+                cluster,
+                since: now,
+                failure: is_full.then(|| BackupFailure {
+                    at: now,
+                    count: 1,
+                    message: format!("a cluster runs at most {RECORDS_MAX} scheduled backups"),
+                }),
+                ..BackupJobRecord::default()
+            });
+            all.jobs.push(BackupJob {
+                key,
+                subject,
+                class,
+                schedule,
+                record,
+            });
+        }
+        for (key, schedule) in schedules {
+            match key.strip_prefix(CLASS_PREFIX).map(String::from_utf8_lossy) {
+                Some(name) => all
+                    .schedules
+                    .push((BackupSubject::Class(name.into()), schedule)),
+                None => all.orphans.push((SCHEDULES, key)),
+            }
+        }
+        all.orphans
+            .extend(records.into_keys().map(|key| (JOBS, key)));
+        all.schedules.sort_by(|one, other| one.0.cmp(&other.0));
+        all.jobs
+            .sort_by(|one, other| one.subject.cmp(&other.subject));
+        Ok(all)
+    }
+
+    async fn set_backup_schedule(
+        &self,
+        subject: &BackupSubject,
+        schedule: Option<BackupScheduleRecord>,
+    ) -> Result<BackupScheduleReply, AdminError> {
+        self.check_level(LEVEL_RECOVERY).await?;
+        let key = match subject {
+            BackupSubject::Metadata => METADATA_KEY.to_vec(),
+            BackupSubject::Disk(name) => disk_key(self.find(name).await?.disk),
+            // Disks keep the name of a class that is deleted, and so its schedule.
+            BackupSubject::Class(name) if schedule.is_none() => class_key(name),
+            BackupSubject::Class(name) => class_key(&self.class_named(name).await?.name),
+        };
+        if let Some(schedule) = &schedule {
+            check_extensions(&schedule.extensions)?;
+            schedule.check().map_err(AdminError::invalid)?;
+            self.backup_target(&schedule.target).await?;
+            if schedule.encrypt || *subject == BackupSubject::Metadata {
+                self.require_key_service().await?;
+            }
+        } else if self
+            .record::<BackupScheduleRecord>(SCHEDULES, &key)
+            .await?
+            .0
+            .is_none()
+        {
+            let text = format!("{subject} has no backup schedule of its own");
+            return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
+        }
+        self.update_record(SCHEDULES, &key, |_| Ok(schedule.clone()))
+            .await?;
+        // An operator who has mended the cause need not wait for the retry.
+        let retried = |record: Option<BackupJobRecord>| {
+            Ok(record.filter(|_| schedule.is_some()).map(|mut record| {
+                (record.failure.iter_mut()).for_each(|failure| failure.at = WallTime(0));
+                record
+            }))
+        };
+        self.update_record(JOBS, &key, retried).await?;
+        Ok(BackupScheduleReply::Done)
+    }
+
+    async fn lease_backup(&self) -> Result<BackupScheduleReply, AdminError> {
+        let (view, own) = (self.groups.directory().view(), self.rpc.identity().node);
+        let nodes = view.topology.nodes.iter();
+        let up = BTreeSet::from_iter(nodes.filter_map(|node| {
+            let is_up = view.liveness_of(node) == Liveness::Up;
+            (is_up && node.roles.contains(Roles::PROXY)).then_some(node.node)
+        }));
+        let idle = BackupScheduleReply::Idle(POLL_MS * up.len().max(1) as u64);
+        let is_held = view.state.settings.settings.is_held();
+        if view.state.feature_level < LEVEL_RECOVERY || self.proxy.is_none() {
+            return Ok(idle);
+        }
+        let (all, now) = (self.scheduled_backups().await?, self.backup_time());
+        self.keep_backup_records(&all).await?;
+        let is_live = |lease: &BackupLease| {
+            let is_recent = now.0.saturating_sub(lease.renewed.0) < BACKUP_SILENCE_MAX_MS;
+            is_recent && lease.node != own && up.contains(&lease.node)
+        };
+        let is_running = |job: &&BackupJob| job.record.lease.as_ref().is_some_and(is_live);
+        let busy = BTreeSet::from_iter(
+            all.jobs
+                .iter()
+                .filter(is_running)
+                .map(|it| &it.record.target),
+        );
+        let has_keys = self.env.key_service().is_ok();
+        // A held cluster may have only one replica of its metadata, and no backup of it yet.
+        let may_run = |job: &&BackupJob| !is_held || job.key == METADATA_KEY;
+        let due =
+            (all.jobs.iter()).filter(|job| job.due() <= now && !busy.contains(&job.record.target));
+        let able = due
+            .clone()
+            .filter(|job| has_keys || !all.encrypted.contains(&job.key));
+        let Some(mut job) = able.filter(may_run).min_by_key(|job| job.due()).cloned() else {
+            return Ok(idle);
+        };
+        // The last job of a round, and the first disk of its target in case rounds never end.
+        let is_beside =
+            |it: &&BackupJob| it.record.target == job.record.target && it.key != METADATA_KEY;
+        let collects = due.filter(is_beside).count() == 1
+            || all
+                .jobs
+                .iter()
+                .find(is_beside)
+                .is_some_and(|first| first.key == job.key);
+        let seen = job.record.clone();
+        job.record.lease = Some(BackupLease {
+            node: own,
+            nonce: self.env.random("backup-lease").bits(),
+            renewed: now,
+            progress: "starting".into(),
+        });
+        let take = |present: Option<BackupJobRecord>| {
+            Ok(if present.as_ref() == Some(&seen) {
+                Some(job.record.clone())
+            } else {
+                present
+            })
+        };
+        Ok(match self.update_record(JOBS, &job.key, take).await? {
+            Some(stored) if stored == job.record => BackupScheduleReply::Leased {
+                job: Box::new(job),
+                collects,
+            },
+            _ => idle,
+        })
+    }
+
+    /// Stores the records of new jobs, which become overdue from then on, and deletes the orphans.
+    async fn keep_backup_records(&self, all: &Scheduled) -> Result<(), AdminError> {
+        for (table, key) in all.orphans.iter().take(UPKEEP_MAX) {
+            if *table == JOBS {
+                self.update_record(JOBS, key, |_| Ok(None::<BackupJobRecord>))
+                    .await?;
+            } else {
+                self.update_record(*table, key, |_| Ok(None::<BackupScheduleRecord>))
+                    .await?;
+            }
+        }
+        let new = (all.jobs.iter()).filter(|job| all.unrecorded.contains(&job.key));
+        for job in new.take(UPKEEP_MAX) {
+            let add = |present: Option<BackupJobRecord>| {
+                let present = present.filter(|it| {
+                    (&it.target, it.cluster) == (&job.record.target, job.record.cluster)
+                });
+                Ok(present.or_else(|| Some(job.record.clone())))
+            };
+            self.update_record(JOBS, &job.key, add).await?;
+        }
+        Ok(())
+    }
+
+    /// What was backed up to a target says nothing of a later one of its name.
+    pub(super) async fn forget_backups_at(&self, target: &str) -> Result<(), AdminError> {
+        for (key, record) in self.records::<BackupJobRecord>(JOBS, &[]).await? {
+            if record.target == target {
+                self.update_record(JOBS, &key, |_| Ok(None::<BackupJobRecord>))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn report_backup(
+        &self,
+        key: &[u8],
+        nonce: u64,
+        outcome: &BackupOutcome,
+    ) -> Result<BackupScheduleReply, AdminError> {
+        let now = self.backup_time();
+        let apply = |present: Option<BackupJobRecord>| {
+            let mut record = present.unwrap_or_default();
+            let Some(lease) = record.lease.as_mut().filter(|lease| lease.nonce == nonce) else {
+                let text = "the job's lease has ended".into();
+                return Err(AdminError::Refused(RefusalKind::CHANGED, text));
+            };
+            match outcome {
+                BackupOutcome::Running(text) => {
+                    (lease.renewed, lease.progress) = (now, clipped(text))
+                }
+                BackupOutcome::Ended { good, error } => {
+                    let earlier = record.failure.take().filter(|_| good.is_none());
+                    record.failure = error.as_ref().map(|message| BackupFailure {
+                        at: now,
+                        count: earlier.map_or(1, |it| it.count.saturating_add(1)),
+                        message: clipped(message),
+                    });
+                    record.last_good = good.clone().or(record.last_good);
+                    record.lease = None;
+                }
+            }
+            Ok(Some(record))
+        };
+        self.update_record(JOBS, key, apply).await?;
+        Ok(BackupScheduleReply::Done)
+    }
+}

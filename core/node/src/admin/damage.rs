@@ -1,0 +1,275 @@
+//! Lists the data that has no copy, and marks it as lost when the operator accepts that.
+//!
+//! Invariants: only what failed drives, removed stores and the named nodes hold is marked, never what another
+//! node does that is down; a request works for a bounded time, and returns a cursor.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, ContainerIndex, GroupId, StoreId};
+use hedgerow_protocol::{
+    ClusterView, DamageAnswer, DamageCursor, DamageQuery, DamageReply, DamageRequest, DamagedBytes,
+    DamagedExtent, ExtentDamage, LEVEL_RECOVERY, Liveness, MarkLost, NAMES_MAX, PARTITIONS_MAX,
+    Pin, ReadSource, RowAnswer, RowRead, RowScan, SCAN_ROWS_MAX, ShardCommand, ShardOutcome,
+    ShardReply, ShardRequest,
+};
+
+use super::{AdminError, AdminService, GROUP_TIMEOUT, naming, unexpected_answer};
+
+/// No page begins later than this, so that the answer comes before the client gives up.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// An answer ends with the page that brings it to so many ranges.
+const RANGES_MAX: usize = 1 << 16;
+
+/// The removed stores, and those of the others that `counts` takes.
+fn stores(view: &ClusterView, counts: impl Fn(StoreId) -> bool) -> Vec<StoreId> {
+    let listed = view.topology.nodes.iter().flat_map(|node| &node.stores);
+    let known = (listed.map(|it| it.store)).chain(view.state.stores.iter().map(|it| it.store));
+    let removed = view.state.removed.iter().flat_map(|it| it.stores.clone());
+    let found = known.filter(|store| counts(*store));
+    Vec::from_iter(BTreeSet::from_iter(found.chain(removed)))
+}
+
+impl AdminService {
+    pub(super) async fn answer_damage(
+        &self,
+        request: DamageRequest,
+    ) -> Result<DamageReply, AdminError> {
+        self.check_level(LEVEL_RECOVERY).await?;
+        match request {
+            DamageRequest::Ranges { source, cursor } => self.damaged_ranges(&source, cursor).await,
+            DamageRequest::Rows {
+                source,
+                partition,
+                from,
+            } => self.rows_of(&source, partition, from).await,
+            DamageRequest::Accept { nodes, cursor } => self.accept(&nodes, cursor).await,
+        }
+    }
+
+    /// The shards from `first` on, in the order of their numbers. A split adds a higher one.
+    async fn shards_from(&self, first: GroupId) -> Result<Vec<GroupId>, AdminError> {
+        let (table, split) = self.table_and_split().await?;
+        if split.is_some() {
+            return Err(AdminError::TryAgain("a shard is being split".into()));
+        }
+        let groups = BTreeSet::from_iter(table.shards.iter().map(|shard| shard.group));
+        Ok(groups.range(first..).copied().collect())
+    }
+
+    async fn ask_damage(
+        &self,
+        group: GroupId,
+        query: DamageQuery,
+    ) -> Result<DamageAnswer, AdminError> {
+        let request = ShardRequest::Damage(Box::new(query));
+        match self.groups.shard(group, request, GROUP_TIMEOUT).await? {
+            ShardReply::Damage(answer) => Ok(answer),
+            ShardReply::Refused(refusal) => Err(AdminError::TryAgain(refusal.to_string())),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    async fn damaged_ranges(
+        &self,
+        name: &str,
+        cursor: DamageCursor,
+    ) -> Result<DamageReply, AdminError> {
+        let (source, began) = (self.source_called(name).await?, self.env.now());
+        let view = self.healing_view().await?;
+        let down = stores(&view, |store| view.store_liveness(store) != Liveness::Up);
+        let (mut ranges, mut next) = (Vec::new(), Some(cursor.position));
+        for group in self.shards_from(cursor.group).await? {
+            let mut position = next.take().or(Some((ContainerIndex(0), 0)));
+            while let Some(from) = position {
+                if self.env.now().since(began) >= PATIENCE || ranges.len() >= RANGES_MAX {
+                    let cursor = Some(DamageCursor {
+                        group,
+                        position: from,
+                        key: Vec::new(),
+                    });
+                    return Ok(DamageReply::Ranges { ranges, cursor });
+                }
+                let query = DamageQuery::Extents {
+                    family: source.disk.family,
+                    chain: source.chain.clone(),
+                    down: down.clone(),
+                    from,
+                };
+                let DamageAnswer::Extents { extents, next } = self.ask_damage(group, query).await?
+                else {
+                    return Err(unexpected_answer());
+                };
+                ranges.extend(self.ranges_of(&source, &extents, &down).await?);
+                position = next;
+            }
+        }
+        let cursor = None;
+        Ok(DamageReply::Ranges { ranges, cursor })
+    }
+
+    /// Leaves out the references whose blobs have a copy, by the word of those blobs' shards.
+    async fn ranges_of(
+        &self,
+        source: &ReadSource,
+        extents: &[DamagedExtent],
+        down: &[StoreId],
+    ) -> Result<Vec<DamagedBytes>, AdminError> {
+        let mut by_shard = BTreeMap::<GroupId, BTreeSet<BlobName>>::new();
+        for extent in extents {
+            if let ExtentDamage::Elsewhere(blob) = extent.damage {
+                (by_shard.entry(self.shard_for(blob.container)?).or_default()).insert(blob);
+            }
+        }
+        let mut unavailable = BTreeSet::new();
+        for (group, blobs) in by_shard {
+            for blobs in Vec::from_iter(blobs).chunks(NAMES_MAX) {
+                let (blobs, down) = (blobs.to_vec(), down.to_vec());
+                match self
+                    .ask_damage(group, DamageQuery::Among { blobs, down })
+                    .await?
+                {
+                    DamageAnswer::Among(found) => unavailable.extend(found),
+                    _ => return Err(unexpected_answer()),
+                }
+            }
+        }
+        let damaged = extents.iter().filter(|extent| match extent.damage {
+            ExtentDamage::Elsewhere(blob) => unavailable.contains(&blob),
+            ExtentDamage::Lost | ExtentDamage::Unavailable => true,
+        });
+        let mut ranges = Vec::from_iter(damaged.map(|extent| DamagedBytes {
+            offset: u64::from(extent.index.0) * source.disk.container_bytes
+                + u64::from(extent.first_block) * BLOCK_UNIT_BYTES,
+            length: u64::from(extent.blocks) * BLOCK_UNIT_BYTES,
+            is_lost: extent.damage == ExtentDamage::Lost,
+        }));
+        DamagedBytes::coalesce(&mut ranges);
+        Ok(ranges)
+    }
+
+    fn shard_for(&self, container: ContainerId) -> Result<GroupId, AdminError> {
+        let group = self.groups.directory().shard_of(container);
+        group.ok_or_else(|| AdminError::TryAgain("no shard is known".into()))
+    }
+
+    async fn rows_of(
+        &self,
+        name: &str,
+        partition: u32,
+        from: Bytes,
+    ) -> Result<DamageReply, AdminError> {
+        if partition >= PARTITIONS_MAX {
+            return Err(AdminError::invalid(format!(
+                "there is no partition {partition}"
+            )));
+        }
+        let source = self.source_called(name).await?;
+        let scan = RowRead::Scan(RowScan {
+            from,
+            limit: SCAN_ROWS_MAX,
+            ..RowScan::default()
+        });
+        let RowAnswer::Page(page) = self.ask_partition(&source, partition, scan).await? else {
+            return Err(unexpected_answer());
+        };
+        let options = self.entry(source.disk.disk).await?.options;
+        let page = self
+            .opened((&source.disk, options.is_share()), page)
+            .await?;
+        let partitions = options.bucket().map(|shape| shape.partitions);
+        Ok(DamageReply::Rows { page, partitions })
+    }
+
+    /// Finishes the containers of one page of a shard, or as many of them as there is time for.
+    async fn accept(
+        &self,
+        nodes: &[String],
+        mut cursor: DamageCursor,
+    ) -> Result<DamageReply, AdminError> {
+        let (view, began) = (self.healing_view().await?, self.env.now());
+        // A store's liveness is also `Failed` while its node has only been off for some minutes.
+        let has_failed = |store| {
+            view.state
+                .store(store)
+                .is_some_and(|it| it.failure.is_some())
+        };
+        let mut gone = stores(&view, has_failed);
+        for node in nodes {
+            let record = naming::member(&view, node)?;
+            if view.liveness_of(record) == Liveness::Up {
+                let text = format!("{} is up, so nothing of it is lost: drain it", record.name);
+                return Err(AdminError::invalid(text));
+            }
+            gone.extend(record.stores.iter().map(|store| store.store));
+        }
+        let shards = self.shards_from(cursor.group).await?;
+        let Some(group) = shards.first().copied() else {
+            return Ok(DamageReply::Accepted(None));
+        };
+        let (down, from) = (gone.clone(), cursor.key.clone());
+        let found = self
+            .ask_damage(group, DamageQuery::Containers { down, from })
+            .await?;
+        let DamageAnswer::Containers {
+            containers,
+            pins,
+            next,
+        } = found
+        else {
+            return Err(unexpected_answer());
+        };
+        let mut work = BTreeMap::<ContainerId, Vec<Pin>>::new();
+        work.extend(containers.into_iter().map(|it| (it, Vec::new())));
+        for pin in pins {
+            work.entry(pin.by.container).or_default().push(pin);
+        }
+        cursor.group = group;
+        for (container, pins) in work {
+            // What is marked is no longer listed, so the same page has only the rest.
+            if self.env.now().since(began) >= PATIENCE {
+                return Ok(DamageReply::Accepted(Some(cursor)));
+            }
+            self.mark_lost(container, &gone, pins).await?;
+        }
+        Ok(DamageReply::Accepted(match next {
+            Some(key) => Some(DamageCursor { key, ..cursor }),
+            None => shards.get(1).map(|group| DamageCursor {
+                group: *group,
+                ..DamageCursor::default()
+            }),
+        }))
+    }
+
+    async fn mark_lost(
+        &self,
+        container: ContainerId,
+        gone: &[StoreId],
+        pins: Vec<Pin>,
+    ) -> Result<(), AdminError> {
+        let mut cursor = Some(Vec::new());
+        while let Some(from) = cursor {
+            let command = ShardCommand::MarkLost(Box::new(MarkLost {
+                container,
+                gone: gone.to_vec(),
+                pins: pins.clone(),
+                from,
+            }));
+            let (group, request) = (
+                self.shard_for(container)?,
+                ShardRequest::Propose(vec![command]),
+            );
+            let ShardReply::Outcomes(outcomes) =
+                self.groups.shard(group, request, GROUP_TIMEOUT).await?
+            else {
+                return Err(AdminError::TryAgain(format!("{group} is not ready for it")));
+            };
+            cursor = match outcomes.into_iter().next() {
+                Some(ShardOutcome::MarkedLost(next)) => next,
+                other => return Err(AdminError::TryAgain(format!("{group}: {other:?}"))),
+            };
+        }
+        Ok(())
+    }
+}

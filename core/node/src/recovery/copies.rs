@@ -1,0 +1,57 @@
+//! Lists the blobs of a store for the coordinator of a recovery.
+
+use std::collections::BTreeSet;
+
+use hedgerow_disk::Store;
+use hedgerow_env::{BlobName, ContainerId, DiskError, Knob, Sequence, WriterId};
+use hedgerow_protocol::{RecoveryAnswer, StoredCopy};
+
+/// Containers or copies of one answer: each costs a look-up in the store's index.
+const PAGE: usize = 1024;
+
+pub(super) async fn containers(
+    store: &Store,
+    mut after: Option<ContainerId>,
+) -> Result<RecoveryAnswer, DiskError> {
+    let last_of = |container| BlobName {
+        container,
+        writer: WriterId(u64::MAX),
+        sequence: Sequence(u64::MAX),
+    };
+    let mut found = Vec::new();
+    while found.len() < Knob::ContainersPage.of(PAGE)
+        && let Some(name) = store.list(after.map(last_of), 1).await?.pop()
+    {
+        after = Some(name.container);
+        found.push(name.container);
+    }
+    Ok(RecoveryAnswer::Containers(found))
+}
+
+pub(super) async fn copies(store: &Store, after: BlobName) -> Result<RecoveryAnswer, DiskError> {
+    let mut names = store.list(Some(after), Knob::NamesPage.of(PAGE)).await?;
+    names.retain(|name| name.container == after.container);
+    let damaged = BTreeSet::from_iter(store.damaged_blobs());
+    let mut copies = Vec::new();
+    for name in names.iter().copied().filter(|name| !damaged.contains(name)) {
+        let copy = store.header_and_dead_grains(name).await?;
+        copies.extend(copy.map(|(header, dropped)| StoredCopy {
+            name,
+            dropped,
+            has_ranges: !header.is_trimmed(),
+        }));
+    }
+    let next = names.pop();
+    Ok(RecoveryAnswer::Copies { copies, next })
+}
+
+pub(super) async fn headers(
+    store: &Store,
+    names: &[BlobName],
+) -> Result<RecoveryAnswer, DiskError> {
+    let mut headers = Vec::new();
+    for name in names {
+        headers.extend(store.header_and_dead_grains(*name).await?.map(|it| it.0));
+    }
+    Ok(RecoveryAnswer::Headers(headers))
+}

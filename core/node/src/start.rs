@@ -1,0 +1,110 @@
+//! The first steps of a start: opening and checking the stores, and listening under their identity.
+
+use std::sync::Arc;
+
+use hedgerow_disk::Recovery;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{Env, NodeId};
+use hedgerow_net::{Directory, GroupClient, Identity, RoleSet, Rpc};
+use hedgerow_protocol::{NodeRecord, NodeState};
+
+use crate::bootstrap;
+use crate::config::NodeConfig;
+use crate::config::check::ConfigError;
+use crate::config::options::NodeOptions;
+use crate::error::NodeError;
+use crate::recovery::record;
+use crate::rollback::peers::Peers;
+use crate::stores::Stores;
+
+/// Opens the stores, and enters the cluster of a recovery that was applied. Also returns what the
+/// recovery of each store has found.
+pub(crate) async fn open_stores(
+    env: &Env,
+    config: &NodeConfig,
+    options: &NodeOptions,
+) -> Result<(Arc<Stores>, Vec<Recovery>), NodeError> {
+    let (stores, mut found) = Stores::open_with(env, config, &options.pool_flash).await?;
+    check_certified(stores.node, options.certified)?;
+    check_not_rolled_back(&stores)?;
+    if !options.recovery {
+        Box::pin(record::enter(env, &stores, &mut found)).await?;
+    } else if stores.cluster().is_none() {
+        let text = "this node is in no cluster, so it has nothing to recover";
+        return Err(NodeError::Recovery(text.into()));
+    }
+    Ok((Arc::new(stores), found))
+}
+
+/// Starts the RPC server, under the identity that the stores give the node.
+pub(crate) async fn listen(
+    env: &Env,
+    config: &NodeConfig,
+    stores: &Arc<Stores>,
+    is_in_recovery_mode: bool,
+) -> Result<(Rpc, GroupClient), NodeError> {
+    let identity = Identity {
+        cluster: stores.cluster(),
+        node: stores.node,
+        stores: stores.stamps(),
+        roles: RoleSet(config.roles.0),
+        address: config.advertise.clone(),
+    };
+    let rpc = Rpc::start(
+        env.clone(),
+        identity,
+        config.scale.rpc(config.versions),
+        &config.listen,
+    )
+    .await?;
+    let directory = Arc::new(Directory::new(config.seeds.clone()));
+    let peers = Peers::start(
+        env.clone(),
+        config.name.clone(),
+        Arc::clone(stores),
+        Arc::clone(&directory),
+        is_in_recovery_mode,
+    );
+    rpc.on_peer(peers);
+    if let Some(root) = bootstrap::contacts::known_root(stores) {
+        directory.bootstrap_root(root);
+    }
+    Ok((rpc.clone(), GroupClient::new(env.clone(), rpc, directory)))
+}
+
+pub(crate) fn own_record(config: &NodeConfig, stores: &Stores) -> NodeRecord {
+    NodeRecord {
+        node: stores.node,
+        name: config.name.clone(),
+        address: config.advertise.clone(),
+        roles: config.roles,
+        location: config.location.clone(),
+        stores: stores.records(config.roles),
+        state: NodeState::Up,
+        reason: String::new(),
+    }
+}
+
+fn check_not_rolled_back(stores: &Stores) -> Result<(), NodeError> {
+    for store in stores.all() {
+        let barred = store.superblock().content().rolled_back;
+        if barred && !active(Mutant::RolledBackStarts) {
+            return Err(NodeError::RolledBack(store.directory().to_owned()));
+        }
+    }
+    Ok(())
+}
+
+fn check_certified(node: NodeId, certified: Option<NodeId>) -> Result<(), ConfigError> {
+    match certified {
+        Some(certified) if certified != node => Err(ConfigError {
+            key: "tls.credential",
+            entry: 0,
+            problem: format!(
+                "the certificate is that of {certified}, but the pools are those of {node}. A node \
+                 whose first pool was emptied is a new node: get it a certificate with `hedgerow cluster join`"
+            ),
+        }),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,348 @@
+//! Repairs the drafts of the new groups, so that they agree with each other and with the stores.
+//!
+//! In order: the root; pins, before a replay frees what they keep; each container, under its former
+//! fences; the references that have lost their data; the fences.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BlobName, ContainerId, LayerId, MapEpoch, StoreId, VirtualDiskId};
+use hedgerow_protocol::{
+    BlobHeader, NodeRecord, Pin, RecoveredGroup, RecoveryAnswer, RecoveryCall, ShardRange,
+};
+
+use super::survivors::{Survivors, call, unexpected};
+use super::{Coordinator, RecoveryError};
+use crate::raft::draft::Draft;
+use crate::root::recovery::{Founding, Outline, Refounded, refound};
+use crate::shard::loss::Missing;
+use crate::shard::recovery::{self as shard, Copies, DiskRules, Stores, Traces, pins};
+
+/// Headers of one request: with 256 ranges each, about 1 MiB.
+const HEADERS_PAGE: usize = 64;
+
+/// A new shard.
+pub(super) struct Shard {
+    pub(super) group: RecoveredGroup,
+    pub(super) range: ShardRange,
+    pub(super) draft: Arc<Draft>,
+}
+
+/// One recovery's drafts, and what has been found so far.
+pub(super) struct Work<'a> {
+    pub(super) at: &'a Coordinator,
+    pub(super) survivors: &'a Survivors,
+    pub(super) root: Arc<Draft>,
+    pub(super) root_group: RecoveredGroup,
+    pub(super) shards: Vec<Shard>,
+    /// The log index of the last change to any draft.
+    pub(super) index: u64,
+    pub(super) disks: Refounded,
+    pub(super) traces: Traces,
+    /// The disks that may lack staged writes.
+    pub(super) unsure: BTreeSet<VirtualDiskId>,
+    /// The layers whose history has lost something.
+    pub(super) histories: BTreeSet<LayerId>,
+    stores: Arc<Stores>,
+    /// By the container of the write.
+    broken_pins: BTreeMap<ContainerId, Vec<(Pin, Missing)>>,
+}
+
+/// The stores that have blobs of each container.
+type Holdings<'a> = BTreeMap<ContainerId, Vec<(&'a NodeRecord, StoreId)>>;
+
+impl<'a> Work<'a> {
+    pub(super) fn new(
+        at: &'a Coordinator,
+        (survivors, former): (&'a Survivors, &Outline),
+        (root, root_group): (Arc<Draft>, RecoveredGroup),
+        shards: Vec<Shard>,
+        index: u64,
+    ) -> Self {
+        let of =
+            |node: &NodeRecord| Vec::from_iter(node.stores.iter().map(|it| (it.store, node.node)));
+        let mut stores = Stores {
+            surviving: survivors.0.iter().flat_map(|one| of(&one.record)).collect(),
+            lost: BTreeMap::new(),
+        };
+        let is_lost = |node: &&NodeRecord| survivors.0.iter().all(|it| it.record.node != node.node);
+        let lost = former.nodes.iter().filter(is_lost).flat_map(of);
+        stores.lost = (lost.filter(|(store, _)| !stores.surviving.contains_key(store))).collect();
+        Self {
+            at,
+            survivors,
+            root,
+            root_group,
+            shards,
+            index,
+            disks: Refounded::default(),
+            traces: Traces::default(),
+            unsure: BTreeSet::new(),
+            histories: BTreeSet::new(),
+            stores: Arc::new(stores),
+            broken_pins: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn next_index(&mut self) -> u64 {
+        self.index += 1;
+        self.index
+    }
+
+    /// The position in `shards` of the one that has `container`.
+    pub(super) fn shard_of(&self, container: ContainerId) -> usize {
+        let mut shards = self.shards.iter();
+        let found = shards.position(|it| it.range.contains(container.family, container.index));
+        found.expect("the shards cover every slot")
+    }
+
+    pub(super) async fn run(mut self, founding: Founding) -> Result<Self, RecoveryError> {
+        let holdings = self.list_containers().await?;
+        let is_complete = founding.is_complete;
+        self.refound(founding, &holdings).await?;
+        for at in (0..self.shards.len()).filter(|_| !is_complete) {
+            self.pin_again(at).await?;
+        }
+        let mut containers = vec![Vec::new(); self.shards.len()];
+        for container in &self.traces.containers {
+            containers[self.shard_of(*container)].push(*container);
+        }
+        let (total, mut done) = (self.traces.containers.len(), 0);
+        for (at, containers) in containers.iter().enumerate() {
+            for container in containers {
+                (self.at.progress)(format!(
+                    "comparing with the stores: {done} of {total} containers"
+                ));
+                let held = holdings.get(container).map_or(&[][..], Vec::as_slice);
+                self.reconcile(at, *container, held).await?;
+                done += 1;
+            }
+            self.shards[at].draft.flush().await?;
+        }
+        for (container, broken) in std::mem::take(&mut self.broken_pins) {
+            let (index, draft) = (
+                self.next_index(),
+                &self.shards[self.shard_of(container)].draft,
+            );
+            let lose = draft.edit(move |it| pins::lose_references(it, index, container, broken));
+            self.histories.extend(lose.await?);
+        }
+        for (at, containers) in containers.iter().enumerate() {
+            self.fence(at, containers).await?;
+        }
+        Ok(self)
+    }
+
+    async fn list_containers(&self) -> Result<Holdings<'a>, RecoveryError> {
+        let mut holdings = Holdings::new();
+        for node in self.survivors.0.iter().map(|one| &one.record) {
+            (self.at.progress)(format!("listing the containers of {}", node.name));
+            for store in node.stores.iter().map(|store| store.store) {
+                let mut after = None;
+                loop {
+                    let asked = call(
+                        &self.at.groups,
+                        node,
+                        RecoveryCall::Containers { store, after },
+                    );
+                    let RecoveryAnswer::Containers(page) = asked.await? else {
+                        return Err(unexpected(node));
+                    };
+                    let Some(last) = page.last() else { break };
+                    after = Some(*last);
+                    for container in page {
+                        holdings.entry(container).or_default().push((node, store));
+                    }
+                }
+            }
+        }
+        Ok(holdings)
+    }
+
+    async fn refound(
+        &mut self,
+        founding: Founding,
+        held: &Holdings<'_>,
+    ) -> Result<(), RecoveryError> {
+        let mut traces = Traces::default();
+        traces.containers.extend(held.keys());
+        let epoch = MapEpoch(founding.table.epoch.0 + 1);
+        for at in 0..self.shards.len() {
+            let (range, draft) = (self.shards[at].range, Arc::clone(&self.shards[at].draft));
+            (self.at.progress)(format!(
+                "reading the metadata of {}",
+                self.shards[at].group.group
+            ));
+            let index = self.next_index();
+            while (draft.edit(move |it| shard::prepare(it, index, (range, epoch)))).await? {}
+            traces = (draft.read(move |view| traces.add(view).map(|()| traces))).await?;
+            draft.flush().await?;
+        }
+        let index = self.next_index();
+        let root = &self.root;
+        let change = root.edit(move |it| Ok((refound(it, index, &founding, &traces)?, traces)));
+        (self.disks, self.traces) = change.await?;
+        Ok(())
+    }
+
+    /// Pins what the references of one shard use, and has its own pins asked about again.
+    async fn pin_again(&mut self, at: usize) -> Result<(), RecoveryError> {
+        let (draft, index) = (Arc::clone(&self.shards[at].draft), self.next_index());
+        let mut cursor = Vec::new();
+        loop {
+            let page;
+            let read = draft.read(move |view| Ok((pins::references(view, &mut cursor)?, cursor)));
+            (page, cursor) = read.await?;
+            let mut by_shard = BTreeMap::<usize, Vec<_>>::new();
+            for reference in page {
+                let home = self.shard_of(reference.0.blob.container);
+                by_shard.entry(home).or_default().push(reference);
+            }
+            for (home, page) in by_shard {
+                let pin =
+                    (self.shards[home].draft).edit(move |it| pins::pin_again(it, index, &page));
+                let broken = pin.await?;
+                self.note_broken(broken);
+            }
+            if cursor.is_empty() {
+                break;
+            }
+        }
+        loop {
+            let step =
+                draft.edit(move |it| pins::unconfirm(it, index, &mut cursor).map(|()| cursor));
+            cursor = step.await?;
+            if cursor.is_empty() {
+                return Ok(draft.flush().await?);
+            }
+        }
+    }
+
+    fn note_broken(&mut self, broken: Vec<(Pin, Missing)>) {
+        for one in broken {
+            (self.broken_pins.entry(one.0.by.container).or_default()).push(one);
+        }
+    }
+
+    /// Replays what the map of `container` lacks, and corrects its holders.
+    async fn reconcile(
+        &mut self,
+        at: usize,
+        container: ContainerId,
+        held: &[(&'a NodeRecord, StoreId)],
+    ) -> Result<(), RecoveryError> {
+        let kept = self.disks.disks.get(&container.disk);
+        let disk = kept.map(|kept| Arc::new(kept.rules.clone()));
+        // Nothing can decrypt them any more.
+        let held = if kept.is_some_and(|it| it.lacks_keys) {
+            &[]
+        } else {
+            held
+        };
+        let (copies, headers_at) = self.list_copies(container, held).await?;
+        let (copies, draft) = (Arc::new(copies), Arc::clone(&self.shards[at].draft));
+        let (index, is_complete) = (self.next_index(), self.shards[at].group.is_complete);
+        let (found, stores, rules) = (Arc::clone(&copies), Arc::clone(&self.stores), disk.clone());
+        let mut names = (draft.edit(move |state| {
+            let names = shard::unmapped(state, container, &found, is_complete)?;
+            shard::place(
+                state,
+                index,
+                (container, rules.as_deref()),
+                (&found, &stores),
+            )?;
+            Ok(names)
+        }))
+        .await?;
+        names.retain(|name| {
+            headers_at.contains_key(name) && !active(Mutant::RecoveryReplaysNothing)
+        });
+        if let Some(disk) = disk.filter(|disk| !disk.is_reverting) {
+            let has_one_writer = names.iter().all(|name| name.writer == names[0].writer);
+            for names in names.chunks(HEADERS_PAGE) {
+                let headers = self.headers(names, &headers_at, held).await?;
+                let (disk, copies, index) =
+                    (Arc::clone(&disk), Arc::clone(&copies), self.next_index());
+                let replay = draft.edit(move |it| {
+                    shard::replay(it, index, (&disk, &copies), (&headers, has_one_writer))
+                });
+                self.shards[at].group.replayed_blobs += replay.await?;
+            }
+        }
+        let (index, stores) = (self.next_index(), Arc::clone(&self.stores));
+        let settle = draft.edit(move |it| shard::settle(it, index, container, (&copies, &stores)));
+        let settled = settle.await?;
+        (self.unsure).extend(settled.may_lack_staged_writes.then_some(container.disk));
+        self.histories.extend(settled.histories);
+        self.note_broken(settled.broken_pins);
+        Ok(())
+    }
+
+    /// The copies of a container's blobs, and for each blob a position in `held` with its whole header.
+    async fn list_copies(
+        &self,
+        container: ContainerId,
+        held: &[(&NodeRecord, StoreId)],
+    ) -> Result<(Copies, BTreeMap<BlobName, usize>), RecoveryError> {
+        let (mut all, mut headers_at) = (Copies::new(), BTreeMap::new());
+        for (at, (node, store)) in held.iter().copied().enumerate() {
+            let mut cursor = Some(BlobName {
+                container,
+                ..BlobName::default()
+            });
+            while let Some(after) = cursor {
+                let asked = call(&self.at.groups, node, RecoveryCall::Copies { store, after });
+                let RecoveryAnswer::Copies { copies, next } = asked.await? else {
+                    return Err(unexpected(node));
+                };
+                for copy in copies {
+                    headers_at.extend(copy.has_ranges.then_some((copy.name, at)));
+                    (all.entry(copy.name).or_default()).push((store, copy.dropped));
+                }
+                cursor = next;
+            }
+        }
+        Ok((all, headers_at))
+    }
+
+    /// The headers of `names`, ascending.
+    async fn headers(
+        &self,
+        names: &[BlobName],
+        headers_at: &BTreeMap<BlobName, usize>,
+        held: &[(&NodeRecord, StoreId)],
+    ) -> Result<Vec<BlobHeader>, RecoveryError> {
+        let mut headers = Vec::new();
+        for (at, (node, store)) in held.iter().copied().enumerate() {
+            let names = Vec::from_iter(names.iter().copied().filter(|it| headers_at[it] == at));
+            if !names.is_empty() {
+                match call(
+                    &self.at.groups,
+                    node,
+                    RecoveryCall::Headers { store, names },
+                )
+                .await?
+                {
+                    RecoveryAnswer::Headers(some) => headers.extend(some),
+                    _ => return Err(unexpected(node)),
+                }
+            }
+        }
+        headers.sort_by_key(|header| header.name);
+        Ok(headers)
+    }
+
+    /// Fences the disks that have `containers` in one shard, or whose lost writes may have pinned a blob.
+    async fn fence(&mut self, at: usize, containers: &[ContainerId]) -> Result<(), RecoveryError> {
+        let present = BTreeSet::from_iter(containers.iter().map(|container| container.disk));
+        let all = self.disks.disks.values().map(|kept| &kept.rules);
+        let is_due =
+            |it: &&DiskRules| it.record.policy.deduplication || present.contains(&it.record.disk);
+        let disks = Vec::from_iter(all.filter(is_due).cloned());
+        let (index, highest) = (self.next_index(), self.disks.highest_writer);
+        let draft = &self.shards[at].draft;
+        (draft.edit(move |state| shard::fence_all(state, index, &disks, highest))).await?;
+        Ok(draft.flush().await?)
+    }
+}

@@ -1,0 +1,179 @@
+//! Questions about data that is lost, or has no copy on a store that is up.
+//!
+//! Invariant: a page reads a bounded number of rows, and none of a container whose counters show that
+//! it is unaffected.
+
+use std::collections::BTreeSet;
+
+use hedgerow_env::{BlobName, ContainerId, ContainerIndex, FamilyId, Knob, StoreId};
+use hedgerow_protocol::{
+    DamageAnswer, DamageQuery, DamagedExtent, ExtentDamage, LayerView, NAMES_MAX, ShardReply,
+};
+
+use super::attempt::malformed;
+use super::counters::{self, Counter};
+use super::dedup::references::Owner;
+use super::dedup::rows::{pin_of_key, put_name};
+use super::history::chain;
+use super::loss::{has_copy, is_unavailable};
+use super::moving::Own;
+use super::rows::{BlobRow, ContainerRow};
+use super::{keys, tables};
+use crate::fields::{Put, after_prefix};
+use crate::{StateError, View};
+
+/// Rows that one page looks at.
+const PAGE_ROWS: usize = 4096;
+
+type Down = BTreeSet<StoreId>;
+/// A container index, and a block.
+type Cursor = (ContainerIndex, u32);
+
+/// Answers `query`.
+pub(crate) fn answer(view: &dyn View, query: &DamageQuery) -> Result<ShardReply, StateError> {
+    let set = |down: &[StoreId]| Down::from_iter(down.iter().copied());
+    Ok(ShardReply::Damage(match query {
+        DamageQuery::Extents {
+            family,
+            chain,
+            down,
+            from,
+        } => {
+            if let Err(refusal) = chain::check_length(chain) {
+                return Ok(ShardReply::Refused(refusal));
+            }
+            let (extents, next) = extents(view, (*family, chain), &set(down), *from)?;
+            DamageAnswer::Extents { extents, next }
+        }
+        DamageQuery::Among { blobs, .. } if blobs.len() > NAMES_MAX => {
+            return Ok(ShardReply::Refused(malformed("too many names")));
+        }
+        DamageQuery::Among { blobs, down } => {
+            let (down, mut found) = (set(down), Vec::new());
+            for blob in blobs {
+                found.extend(is_unavailable(view, *blob, &down)?.then_some(*blob));
+            }
+            DamageAnswer::Among(found)
+        }
+        DamageQuery::Containers { down, from } => containers(view, &set(down), from)?,
+    }))
+}
+
+/// False if a member outside `down` holds every blob.
+fn may_lack_copies(row: &ContainerRow, down: &Down) -> bool {
+    let mut members = row.placement.iter().flat_map(|one| &one.members);
+    row.live_blobs > 0 && !members.any(|one| one.missing == 0 && !down.contains(&one.store))
+}
+
+/// One page of the damaged extents that `chain` sees, and where the next begins.
+pub(crate) fn extents(
+    view: &dyn View,
+    (family, chain): (FamilyId, &[LayerView]),
+    down: &Down,
+    (first_index, first_block): (ContainerIndex, u32),
+) -> Result<(Vec<DamagedExtent>, Option<Cursor>), StateError> {
+    let (own, is_counted) = (Own::of(view)?, counters::is_complete(view)?);
+    let from = Put::new(keys::CONTAINER).u64(family.0).u32(first_index.0);
+    let (mut looked_at, mut stop) = (0, None);
+    let prefix = keys::containers_of(family);
+    tables::walk(view, &prefix, Some(from.done()), |(key, value)| {
+        let (container, row) = (keys::container_of_key(key)?, ContainerRow::decode(value)?);
+        looked_at += 1;
+        if looked_at > Knob::ContainersPage.of(PAGE_ROWS) && container.index > first_index {
+            stop = Some((container, false));
+        } else if own.has(container)
+            && (may_lack_copies(&row, down)
+                || !down.is_empty() && row.sharing.referenced_blocks > 0
+                || !is_counted
+                || Counter::Lost(container.disk).read(view, container)? > 0)
+        {
+            stop = Some((container, true));
+        }
+        Ok(stop.is_none())
+    })?;
+    let Some((container, true)) = stop else {
+        return Ok((Vec::new(), stop.map(|(next, _)| (next.index, 0))));
+    };
+    let index = container.index;
+    let first = if index == first_index { first_block } else { 0 };
+    let range = (first.min(u32::MAX - 1), u32::MAX);
+    let limit = Knob::SparsePage.of(PAGE_ROWS);
+    let seen = chain::resolve(view, container, chain, range, limit)?;
+    let mut found = Vec::new();
+    for entry in seen.parts.iter().map(|part| part.entry) {
+        let damage = match entry.owner() {
+            None if entry.target.is_lost() => ExtentDamage::Lost,
+            Some(Owner::Pin(pin)) if !down.is_empty() => ExtentDamage::Elsewhere(pin.blob),
+            Some(Owner::Blob(name)) if is_unavailable(view, name, down)? => {
+                ExtentDamage::Unavailable
+            }
+            _ => continue,
+        };
+        found.push(DamagedExtent {
+            index,
+            first_block: entry.first_block,
+            blocks: entry.blocks,
+            damage,
+        });
+    }
+    let next = match seen.end {
+        u32::MAX => index.0.checked_add(1).map(|next| (ContainerIndex(next), 0)),
+        end => Some((index, end)),
+    };
+    Ok((found, next))
+}
+
+/// The cursor is a key of the table of blobs.
+fn containers(view: &dyn View, down: &Down, from: &[u8]) -> Result<DamageAnswer, StateError> {
+    let own = Own::of(view)?;
+    let mut from = from.max(&keys::blobs()).to_vec();
+    let (mut containers, mut pins) = (Vec::<ContainerId>::new(), Vec::new());
+    for _ in 0..Knob::ContainersPage.of(PAGE_ROWS) {
+        let Some((key, value)) = view.scan(&from, &keys::after_blobs(), 1)?.pop() else {
+            return Ok(DamageAnswer::Containers {
+                containers,
+                pins,
+                next: None,
+            });
+        };
+        let name = keys::name_of_key(&key)?;
+        let row = tables::container(view, name.container)?.unwrap_or_default();
+        from = after_prefix(&keys::blobs_of(name.container));
+        let affected = own.has(name.container) && may_lack_copies(&row, down);
+        let Some(placement) = row.placement.as_ref().filter(|_| affected) else {
+            continue;
+        };
+        let blob = BlobRow::decode_head(&value)?;
+        let is_unavailable = !has_copy(placement, &blob, down);
+        if is_unavailable && containers.last() != Some(&name.container) {
+            containers.push(name.container);
+        }
+        if is_unavailable && blob.is_pinned() {
+            pins.extend(pins_of(view, name)?);
+        }
+        if !is_unavailable || row.sharing.has_pins() {
+            from = after_prefix(&key);
+        }
+        if pins.len() >= PAGE_ROWS {
+            break;
+        }
+    }
+    Ok(DamageAnswer::Containers {
+        containers,
+        pins,
+        next: Some(from),
+    })
+}
+
+/// The pins on the blob `name`.
+pub(super) fn pins_of(
+    view: &dyn View,
+    name: BlobName,
+) -> Result<Vec<hedgerow_protocol::Pin>, StateError> {
+    let (prefix, mut pins) = (put_name(Put::new(keys::PIN), name).done(), Vec::new());
+    tables::walk(view, &prefix, None, |(key, _)| {
+        pins.push(pin_of_key(key)?);
+        Ok(true)
+    })?;
+    Ok(pins)
+}
