@@ -5,7 +5,7 @@
 //! `oracles` judge; `tape` writes runs down, `shrink` makes tapes smaller, `compare` finds where two
 //! runs differ, `timeline` shows one; `from_test` takes tests of real processes over, `target`
 //! runs them as they are; `coverage` shows which faults struck during what; `measures` times
-//! rebuilds and stalls.
+//! rebuilds and stalls; `disaster` destroys nodes for good, and recovers the cluster.
 //! Invariant: the same plan gives the same trace.
 
 // Whether a client's future is `Send` depends on a node's whole path of an admin request.
@@ -20,6 +20,7 @@ compile_error!(
 
 pub mod compare;
 pub mod coverage;
+pub mod disaster;
 pub mod from_test;
 pub mod measures;
 pub mod oracles;

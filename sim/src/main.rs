@@ -2,6 +2,7 @@
 
 mod again;
 mod determinism;
+mod disasters;
 mod duration;
 mod features;
 mod html;
@@ -81,6 +82,8 @@ enum Command {
     Trace(determinism::Trace),
     /// Measure rebuilds, idle traffic, latency across sites and failover, in virtual time
     Measure(measure::Measure),
+    /// Destroy nodes for good, recover the cluster, and judge its report; exit codes as of `run`
+    Disasters(disasters::Disasters),
     /// List the mutants
     Mutants,
     /// List the classes of faults that `--with` takes
@@ -141,6 +144,7 @@ fn main() -> ExitCode {
         Command::Determinism(determinism) => determinism.run(),
         Command::Trace(trace) => trace.run(),
         Command::Measure(measure) => measure.run(),
+        Command::Disasters(disasters) => disasters.run(),
         Command::Features(features) => features.run(),
         Command::Classes => {
             for class in Class::ALL {

@@ -75,6 +75,16 @@ struct Inner {
     asked_copies: AskedCopies,
     key_server: Arc<KeyServer>,
     gone: Mutex<Gone>,
+    rescue: Mutex<Rescue>,
+}
+
+/// How an operator starts nodes after a disaster.
+#[derive(Debug, Default)]
+pub(crate) struct Rescue {
+    /// These start in recovery mode.
+    pub(crate) in_recovery_mode: BTreeSet<NodeIndex>,
+    /// These have that node as their only seed.
+    pub(crate) seeds: BTreeMap<NodeIndex, NodeIndex>,
 }
 
 /// What was done to disks until now, and which were lost.
@@ -158,6 +168,20 @@ impl Cluster {
         Self::start_all(world, plan, manner, None)
     }
 
+    /// As [`Cluster::start_alone`], with the small stores and quick timers of a scenario.
+    pub(crate) fn start_small(world: &World, plan: &Plan, spares: u16) -> Self {
+        let manner = Manner {
+            spares,
+            ..Manner::scenario(plan)
+        };
+        Self::start_all(world, plan, manner, None)
+    }
+
+    /// It applies from each node's next start on.
+    pub(crate) fn rescue(&self) -> MutexGuard<'_, Rescue> {
+        self.0.rescue.lock().expect("no panic under this lock")
+    }
+
     fn start_all(world: &World, plan: &Plan, manner: Manner, agents: Option<Arc<Agents>>) -> Self {
         plan.knobs.apply();
         let mut indexes = Vec::new();
@@ -210,6 +234,7 @@ impl Cluster {
             asked_copies: AskedCopies::default(),
             key_server: Arc::default(),
             gone: Mutex::default(),
+            rescue: Mutex::default(),
         }));
         let begin = plan.nodes.saturating_sub(cluster.0.manner.spares);
         let first = cluster.indexes().into_iter().take(usize::from(begin));
@@ -522,6 +547,8 @@ impl Cluster {
             .take(3)
             .map(|seed| self.address(*seed))
             .collect();
+        let own = self.rescue().seeds.get(&index).copied();
+        let seeds = own.map_or(seeds, |seed| vec![self.address(seed)]);
         let pool = |disk| PoolConfig {
             directory: pool_directory(disk),
             residence: self.0.plan.residence(index, disk),
@@ -567,6 +594,7 @@ impl Cluster {
             false => Vec::new(),
         };
         let mut options = NodeOptions::default();
+        options.recovery = self.rescue().in_recovery_mode.contains(&index);
         options.client_cache = caches::config(&env, &self.0.plan, self.0.agents.is_some());
         options.nfs = (self.0.plan.files).then(|| NfsConfig::new(self.nfs_address(index)));
         options.pair = super::hosts::pair_of(&self.0.plan, index);

@@ -1,0 +1,161 @@
+//! Compares every block and object with its history, and each difference with what the operator was told.
+//!
+//! Invariants: no read shows what was never written to its place; a disk's block is lost if and only if
+//! the report says so; an older value needs the verdict *possibly stale*; survivors that had caught up
+//! lose nothing that they have a copy of.
+
+use std::collections::BTreeMap;
+
+use hedgerow_admin::ErrorCode;
+use hedgerow_protocol::{DamagedBytes, RecoveryReport};
+
+use super::Site;
+use super::workload::{History, LOG, LOST, Volume};
+use crate::scenario::Failure;
+
+/// What the simulator knows to have survived, whatever the report can prove.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Proof {
+    /// The survivors have missed operations.
+    Nothing,
+    /// They have every blob that was placed on them.
+    Data,
+    /// And an up-to-date replica of each group.
+    Everything,
+}
+
+impl Proof {
+    /// A survivor may have a replica of a group that it has left, so the report's sources do not tell
+    /// whether the disaster `loses_group`.
+    pub(super) fn of(loses_group: bool, is_isolated: bool) -> Self {
+        match loses_group {
+            _ if is_isolated => Self::Nothing,
+            true => Self::Data,
+            false => Self::Everything,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+struct Claim {
+    lost: Vec<DamagedBytes>,
+    is_possibly_stale: bool,
+    has_damaged_snapshots: bool,
+}
+
+/// What the operator was told, by disk or snapshot. Of one that is not named, nothing has changed.
+pub(super) struct Claims {
+    by_label: BTreeMap<String, Claim>,
+    proof: Proof,
+}
+
+impl Claims {
+    pub(super) fn exact() -> Self {
+        Self {
+            by_label: BTreeMap::new(),
+            proof: Proof::Everything,
+        }
+    }
+
+    pub(super) fn add_ranges(&mut self, label: &str, lost: Vec<DamagedBytes>) {
+        self.by_label.entry(label.to_owned()).or_default().lost = lost;
+    }
+
+    pub(super) fn of_report(report: RecoveryReport, proof: Proof) -> Self {
+        let claims = report.disks.into_iter().map(|disk| {
+            let claim = Claim {
+                lost: disk.lost,
+                is_possibly_stale: disk.is_possibly_stale,
+                has_damaged_snapshots: disk.has_damaged_snapshots,
+            };
+            (disk.name, claim)
+        });
+        Self {
+            by_label: claims.collect(),
+            proof,
+        }
+    }
+
+    fn may_be_stale(&self, volume: &Volume) -> bool {
+        let is_told = (self.by_label.get(&volume.name)).is_some_and(|it| it.is_possibly_stale);
+        is_told
+            && match self.proof {
+                Proof::Nothing => true,
+                Proof::Data => volume.name != LOG,
+                Proof::Everything => false,
+            }
+    }
+
+    /// Why `cell` of `volume` must not show `tag`.
+    fn objection(&self, volume: &Volume, cell: usize, tag: u64) -> Option<&'static str> {
+        let (offset, claim) = (volume.offset(cell), self.by_label.get(&volume.label()));
+        let lost = claim.map_or(&[][..], |claim| &claim.lost);
+        let is_listed = DamagedBytes::around(lost, offset..offset + 1).is_empty();
+        let is_possible = volume.cells[cell].possible.contains(&tag);
+        let is_told = match (&volume.snapshot, claim) {
+            // Its rows may name bytes that its map no longer has.
+            _ if volume.is_bucket() => !lost.is_empty() || self.may_be_stale(volume),
+            (Some(_), None) => {
+                (self.by_label.get(&volume.name)).is_some_and(|it| it.has_damaged_snapshots)
+            }
+            _ => is_listed,
+        };
+        match tag {
+            _ if tag != LOST && is_listed && !volume.is_bucket() => Some("it is listed as lost"),
+            _ if is_possible => None,
+            LOST if !is_told => Some("its loss was not reported"),
+            LOST if volume.is_everywhere && self.proof == Proof::Everything => {
+                Some("a survivor had a copy")
+            }
+            LOST => None,
+            _ if self.may_be_stale(volume) => None,
+            _ => Some("it has gone back, unreported or although the survivors were up to date"),
+        }
+    }
+}
+
+/// Reads everything, and makes what it finds the history's truth. Returns how much has differed.
+pub(super) async fn judge(
+    site: &Site,
+    history: &mut History,
+    claims: &Claims,
+) -> Result<String, Failure> {
+    let (client, node) = (site.client(&site.members), site.members[0]);
+    let (mut lost, mut stale, mut gone) = (0, 0, 0);
+    for mut volume in std::mem::take(&mut history.volumes) {
+        let label = volume.label();
+        if let Some(name) = &volume.snapshot {
+            let exists = async || match client.find_snapshot(&volume.name, name).await {
+                Err(error) if error.code == ErrorCode::NotFound => Ok(false),
+                found => found.map(|_| true),
+            };
+            if !site.until("finding a snapshot", exists).await? {
+                if !volume.is_in_doubt && !claims.may_be_stale(&volume) {
+                    return Err(Failure::correctness("report", format!("{label} is gone")));
+                }
+                gone += 1;
+                continue;
+            }
+        }
+        for cell in 0..volume.cells.len() {
+            let what = format!("reading cell {cell} of {label}");
+            let found = site.until(&what, || volume.read(site, node, cell)).await?;
+            let known = &volume.cells[cell];
+            let wrong = |cause| {
+                Failure::correctness(
+                    "report",
+                    format!("{what}: {found:?} for {known:?}: {cause}"),
+                )
+            };
+            let tag = found.ok_or_else(|| wrong("that was never written there"))?;
+            claims
+                .objection(&volume, cell, tag)
+                .map_or(Ok(()), |cause| Err(wrong(cause)))?;
+            lost += u32::from(tag == LOST);
+            stale += u32::from(tag != LOST && !known.possible.contains(&tag));
+            volume.cells[cell].possible = [tag].into();
+        }
+        history.volumes.push(volume);
+    }
+    Ok(format!("{lost} lost, {stale} stale, {gone} snapshots gone"))
+}
