@@ -248,6 +248,15 @@ impl Node {
         Ok(std::fs::write(&self.config, text)?)
     }
 
+    pub(crate) fn set_data_centre(&self, name: &str) -> anyhow::Result<()> {
+        let text = std::fs::read_to_string(&self.config)?;
+        let location = format!("[location]\ndata_centre = {name:?}\n");
+        Ok(std::fs::write(
+            &self.config,
+            text.replace("[location]\n", &location),
+        )?)
+    }
+
     /// Gives its pool another capacity.
     pub(crate) fn set_capacity(&self, capacity: &str) -> anyhow::Result<()> {
         let text = std::fs::read_to_string(&self.config)?;

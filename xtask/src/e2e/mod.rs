@@ -21,6 +21,7 @@ mod kms;
 mod lifecycle;
 pub(crate) mod load;
 mod loop_disk;
+mod loss;
 mod memory;
 mod metrics;
 mod monitoring;
@@ -101,6 +102,11 @@ const SCENARIOS: &[Scenario] = &[
         tell: secure::tell_new,
     },
     Scenario {
+        name: "disaster",
+        claim: "a secured cluster loses two of three servers, and the runbook brings all of it back",
+        tell: secure::disaster::tell,
+    },
+    Scenario {
         name: "backup",
         claim: "full, incremental and resumed backups restore in a second cluster; damaged ones do not",
         tell: backup::tell,
@@ -114,6 +120,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "guards",
         claim: "each guard holds through clone, revert, restore and a new owner, in every protocol",
         tell: guards::tell,
+    },
+    Scenario {
+        name: "loss",
+        claim: "scheduled backups outlive a node; what only it held is listed, given up and healed",
+        tell: loss::tell,
     },
     Scenario {
         name: "tiers",

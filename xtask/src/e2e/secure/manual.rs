@@ -20,7 +20,7 @@ pub(super) const LIMIT: Duration = Duration::from_secs(90);
 pub(super) const SERVERS: [usize; 3] = [1, 2, 3];
 
 const MANUAL: &str = "docs/operations/install.md";
-const RUNBOOKS: &str = "docs/operations/nodes.md";
+const RUNBOOKS: [&str; 2] = ["docs/operations/nodes.md", "docs/operations/recovery.md"];
 const UNIT: &str = "packaging/hedgerow.service";
 /// RPC, iSCSI and the API, as the manual has them.
 const PORTS: [u16; 3] = [7100, 3260, 7480];
@@ -62,7 +62,7 @@ impl Servers {
         }
         Ok(Self {
             folder: folder.to_owned(),
-            manual: read(MANUAL)? + &read(RUNBOOKS)?,
+            manual: read(MANUAL)? + &read(RUNBOOKS[0])? + &read(RUNBOOKS[1])?,
             decade: decades
                 .find(is_free)
                 .context("the manual's ports are in use on loopback")?,
@@ -171,6 +171,12 @@ impl Servers {
         if line.starts_with("sudo systemctl ") {
             return self.restart(server).map(|()| String::new());
         }
+        if line.ends_with(" --recovery") {
+            let mut node = self.spawn_with(server, &["--recovery"])?;
+            node.wait_line("ready node", LIMIT)?;
+            self.nodes[server - 1] = Some(node);
+            return Ok(String::new());
+        }
         let printed = self.run(server, &line.replace(" TOKEN", &format!(" {}", self.token)))?;
         if let Some(token) = printed
             .split_whitespace()
@@ -188,6 +194,10 @@ impl Servers {
 
     /// Starts the node of `server`, without waiting for it or keeping it.
     pub(super) fn spawn(&self, server: usize) -> anyhow::Result<Background> {
+        self.spawn_with(server, &[])
+    }
+
+    fn spawn_with(&self, server: usize, flags: &[&str]) -> anyhow::Result<Background> {
         let unit = std::fs::read_to_string(repository::root().join(UNIT))?;
         let unit = unit
             .lines()
@@ -197,7 +207,7 @@ impl Servers {
             .split(' ')
             .map(|word| self.local(server, word));
         let mut command = Command::new(words.next().unwrap_or_default());
-        Background::start(&format!("node-{server}"), command.args(words))
+        Background::start(&format!("node-{server}"), command.args(words).args(flags))
     }
 
     /// Stops the node of `server` in order, if it runs.
@@ -207,6 +217,11 @@ impl Servers {
             ensure!(status.success(), "{status}{}", node.tail());
         }
         Ok(())
+    }
+
+    /// `kill -9`.
+    pub(super) fn kill(&mut self, server: usize) -> anyhow::Result<()> {
+        (self.nodes[server - 1].take().context("it is not running")?).kill()
     }
 
     /// Restarts the node of `server`, and waits until it serves.

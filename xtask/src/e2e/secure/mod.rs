@@ -1,6 +1,7 @@
 //! Secured clusters, built with the commands of the installation manual: a new one, and a
 //! plaintext one that is secured while it runs.
 
+pub(super) mod disaster;
 mod manual;
 mod runbooks;
 

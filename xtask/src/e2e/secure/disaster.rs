@@ -1,0 +1,127 @@
+//! A secured cluster with an encrypted disk, a share and a bucket loses two of its three servers, and is
+//! recovered with the commands of the runbook.
+
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+
+use super::manual::{LIMIT, Servers};
+use super::{wait_for_key, with_logs};
+use crate::e2e::cluster::wait_until;
+use crate::e2e::{image, step};
+
+/// The first server also serves NFS and S3, and has the master key.
+const SECTIONS: &str = "hedgerow kms keygen /etc/hedgerow/master.keys
+printf '%s\\n' '[kms]' 'file = \"/etc/hedgerow/master.keys\"' '[nfs]' 'listen = \"10.0.0.1:12049\"' \\
+    '[s3]' 'listen = \"10.0.0.1:19000\"' 'https = false' >> /etc/hedgerow/node.toml";
+const DISK: &str = "iscsi://10.0.0.1:3260/iqn.2026-11.io.hedgerow:db/0";
+const FILE: &str = "'nfs://10.0.0.1/files/report?nfsport=12049&mountport=12049'";
+const RCLONE: &str = "rclone --s3-provider Other --s3-env-auth --s3-endpoint http://10.0.0.1:19000";
+
+pub(in crate::e2e) fn tell(folder: &Path) -> anyhow::Result<String> {
+    std::fs::write(folder.join("noise"), image::noise(69, 8 << 20))?;
+    with_logs(folder, |servers| {
+        step("three servers hold a disk, a share and a bucket", || {
+            fill(servers)
+        })?;
+        let former = servers.ask("status")?["cluster"].clone();
+        step("two are lost, and status says what to do", || {
+            servers.kill(2)?;
+            servers.kill(3)?;
+            let advice = "without node-2, node-3: start these nodes. If they are lost for good, see \
+                          `hedgerow recover";
+            servers.refused(1, "hedgerow status", advice)?;
+            servers.refused(1, "hedgerow recover plan", "--recovery")
+        })?;
+        step("the runbook recovers the cluster", || recover(servers))?;
+        step("the survivor alone serves all data", || compare(servers))?;
+        step("a lost node that returns stops", || {
+            let ended = servers.spawn(2)?.finish(LIMIT).err();
+            let ended = ended.context("it ended with success")?.to_string();
+            ensure!(
+                ended.contains("exit status: 78") && ended.contains("hedgerow recover"),
+                "{ended}"
+            );
+            Ok(())
+        })?;
+        step(
+            "two empty servers join, and the recovery is finished",
+            || {
+                for server in [2, 3] {
+                    servers.run(server, "rm -r /var/lib/hedgerow /etc/hedgerow/*")?;
+                    servers.follow("Further nodes", server)?;
+                }
+                let status = servers.wait_until_whole()?;
+                ensure!(
+                    status["held"] == true && status["cluster"] != former,
+                    "{status}"
+                );
+                servers.follow("Finish", 2)?;
+                let is_healthy = |status: &Value| (status["health"] == "ok").then_some(());
+                wait_until(LIMIT, || servers.ask("status"), is_healthy)
+            },
+        )?;
+        step("all data is equal, and can be written", || {
+            compare(servers)?;
+            servers.run(
+                1,
+                &format!("qemu-io -f raw -c 'write -P 7 0 1M' -c 'read -P 7 0 1M' {DISK}"),
+            )?;
+            servers
+                .run(1, &format!("{RCLONE} copyto ../noise :s3:photos/later"))
+                .map(drop)
+        })
+    })
+}
+
+fn fill(servers: &mut Servers) -> anyhow::Result<()> {
+    servers.follow("The first node", 2)?;
+    servers.run(1, SECTIONS)?;
+    servers.restart(1)?;
+    servers.follow("Further nodes", 2)?;
+    servers.follow("Further nodes", 3)?;
+    servers.wait_until_whole()?;
+    wait_for_key(servers)?;
+    servers.ask("disk create db 8MiB --encryption")?;
+    servers.ask("disk create files 1GiB --type nfs --export 127.0.0.0/8,no-root-squash")?;
+    servers.ask("bucket create photos")?;
+    let key = servers.ask("key create test")?;
+    let script = format!(
+        "export AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={}
+        qemu-img convert -n -f raw -O raw ../noise {DISK}
+        hedgerow backup metadata create ./backups
+        nfs-cp ../noise {FILE}
+        {RCLONE} copyto ../noise :s3:photos/cat",
+        key["id"], key["secret"]
+    );
+    servers.run(1, &script)?;
+    servers.wait_until_whole().map(drop)
+}
+
+fn recover(servers: &mut Servers) -> anyhow::Result<()> {
+    servers.follow("Start recovery mode", 2)?;
+    servers.refused(
+        1,
+        "hedgerow recover plan --lost node-2",
+        "--lost node-2,node-3",
+    )?;
+    // The backup is older than the replicas, but is decrypted and checked all the same.
+    servers.ask("recover plan --lost node-2,node-3 --metadata-backup ./backups")?;
+    servers.follow("Plan and apply", 2)?;
+    servers.follow("Start the survivors", 2)?;
+    let report = servers.ask("recover report")?;
+    let disks = report["recovery"]["disks"].as_array().context("no disks")?;
+    let is_whole = |disk: &Value| disk["lost_bytes"] == 0 && disk["verdict"] == "possibly stale";
+    ensure!(disks.len() == 3 && disks.iter().all(is_whole), "{report}");
+    Ok(())
+}
+
+fn compare(servers: &Servers) -> anyhow::Result<()> {
+    let script = format!(
+        "qemu-img compare -f raw -F raw ../noise {DISK}
+        nfs-cat {FILE} | cmp - ../noise
+        {RCLONE} cat :s3:photos/cat | cmp - ../noise"
+    );
+    servers.run(1, &script).map(drop)
+}
