@@ -38,6 +38,8 @@ struct Disaster {
     has_dump: bool,
     /// The victims keep their disks, and are started again.
     victims_return: bool,
+    /// There is one shard, and that is the group. No seed draws this.
+    strikes_all_maps: bool,
 }
 
 impl Disaster {
@@ -50,6 +52,7 @@ impl Disaster {
             is_isolated: victims > 1 && random.chance(1, 2),
             has_dump: random.chance(1, 2),
             victims_return: victims > 1 && random.chance(1, 2),
+            strikes_all_maps: false,
         }
     }
 }
@@ -146,7 +149,8 @@ impl Site {
                     .map(|it| it.0),
             )
         };
-        let mut victims = hosts(groups[random.index(groups.len())]);
+        let drawn = random.index(groups.len());
+        let mut victims = hosts(groups[drawn.max(self.disaster.strikes_all_maps.into())]);
         while victims.len() > self.disaster.victims {
             victims.remove(random.index(victims.len()));
         }
@@ -238,7 +242,9 @@ fn run_as(seed: u64, print: bool, change: impl FnOnce(&mut Disaster)) -> Result<
         nodes: disaster.nodes + SPARES,
         racks: disaster.nodes + SPARES,
         pools: drawn.pools.min(2),
-        shards: drawn.shards.min(4),
+        shards: drawn
+            .shards
+            .min(if disaster.strikes_all_maps { 1 } else { 4 }),
         objects: true,
         tunables: Some(Tunables {
             group_replicas: 3,
@@ -288,6 +294,7 @@ mod tests {
             is_isolated,
             has_dump: true,
             victims_return: victims > 1,
+            strikes_all_maps: victims == 3,
         };
         run_as(seed, false, |drawn| *drawn = disaster).unwrap();
     }
