@@ -37,9 +37,10 @@ impl VersionRange {
     /// - 14: it knows feature level 12.
     /// - 15: it knows feature level 13.
     /// - 16: it knows feature level 14, and takes part in a recovery.
+    /// - 17: it knows feature level 15, and takes forwarded requests for its shares.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 16,
+        newest: 17,
     };
 }
 

@@ -87,9 +87,10 @@ export function mountCommands(url) {
   const [source, target] = [quote(`${host}:/${name}`), quote(`/mnt/${name}`)];
   const mount = (/** @type {string} */ options) =>
     `mkdir -p ${target}\nmount -t nfs ${options && `-o ${options} `}${source} ${target}`;
+  const ports = `port=${port},mountport=${port}`;
   return [
     ["Linux", mount(port === "2049" ? "" : `port=${port}`)],
-    ["Linux, NFSv3", mount(`vers=3,tcp,nolock,port=${port},mountport=${port}`)],
+    ["Linux, NFSv3", mount(port === "2049" ? "vers=3" : `vers=3,tcp,nolock,${ports}`)],
     ["QEMU", `qemu-img create -f qcow2 ${quote(`nfs://${host}/${name}/vm.qcow2`)} 20G`],
   ];
 }

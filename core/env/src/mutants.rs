@@ -441,6 +441,14 @@ catalogue! {
     QuotaNotReleased = "quota-not-released",
     /// A snapshot is not checked against a quota that counts snapshots.
     QuotaIgnoredOnSnapshot = "quota-ignored-on-snapshot",
+    /// A grace period holds back no lock.
+    GraceIgnoresClaims = "grace-ignores-claims",
+    /// A gateway does not notice that a share in which its client has state has a new holder.
+    HolderChangeUnnoticed = "holder-change-unnoticed",
+    /// A lock of NFSv3 is not stored.
+    NlmLockNotStored = "nlm-lock-not-stored",
+    /// A lock of NFSv4 is granted against one of NFSv3.
+    NlmLocksIgnored = "nlm-locks-ignored",
     /// File handles from before a share's revert stay valid.
     RevertKeepsHandles = "revert-keeps-handles",
     /// A tenant's requests reach the disks of others.

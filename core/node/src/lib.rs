@@ -14,6 +14,7 @@ mod config;
 mod control;
 mod drives;
 mod error;
+mod forwarding;
 mod gateways;
 mod metrics;
 mod node;

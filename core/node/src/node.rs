@@ -29,6 +29,7 @@ use crate::config::options::NodeOptions;
 use crate::control::ControlSlot as _;
 use crate::drives::Drives;
 use crate::error::{self, NodeError, RolesError};
+use crate::forwarding::Forwarding;
 use crate::gateways;
 use crate::metrics::{self, StatusCache};
 use crate::objects::{self, Objects, Visits};
@@ -163,19 +164,18 @@ impl Node {
             admin_state.enter_recovery_mode(mode.await);
         }
         let admin_state = Arc::new(admin_state);
-        let running = Running::new(env.clone(), rpc.clone(), groups.clone());
+        let forwarding = Forwarding::new(&rpc, &limits, stores.system().session());
+        let running = Running::new(env.clone(), forwarding, groups.clone());
         running.set_client_cache(options.client_cache.clone());
         running.set_nfs(options.nfs.clone());
         running.set_pair(options.pair.map(|pair| Pair::new(&env, pair)));
         let objects = Objects::new(&objects::Parts {
             env: &env,
             rpc: &rpc,
-            limits: &limits,
             groups: &groups,
             running: &running,
             control: Arc::<AdminState>::downgrade(&admin_state),
             node: stores.node,
-            start: stores.system().session(),
         });
         let node = Self(Arc::new(Inner {
             drives: Drives::new(&env, &config, (&rpc, &directory), &stores, &running),

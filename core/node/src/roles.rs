@@ -26,6 +26,7 @@ use crate::conditions::Conditions;
 use crate::config::nfs::NfsConfig;
 use crate::config::{Exports, NodeConfig};
 use crate::error::RolesError;
+use crate::forwarding::Forwarding;
 use crate::gateways::{self, Gateway};
 use crate::pair::Pair;
 use crate::removal;
@@ -68,13 +69,15 @@ pub(crate) struct Running {
     groups: GroupClient,
     parts: Mutex<Parts>,
     pub(crate) conditions: Conditions,
+    pub(crate) forwarding: Arc<Forwarding>,
 }
 
 impl Running {
-    pub(crate) fn new(env: Env, rpc: Rpc, groups: GroupClient) -> Arc<Self> {
+    pub(crate) fn new(env: Env, forwarding: Arc<Forwarding>, groups: GroupClient) -> Arc<Self> {
         Arc::new(Self {
             env,
-            rpc,
+            rpc: forwarding.rpc.clone(),
+            forwarding,
             groups,
             parts: Mutex::default(),
             conditions: Conditions::default(),
@@ -287,7 +290,8 @@ impl Running {
     async fn start_shares(&self, config: &NodeConfig, proxy: &Proxy) -> Result<(), RolesError> {
         let nfs = self.with(|parts| parts.nfs.take());
         let exported = nfs.as_ref().map_or(&Exports::All, |nfs| &nfs.exports);
-        let shares = Shares::new(proxy, exported);
+        let pair = self.pair().map(|pair| pair.config.name.clone());
+        let shares = Shares::new(proxy, exported, &self.forwarding, pair.as_deref());
         self.with(|parts| parts.shares = Some(shares.clone()));
         if let Some(nfs) = &nfs {
             let env = self.client_env();

@@ -51,6 +51,9 @@ pub const LEVEL_FAN_OUT: u16 = 13;
 /// The feature level that brought lost ranges, recovery and scheduled backups.
 pub const LEVEL_RECOVERY: u16 = 14;
 
+/// The feature level at which every gateway serves every share, with NFSv4.2 and locks for NFSv3.
+pub const LEVEL_FORWARDING: u16 = 15;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -73,7 +76,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         11 => 13,
         12 => 14,
         13 => 15,
-        14.. => 16,
+        14 => 16,
+        15.. => 17,
     }
 }
 

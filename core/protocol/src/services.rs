@@ -16,3 +16,5 @@ pub const SERVICE_LOG: u16 = 6;
 pub const SERVICE_QUIET: u16 = 7;
 /// Requests to the holder of a bucket: [`crate::ObjectRequest`].
 pub const SERVICE_OBJECTS: u16 = 8;
+/// Requests to the holder of a share: [`crate::ShareForward`].
+pub const SERVICE_SHARES: u16 = 9;

@@ -6,10 +6,12 @@
 
 mod admin;
 mod export;
+mod forward;
 mod root;
 mod shape;
 
 pub use self::admin::*;
 pub use self::export::*;
+pub use self::forward::*;
 pub use self::root::*;
 pub use self::shape::*;

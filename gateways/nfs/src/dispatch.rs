@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hedgerow_env::Env;
+use hedgerow_env::{Account, Env};
 use hedgerow_namespace::files::ShareService;
 
 use crate::metrics::Metrics;
@@ -40,6 +40,10 @@ impl From<XdrError> for Failure {
 pub(crate) struct Dispatcher {
     pub(crate) metrics: Metrics,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) shares: Arc<dyn ShareService>,
+    /// Pays for the replies to forwarded calls.
+    pub(crate) account: Account,
+    nlm: nlm::Server,
     ports: Ports,
     mount: mount::Server,
     v3: v3::Server,
@@ -47,16 +51,28 @@ pub(crate) struct Dispatcher {
 }
 
 impl Dispatcher {
-    pub(crate) fn new(env: &Env, shares: Arc<dyn ShareService>, nfs: u16, portmapper: u16) -> Self {
+    /// It answers forwarded calls from now on.
+    pub(crate) fn new(
+        env: &Env,
+        shares: Arc<dyn ShareService>,
+        nfs: u16,
+        portmapper: u16,
+    ) -> Arc<Self> {
         let peers = Arc::<Peers>::default();
-        Self {
+        let v4 = v4::Server::new(env, Arc::clone(&shares));
+        let this = Arc::new(Self {
             metrics: Metrics::new(env),
             peers: Arc::clone(&peers),
+            account: env.client_memory().account_for_peers(),
             ports: Ports { nfs, portmapper },
             mount: mount::Server::new(env, Arc::clone(&shares), peers),
+            nlm: nlm::Server::new(env, Arc::clone(&shares), Arc::clone(&v4)),
             v3: v3::Server::new(env, Arc::clone(&shares)),
-            v4: v4::Server::new(env, shares),
-        }
+            v4,
+            shares,
+        });
+        (this.shares).serve_forwarded(Arc::<Self>::downgrade(&this));
+        this
     }
 
     /// The memory to reserve for the reply to `call`.
@@ -93,7 +109,7 @@ impl Dispatcher {
             (program::MOUNT, ..) => Err(Rejection::ProgramMismatch(3, 3).into()),
             (program::PORTMAP, 2..=4, _) => Ok(self.ports.call(peer, call, output)?),
             (program::PORTMAP, ..) => Err(Rejection::ProgramMismatch(2, 4).into()),
-            (program::NLM, 4, _) => Ok(nlm::call(call, output)?),
+            (program::NLM, 4, _) => Box::pin(self.nlm.call(peer, call, output)).await,
             (program::NLM, ..) => Err(Rejection::ProgramMismatch(4, 4).into()),
             _ => Err(Rejection::ProgramUnavailable.into()),
         }

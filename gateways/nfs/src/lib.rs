@@ -1,14 +1,16 @@
-//! The NFS gateway: versions 3 and 4.1 over TCP, with MOUNT and a portmapper at the same port.
-//! docs/protocol/nfs.md describes it.
+//! The NFS gateway: versions 3, 4.1 and 4.2 over TCP, with MOUNT, NLM and a portmapper at the same
+//! port. docs/protocol/nfs.md describes it.
 //!
 //! Invariants: no length that a client claims is allocated unchecked; a malformed call gets an RPC
 //! error or ends its own connection; a share's exports are checked on every call.
 //! Does not: check a file's permissions, or store anything; `FileSystem` does.
 
+mod admission;
 pub mod client;
 mod connection;
 mod dispatch;
 mod exports;
+mod forward;
 mod metrics;
 mod mount;
 mod nlm;

@@ -8,9 +8,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use hedgerow_env::{Env, VirtualDiskId};
-use hedgerow_namespace::files::{Export, FileError, FileHandle, FileKind, Share, ShareService};
+use hedgerow_namespace::files::{Export, FileError, FileKind, Route, Share, ShareService};
 
+use crate::dispatch::SMALL_REPLY_BYTES;
 use crate::exports::admit;
+use crate::forward::{forward, route};
 use crate::peers::Peers;
 use crate::rpc::{AUTH_SYS, Call, Peer, Rejection};
 use crate::v3::Status;
@@ -69,7 +71,7 @@ impl Server {
                 self.peers.unmounted(peer.address, None);
             }
             DUMP | EXPORT => {
-                let wait = Wait::new(&self.env);
+                let wait = Wait::new(&self.env, peer);
                 let shares = wait.retry(|| self.shares.shares()).await;
                 let shares = shares.map_err(|_| Rejection::SystemError)?;
                 let bytes_max = reply_bytes_max - ENTRY_BYTES_MAX;
@@ -89,15 +91,15 @@ impl Server {
     }
 
     async fn mount(&self, peer: &Peer, call: &Call, path: &[u8], output: &mut Encoder) {
-        let wait = Wait::new(&self.env);
+        let wait = Wait::new(&self.env, peer);
         let status = match wait.retry(|| self.resolve(peer, call, path)).await {
-            Ok(handle) => {
+            Ok((share, results)) => {
+                let is_mounted = results.clone().u32() == Ok(Status::Ok as u32);
                 let mut mounts = self.mounts();
-                if mounts.len() < MOUNTS_MAX {
-                    mounts.insert((peer.address, handle.share));
+                if is_mounted && !peer.is_forwarded() && mounts.len() < MOUNTS_MAX {
+                    mounts.insert((peer.address, share));
                 }
-                output.u32(Status::Ok as u32).opaque(&handle.to_bytes());
-                output.count(1).u32(AUTH_SYS);
+                output.fixed(&results.rest());
                 return;
             }
             // MOUNT has a subset of the statuses of NFS, with the same numbers.
@@ -111,25 +113,36 @@ impl Server {
         output.u32(status as u32);
     }
 
-    /// A path may name a directory within a share. Symbolic links are not followed.
+    /// A path may name a directory within a share. Symbolic links are not followed. Returns the
+    /// share and the results.
     async fn resolve(
         &self,
         peer: &Peer,
         call: &Call,
         path: &[u8],
-    ) -> Result<FileHandle, FileError> {
+    ) -> Result<(VirtualDiskId, Decoder), FileError> {
         let share = self.share_of(path).await?;
         let caller = admit(&share, peer.address, call.user.as_ref())?.caller;
         let mut directory = self.shares.root(share.id).await?;
         for name in components(path).into_iter().skip(1) {
-            let files = self.shares.open(share.id).await?;
+            let files = match route(&*self.shares, peer, share.id).await? {
+                Route::Here(files) => files,
+                Route::Away(holder) => {
+                    let (to, context) = ((&*self.shares, holder), Encoder::default());
+                    let answer = forward(to, (peer, call), SMALL_REPLY_BYTES, context).await?;
+                    return Ok((share.id, answer.results()));
+                }
+            };
             let found = files.lookup(&caller, directory, name).await?.file;
             if found.kind != FileKind::Directory {
                 return Err(FileError::NotDirectory);
             }
             directory = found.handle;
         }
-        Ok(directory)
+        let mut results = Encoder::new();
+        results.u32(Status::Ok as u32).opaque(&directory.to_bytes());
+        results.count(1).u32(AUTH_SYS);
+        Ok((share.id, Decoder::new(results.into_bytes())))
     }
 
     async fn share_of(&self, path: &[u8]) -> Result<Arc<Share>, FileError> {

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
+use hedgerow_namespace::files::FileSystem;
 
+use crate::admission::Admission;
 use crate::peers::Uses;
 use crate::xdr::{Decoder, Encoder, Mark, XdrError};
 
@@ -21,6 +23,8 @@ pub mod program {
     pub const MOUNT: u32 = 100_005;
     /// The lock manager of NFSv3.
     pub const NLM: u32 = 100_021;
+    /// The status monitor of a client of the lock manager.
+    pub const NSM: u32 = 100_024;
 }
 
 /// The most data in one READ or WRITE; also the most that Linux asks for.
@@ -47,7 +51,7 @@ const MACHINE_NAME_BYTES_MAX: usize = 255;
 const GROUPS_MAX: usize = 16;
 
 /// The connection that a call arrived on.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct Peer {
     /// The client's address; IPv4 even if a dual-stack socket accepted it.
     pub(crate) address: IpAddr,
@@ -59,6 +63,32 @@ pub(crate) struct Peer {
     pub(crate) uses: Uses,
     /// Set when it has ended, while its calls may still be running.
     pub(crate) is_closed: Arc<AtomicBool>,
+    /// Of its NFSv3 calls.
+    pub(crate) admission: Arc<Admission>,
+    /// The `gateway_id` of the node that the client talks to.
+    pub(crate) gateway: u64,
+    /// If that node has forwarded the call: the attachment that it is for.
+    pub(crate) held: Option<FileSystem>,
+}
+
+impl Peer {
+    /// A peer without a connection of its own.
+    pub(crate) fn new(address: IpAddr, gateway: u64) -> Self {
+        Self {
+            address,
+            connection: 0,
+            local_address: String::new(),
+            uses: Uses::default(),
+            is_closed: Arc::default(),
+            admission: Arc::default(),
+            gateway,
+            held: None,
+        }
+    }
+
+    pub(crate) fn is_forwarded(&self) -> bool {
+        self.held.is_some()
+    }
 }
 
 /// The user that a client claims to act for.

@@ -16,7 +16,6 @@ use tokio::sync::Semaphore;
 
 use crate::connection::Connection;
 use crate::dispatch::Dispatcher;
-use crate::peers::Uses;
 use crate::portmap::Registration;
 use crate::rpc::Peer;
 
@@ -126,7 +125,7 @@ impl NfsServer {
             let portmapper_port = portmapper_address.as_deref().map_or(port, port_of);
             let service = Arc::new(Service {
                 env: env.clone(),
-                dispatcher: Arc::new(Dispatcher::new(env, shares, port, portmapper_port)),
+                dispatcher: Dispatcher::new(env, shares, port, portmapper_port),
                 places: Arc::new(Semaphore::new(CONNECTIONS_MAX as usize)),
                 next_connection: AtomicU64::new(1),
                 quiet_until: Mutex::new(env.now()),
@@ -164,7 +163,7 @@ impl NfsServer {
     }
 
     /// Each share with the address of each client that is connected, has used it in the last 30 s
-    /// and has not unmounted it since, or that has a file of it open.
+    /// and has not unmounted it since, or that has a file of it open or locked.
     #[must_use]
     pub fn clients(&self) -> Vec<(VirtualDiskId, String)> {
         let mut users = self.service.dispatcher.peers.users(self.service.env.now());
@@ -223,11 +222,9 @@ impl Service {
         let account = account.ok_or("the node's `memory` allows no more connections")?;
         let address = ip_of(&stream.peer_address).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         let peer = Peer {
-            address,
             connection: self.next_connection.fetch_add(1, Relaxed),
             local_address: stream.local_address.clone(),
-            uses: Uses::default(),
-            is_closed: Arc::default(),
+            ..Peer::new(address, self.dispatcher.shares.gateway_id())
         };
         if !self.dispatcher.peers.add(&peer) {
             return Err("too many connections from this address");

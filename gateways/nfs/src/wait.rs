@@ -8,10 +8,12 @@ use std::time::Duration;
 use hedgerow_env::{Backoff, Env, Instant};
 use hedgerow_namespace::files::FileError;
 
+use crate::rpc::Peer;
+
 /// Outlasts an election, and the lease of a holder that has died.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_millis(320);
 
 /// Whether the same request may succeed later.
 pub(crate) fn is_transient(error: &FileError) -> bool {
@@ -26,10 +28,15 @@ pub(crate) struct Wait<'a> {
 }
 
 impl<'a> Wait<'a> {
-    pub(crate) fn new(env: &'a Env) -> Self {
+    /// A forwarded call does not wait: its gateway does.
+    pub(crate) fn new(env: &'a Env, peer: &Peer) -> Self {
+        let timeout = match peer.is_forwarded() {
+            true => Duration::ZERO,
+            false => WAIT_TIMEOUT,
+        };
         Self {
             env,
-            deadline: env.now() + WAIT_TIMEOUT,
+            deadline: env.now() + timeout,
             backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
         }
     }

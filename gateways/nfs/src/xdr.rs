@@ -328,7 +328,8 @@ impl Encoder {
         }
     }
 
-    fn splice(&mut self, part: Bytes) {
+    /// Bytes that are already encoded, without a copy or padding.
+    pub(crate) fn splice(&mut self, part: Bytes) {
         if part.len() < SPLICE_BYTES_MIN {
             return self.inline.put_slice(&part);
         }

@@ -133,10 +133,8 @@ impl Holder {
         }
     }
 
-    /// Zeroes the written blocks of a chunk that its bitmap lacks, and closes it.
-    async fn sweep(&self, id: ChunkId) -> Decided<()> {
-        let claim = self.claims.claim(id.inode, id.range(), Sharing::Exclusive);
-        let _claim = claim.await;
+    /// Zeroes the written blocks of a claimed chunk that its bitmap lacks. Returns that chunk.
+    pub(super) async fn zero_strays(&self, id: ChunkId) -> Decided<Option<Chunk>> {
         let chunk = self.try_decide(LIVE, |edit| edit.chunk(id)).await?;
         if let Some(chunk) = &chunk {
             let written = self.disk.written(chunk.address..chunk.address + id.bytes());
@@ -149,6 +147,14 @@ impl Holder {
             }
             self.state().metrics.freed_bytes += freed_bytes;
         }
+        Ok(chunk)
+    }
+
+    /// Frees the stray blocks of a chunk, and closes it.
+    async fn sweep(&self, id: ChunkId) -> Decided<()> {
+        let claim = self.claims.claim(id.inode, id.range(), Sharing::Exclusive);
+        let _claim = claim.await;
+        let chunk = self.zero_strays(id).await?;
         // A removal needs no claim, so it may have taken more blocks away meanwhile.
         let closing = self.try_decide(LIVE, |edit| match edit.chunk(id)? == chunk {
             true => space::close(edit, id),

@@ -102,6 +102,10 @@ impl ShareReader for Attached {
     fn read(&self, range: Range<u64>) -> Reply<'_, Bytes> {
         self.reply(self.0.read_data(range.start, range.end - range.start))
     }
+
+    fn read_sparse(&self, range: Range<u64>) -> Reply<'_, Bytes> {
+        self.reply(self.0.read(range.start, range.end - range.start))
+    }
 }
 
 impl ShareDisk for Attached {

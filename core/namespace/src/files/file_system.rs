@@ -93,6 +93,12 @@ impl FileSystem {
         }
     }
 
+    /// Identifies the attachment among those of its share.
+    #[must_use]
+    pub fn attachment(&self) -> u64 {
+        self.0.first_writer
+    }
+
     /// Whether the attachment has ended, or `settle` was called.
     #[must_use]
     pub fn is_lost(&self) -> bool {

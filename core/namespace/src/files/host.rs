@@ -64,6 +64,11 @@ pub trait ShareReader: Send + Sync {
     /// One page.
     fn scan_rows(&self, scan: RowScan) -> Reply<'_, RowPage>;
 
-    /// Whole blocks, at most 2 MiB. A hole reads as zeros.
+    /// Whole blocks that were written, at most 2 MiB. A hole is damage, or else reads as zeros.
     fn read(&self, range: Range<u64>) -> Reply<'_, Bytes>;
+
+    /// The same for blocks that may never have been written. A hole reads as zeros.
+    fn read_sparse(&self, range: Range<u64>) -> Reply<'_, Bytes> {
+        self.read(range)
+    }
 }

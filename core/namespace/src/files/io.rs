@@ -17,7 +17,9 @@ use super::decide::edit::{Decided, Edit};
 use super::format::keys::ChunkId;
 use super::format::rows::Outcome;
 use super::holder::{Holder, LIVE, View};
-use super::{Caller, Data, FileError, FileHandle, SetAttributes, Stability, Timestamp, Written};
+use super::{
+    Caller, Data, FileError, FileHandle, Reply, SetAttributes, Stability, Timestamp, Written,
+};
 
 /// Reads of the disk that one request has in flight, if holes cut it into many.
 const READS_AT_ONCE: usize = 16;
@@ -63,6 +65,13 @@ impl Holder {
         })
     }
 
+    fn read_segment<'a>(&'a self, view: &'a View, segment: Segment) -> Reply<'a, Bytes> {
+        match segment.is_sparse {
+            true => self.reader(view).read_sparse(segment.addresses()),
+            false => self.reader(view).read(segment.addresses()),
+        }
+    }
+
     /// The bytes of `range`, which are zeros outside `segments`.
     async fn gather(
         &self,
@@ -70,15 +79,14 @@ impl Holder {
         range: &Range<u64>,
         segments: &[Segment],
     ) -> Result<Bytes, FileError> {
-        let reader = self.reader(view);
         if let [one] = segments
             && one.offset <= range.start
             && range.end <= one.offset + one.bytes
         {
-            let bytes = reader.read(one.addresses()).await?;
+            let bytes = self.read_segment(view, *one).await?;
             return Ok(bytes.slice(within(one.offset, range.clone())));
         }
-        let reads: Vec<_> = (segments.iter().map(|it| reader.read(it.addresses()))).collect();
+        let reads: Vec<_> = (segments.iter().map(|it| self.read_segment(view, *it))).collect();
         let parts: Vec<Bytes> = stream::iter(reads)
             .buffered(READS_AT_ONCE)
             .try_collect()
@@ -168,7 +176,7 @@ impl Holder {
             return Ok(());
         }
         if let Some(tail) = plan.tail {
-            self.zero_tail(tail, plan.size).await?;
+            self.zero_within(tail, plan.size..u64::MAX).await?;
         }
         let range = offset..offset + data.len() as u64;
         let mut blocks = data.clone();
@@ -189,16 +197,21 @@ impl Holder {
         run_all(writes).await.map(drop)
     }
 
-    /// Zeroes a file's last block beyond `size`.
-    async fn zero_tail(&self, tail: Segment, size: u64) -> Result<(), FileError> {
-        let block = self.disk.read(tail.addresses()).await?;
-        let beyond = within(tail.offset, size..tail.offset + tail.bytes);
-        if block[beyond.clone()].iter().all(|byte| *byte == 0) {
+    /// Zeroes the bytes of one block that are in `range` of its file.
+    pub(super) async fn zero_within(
+        &self,
+        block: Segment,
+        range: Range<u64>,
+    ) -> Result<(), FileError> {
+        let bytes = self.read_segment(LIVE, block).await?;
+        let common = range.start.max(block.offset)..range.end.min(block.offset + block.bytes);
+        let common = within(block.offset, common);
+        if bytes[common.clone()].iter().all(|byte| *byte == 0) {
             return Ok(());
         }
-        let mut block = Vec::from(block);
-        block[beyond].fill(0);
-        self.disk.write(tail.address, block.into()).await
+        let mut bytes = Vec::from(bytes);
+        bytes[common].fill(0);
+        self.disk.write(block.address, bytes.into()).await
     }
 
     pub(super) async fn set_attributes(&self, setting: &Setting) -> Decided<Outcome> {
@@ -219,7 +232,7 @@ impl Holder {
                 }
             });
             if let Some((tail, old)) = finding.await? {
-                self.zero_tail(tail, old).await?;
+                self.zero_within(tail, old..u64::MAX).await?;
             }
         }
         let set = |edit: &mut Edit| -> Decided<Outcome> {

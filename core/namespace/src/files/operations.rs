@@ -325,7 +325,7 @@ impl FileSystem {
     }
 
     /// Runs a request that moves no data.
-    fn serve<T>(
+    pub(super) fn serve<T>(
         &self,
         work: impl Future<Output = Result<T, FileError>>,
     ) -> impl Future<Output = Result<T, FileError>> {
@@ -354,7 +354,7 @@ impl FileSystem {
         }
     }
 
-    fn check_writable(&self, files: &[FileHandle]) -> Result<(), FileError> {
+    pub(super) fn check_writable(&self, files: &[FileHandle]) -> Result<(), FileError> {
         let place = |file: &FileHandle| (file.share, file.view);
         if files.iter().any(|file| place(file) != place(&files[0])) {
             return Err(FileError::CrossDevice);
@@ -366,7 +366,7 @@ impl FileSystem {
     }
 
     /// Changes the names in some of `files`, at most once for the caller's request.
-    async fn change(
+    pub(super) async fn change(
         &self,
         caller: &Caller,
         files: &[FileHandle],
@@ -390,7 +390,10 @@ impl FileSystem {
     }
 
     /// The attributes of an outcome's files.
-    fn files<const N: usize>(&self, outcome: &Outcome) -> Result<[Attributes; N], FileError> {
+    pub(super) fn files<const N: usize>(
+        &self,
+        outcome: &Outcome,
+    ) -> Result<[Attributes; N], FileError> {
         let files = outcome.files.iter();
         let files: Vec<_> =
             (files.map(|(number, it)| it.attributes(self.root(), *number))).collect();

@@ -1,9 +1,10 @@
 //! [`ShareService`]: how a gateway finds shares and their exports on its node.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use hedgerow_env::{BoxFuture, VirtualDiskId};
+use bytes::Bytes;
+use hedgerow_env::{BoxFuture, NodeId, VirtualDiskId};
 
 use super::{FileError, FileHandle, FileSystem};
 
@@ -36,6 +37,74 @@ pub trait ShareService: Send + Sync {
     /// The share's file system, which this node attaches if need be. [`FileError::Unavailable`]
     /// while another node holds it; [`FileError::Stale`] if there is no such share.
     fn open(&self, id: VirtualDiskId) -> Answer<FileSystem>;
+
+    /// As [`ShareService::open`], but a share that another gateway serves is left there.
+    fn route(&self, id: VirtualDiskId) -> Answer<Route> {
+        let opening = self.open(id);
+        Box::pin(async move { opening.await.map(Route::Here) })
+    }
+
+    /// Has the [`ForwardedService`] of `holder` answer `request`, at most once and only under that
+    /// attachment. After [`FileError::Unavailable`] it was not executed. After
+    /// [`FileError::Unknown`] it may have been, but no later request to that attachment precedes it.
+    fn forward(&self, _holder: RemoteHolder, _request: Forwarded) -> Answer<Forwarded> {
+        let error = FileError::Unavailable("this node forwards no requests".into());
+        Box::pin(std::future::ready(Err(error)))
+    }
+
+    /// Has `service` answer what other nodes forward to this one.
+    fn serve_forwarded(&self, _service: Weak<dyn ForwardedService>) {}
+
+    /// Whether the cluster is at feature level 15, so that every later holder of a share knows
+    /// extended attributes, preallocation, and the gateways' records of locks.
+    fn has_level_15(&self) -> bool {
+        true
+    }
+
+    /// Names the gateway across its restarts. The members of a pair have the same. Never 0.
+    fn gateway_id(&self) -> u64 {
+        1
+    }
+
+    /// Rises whenever the gateway stops being the active member of its pair.
+    fn tenure(&self) -> u64 {
+        0
+    }
+}
+
+/// Where the requests for a share are executed.
+#[derive(Clone)]
+pub enum Route {
+    /// At this node.
+    Here(FileSystem),
+    /// At another one.
+    Away(RemoteHolder),
+}
+
+/// One attachment of a share at another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RemoteHolder {
+    /// The share.
+    pub share: VirtualDiskId,
+    /// Its holder.
+    pub node: NodeId,
+    /// Its [`FileSystem::attachment`].
+    pub attachment: u64,
+}
+
+/// A request or a reply between two gateways. Only they read it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Forwarded {
+    /// The small part.
+    pub head: Bytes,
+    /// The part that is sent without a copy.
+    pub payload: Bytes,
+}
+
+/// The gateway of a share's holder.
+pub trait ForwardedService: Send + Sync {
+    /// Answers `request` from `files`. The future is run to its end.
+    fn serve(self: Arc<Self>, files: FileSystem, request: Forwarded) -> Answer<Forwarded>;
 }
 
 /// A share, as a gateway needs to know it.

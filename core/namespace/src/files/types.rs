@@ -24,6 +24,12 @@ pub const SNAPSHOT_DIRECTORY: &[u8] = b".snapshot";
 pub const RECORDS_MAX: usize = 4096;
 /// Most bytes of a record's key and value together.
 pub const RECORD_BYTES_MAX: usize = 2048;
+/// Longest value of an extended attribute: Linux's `XATTR_SIZE_MAX`.
+pub const XATTR_BYTES_MAX: usize = 64 << 10;
+/// Most bytes of one file's extended attributes. Each counts its name, its value and 64 more.
+pub const XATTRS_BYTES_MAX: usize = 80 << 10;
+/// Most bytes that one request preallocates: 4 TiB, which take 2,048 transactions.
+pub const ALLOCATED_BYTES_MAX: u64 = 1 << 42;
 
 /// The low bits of a handle's generation, which hold a writer id: a thousand a second for 34 years.
 const WRITER_BITS: u32 = 40;
@@ -287,6 +293,29 @@ pub struct SetAttributes {
     pub atime: Option<SetTime>,
     /// The time of modification.
     pub mtime: Option<SetTime>,
+}
+
+/// A change of one extended attribute.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum XattrChange {
+    /// Gives it this value.
+    Set(Bytes),
+    /// The same, but fails with [`FileError::Exists`] if the file has it.
+    Create(Bytes),
+    /// The same, but fails with [`FileError::NotFound`] unless the file has it.
+    Replace(Bytes),
+    /// Removes it, or fails with [`FileError::NotFound`].
+    Remove,
+}
+
+/// What to look for in a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Seek {
+    /// A block that the file has, written or preallocated.
+    Data,
+    /// A hole, or else the end.
+    Hole,
 }
 
 /// What to create.

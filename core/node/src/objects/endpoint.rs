@@ -14,8 +14,8 @@ use hedgerow_protocol::{
 };
 
 use super::holder::Holder;
-use super::nonces::Nonces;
 use super::{Outcome, Target};
+use crate::forwarding::Nonces;
 
 pub(super) struct ObjectEndpoint {
     holder: Arc<Holder>,

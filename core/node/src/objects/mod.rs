@@ -1,7 +1,7 @@
 //! Objects at a node: finding buckets, holding them, and passing requests on to their holders.
 //!
-//! `router` gets a request to its holder, `peers` and `endpoint` carry it between nodes, and
-//! `nonces` keeps a duplicate from being executed. `holder` attaches buckets, `holding` serves one
+//! `router` gets a request to its holder, `peers` and `endpoint` carry it between nodes.
+//! `holder` attaches buckets, `holding` serves one
 //! and releases it, `ledger` reports on it to the root, and `reservation` decides what it reserves.
 //! `catalog` has the names, keys and accounts behind `cache`, and `visits` is the root leader's duty.
 //!
@@ -14,7 +14,6 @@ mod endpoint;
 mod holder;
 mod holding;
 mod ledger;
-mod nonces;
 mod peers;
 mod reservation;
 mod router;
@@ -26,7 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, NodeId, TenantId, VirtualDiskId};
 use hedgerow_namespace::{Account, ObjectService, ObjectStore};
-use hedgerow_net::{GroupClient, GroupError, Rpc, RpcConfig, ServiceId};
+use hedgerow_net::{GroupClient, GroupError, Rpc, ServiceId};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, BucketEntry, ClassRecord, NewBucket, ObjectAction, ObjectError,
     ObjectReply, Principal, SERVICE_OBJECTS,
@@ -82,13 +81,10 @@ fn root_unavailable(error: &GroupError) -> ObjectError {
 pub(crate) struct Parts<'a> {
     pub(crate) env: &'a Env,
     pub(crate) rpc: &'a Rpc,
-    pub(crate) limits: &'a RpcConfig,
     pub(crate) groups: &'a GroupClient,
     pub(crate) running: &'a Arc<Running>,
     pub(crate) control: Weak<dyn ControlSlot>,
     pub(crate) node: NodeId,
-    /// The start count of the node's system store.
-    pub(crate) start: u64,
 }
 
 /// The objects of one node.

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hedgerow_env::{Env, Instant, NodeId, VirtualDiskId, event};
-use hedgerow_namespace::files::{FileCaches, FileCounters, FileError, FileSystem};
+use hedgerow_namespace::files::{
+    FileCaches, FileCounters, FileError, FileSystem, RemoteHolder, Route,
+};
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
     ConditionCause, DedicatedProxies, DiskEntry, DiskRecord, HolderReply, LEASE_WAIT_MS, NodeReply,
@@ -21,6 +23,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::holding::{Holding, YIELD_TIME};
 use super::listing::Listed;
+use super::relay::Relay;
 use super::{ROOT_TIMEOUT, root_unavailable, unavailable};
 use crate::objects::any_proxy;
 
@@ -44,6 +47,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) enum Miss {
     /// That node holds it, or may attach it.
     HeldBy(NodeId),
+    /// That node serves it to clients, and takes this one's requests.
+    ServedBy(RemoteHolder),
     Gone,
     /// Another attempt may succeed.
     NotYet(String),
@@ -64,7 +69,7 @@ impl From<FileError> for Miss {
 impl From<Miss> for HolderReply {
     fn from(miss: Miss) -> Self {
         match miss {
-            Miss::HeldBy(node) => Self::HeldBy(node),
+            Miss::HeldBy(node) | Miss::ServedBy(RemoteHolder { node, .. }) => Self::HeldBy(node),
             Miss::Gone => Self::Gone,
             Miss::NotYet(text) => Self::TryAgain(text),
             Miss::Refused(text) => Self::Refused(text),
@@ -79,6 +84,8 @@ struct Wanted {
     name: String,
     /// For a client, so another holder is asked to give it up.
     is_for_client: bool,
+    /// But not if that serves it to clients, whom this one's can join.
+    relay: Option<Arc<Relay>>,
 }
 
 /// Held for one attempt to get a share. It keeps the last miss, with when that was known.
@@ -136,7 +143,7 @@ impl Holder {
         self.state.write().expect("no panic under this lock")
     }
 
-    fn holding(&self, disk: VirtualDiskId) -> Option<Arc<Holding>> {
+    pub(super) fn holding(&self, disk: VirtualDiskId) -> Option<Arc<Holding>> {
         self.state().held.get(&disk).cloned()
     }
 
@@ -169,32 +176,37 @@ impl Holder {
         self.holdings().iter().filter_map(named).collect()
     }
 
-    /// The share's file system, for a client. The future may be dropped.
+    /// Where a client's requests go: here, unless there is a `relay`. The future may be dropped.
     pub(super) async fn open(
         self: &Arc<Self>,
         disk: VirtualDiskId,
         name: &str,
-    ) -> Result<FileSystem, FileError> {
+        relay: Option<Arc<Relay>>,
+    ) -> Result<Route, FileError> {
         let wanted = Wanted {
             disk,
             name: name.to_owned(),
             is_for_client: true,
+            relay,
         };
         let (began, turn) = (self.env.now(), self.turn(disk));
         let attempts = async {
             loop {
                 match self.acquire(&turn, &wanted).await {
                     Ok(holding) => match holding.for_client() {
-                        Some(files) => return Ok(files),
+                        Some(files) => return Ok(Route::Here(files)),
                         // It is lost, or is that of a restore which has finished.
                         None => holding.close(),
                     },
+                    Err(Miss::ServedBy(holder)) if wanted.relay.is_some() => {
+                        return Ok(Route::Away(holder));
+                    }
                     Err(Miss::Gone) => return Err(FileError::Stale),
                     Err(Miss::Refused(text)) => return Err(unavailable(text)),
                     Err(Miss::HeldBy(node)) if self.env.now().since(began) >= HANDOVER_TIMEOUT => {
                         return Err(unavailable(format!("share {name} is in use at {node}")));
                     }
-                    Err(Miss::HeldBy(_) | Miss::NotYet(_)) => self.env.sleep(ATTEMPT_PAUSE).await,
+                    Err(_) => self.env.sleep(ATTEMPT_PAUSE).await,
                 }
             }
         };
@@ -211,6 +223,7 @@ impl Holder {
             disk,
             name,
             is_for_client: false,
+            relay: None,
         };
         let holding = match self.acquire(&self.turn(disk), &wanted).await {
             Ok(holding) => holding,
@@ -290,7 +303,9 @@ impl Holder {
     fn note_attempt(&self, wanted: &Wanted, miss: Option<&Miss>) {
         let share = (wanted.disk, wanted.name.as_str());
         let (cause, detail) = match miss {
-            None | Some(Miss::Gone) => return self.proxy.note_attached(wanted.disk),
+            None | Some(Miss::Gone | Miss::ServedBy(_)) => {
+                return self.proxy.note_attached(wanted.disk);
+            }
             Some(Miss::HeldBy(node)) => return self.proxy.note_held(share, *node),
             Some(Miss::NotYet(text)) => (ConditionCause::ATTACH, text),
             Some(Miss::Refused(text)) => (ConditionCause::KEY, text),
@@ -304,6 +319,11 @@ impl Holder {
         let may_hold = proxies.serves(own.node, tenant) && !self.state().is_stopping;
         match entry.record.attachments.first().map(|held| held.session) {
             Some(other) if other.node != own.node && wanted.is_for_client && may_hold => {
+                if let Some(relay) = &wanted.relay
+                    && let Some(holder) = relay.probe(other.node, wanted.disk).await
+                {
+                    return Err(Miss::ServedBy(holder));
+                }
                 self.ask_for(wanted, other.node).await?;
             }
             Some(other) if other.node != own.node => return Err(Miss::HeldBy(other.node)),

@@ -20,12 +20,16 @@ use hedgerow_protocol::{
 use hedgerow_proxy::{Proxy, Traffic, VirtualDisk};
 use tokio::sync::Notify;
 
+use super::endpoint::Senders;
 use super::holder::look_up;
 use super::host::Host;
 use super::{ROOT_TIMEOUT, restore, root_unavailable, unavailable};
 
 /// A holder gives a share up to whoever asks, once it has had no request for this long.
 pub(super) const YIELD_TIME: Duration = Duration::from_secs(2);
+/// Another gateway forwards to a holder that has had a request within this time, and otherwise asks
+/// for the share.
+const FORWARD_TIME: Duration = Duration::from_secs(10);
 /// Usage is reported this often while it changes.
 const TICK: Duration = Duration::from_secs(2);
 /// A share stays attached this long after its last request, and so keeps its caches.
@@ -52,6 +56,7 @@ pub(super) struct Holding {
     /// `None` during a restore.
     files: Option<FileSystem>,
     reporter: Reporter,
+    pub(super) senders: Arc<Senders>,
     state: Mutex<State>,
     /// Rung when it closes and when it ends.
     changed: Notify,
@@ -156,6 +161,7 @@ impl Holding {
             host,
             files,
             reporter,
+            senders: Arc::default(),
             state: Mutex::default(),
             changed: Notify::new(),
         }))
@@ -189,6 +195,12 @@ impl Holding {
 
     pub(super) fn has_had_clients(&self) -> bool {
         self.files.is_some() && self.used().is_some()
+    }
+
+    /// Whether clients have used it lately, or have state in it.
+    pub(super) fn is_serving_clients(&self) -> bool {
+        let is_kept = self.files.as_ref().is_some_and(FileSystem::is_in_use);
+        (self.used()).is_some_and(|used| is_kept || self.env.now().since(used) < FORWARD_TIME)
     }
 
     /// Whether clients have used it, and it may still exist.

@@ -47,7 +47,8 @@ fn a_root_replica_that_waited_for_room_tells_of_another_error_and_is_tried_no_mo
         let rpc = Rpc::start_client(env.clone(), own, RpcConfig::default()).unwrap();
         let directory = Arc::new(Directory::new(Vec::new()));
         let groups = GroupClient::new(env.clone(), rpc.clone(), directory);
-        let running = Running::new(env.clone(), rpc, groups);
+        let forwarding = crate::forwarding::Forwarding::new(&rpc, &Default::default(), 1);
+        let running = Running::new(env.clone(), forwarding, groups);
         running
             .open_pages(&config(), &stores, found.remove(0))
             .await

@@ -25,6 +25,7 @@ struct State {
     /// The tickets of this tenure, each with the task that polled it last.
     tickets: BTreeMap<u64, Option<Waker>>,
     issued: u64,
+    ended_tenures: u64,
 }
 
 /// Closed at first. Clones share it.
@@ -74,10 +75,16 @@ impl Gate {
         }
     }
 
+    /// How many tenures have ended.
+    #[must_use]
+    pub fn tenure(&self) -> u64 {
+        self.state().ended_tenures
+    }
+
     /// Ends the tenure.
     pub fn close(&self) {
         let mut state = self.state();
-        state.until = None;
+        state.ended_tenures += u64::from(state.until.take().is_some());
         let ended = std::mem::take(&mut state.tickets);
         drop(state);
         ended.into_values().flatten().for_each(Waker::wake);

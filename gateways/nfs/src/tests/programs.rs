@@ -202,19 +202,13 @@ async fn the_server_registers_with_a_late_rpcbind_and_leaves_others_mappings_alo
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_lock_manager_refuses_locks_at_once() {
+async fn the_lock_manager_refuses_dos_locks_at_once() {
     let stage = Stage::new().await;
     let mut client = stage.client();
-    let (test, lock, unlock, no_locks, granted) = (1, 2, 4, 2, 0);
-    for (procedure, expected) in [(test, no_locks), (lock, no_locks), (unlock, granted)] {
-        let mut arguments = Encoder::new();
-        arguments.opaque(b"cookie");
-        let mut results = client
-            .rpc
-            .call((NLM, 4, procedure), arguments)
-            .await
-            .unwrap();
-        assert_eq!(text(&mut results), "cookie");
-        assert_eq!((results.u32(), results.remaining()), (Ok(expected), 0));
-    }
+    let (unmonitored_lock, no_locks, mut arguments) = (22, 2, Encoder::new());
+    arguments.opaque(b"cookie");
+    let calling = client.rpc.call((NLM, 4, unmonitored_lock), arguments);
+    let mut results = calling.await.unwrap();
+    assert_eq!(text(&mut results), "cookie");
+    assert_eq!((results.u32(), results.remaining()), (Ok(no_locks), 0));
 }

@@ -1,22 +1,18 @@
-//! [`Attached`]: a share's file system together with its NFSv4 state, and its client records.
+//! [`Attached`]: a share's file system together with its opens and locks, and their records.
 //!
 //! Invariants: I/O under a stateid goes to the attachment that issued it. The share stays attached
-//! while it has a client record. One task at a time writes records.
+//! while it has a record. One task at a time writes records.
 
-use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hedgerow_namespace::files::{FileSystem, InUse};
+use tokio::sync::MutexGuard;
 
 use super::state::ShareState;
-use super::wire::{ClientOwner, Outcome};
+use super::wire::Outcome;
 
-/// A record's key is this and a [`ClientOwner`]; docs/protocol/nfs4.md has the format.
-const KEY_PREFIX: &[u8] = b"nfs4/";
-/// Its value: the minor version.
-const VALUE: &[u8] = &[1];
 /// Records that are written at the same time.
 const BATCH_RECORDS: usize = 32;
 
@@ -25,6 +21,8 @@ pub(super) struct Attached {
     pub(super) files: FileSystem,
     state: Mutex<(ShareState, Option<InUse>)>,
     saving: tokio::sync::Mutex<()>,
+    /// Held while the hosts with NFSv3 locks are checked.
+    pub(super) monitoring: tokio::sync::Mutex<()>,
 }
 
 impl Attached {
@@ -33,13 +31,14 @@ impl Attached {
             files,
             state: Mutex::new((state, None)),
             saving: tokio::sync::Mutex::new(()),
+            monitoring: tokio::sync::Mutex::new(()),
         }
     }
 
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut ShareState) -> T) -> T {
         let (state, in_use) = &mut *self.state.lock().expect(super::NO_PANIC);
         let result = change(state);
-        if state.grace.is_empty() {
+        if state.records.is_empty() {
             *in_use = None;
         } else if in_use.is_none() {
             *in_use = Some(self.files.keep_attached());
@@ -51,34 +50,28 @@ impl Attached {
         self.saving.try_lock().is_err()
     }
 
-    /// Makes the changes of client records durable that were made before this call.
+    /// The turn to write records.
+    pub(super) async fn turn(&self) -> MutexGuard<'_, ()> {
+        self.saving.lock().await
+    }
+
+    /// Makes the changes of records durable that were made before this call.
     pub(super) async fn save(&self) -> Outcome {
-        let _turn = self.saving.lock().await;
-        let changes = self.change(|state| state.grace.unsaved());
+        self.save_in(&self.turn().await).await
+    }
+
+    pub(super) async fn save_in(&self, _turn: &MutexGuard<'_, ()>) -> Outcome {
+        let changes = self.change(|state| state.records.unsaved());
         for batch in changes.chunks(BATCH_RECORDS) {
-            let writes = batch.iter().map(|change| self.write(*change));
+            let writes = batch.iter().map(|change| self.write(change.clone()));
             join_all(writes).await.into_iter().collect::<Outcome>()?;
         }
         Ok(())
     }
 
-    async fn write(&self, (owner, exists): (ClientOwner, bool)) -> Outcome {
-        let key = [KEY_PREFIX, &owner.0].concat();
-        self.files
-            .put_record(&key, exists.then_some(Bytes::from_static(VALUE)))
-            .await?;
-        self.change(|state| state.grace.saved(owner, exists));
+    async fn write(&self, (key, value): (Bytes, Option<Bytes>)) -> Outcome {
+        self.files.put_record(&key, value.clone()).await?;
+        self.change(|state| state.records.saved(key, value));
         Ok(())
     }
-}
-
-/// The clients that may have had state at an earlier holder.
-pub(super) async fn read_records(files: &FileSystem) -> Outcome<BTreeSet<ClientOwner>> {
-    let owner = |key: &[u8]| Some(ClientOwner(key.strip_prefix(KEY_PREFIX)?.try_into().ok()?));
-    Ok(files
-        .records()
-        .await?
-        .iter()
-        .filter_map(|(key, _)| owner(key))
-        .collect())
 }

@@ -32,7 +32,15 @@ supported! {
     OWNER_GROUP = 37, RAWDEV = 41, SPACE_AVAIL = 42, SPACE_FREE = 43, SPACE_TOTAL = 44,
     SPACE_USED = 45, TIME_ACCESS = 47, TIME_ACCESS_SET = 48, TIME_CREATE = 50, TIME_DELTA = 51,
     TIME_METADATA = 52, TIME_MODIFY = 53, TIME_MODIFY_SET = 54, MOUNTED_ON_FILEID = 55,
-    SUPPATTR_EXCLCREAT = 75,
+    SUPPATTR_EXCLCREAT = 75, XATTR_SUPPORT = 82,
+}
+
+/// Those of [`SUPPORTED`] that a minor version has.
+fn supported_in(minor_version: u32) -> Bitmap {
+    match minor_version {
+        1 => SUPPORTED.without(Bitmap::of(&[XATTR_SUPPORT])),
+        _ => SUPPORTED,
+    }
 }
 
 /// The encoded size of all attributes together is below this.
@@ -165,27 +173,29 @@ impl Described {
     }
 
     /// Writes `fattr4`.
-    pub(super) fn encode(&self, mask: Bitmap, output: &mut Encoder) {
+    pub(super) fn encode(&self, mask: Bitmap, minor_version: u32, output: &mut Encoder) {
+        let mask = mask.and(supported_in(minor_version));
         mask.encode(output);
         let length = output.placeholder();
-        self.encode_values(mask, output);
+        self.encode_values(mask, minor_version, output);
         output.patch_length(length);
     }
 
-    pub(super) fn encode_values(&self, mask: Bitmap, output: &mut Encoder) {
+    pub(super) fn encode_values(&self, mask: Bitmap, minor_version: u32, output: &mut Encoder) {
         for attribute in mask.iter() {
-            self.encode_value(attribute, output);
+            self.encode_value(attribute, minor_version, output);
         }
     }
 
-    fn encode_value(&self, attribute: u32, output: &mut Encoder) {
+    fn encode_value(&self, attribute: u32, minor_version: u32, output: &mut Encoder) {
         let Self {
             file,
             statistics,
             is_pseudo_root,
         } = self;
         match attribute {
-            SUPPORTED_ATTRS => SUPPORTED.encode(output),
+            SUPPORTED_ATTRS => supported_in(minor_version).encode(output),
+            XATTR_SUPPORT => output.bool(!is_pseudo_root),
             SUPPATTR_EXCLCREAT => WRITABLE.encode(output),
             TYPE => output.u32(type_number(file.kind)),
             // Handles are persistent, no entry fails alone, and there are no ACLs.

@@ -16,7 +16,7 @@ use super::request::{CreateSession, ExchangeId};
 use super::session::Session;
 use super::wire::{Channel, ClientId, ClientOwner, Outcome, SessionId, Status};
 
-/// Half of a share's records, so that those of an earlier holder fit as well.
+/// Half of a share's records.
 pub(super) const CLIENTS_MAX: usize = 2048;
 /// A host is one client; many may be behind one translated address.
 pub(super) const ADDRESS_CLIENTS_MAX: usize = 256;
@@ -30,6 +30,10 @@ pub(super) const COURTESY: Duration = Duration::from_mins(5);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Principal {
     pub(super) address: IpAddr,
+    /// This node's `gateway_id`.
+    pub(super) gateway: u64,
+    /// This node's `tenure`.
+    pub(super) tenure: u64,
     /// `None` with AUTH_NONE.
     pub(super) uid: Option<u32>,
 }
@@ -94,28 +98,37 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// Sessions get `budget_bytes`, and opens and locks as much again.
-    pub(super) fn new(budget_bytes: usize) -> Self {
+    /// Sessions get `budget_bytes`, and opens and locks `state_budget`.
+    pub(super) fn new(budget_bytes: usize, state_budget: Arc<Budget>) -> Self {
         Self {
             clients: BTreeMap::new(),
             owners: BTreeMap::new(),
             sessions: BTreeMap::new(),
             ended: Vec::new(),
             session_budget: Budget::new(budget_bytes),
-            state_budget: Budget::new(budget_bytes),
+            state_budget,
         }
     }
 
     /// Finds a session, and renews its client's lease.
     pub(super) fn renew(&self, id: SessionId, now: Instant) -> Option<Arc<Session>> {
-        let session = self.sessions.get(&id)?;
+        let session = self.sessions.get(&id).filter(|it| !it.lease.has_ended())?;
         session.lease.renew(now);
         Some(Arc::clone(session))
     }
 
-    /// Whether `owner` has sent RECLAIM_COMPLETE under its present client id.
-    pub(super) fn has_reclaimed(&self, owner: ClientOwner) -> bool {
-        (self.confirmed(owner)).is_some_and(|client| client.lease.has_reclaimed())
+    /// The leases of all client ids.
+    pub(super) fn leases(&self) -> Vec<Arc<Lease>> {
+        let all = self.clients.values();
+        all.map(|client| Arc::clone(&client.lease)).collect()
+    }
+
+    /// Removes the client ids of earlier tenures. Their owners may have had others at the pair's other
+    /// member since, and must be able to reclaim what they got there.
+    pub(super) fn remove_outdated(&mut self, tenure: u64) {
+        let outdated = (self.clients.values()).filter(|client| client.principal.tenure != tenure);
+        let outdated: Vec<_> = outdated.map(|client| client.lease.client).collect();
+        outdated.into_iter().for_each(|id| self.remove(id));
     }
 
     /// EXCHANGE_ID, by the cases of RFC 8881 18.35.4. A new client gets the id `fresh`.
@@ -169,7 +182,7 @@ impl Clients {
             lease: Arc::new(Lease::new(
                 fresh,
                 request.owner,
-                principal.address,
+                (principal.address, principal.gateway),
                 self.state_budget.half(),
                 now,
             )),

@@ -6,18 +6,22 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use hedgerow_namespace::files::{Caller, FileHandle, FileSystem, RequestId};
+use hedgerow_env::VirtualDiskId;
+use hedgerow_namespace::files::{Caller, FileHandle, FileSystem, RequestId, Route};
 
 use super::Server;
 use super::attached::Attached;
 use super::attributes::ATTRIBUTES_BYTES_MAX;
 use super::lease::Lease;
-use super::request::{MINOR_VERSION, Operation, Request, Sequence};
+use super::remote::Context;
+use super::request::{Operation, Request, Sequence};
 use super::retries::NameChange;
 use super::session::{Admission, CACHED_BYTES_MAX, CachedReply, Session};
 use super::state::Asking;
 use super::wire::{Bitmap, Opcode, Outcome, Stateid, Status};
+use crate::admission::Entered;
 use crate::exports::{self, Admitted};
+use crate::forward::route;
 use crate::rpc::{Call, Peer};
 use crate::wait::Wait;
 use crate::xdr::{Encoder, Mark};
@@ -42,7 +46,7 @@ pub(super) enum Place {
 }
 
 impl Place {
-    fn file(self) -> Option<FileHandle> {
+    pub(super) fn file(self) -> Option<FileHandle> {
         match self {
             Self::File(file) => Some(file),
             Self::Nowhere | Self::PseudoRoot => None,
@@ -81,9 +85,15 @@ pub(super) struct Compound<'a> {
     pub(super) output: &'a mut Encoder,
     pub(super) current: Position,
     pub(super) saved: Position,
-    pub(super) session: Option<Arc<Session>>,
+    pub(super) minor_version: u32,
+    /// Set within a session.
+    pub(super) lease: Option<Arc<Lease>>,
+    /// The share that the request counts for.
+    entered: Option<Entered>,
+    /// A share that this node was found to hold.
+    local: Option<VirtualDiskId>,
     /// The id of the running operation, if it changes names.
-    change_id: Option<RequestId>,
+    pub(super) change_id: Option<RequestId>,
     /// The length of `output` before the reply.
     start: usize,
     /// The longest reply, with its RPC header, and the error for a longer one.
@@ -99,6 +109,7 @@ pub(super) fn reply_bytes(request: &Request) -> usize {
             Operation::Read { length, .. } => *length,
             Operation::ReadDirectory(listing) => listing.reply_bytes,
             Operation::ReadLink => hedgerow_namespace::files::TARGET_BYTES_MAX,
+            Operation::Extended(operation) => operation.result_bytes(),
             _ => 0,
         });
     let results = results.map(|bytes| bytes.saturating_add(ATTRIBUTES_BYTES_MAX));
@@ -118,7 +129,10 @@ impl<'a> Compound<'a> {
             limit: (reply_bytes_max, Status::REP_TOO_BIG),
             current: Place::Nowhere.into(),
             saved: Place::Nowhere.into(),
-            session: None,
+            minor_version: 1,
+            lease: None,
+            entered: None,
+            local: None,
             change_id: None,
             server,
             peer,
@@ -127,13 +141,31 @@ impl<'a> Compound<'a> {
         }
     }
 
+    /// Goes on from where another gateway is.
+    pub(super) fn resume(&mut self, context: &Context, lease: Option<Arc<Lease>>) {
+        (self.minor_version, self.lease) = (context.minor_version, lease);
+        (self.current, self.saved) = (context.current, context.saved);
+        (self.change_id, self.limit) = (context.change_id, context.limit);
+    }
+
+    /// The limit for a holder that appends the next results to an empty reply.
+    pub(super) fn limit_of_rest(&self) -> (usize, Status) {
+        let bytes = self.output.len() - self.start;
+        (self.limit.0.saturating_sub(bytes), self.limit.1)
+    }
+
     /// Appends `COMPOUND4res`.
     pub(super) async fn run(mut self, request: &Request) {
+        self.minor_version = request.minor_version;
+        let is_served = match request.minor_version {
+            2 => self.server.shares.has_level_15(),
+            other => other == 1,
+        };
         let status_mark = self.output.placeholder();
         self.output.opaque(&request.tag);
         let results = self.output.placeholder();
         let status = match request.operations.first() {
-            _ if request.minor_version != MINOR_VERSION => Status::MINOR_VERS_MISMATCH,
+            _ if !is_served => Status::MINOR_VERS_MISMATCH,
             None => Status::OK,
             Some((_, Operation::Sequence(sequence))) => {
                 self.run_in_session(request, sequence, results).await
@@ -192,22 +224,25 @@ impl<'a> Compound<'a> {
             self.output.patch(results, 2);
             return self.refuse(*opcode, Status::RETRY_UNCACHED_REP);
         }
-        self.session = Some(Arc::clone(&session));
+        self.lease = Some(Arc::clone(&session.lease));
         session.lease.begin_request();
-        let mut status = Status::OK;
-        for (index, (opcode, operation)) in (0..).zip(&request.operations).skip(1) {
-            self.output.patch(results, index + 1);
-            status = match operation {
-                Operation::DestroySession(id)
-                    if *id == session.id && index as usize + 1 < request.count =>
-                {
-                    self.refuse(*opcode, Status::NOT_ONLY_OP)
+        let (mut status, mut index) = (Status::OK, 1);
+        while let Some((opcode, operation)) = request.operations.get(index)
+            && status == Status::OK
+        {
+            let count;
+            (count, status) = match operation {
+                Operation::DestroySession(id) if *id == session.id && index + 1 < request.count => {
+                    (1, self.refuse(*opcode, Status::NOT_ONLY_OP))
                 }
-                _ => self.step_once(*opcode, operation, (sequence, index)).await,
+                _ => {
+                    self.advance_once(&session, (request, index), sequence)
+                        .await
+                }
             };
-            if status != Status::OK {
-                break;
-            }
+            index += count;
+            let count = u32::try_from(index).expect("a request has few operations");
+            self.output.patch(results, count);
         }
         session.lease.end_request(self.server.env.now());
         let fits = self.output.len() - results.offset() <= session.limits.cached_bytes;
@@ -246,7 +281,7 @@ impl<'a> Compound<'a> {
         }
         self.check_room(RESULT_HEADER_BYTES + SEQUENCE_BYTES)?;
         let uid = self.call.user.as_ref().map_or(u32::MAX, |user| user.uid);
-        let compared = &request.body[..request.body.len().min(COMPARED_BYTES_MAX)];
+        let compared = &request.body()[..request.body().len().min(COMPARED_BYTES_MAX)];
         let admission = session.begin(sequence, RequestId::of(&[&uid.to_be_bytes(), compared]))?;
         Ok((session, admission))
     }
@@ -254,7 +289,7 @@ impl<'a> Compound<'a> {
     /// The session of `request` is gone, perhaps with a node that has executed its changes.
     fn expect_repetition(&self, request: &Request, sequence: &Sequence) {
         let (mut current, mut saved) = (None, None);
-        for (index, (_, operation)) in (0..).zip(&request.operations) {
+        for (index, (_, operation)) in request.operations.iter().enumerate() {
             if let Some(change) = NameChange::of(operation, current, saved) {
                 let (id, now) = (change_id(sequence, index), self.server.env.now());
                 self.server
@@ -272,30 +307,63 @@ impl<'a> Compound<'a> {
         }
     }
 
-    /// As [`Compound::step`], but a change of names that is repeated gets its first result.
-    async fn step_once(
+    /// As [`Compound::advance`], but a change of names that is repeated gets its first result.
+    async fn advance_once(
         &mut self,
-        opcode: Opcode,
-        operation: &Operation,
-        (sequence, index): (&Sequence, u32),
-    ) -> Status {
+        session: &Session,
+        at @ (request, index): (&Request, usize),
+        sequence: &Sequence,
+    ) -> (usize, Status) {
         let (current, saved) = (self.current.place.file(), self.saved.place.file());
-        let Some(change) = NameChange::of(operation, current, saved) else {
-            return self.step(opcode, operation).await;
-        };
-        let original = self.server.retries().take(self.peer.address, change);
-        let id = original.unwrap_or_else(|| change_id(sequence, index));
-        self.change_id = Some(id);
-        let status = self.step(opcode, operation).await;
-        self.change_id = None;
-        if matches!(status, Status::DELAY | Status::GRACE) {
+        let change = NameChange::of(&request.operations[index].1, current, saved);
+        self.change_id = change.map(|change| {
+            let original = self.server.retries().take(self.peer.address, change);
+            original.unwrap_or_else(|| change_id(sequence, index))
+        });
+        let advanced = self.advance(session, at).await;
+        if let Some((change, id)) = change.zip(self.change_id.take())
+            && matches!(advanced, (1, Status::DELAY | Status::GRACE))
+        {
             (self.server.retries()).expect(self.peer.address, change, id, self.server.env.now());
         }
-        status
+        advanced
+    }
+
+    /// Runs one operation here, or some at their share's holder. Returns their number and the last
+    /// status.
+    async fn advance(
+        &mut self,
+        session: &Session,
+        at @ (request, index): (&Request, usize),
+    ) -> (usize, Status) {
+        let (opcode, operation) = &request.operations[index];
+        if let Some(share) = self
+            .share_for(operation)
+            .filter(|it| self.local != Some(*it))
+        {
+            if self.entered.as_ref().is_none_or(|it| it.share != share) {
+                self.entered = None;
+                let size = (
+                    self.call.arguments.len() + self.limit.0,
+                    session.limits.slots,
+                );
+                self.entered = session.admission.enter(&self.server.env, share, size).await;
+            }
+            let ran = match self.entered {
+                Some(_) => self.run_at_holder(share, at).await,
+                None => Err(Status::DELAY),
+            };
+            match ran {
+                Ok(Some(ran)) => return ran,
+                Ok(None) => self.local = Some(share),
+                Err(status) => return (1, self.refuse(*opcode, status)),
+            }
+        }
+        (1, self.step(*opcode, operation).await)
     }
 
     /// Runs one operation, and appends its result.
-    async fn step(&mut self, opcode: Opcode, operation: &Operation) -> Status {
+    pub(super) async fn step(&mut self, opcode: Opcode, operation: &Operation) -> Status {
         let began = self.server.env.now();
         self.output.u32(opcode.0);
         let (status_mark, body) = (self.output.placeholder(), self.output.mark());
@@ -307,7 +375,7 @@ impl<'a> Compound<'a> {
             Ok(()) => self.execute(operation).await,
             Err(status) => Err(status),
         };
-        let has_ended = (self.session.as_ref()).is_some_and(|session| session.lease.has_ended());
+        let has_ended = self.lease.as_ref().is_some_and(|lease| lease.has_ended());
         let status = match outcome {
             Ok(()) => self.check_room(0).err().unwrap_or(Status::OK),
             Err(Status::DENIED) => self.check_room(0).err().unwrap_or(Status::DENIED),
@@ -359,11 +427,7 @@ impl<'a> Compound<'a> {
 
     /// The lease of the session's client.
     pub(super) fn lease(&self) -> &Arc<Lease> {
-        &self
-            .session
-            .as_ref()
-            .expect("only SEQUENCE may precede this operation")
-            .lease
+        (self.lease.as_ref()).expect("only SEQUENCE may precede this operation")
     }
 
     pub(super) fn asking(&self, file: FileHandle) -> Asking<'_> {
@@ -400,7 +464,9 @@ impl<'a> Compound<'a> {
     /// Checks `file` against the exports of its share.
     pub(super) async fn admit(&self, file: FileHandle) -> Outcome<Target> {
         let Server { env, shares, .. } = self.server;
-        let share = Wait::new(env).retry(|| shares.share_of(file)).await?;
+        let share = Wait::new(env, self.peer)
+            .retry(|| shares.share_of(file))
+            .await?;
         let Admitted {
             mut caller,
             is_read_only,
@@ -414,30 +480,32 @@ impl<'a> Compound<'a> {
         })
     }
 
-    /// The file system of `target`, which this node attaches if need be.
+    /// The file system of `target`, which this node was found to hold.
     pub(super) async fn files(&self, target: &Target) -> Outcome<FileSystem> {
-        let Server { env, shares, .. } = self.server;
-        let files = Wait::new(env)
-            .retry(|| shares.open(target.file.share))
-            .await?;
-        // While this waited, the client may have sent it to another node, and then a newer change.
-        match self.peer.is_closed.load(Relaxed) {
-            true => Err(Status::DELAY),
-            false => Ok(files),
+        let route = route(&*self.server.shares, self.peer, target.file.share).await?;
+        match route {
+            // While this waited, the client may have sent it to another node, and then a newer change.
+            Route::Here(files) if !self.peer.is_closed.load(Relaxed) => Ok(files),
+            _ => Err(Status::DELAY),
         }
     }
 
     /// The same with its state.
     pub(super) async fn attached(&self, target: &Target) -> Outcome<Arc<Attached>> {
-        match self.server.find_attached(target.file.share) {
-            Some(attached) => Ok(attached),
-            None => self.server.attach(self.files(target).await?).await,
-        }
+        let share = match self.server.find_attached(target.file.share) {
+            Some(attached) => attached,
+            None => self.server.attach(self.files(target).await?).await?,
+        };
+        // A forwarded operation is for one attachment, and its client may be bound to that.
+        let wanted = self.peer.held.as_ref().map(FileSystem::attachment);
+        let is_current = wanted.is_none_or(|wanted| wanted == share.files.attachment());
+        is_current.then_some(share).ok_or(Status::DELAY)
     }
 }
 
 /// Names the operation `index` of one request, for all time.
-fn change_id(sequence: &Sequence, index: u32) -> RequestId {
+fn change_id(sequence: &Sequence, index: usize) -> RequestId {
+    let index = u32::try_from(index).expect("a request has few operations");
     RequestId::of(&[
         &sequence.session.0,
         &(sequence.slot as u64).to_be_bytes(),

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use hedgerow_env::Instant;
 
+use super::bindings::Bindings;
 use super::budget::Budget;
 use super::wire::{ClientId, ClientOwner};
 
 /// `lease_time`. An idle Linux client notices a restart when it renews, after two thirds of it.
 pub(super) const LEASE_SECONDS: u32 = 60;
-const LEASE: Duration = Duration::from_secs(LEASE_SECONDS as u64);
+pub(super) const LEASE: Duration = Duration::from_secs(LEASE_SECONDS as u64);
 
 /// The lease of one client id.
 #[derive(Debug)]
@@ -21,6 +22,10 @@ pub(super) struct Lease {
     pub(super) owner: ClientOwner,
     /// Where the client was when it got its id.
     pub(super) address: IpAddr,
+    /// The `gateway_id` of the node that has its sessions.
+    pub(super) gateway: u64,
+    /// The shares of other nodes in which it has state.
+    pub(super) bindings: Bindings,
     /// For its opens and locks in all shares.
     pub(super) budget: Arc<Budget>,
     renewed_ns: AtomicU64,
@@ -33,7 +38,7 @@ impl Lease {
     pub(super) fn new(
         client: ClientId,
         owner: ClientOwner,
-        address: IpAddr,
+        (address, gateway): (IpAddr, u64),
         budget: Arc<Budget>,
         now: Instant,
     ) -> Self {
@@ -41,6 +46,8 @@ impl Lease {
             client,
             owner,
             address,
+            gateway,
+            bindings: Bindings::default(),
             budget,
             renewed_ns: AtomicU64::new(now.as_nanoseconds()),
             running: AtomicUsize::new(0),
@@ -51,6 +58,11 @@ impl Lease {
 
     pub(super) fn renew(&self, now: Instant) {
         self.renewed_ns.fetch_max(now.as_nanoseconds(), SeqCst);
+    }
+
+    /// For the client of another gateway, which knows when it was last renewed.
+    pub(super) fn set_renewed(&self, at: Instant) {
+        self.renewed_ns.store(at.as_nanoseconds(), SeqCst);
     }
 
     /// The lease does not age until [`Lease::end_request`]: a client whose slots all wait for
@@ -108,7 +120,7 @@ mod tests {
         let lease = Lease::new(
             ClientId(1),
             ClientOwner([0; 16]),
-            address,
+            (address, 1),
             Budget::new(0),
             start,
         );

@@ -6,11 +6,11 @@ use super::wire::{Outcome, Status};
 
 /// A lock, or a request for one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ByteLock {
-    pub(super) first: u64,
+pub(crate) struct ByteLock {
+    pub(crate) first: u64,
     /// Inclusive.
-    pub(super) last: u64,
-    pub(super) is_write: bool,
+    pub(crate) last: u64,
+    pub(crate) is_write: bool,
 }
 
 impl ByteLock {
@@ -38,12 +38,16 @@ impl ByteLock {
 }
 
 /// A set of locks.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct LockedRanges(Vec<ByteLock>);
 
 impl LockedRanges {
     pub(super) fn len(&self) -> usize {
         self.0.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &ByteLock> {
+        self.0.iter()
     }
 
     /// The first lock that keeps another owner from getting `wanted`.

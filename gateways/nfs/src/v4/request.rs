@@ -9,6 +9,7 @@ use hedgerow_namespace::files::{
 };
 
 use super::attributes::{self, Settings};
+use super::operations::Extended;
 use super::pseudo_root;
 use super::ranges::ByteLock;
 use super::state::Reservation;
@@ -21,8 +22,6 @@ use crate::xdr::{Decoder, XdrError};
 
 /// Linux sends at most 8.
 pub(super) const OPERATIONS_MAX: usize = 64;
-/// The one minor version that is served.
-pub(super) const MINOR_VERSION: u32 = 1;
 /// A tag only helps to read traces.
 const TAG_BYTES_MAX: usize = 1024;
 /// `NFS4_FHSIZE`.
@@ -50,8 +49,10 @@ pub(super) struct Request {
     /// The number of operations that the client claims.
     pub(super) count: usize,
     pub(super) operations: Vec<(Opcode, Operation)>,
-    /// Everything after the first operation.
-    pub(super) body: Bytes,
+    /// The encoded operations.
+    encoded: Bytes,
+    /// Where each of `operations` ends in that.
+    ends: Vec<usize>,
 }
 
 /// An operation with its arguments.
@@ -114,20 +115,32 @@ pub(super) enum Operation {
     Unlock(Stateid, ByteLock),
     TestStateids(Vec<Stateid>),
     FreeStateid(Stateid),
+    Extended(Extended),
 }
 
 impl Operation {
     /// Whether it changes a file or state, so that it must not run if its result cannot be sent.
     pub(super) fn has_effect(&self) -> bool {
+        if let Self::Extended(operation) = self {
+            return operation.has_effect();
+        }
+        self.changes_state()
+            || matches!(
+                self,
+                Self::Create(_)
+                    | Self::Link(_)
+                    | Self::Remove(_)
+                    | Self::Rename { .. }
+                    | Self::SetAttributes(..)
+                    | Self::Write(_)
+            )
+    }
+
+    /// Whether it changes an open or a lock.
+    pub(super) fn changes_state(&self) -> bool {
         matches!(
             self,
-            Self::Create(_)
-                | Self::Link(_)
-                | Self::Remove(_)
-                | Self::Rename { .. }
-                | Self::SetAttributes(..)
-                | Self::Write(_)
-                | Self::Open(_)
+            Self::Open(_)
                 | Self::Downgrade(..)
                 | Self::Close(_)
                 | Self::Lock(..)
@@ -228,20 +241,35 @@ impl Request {
     /// Fails only if the header does not decode.
     pub(super) fn decode(arguments: Bytes) -> Result<Self, XdrError> {
         let mut input = Decoder::new(arguments);
+        let (tag, minor_version) = (input.opaque(TAG_BYTES_MAX)?, input.u32()?);
+        let count = input.count(usize::MAX)?;
+        Self::of(tag, minor_version, count, input.rest())
+    }
+
+    /// A request of `count` operations that are `encoded`.
+    pub(super) fn of(
+        tag: Bytes,
+        minor_version: u32,
+        count: usize,
+        encoded: Bytes,
+    ) -> Result<Self, XdrError> {
+        let mut input = Decoder::new(encoded.clone());
         let mut request = Self {
-            tag: input.opaque(TAG_BYTES_MAX)?,
-            minor_version: input.u32()?,
-            count: input.count(usize::MAX)?,
+            tag,
+            minor_version,
+            count,
             operations: Vec::new(),
-            body: Bytes::new(),
+            encoded,
+            ends: Vec::new(),
         };
-        if request.minor_version != MINOR_VERSION {
-            return Ok(request);
-        }
-        for index in 0..request.count.min(OPERATIONS_MAX) {
+        let last_defined = match minor_version {
+            1 => Opcode::RECLAIM_COMPLETE,
+            2 => Opcode::REMOVEXATTR,
+            _ => return Ok(request),
+        };
+        for _ in 0..count.min(OPERATIONS_MAX) {
             let opcode = Opcode(input.u32()?);
-            let is_defined = (Opcode::ACCESS..=Opcode::RECLAIM_COMPLETE).contains(&opcode);
-            let (opcode, operation) = match is_defined {
+            let (opcode, operation) = match (Opcode::ACCESS..=last_defined).contains(&opcode) {
                 true => (
                     opcode,
                     operation(opcode, &mut input).unwrap_or_else(Operation::Fail),
@@ -250,14 +278,22 @@ impl Request {
             };
             let is_last = matches!(operation, Operation::Fail(_));
             request.operations.push((opcode, operation));
-            if index == 0 {
-                request.body = input.rest();
-            }
+            request.ends.push(request.encoded.len() - input.remaining());
             if is_last {
                 break;
             }
         }
         Ok(request)
+    }
+
+    /// Everything after the first operation.
+    pub(super) fn body(&self) -> &[u8] {
+        &self.encoded[self.ends[0]..]
+    }
+
+    /// The encoding of some operations after the first.
+    pub(super) fn encoded(&self, indexes: std::ops::Range<usize>) -> Bytes {
+        (self.encoded).slice(self.ends[indexes.start - 1]..self.ends[indexes.end - 1])
     }
 }
 
@@ -379,7 +415,7 @@ fn session_operation(opcode: Opcode, input: &mut Decoder) -> Outcome<Operation> 
         },
         // No client id has the state protection SP4_SSV (RFC 8881 18.47.3).
         Opcode::SET_SSV => return Err(Status::INVAL),
-        _ => return Err(Status::NOTSUPP),
+        _ => Operation::Extended(Extended::decode(opcode, input)?),
     })
 }
 

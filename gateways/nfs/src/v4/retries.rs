@@ -12,8 +12,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use hedgerow_env::Instant;
-use hedgerow_namespace::files::{FileHandle, RequestId};
+use hedgerow_namespace::files::{FileHandle, RequestId, XattrChange};
 
+use super::operations::Extended;
 use super::request::Operation;
 use super::wire::Opcode;
 
@@ -24,7 +25,7 @@ const ADDRESS_ENTRIES_MAX: usize = 256;
 /// About 2 MiB.
 const ENTRIES_MAX: usize = 16_384;
 
-/// A change of names.
+/// A change of names, or of an extended attribute.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NameChange {
     /// A hash of the directory and the name that it makes or removes.
@@ -48,6 +49,14 @@ impl NameChange {
             Operation::Remove(name) => (Opcode::REMOVE, name, b""),
             Operation::Link(name) => (Opcode::LINK, name, b""),
             Operation::Rename { from, to } => (Opcode::RENAME, to, from),
+            Operation::Extended(Extended::ChangeXattr(name, change)) => match change {
+                XattrChange::Create(value) => (Opcode::SETXATTR, name, value),
+                XattrChange::Remove => (Opcode::REMOVEXATTR, name, b""),
+                XattrChange::Set(value) | XattrChange::Replace(value) => {
+                    (Opcode::SETATTR, name, value)
+                }
+                _ => return None,
+            },
             _ => return None,
         };
         let saved = match opcode {

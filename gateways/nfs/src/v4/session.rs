@@ -29,6 +29,8 @@ pub(super) struct Session {
     pub(super) id: SessionId,
     pub(super) lease: Arc<Lease>,
     pub(super) limits: Channel,
+    /// Shares the slots among the client's mounts.
+    pub(super) admission: Arc<crate::admission::Admission>,
     slots: Mutex<Vec<Slot>>,
     _charge: Charge,
 }
@@ -88,6 +90,7 @@ impl Session {
         Ok(Self {
             _charge: budget.charge(bytes).ok_or(Status::NOSPC)?,
             slots: Mutex::new(vec![Slot::default(); limits.slots]),
+            admission: Arc::default(),
             id,
             lease,
             limits,

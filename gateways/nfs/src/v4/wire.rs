@@ -1,6 +1,7 @@
-//! The numbers and small types of NFSv4.1, under the names that RFC 8881 gives them.
+//! The numbers and small types of NFSv4, under the names of RFC 8881, RFC 7862 and RFC 8276.
 
-use hedgerow_namespace::files::{FileError, FileKind};
+use hedgerow_env::VirtualDiskId;
+use hedgerow_namespace::files::{FileError, FileKind, RequestId};
 
 use crate::xdr::{Decoder, Encoder, XdrError};
 
@@ -38,6 +39,7 @@ numbers! {
     PERM = 1,
     NOENT = 2,
     IO = 5,
+    NXIO = 6,
     ACCESS = 13,
     EXIST = 17,
     XDEV = 18,
@@ -97,6 +99,9 @@ numbers! {
     ENCR_ALG_UNSUPP = 10_079,
     NOT_ONLY_OP = 10_081,
     WRONG_TYPE = 10_083,
+    UNION_NOTSUPP = 10_090,
+    NOXATTR = 10_095,
+    XATTR2BIG = 10_096,
 }
 
 numbers! {
@@ -143,6 +148,13 @@ numbers! {
     TEST_STATEID = 55,
     DESTROY_CLIENTID = 57,
     RECLAIM_COMPLETE = 58,
+    ALLOCATE = 59,
+    DEALLOCATE = 62,
+    SEEK = 69,
+    GETXATTR = 72,
+    SETXATTR = 73,
+    LISTXATTRS = 74,
+    REMOVEXATTR = 75,
     ILLEGAL = 10_044,
 }
 
@@ -237,6 +249,12 @@ impl Stateid {
             issuer,
             serial,
         }
+    }
+
+    /// The issuer of the stateids of one attachment. Every node can tell it.
+    pub(super) fn issuer_of(share: VirtualDiskId, attachment: u64) -> u32 {
+        let hash = RequestId::of(&[&share.0.to_be_bytes(), &attachment.to_be_bytes()]);
+        u32::from_be_bytes(hash.0.as_chunks().0[0])
     }
 
     pub(super) fn decode(input: &mut Decoder) -> Result<Self, XdrError> {

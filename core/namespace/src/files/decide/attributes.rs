@@ -12,7 +12,7 @@ pub(crate) const WRITE: u32 = 2;
 pub(crate) const EXECUTE: u32 = 1;
 pub(super) const SET_GID: u32 = 0o2000;
 const SET_UID: u32 = 0o4000;
-const STICKY: u32 = 0o1000;
+pub(super) const STICKY: u32 = 0o1000;
 pub(super) const MODE_BITS: u32 = 0o7777;
 
 impl Caller {
@@ -48,7 +48,7 @@ impl Caller {
 
     /// Checks access to a regular file's bytes, by any of `rights`. The owner always has it, since
     /// it may have opened the file before the mode changed (RFC 1813 4.4).
-    pub(super) fn check_contents(&self, inode: &Inode, rights: &[u32]) -> Decided<()> {
+    pub(crate) fn check_contents(&self, inode: &Inode, rights: &[u32]) -> Decided<()> {
         match inode.kind {
             FileKind::Regular => {}
             FileKind::Directory => return Err(FileError::IsDirectory.into()),

@@ -21,6 +21,8 @@ pub(crate) struct Segment {
     pub(crate) offset: u64,
     pub(crate) address: u64,
     pub(crate) bytes: u64,
+    /// Its file is preallocated, so some may never have been written.
+    pub(crate) is_sparse: bool,
 }
 
 impl Segment {
@@ -35,7 +37,7 @@ pub(crate) fn whole_blocks(range: &Range<u64>, block_bytes: u64) -> Range<u64> {
 }
 
 /// The blocks of chunk `id` that `range` touches.
-fn blocks_of(id: ChunkId, range: &Range<u64>, block_bytes: u64) -> Range<u64> {
+pub(crate) fn blocks_of(id: ChunkId, range: &Range<u64>, block_bytes: u64) -> Range<u64> {
     let Range { start, end } = id.range();
     let within = range.start.max(start) - start..range.end.min(end) - start;
     within.start / block_bytes..within.end.div_ceil(block_bytes)
@@ -46,6 +48,7 @@ fn append(segments: &mut Vec<Segment>, at: (ChunkId, &Chunk), run: Range<u64>, b
         offset: at.0.range().start + run.start * block_bytes,
         address: at.1.address + run.start * block_bytes,
         bytes: (run.end - run.start) * block_bytes,
+        is_sparse: false,
     };
     match segments.last_mut() {
         Some(last)
@@ -68,11 +71,14 @@ fn segments(edit: &mut Edit, number: u64, range: &Range<u64>) -> Decided<Vec<Seg
             }
         }
     }
+    if !segments.is_empty() && edit.inode(number)?.is_preallocated() {
+        segments.iter_mut().for_each(|it| it.is_sparse = true);
+    }
     Ok(segments)
 }
 
 /// The file's block that has the byte at `offset`, unless it is a hole.
-fn block_at(edit: &mut Edit, number: u64, offset: u64) -> Decided<Option<Segment>> {
+pub(crate) fn block_at(edit: &mut Edit, number: u64, offset: u64) -> Decided<Option<Segment>> {
     Ok(segments(edit, number, &(offset..offset + 1))?.pop())
 }
 

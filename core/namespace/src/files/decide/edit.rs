@@ -160,6 +160,16 @@ impl<'a> Edit<'a> {
         }
     }
 
+    pub(crate) fn xattrs(&mut self, number: u64, inode: &Inode) -> Decided<Vec<(Bytes, Bytes)>> {
+        if inode.xattr_bytes() == 0 {
+            return Ok(Vec::new());
+        }
+        match self.get(Key::Xattrs(number))?.as_deref() {
+            Some(Row::Xattrs(xattrs)) => Ok(xattrs.clone()),
+            _ => Err(FileError::Damaged(format!("inode {number} lacks its xattrs")).into()),
+        }
+    }
+
     /// The inode `number` with its exact times, if it exists.
     pub(crate) fn find_inode(&mut self, number: u64) -> Decided<Option<Inode>> {
         let mut inode = match self.get(Key::Inode(number))?.as_deref() {
@@ -215,7 +225,11 @@ impl<'a> Edit<'a> {
         self.put(Key::Inode(number), Some(Row::Inode(stored)));
     }
 
-    pub(crate) fn delete_inode(&mut self, number: u64) {
+    pub(crate) fn delete_inode(&mut self, number: u64, inode: &Inode) {
+        if inode.xattr_bytes() > 0 {
+            self.changes.counters.data_bytes -= inode.xattr_bytes();
+            self.put(Key::Xattrs(number), None);
+        }
         self.changes.overwriting.insert(number, None);
         self.changes.counters.files -= 1;
         self.put(Key::Inode(number), None);

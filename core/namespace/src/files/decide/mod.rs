@@ -9,4 +9,6 @@ pub(super) mod edit;
 pub(super) mod names;
 mod replies;
 pub(super) mod space;
+pub(super) mod sparse;
 pub(super) mod state;
+pub(super) mod xattrs;

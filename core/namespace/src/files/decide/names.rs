@@ -300,7 +300,7 @@ fn unlink(edit: &mut Edit, caller: &Caller, place: &Place, removal: Removal) -> 
     if inode.is_directory() {
         ensure(removal != Removal::File, FileError::IsDirectory)?;
         ensure(inode.size == 0, FileError::NotEmpty)?;
-        edit.delete_inode(number);
+        edit.delete_inode(number, &inode);
         return Ok(());
     }
     ensure(removal != Removal::Directory, FileError::NotDirectory)?;

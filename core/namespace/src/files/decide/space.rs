@@ -136,7 +136,7 @@ fn store(edit: &mut Edit, number: u64, inode: &Inode) {
         edit.changes.counters.data_bytes -= inode.used_bytes;
         edit.put(Key::Target(number), None);
     }
-    edit.delete_inode(number);
+    edit.delete_inode(number, inode);
 }
 
 /// Where the trimming of a file goes on, and for which size.

@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::keys::{ChunkId, Key};
-use super::rows::{Chunk, Counters, Format, Inode, Name, Orphan, Row};
+use super::rows::{Chunk, Counters, Format, Inode, Name, Orphan, Row, xattr_bytes};
 use crate::files::{FileHandle, FileKind, ShareUsage};
 
 const ROOT: u64 = FileHandle::ROOT_INODE;
@@ -18,8 +18,8 @@ pub struct Audit {
     pub problems: Vec<String>,
     /// The addresses of the blocks that files have, ascending. Each must be written.
     pub named: Vec<Range<u64>>,
-    /// The addresses that are still to be swept, ascending. A written block in neither list has
-    /// leaked.
+    /// The addresses that may be written, ascending: those that are still to be swept, and the
+    /// blocks of preallocated files. A written block in neither list has leaked.
     pub garbage: Vec<Range<u64>>,
     /// Orphans and open chunks. A holder without requests or open files brings it to 0.
     pub unfinished: u64,
@@ -36,6 +36,7 @@ struct Tables {
     names: Vec<(u64, u64, Name)>,
     chunks: BTreeMap<ChunkId, Chunk>,
     targets: BTreeMap<u64, u64>,
+    xattrs: BTreeMap<u64, u64>,
     open: BTreeSet<ChunkId>,
     orphans: BTreeMap<u64, Orphan>,
 }
@@ -59,6 +60,7 @@ pub fn audit(rows: &[(Bytes, Bytes)]) -> Audit {
     tables.check_tree(&mut audit);
     tables.check_chunks(&mut audit);
     tables.check_totals(&mut audit);
+    audit.garbage.sort_by_key(|range| range.start);
     audit
 }
 
@@ -78,6 +80,9 @@ impl Tables {
             (Key::Inode(number), Row::Inode(inode)) => self.inodes.extend([(number, inode)]),
             (Key::Target(number), Row::Target(to)) => {
                 self.targets.insert(number, to.len() as u64);
+            }
+            (Key::Xattrs(number), Row::Xattrs(all)) => {
+                self.xattrs.insert(number, xattr_bytes(&all) as u64);
             }
             (Key::Names(directory, hash), Row::Names(names)) => {
                 (self.names).extend(names.into_iter().map(|name| (directory, hash, name)));
@@ -126,6 +131,8 @@ impl Tables {
                 "wrong count of entries",
             );
             expect(number < self.counters.next_inode, "not allocated");
+            let xattr_bytes = *self.xattrs.get(&number).unwrap_or(&0);
+            expect(xattr_bytes == inode.xattr_bytes(), "wrong size of xattrs");
             let orphan = self.orphans.get(&number);
             expect(inode.links > 0 || orphan.is_some(), "has leaked");
             expect(
@@ -133,7 +140,8 @@ impl Tables {
                 "kept, but named",
             );
         }
-        for &number in self.orphans.keys().chain(self.targets.keys()) {
+        let others = self.targets.keys().chain(self.xattrs.keys());
+        for &number in self.orphans.keys().chain(others) {
             audit.expect(
                 self.inodes.contains_key(&number),
                 number,
@@ -167,7 +175,11 @@ impl Tables {
             };
             let runs = chunk.blocks.runs(0..chunk.blocks.end(), true);
             let last = runs.last().map(|run| run.end - 1);
-            audit.named.extend(runs.into_iter().map(addresses));
+            let list = match (self.inodes.get(&id.inode)).is_some_and(Inode::is_preallocated) {
+                true => &mut audit.garbage,
+                false => &mut audit.named,
+            };
+            list.extend(runs.into_iter().map(addresses));
             if is_open {
                 let holes = chunk.blocks.runs(0..count, false);
                 audit.garbage.extend(holes.into_iter().map(addresses));
@@ -212,7 +224,9 @@ impl Tables {
 
     fn check_totals(&self, audit: &mut Audit) {
         let found = Counters {
-            data_bytes: self.inodes.values().map(|inode| inode.used_bytes).sum(),
+            data_bytes: (self.inodes.values())
+                .map(|inode| inode.used_bytes + inode.xattr_bytes())
+                .sum(),
             names: self.names.len() as u64,
             files: self.inodes.len() as u64,
             ..self.counters

@@ -74,6 +74,15 @@ impl Blocks {
         Self::of(words)
     }
 
+    /// The set with `range` removed.
+    pub(crate) fn without(&self, range: Range<u64>) -> Self {
+        let mut words = self.all_words();
+        for block in range.start..range.end.min(self.end()) {
+            words[word_of(block)] &= !(1 << (block % 64));
+        }
+        Self::of(words)
+    }
+
     /// The part of the set below `end`.
     pub(crate) fn below(&self, end: u64) -> Self {
         let mut words = self.all_words();
@@ -114,6 +123,7 @@ mod tests {
         assert_eq!(set.count(), 230);
         assert_eq!(set.below(128), Blocks::default().with(0..128));
         assert_eq!(set.with(100..8192).bytes(), 0);
+        assert_eq!(set.without(130..8192), set.below(130));
         assert!(set.below(0).is_empty());
         assert_eq!(set.below(8192), set);
     }

@@ -60,6 +60,7 @@ fn rows() -> Vec<(Key, Row)> {
         (Key::Orphan(17), Row::Orphan(orphan)),
         (Key::Reply(5), Row::Reply(reply)),
         (Key::Record([7; 16]), Row::Record(record)),
+        (Key::Xattrs(17), Row::Xattrs(vec![("k".into(), "v".into())])),
     ]
 }
 

@@ -73,6 +73,8 @@ pub(crate) enum Key {
     Reply(u32),
     /// The hash of a gateway's key.
     Record([u8; 16]),
+    /// The extended attributes of an inode.
+    Xattrs(u64),
 }
 
 impl Key {
@@ -91,6 +93,7 @@ impl Key {
             Self::Counters => b"n".to_vec(),
             Self::Inode(inode) => of(b"i", inode, &[]),
             Self::Target(inode) => of(b"l", inode, &[]),
+            Self::Xattrs(inode) => of(b"x", inode, &[]),
             Self::Names(inode, hash) => of(b"e", inode, &hash.to_be_bytes()),
             Self::Chunk(id) => of(b"c", id.inode, &id.index.to_be_bytes()),
             Self::Open(id) => of(Self::OPEN, id.inode, &id.index.to_be_bytes()),
@@ -118,6 +121,7 @@ impl Key {
             b'n' if fields.is_empty() => Self::Counters,
             b'i' => Self::Inode(number()?),
             b'l' => Self::Target(number()?),
+            b'x' => Self::Xattrs(number()?),
             b'e' => Self::Names(pair()?.0, u64::from_be_bytes(pair()?.1.try_into().ok()?)),
             b'c' => Self::Chunk(chunk()?),
             b'w' => Self::Open(chunk()?),
@@ -132,7 +136,7 @@ impl Key {
     pub(crate) fn is_cached(self) -> bool {
         matches!(
             self,
-            Self::Inode(_) | Self::Target(_) | Self::Names(..) | Self::Chunk(_)
+            Self::Inode(_) | Self::Target(_) | Self::Names(..) | Self::Chunk(_) | Self::Xattrs(_)
         )
     }
 }

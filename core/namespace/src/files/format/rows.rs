@@ -17,6 +17,12 @@ pub(crate) const BLOCK_BYTES_MIN: u64 = 4096;
 pub(crate) const SLOT_BITS: u32 = 4;
 /// What a directory shows as its size.
 const DIRECTORY_BYTES: u64 = 4096;
+/// What an extended attribute counts besides its name and value.
+const XATTR_COST_BYTES: usize = 64;
+/// A field of an inode that has extended attributes: what they count, in 8 bytes, little-endian.
+const TAG_XATTR_BYTES: u16 = 173;
+/// A field of an inode, without a value: it may have blocks that were never written.
+const TAG_PREALLOCATED: u16 = 174;
 
 /// The value of any row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +38,8 @@ pub(crate) enum Row {
     Orphan(Orphan),
     Reply(StoredReply),
     Record(Record),
+    /// Never empty; names and values, by ascending name.
+    Xattrs(Vec<(Bytes, Bytes)>),
 }
 
 impl Envelope for Row {
@@ -58,6 +66,7 @@ impl Row {
             | (Key::Open(_), Self::Open)
             | (Key::Orphan(_), Self::Orphan(_))
             | (Key::Reply(_), Self::Reply(_))
+            | (Key::Xattrs(_), Self::Xattrs(_))
             | (Key::Record(_), Self::Record(_)) => {}
             _ => return Err(damaged("its value is of another table")),
         }
@@ -72,10 +81,17 @@ impl Row {
             Self::Chunk(chunk) => chunk.blocks.bytes(),
             Self::Reply(reply) => reply.outcome.files.len() * 160,
             Self::Record(record) => record.key.len() + record.value.len(),
+            Self::Xattrs(xattrs) => xattr_bytes(xattrs),
             _ => 0,
         };
         256 + rest
     }
+}
+
+/// What extended attributes count against a file's limit and the share's size.
+pub(crate) fn xattr_bytes(xattrs: &[(Bytes, Bytes)]) -> usize {
+    let cost = |(name, value): &(Bytes, Bytes)| XATTR_COST_BYTES + name.len() + value.len();
+    xattrs.iter().map(cost).sum()
 }
 
 /// What is fixed when a share is first written.
@@ -114,7 +130,7 @@ impl Format {
 pub(crate) struct Counters {
     pub(crate) next_inode: u64,
     pub(crate) next_address: u64,
-    /// The sum of the inodes' `used_bytes`.
+    /// The sum of the inodes' `used_bytes` and [`Inode::xattr_bytes`].
     pub(crate) data_bytes: u64,
     pub(crate) names: u64,
     pub(crate) files: u64,
@@ -202,6 +218,27 @@ impl Inode {
 
     pub(crate) fn is_directory(&self) -> bool {
         self.kind == FileKind::Directory
+    }
+
+    /// What its extended attributes count; 0 if it has no row of them.
+    pub(crate) fn xattr_bytes(&self) -> u64 {
+        let field = self.extensions.get(TAG_XATTR_BYTES);
+        field.map_or(0, |bytes| bytes.try_into().map_or(0, u64::from_le_bytes))
+    }
+
+    pub(crate) fn set_xattr_bytes(&mut self, bytes: u64) {
+        match bytes {
+            0 => self.extensions.remove(TAG_XATTR_BYTES),
+            _ => (self.extensions).set(TAG_XATTR_BYTES, bytes.to_le_bytes().into()),
+        }
+    }
+
+    pub(crate) fn is_preallocated(&self) -> bool {
+        self.extensions.get(TAG_PREALLOCATED).is_some()
+    }
+
+    pub(crate) fn set_preallocated(&mut self) {
+        self.extensions.set(TAG_PREALLOCATED, Vec::new());
     }
 
     /// Its attributes as file `number` of the file system that `within` is in.

@@ -167,6 +167,16 @@ impl ShareReader for MemoryDisk {
             Ok(data.into())
         })
     }
+
+    fn read_sparse(&self, range: Range<u64>) -> Reply<'_, Bytes> {
+        self.call(move |world| {
+            let (blocks, mut data) = (&world.view(self.view)?.blocks, Vec::new());
+            for address in range.step_by(BLOCK_BYTES) {
+                data.extend_from_slice(blocks.get(&address).map_or(&[0; BLOCK_BYTES], |it| it));
+            }
+            Ok(data.into())
+        })
+    }
 }
 
 impl ShareDisk for MemoryDisk {

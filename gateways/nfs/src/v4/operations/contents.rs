@@ -19,6 +19,9 @@ const MODIFY: u32 = 0x04;
 const EXTEND: u32 = 0x08;
 const DELETE: u32 = 0x10;
 const EXECUTE: u32 = 0x20;
+/// Those of RFC 8276 8.5: `XAREAD` with `XALIST`, and `XAWRITE`.
+const READ_XATTRS: u32 = 0x140;
+const WRITE_XATTRS: u32 = 0x80;
 
 /// In the result of READ: `eof`, the length, and the padding.
 const READ_FRAME_BYTES: usize = 12;
@@ -39,12 +42,13 @@ impl Compound<'_> {
             let may_write =
                 access.write && !target.is_read_only && (access.execute || !is_directory);
             let bits = |is_allowed, bits| if is_allowed { bits } else { 0 };
-            let allowed = bits(access.read, READ)
-                | bits(may_write, MODIFY | EXTEND | DELETE)
+            let allowed = bits(access.read, READ | READ_XATTRS)
+                | bits(may_write, MODIFY | EXTEND | DELETE | WRITE_XATTRS)
                 | bits(access.execute, LOOKUP | EXECUTE);
+            let of_xattrs = bits(self.minor_version >= 2, READ_XATTRS | WRITE_XATTRS);
             match is_directory {
-                true => (OF_DIRECTORY, allowed),
-                false => (READ | MODIFY | EXTEND | EXECUTE, allowed),
+                true => (OF_DIRECTORY | of_xattrs, allowed),
+                false => (READ | MODIFY | EXTEND | EXECUTE | of_xattrs, allowed),
             }
         };
         self.output
@@ -72,13 +76,15 @@ impl Compound<'_> {
 
     pub(super) async fn get_attributes(&mut self, mask: Bitmap) -> Outcome {
         let described = self.describe(mask).await?;
-        described.encode(mask, self.output);
+        described.encode(mask, self.minor_version, self.output);
         Ok(())
     }
 
     pub(super) async fn verify(&self, mask: Bitmap, values: &[u8], wants_same: bool) -> Outcome {
         let mut own = Encoder::new();
-        self.describe(mask).await?.encode_values(mask, &mut own);
+        self.describe(mask)
+            .await?
+            .encode_values(mask, self.minor_version, &mut own);
         match (own.into_bytes() == values, wants_same) {
             (true, false) => Err(Status::SAME),
             (false, true) => Err(Status::NOT_SAME),
@@ -105,7 +111,7 @@ impl Compound<'_> {
     }
 
     /// Checks the stateid of a read or a write, and notes in `target` whether it needs permission.
-    async fn begin_io(
+    pub(super) async fn begin_io(
         &self,
         target: &mut Target,
         id: Stateid,

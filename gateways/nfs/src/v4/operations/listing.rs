@@ -91,7 +91,7 @@ impl Compound<'_> {
         for entry in entries {
             let mark = self.output.mark();
             self.output.bool(true).u64(entry.cookie).opaque(entry.name);
-            entry.file.encode(mask, self.output);
+            entry.file.encode(mask, self.minor_version, self.output);
             if self.output.len() - start > room {
                 if mark.offset() == start {
                     return Err(too_small);

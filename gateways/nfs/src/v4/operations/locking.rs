@@ -1,6 +1,6 @@
 //! The operations that make, change and end opens and locks.
 //!
-//! Invariant: an OPEN creates or truncates nothing during a grace period, or against a reservation.
+//! Invariant: an OPEN truncates nothing against a reservation that is held or may be reclaimed.
 
 use std::sync::Arc;
 
@@ -151,11 +151,14 @@ impl Compound<'_> {
         let (server, share) = (self.server, self.attached(&target).await?);
         let (files, is_reclaim) = (&share.files, matches!(request.claim, Claim::Previous));
         let lease = self.lease();
-        server
-            .grant(&share, |state| {
-                state.admit(lease, is_reclaim, server.env.now())
-            })
-            .await?;
+        let admitting = server.grant(&share, |state| {
+            state.admit(lease, is_reclaim, None, server.env.now())?;
+            match is_reclaim {
+                true => Ok(()),
+                false => state.check_grace(None, request.reservation.deny),
+            }
+        });
+        admitting.await?;
         let mut located = match &request.claim {
             Claim::Name(name) => find(files, &target, name).await?,
             Claim::Create(name, mode, settings) => {
@@ -221,7 +224,8 @@ impl Compound<'_> {
             ..reservation
         };
         let checking = self.server.grant(share, |state| {
-            state.admit(asking.lease, false, asking.now)?;
+            state.admit(asking.lease, false, None, asking.now)?;
+            state.check_grace(Some(file), wanted.deny)?;
             state.check_reservation(asking, wanted, Status::SHARE_DENIED)
         });
         checking.await?;
@@ -275,6 +279,8 @@ impl Compound<'_> {
 
     pub(super) async fn lock(&mut self, id: Stateid, request: &Lock) -> Outcome {
         let (file, share) = self.with_state().await?;
+        // This confirms the holder's lease. A claim that lingers needs no record that would.
+        share.files.attributes(file).await?;
         let (asking, id) = (self.asking(file), self.stateid(id));
         let locked = self
             .server
@@ -293,12 +299,10 @@ impl Compound<'_> {
             kind => return Err(Status::not_regular(kind)),
         }
         let asking = self.asking(target.file);
-        let testing = self
-            .server
-            .grant(&share, |state| match state.grace.is_active() {
-                true => Err(Status::GRACE.into()),
-                false => state.test_lock(asking, owner, range),
-            });
+        let testing = self.server.grant(&share, |state| {
+            state.check_lock_grace(asking.file, range)?;
+            state.test_lock(asking, owner, range)
+        });
         let denied = testing.await?;
         denied.map_or(Ok(()), |denied| Err(self.deny(&denied)))
     }
@@ -310,6 +314,7 @@ impl Compound<'_> {
             lock,
             client,
             owner,
+            ..
         }: &Denied,
     ) -> Status {
         self.output
@@ -339,14 +344,20 @@ impl Compound<'_> {
             .ok_or(Status::BAD_STATEID)
     }
 
-    pub(super) fn test_stateids(&mut self, ids: &[Stateid]) -> Outcome {
+    pub(super) async fn test_stateids(&mut self, ids: &[Stateid]) -> Outcome {
         let client = self.lease().client;
         self.output.count(ids.len());
         for id in ids {
-            let tested = self
-                .issuer(*id)
-                .and_then(|share| share.change(|state| state.test(client, *id)));
-            self.output.u32(tested.err().unwrap_or(Status::OK).0);
+            let remote = match self.lease().bindings.issuer(*id) {
+                Some(share) => self.test_at_holder(share, *id).await?,
+                None => None,
+            };
+            let status = remote.unwrap_or_else(|| {
+                let share = self.issuer(*id);
+                let tested = share.and_then(|share| share.change(|state| state.test(client, *id)));
+                tested.err().unwrap_or(Status::OK)
+            });
+            self.output.u32(status.0);
         }
         // State that was dropped during this request may still be reclaimed.
         (!self.lease().has_ended())

@@ -40,7 +40,9 @@ impl Compound<'_> {
         let name = str::from_utf8(name).map_err(|_| Status::NOENT)?;
         let shares = &self.server.shares;
         let find_root = || async move { shares.root(shares.find(name).await?.id).await };
-        let root = Wait::new(&self.server.env).retry(find_root).await?;
+        let root = Wait::new(&self.server.env, self.peer)
+            .retry(find_root)
+            .await?;
         Ok(self.admit(root).await?.file)
     }
 

@@ -18,6 +18,8 @@ impl Compound<'_> {
     fn principal(&self) -> Principal {
         Principal {
             address: self.peer.address,
+            gateway: self.peer.gateway,
+            tenure: self.server.shares.tenure(),
             uid: self.call.user.as_ref().map(|user| user.uid),
         }
     }
@@ -25,6 +27,7 @@ impl Compound<'_> {
     pub(super) fn exchange_id(&mut self, request: &ExchangeId) -> Outcome {
         let (server, principal) = (self.server, self.principal());
         let fresh = ClientId(u64::from_be_bytes(server.unique()));
+        server.remove_outdated();
         let exchanged = server.change_clients(false, |clients| {
             clients.exchange(request, principal, fresh, server.env.now())
         })?;
@@ -68,7 +71,7 @@ impl Compound<'_> {
             .change_clients(false, |clients| clients.destroy(id))?;
         // So that a restart just after an unmount waits for nobody. The sweep retries errors.
         for share in self.server.all_attached() {
-            if !share.change(|state| state.grace.is_saved()) {
+            if !share.change(|state| state.records.is_saved()) {
                 share.save().await.unwrap_or(());
             }
         }
@@ -76,7 +79,7 @@ impl Compound<'_> {
     }
 
     pub(super) fn bind_connection(&mut self, id: SessionId) -> Outcome {
-        if self.session.is_some() {
+        if self.lease.is_some() {
             return Err(Status::NOT_ONLY_OP);
         }
         let session = self.server.clients().renew(id, self.server.env.now());
@@ -96,9 +99,8 @@ impl Compound<'_> {
         if !lease.complete_reclaim() {
             return Err(Status::COMPLETE_ALREADY);
         }
-        for share in self.server.all_attached() {
-            share.change(|state| state.complete_reclaim(lease));
-        }
+        self.server.end_grace_for(lease);
+        self.server.tell_holders(lease, false);
         Ok(())
     }
 }

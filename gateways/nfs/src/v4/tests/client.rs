@@ -199,6 +199,7 @@ pub(super) struct Client {
     /// Of the last request.
     pub(super) sequence: u32,
     pub(super) must_cache: bool,
+    pub(super) minor_version: u32,
 }
 
 impl Client {
@@ -213,18 +214,13 @@ impl Client {
             session: [0; 16],
             sequence: 0,
             must_cache: false,
+            minor_version: 1,
         }
     }
 
     /// `None` if the call is rejected. No reply may exceed what was reserved for it.
     pub(super) async fn call(&self, arguments: Bytes) -> Option<Reply> {
-        let peer = Peer {
-            address: self.address,
-            connection: 1,
-            local_address: "server:2049".into(),
-            uses: crate::peers::Uses::default(),
-            is_closed: std::sync::Arc::default(),
-        };
+        let peer = Peer::new(self.address, self.server.shares.gateway_id());
         let (program, user) = (program::NFS, Some(self.user.clone()));
         let call = Call {
             xid: 1,
@@ -268,7 +264,8 @@ impl Client {
 
     /// Sends `operations` without SEQUENCE.
     pub(super) async fn send(&self, operations: &[Op]) -> Reply {
-        self.call(Self::encode(1, operations)).await.unwrap()
+        let request = Self::encode(self.minor_version, operations);
+        self.call(request).await.unwrap()
     }
 
     /// `operations` after a SEQUENCE with the number of the last request.

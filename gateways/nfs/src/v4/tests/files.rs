@@ -131,6 +131,7 @@ async fn attributes_have_numeric_owners_and_are_compared() {
     assert_eq!(values.opaque(16).unwrap(), "1234");
     assert_eq!(values.u64(), Ok(64 << 20));
 
+    client.minor_version = 2;
     let all: Vec<_> = SUPPORTED.without(WRITE_ONLY).iter().collect();
     assert!(client.attributes(&file, &all).await.remaining() + 64 < ATTRIBUTES_BYTES_MAX);
     for (opcode, size, status) in [

@@ -185,7 +185,8 @@ async fn a_client_that_restarts_loses_its_state_at_once() {
 #[tokio::test(start_paused = true)]
 async fn one_client_cannot_take_all_the_memory_for_state() {
     let world = World::new();
-    *world.server.clients.write().unwrap() = crate::v4::Clients::new(1 << 20);
+    *world.server.clients.write().unwrap() =
+        crate::v4::Clients::new(1 << 20, crate::v4::budget::Budget::new(1 << 20));
     let (mut a, mut b) = (world.mount("a").await, world.mount("b").await);
     let (file, id) = a.create(&world.root, "file", BOTH).await;
     let wanted = |owner: usize| open(&owner.to_string(), BOTH, How::Name("file"));

@@ -1,8 +1,12 @@
 //! NFSv4.1 as a client sees it, over real file systems in memory and a paused clock.
 
 mod client;
+mod extended;
 mod files;
+mod forwarding;
+mod gateways;
 mod locks;
+mod nlm;
 mod recovery;
 mod sessions;
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 use hedgerow_namespace::files::{Export, FileHandle, ShareService as _};
 
 use super::client::*;
-use super::{BOTH, World};
-use crate::v4::grace::GRACE_PERIOD;
+use super::{BOTH, DENYING_WRITES, World};
+use crate::v4::grace::{CLAIM_LINGER, CLAIMED_FILES_MAX, GRACE_PERIOD};
 use crate::v4::state::RECORD_LINGER;
 use crate::v4::wire::{Opcode, Outcome, Status};
 
 /// Creates `name`, and locks its first byte.
-async fn hold(client: &mut Client, directory: &[u8], name: &str) -> bytes::Bytes {
+pub(super) async fn hold(client: &mut Client, directory: &[u8], name: &str) -> bytes::Bytes {
     let (file, id) = client.create(directory, name, BOTH).await;
     client
         .state(&file, lock(id, "locker", (0, 1), false))
@@ -21,7 +21,7 @@ async fn hold(client: &mut Client, directory: &[u8], name: &str) -> bytes::Bytes
 }
 
 /// Reclaims what [`hold`] took.
-async fn reclaim(client: &mut Client, file: &[u8]) -> Outcome {
+pub(super) async fn reclaim(client: &mut Client, file: &[u8]) -> Outcome {
     let id = client
         .state(file, open("owner", BOTH, How::Reclaim))
         .await?;
@@ -31,7 +31,7 @@ async fn reclaim(client: &mut Client, file: &[u8]) -> Outcome {
         .map(drop)
 }
 
-async fn reconnect(client: &mut Client) {
+pub(super) async fn reconnect(client: &mut Client) {
     client.check(&[], Status::BADSESSION).await;
     assert_eq!(
         client.create_session(2, CHANNEL).await,
@@ -40,8 +40,86 @@ async fn reconnect(client: &mut Client) {
     client.connect().await.unwrap();
 }
 
+/// Every open may yet be reclaimed, so this one waits for the whole grace period.
 fn new_open(directory: &[u8]) -> [Op; 2] {
-    [put(directory), open("new", BOTH, How::Create("new"))]
+    let owner = open(
+        "new",
+        (crate::v4::wire::SHARE_READ, DENYING_WRITES.1),
+        How::Create("new"),
+    );
+    [put(directory), owner]
+}
+
+/// Opens `name`, and asks for a lock of its first byte.
+pub(super) async fn try_lock(client: &mut Client, directory: &[u8], name: &str) -> Status {
+    let id = match client
+        .state(directory, open("owner", BOTH, How::Create(name)))
+        .await
+    {
+        Ok(id) => id,
+        Err(status) => return status,
+    };
+    let file = client.lookup(directory, name).await.unwrap();
+    let locking = client.state(&file, lock(id, "locker", (0, 1), false));
+    locking.await.err().unwrap_or(Status::OK)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_client_holds_back_only_what_it_could_reclaim() {
+    let mut world = World::new();
+    let (mut a, root) = (world.mount("a").await, world.root);
+    hold(&mut a, &root, "locked").await;
+    a.create(&root, "open", BOTH).await;
+    a.create(&root, "denied", DENYING_WRITES).await;
+    let (file, id) = a.create(&root, "unlocked", BOTH).await;
+    let id = a.state(&file, lock(id, "locker", (0, 1), false)).await;
+    a.check(&[put(&file), unlock(id.unwrap(), (0, 1))], Status::OK)
+        .await;
+    world.pass(CLAIM_LINGER, [&mut a]).await;
+    world.restart([&mut a]);
+
+    let mut b = world.mount("b").await;
+    for (name, status) in [
+        ("new", Status::OK),
+        ("open", Status::OK),
+        ("unlocked", Status::OK),
+        ("locked", Status::GRACE),
+        ("denied", Status::GRACE),
+    ] {
+        assert_eq!(try_lock(&mut b, &root, name).await, status, "{name}");
+    }
+    b.create(&root, "locked", BOTH).await;
+    reconnect(&mut a).await;
+    assert_eq!(reclaim(&mut a, &file).await, Err(Status::RECLAIM_CONFLICT));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_of_an_earlier_release_or_of_very_many_locks_claims_the_whole_share() {
+    let mut world = World::new();
+    let (mut a, root) = (world.mount("a").await, world.root);
+    for number in 0..=CLAIMED_FILES_MAX {
+        hold(&mut a, &root, &number.to_string()).await;
+    }
+    world.restart([&mut a]);
+    let mut b = world.mount("b").await;
+    let (file, _) = b.create(&root, "new", BOTH).await;
+    assert_eq!(try_lock(&mut b, &root, "new").await, Status::GRACE);
+
+    let owner = hedgerow_namespace::files::RequestId::of(&[b"c"]).0;
+    let (files, key) = (
+        world.shares.open(world.share).await,
+        [b"nfs4/", &owner[..]].concat(),
+    );
+    let value = Some(bytes::Bytes::from_static(&[1]));
+    files.unwrap().put_record(&key, value).await.unwrap();
+    world.restart([]);
+    let (mut c, mut d) = (Client::new(&world.server, "c"), world.mount("d").await);
+    let opening = [put(&root), open("owner", BOTH, How::Create("newer"))];
+    d.check(&opening, Status::GRACE).await;
+    c.connect().await.unwrap();
+    reclaim(&mut c, &file).await.unwrap();
+    c.complete_reclaim().await;
+    d.check(&opening, Status::OK).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -164,6 +242,7 @@ async fn a_lost_attachment_is_a_restart_for_its_clients_in_all_their_shares() {
     )
     .to_bytes();
     let (mut a, mut b) = (world.mount("a").await, world.mount("b").await);
+    hold(&mut a, &world.root, "file").await;
     let (lost, id) = a.create(&world.root, "file", BOTH).await;
     let (kept, b_file) = (
         hold(&mut a, &other, "a").await,
@@ -182,6 +261,7 @@ async fn a_lost_attachment_is_a_restart_for_its_clients_in_all_their_shares() {
     a.complete_reclaim().await;
     b.check(&new_open(&other), Status::OK).await;
     b.check(&new_open(&world.root), Status::OK).await;
+    assert_eq!(try_lock(&mut b, &other, "a").await, Status::DENIED);
 }
 
 #[tokio::test(start_paused = true)]

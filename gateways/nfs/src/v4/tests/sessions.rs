@@ -14,7 +14,7 @@ use crate::v4::wire::{Channel, Opcode, Stateid, Status};
 #[tokio::test(start_paused = true)]
 async fn other_minor_versions_are_refused_so_that_linux_falls_back() {
     let client = Client::new(&World::new().server, "a");
-    for minor_version in [0, 2] {
+    for minor_version in [0, 3] {
         let request = Client::encode(minor_version, &[bare(Opcode::PUTROOTFH)]);
         let reply = client.call(request).await.unwrap();
         assert_eq!(reply.status, Status::MINOR_VERS_MISMATCH);
@@ -180,7 +180,8 @@ async fn another_host_with_the_same_name_is_refused_while_the_first_is_alive() {
 #[tokio::test(start_paused = true)]
 async fn one_address_cannot_take_all_the_memory_for_sessions() {
     let world = World::new();
-    *world.server.clients.write().unwrap() = crate::v4::Clients::new(1 << 20);
+    *world.server.clients.write().unwrap() =
+        crate::v4::Clients::new(1 << 20, crate::v4::budget::Budget::new(1 << 20));
     let mut refusal = Ok(());
     for index in 0..ADDRESS_CLIENTS_MAX {
         let mut client = Client::new(&world.server, &index.to_string());

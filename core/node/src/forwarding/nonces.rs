@@ -21,11 +21,11 @@ pub(super) fn first_of(start: u64) -> u64 {
 
 /// Bounded by the number of nodes.
 #[derive(Default)]
-pub(super) struct Nonces(BTreeMap<NodeId, BTreeSet<u64>>);
+pub(crate) struct Nonces(BTreeMap<NodeId, BTreeSet<u64>>);
 
 impl Nonces {
     /// Whether this is certainly the first copy of the request.
-    pub(super) fn admit(&mut self, sender: NodeId, nonce: u64) -> bool {
+    pub(crate) fn admit(&mut self, sender: NodeId, nonce: u64) -> bool {
         let seen = self.0.entry(sender).or_default();
         if !seen.insert(nonce) {
             return false;

@@ -4,6 +4,8 @@
 //! its client's budget, and a stateid works only for its own client and file.
 //! Does not: check permissions, or store anything (`attached.rs`). Locks are advisory.
 
+mod nlm;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,14 +13,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::Instant;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_namespace::files::{FileHandle, OpenFile};
 
+use self::nlm::NlmLocks;
+pub(crate) use self::nlm::{NlmHost, NlmLock, NlmOwner};
 use super::budget::Charge;
-use super::grace::Grace;
+use super::grace::{Claim, DENIAL, Grace, READ_LOCK, WRITE_LOCK, number_of};
 use super::lease::Lease;
 use super::ranges::{ByteLock, LockedRanges};
+use super::records::Records;
 use super::request::{Lock, Locker};
-use super::wire::{ClientId, ClientOwner, Outcome, SHARE_READ, SHARE_WRITE, Stateid, Status};
+use super::wire::{ClientId, Outcome, SHARE_READ, SHARE_WRITE, Stateid, Status};
 
 /// What a state takes in the maps, if it is the only one of its file.
 const STATE_BYTES: usize = 512;
@@ -34,10 +40,10 @@ pub(super) const RECORD_LINGER: Duration = Duration::from_secs(15);
 pub(super) enum Refusal {
     /// Answer with this.
     Status(Status),
-    /// Store the client records, and try again.
+    /// Store the records, and try again.
     Unsaved,
     /// Only these clients are in the way, and their leases have expired. Revoke them and try again.
-    Expired(Vec<ClientId>),
+    Expired(Vec<Arc<Lease>>),
 }
 
 impl From<Status> for Refusal {
@@ -52,6 +58,8 @@ pub(super) struct Denied {
     pub(super) lock: ByteLock,
     pub(super) client: ClientId,
     pub(super) owner: Bytes,
+    /// Of a lock of NFSv3; otherwise 0.
+    pub(super) process: u32,
 }
 
 /// What an open may do, and what it denies to others.
@@ -113,6 +121,14 @@ impl State {
         }
     }
 
+    /// The kinds of claims that it needs.
+    fn claims(&self) -> Vec<u8> {
+        match &self.kind {
+            Kind::Open(reservation) => Vec::from_iter((reservation.deny != 0).then_some(DENIAL)),
+            Kind::Lock { ranges, .. } => ranges.iter().map(|lock| claim_of(*lock)).collect(),
+        }
+    }
+
     fn change_ranges(&mut self, change: impl FnOnce(&LockedRanges) -> LockedRanges) -> Outcome {
         let Kind::Lock { ranges, .. } = &mut self.kind else {
             return Err(Status::BAD_STATEID);
@@ -125,6 +141,10 @@ impl State {
         *ranges = changed;
         Ok(())
     }
+}
+
+fn claim_of(lock: ByteLock) -> u8 {
+    if lock.is_write { WRITE_LOCK } else { READ_LOCK }
 }
 
 struct File {
@@ -147,33 +167,49 @@ pub(super) struct ShareState {
     files: BTreeMap<FileHandle, File>,
     holders: BTreeMap<ClientId, Holder>,
     is_retired: bool,
+    nlm: NlmLocks,
     pub(super) grace: Grace,
+    pub(super) records: Records,
 }
 
 impl ShareState {
-    pub(super) fn new(issuer: u32, recorded: BTreeSet<ClientOwner>, now: Instant) -> Self {
+    /// Begins with the records that an earlier holder left.
+    pub(super) fn new(issuer: u32, records: Records, has_claims: bool, now: Instant) -> Self {
         Self {
             issuer,
             last_serial: 0,
             files: BTreeMap::new(),
             holders: BTreeMap::new(),
             is_retired: false,
-            grace: Grace::new(recorded, now),
+            nlm: NlmLocks::new(&records),
+            grace: Grace::new(&records, has_claims, now),
+            records,
         }
     }
 
-    /// Whether the client may get state now. Unless it reclaims, this gives it a record.
+    /// Whether the client may get state now. This gives it a record, with `claim`.
     pub(super) fn admit(
         &mut self,
         lease: &Arc<Lease>,
         is_reclaim: bool,
+        claim: Option<Claim>,
         now: Instant,
     ) -> Result<(), Refusal> {
+        if self.is_retired || lease.has_ended() {
+            return Err(Status::DELAY.into());
+        }
+        self.note_reclaimed(lease);
+        if is_reclaim && !lease.has_reclaimed() {
+            self.supersede(lease, now);
+        }
+        let is_new = !self.holders.contains_key(&lease.client);
         let refusal = match is_reclaim {
-            _ if self.is_retired || lease.has_ended() => Some(Status::DELAY),
             true if lease.has_reclaimed() || !self.grace.is_active() => Some(Status::NO_GRACE),
-            true if !self.grace.awaits(lease.owner) => Some(Status::RECLAIM_BAD),
-            false if !lease.has_reclaimed() || self.grace.is_active() => Some(Status::GRACE),
+            true if !self.grace.awaits(lease.owner, claim) => Some(Status::RECLAIM_BAD),
+            false if !lease.has_reclaimed() => Some(Status::GRACE),
+            _ if is_new && !self.records.has_room_for(&self.grace.key(lease)) => {
+                Some(Status::NOSPC)
+            }
             _ => None,
         };
         if let Some(status) = refusal {
@@ -185,8 +221,42 @@ impl ShareState {
             last_used: now,
         });
         holder.last_used = now;
-        self.grace.set_record(lease.owner, true);
-        self.grace.is_saved().then_some(()).ok_or(Refusal::Unsaved)
+        self.grace.record(&mut self.records, lease, claim, now);
+        let is_saved = self.records.allow_grant(|| Some(self.grace.key(lease)));
+        is_saved.then_some(()).ok_or(Refusal::Unsaved)
+    }
+
+    /// A client that reclaims has lost its former client id with its gateway, while this node went
+    /// on. What that id has here becomes the new one's to reclaim.
+    fn supersede(&mut self, lease: &Lease, now: Instant) {
+        if self.holders.contains_key(&lease.client) {
+            return;
+        }
+        let all = self.holders.values().map(|holder| &holder.lease);
+        let (own, others): (Vec<_>, Vec<_>) = (all.filter(|it| it.owner == lease.owner).cloned())
+            .partition(|former| former.gateway == lease.gateway);
+        let has_moved = own.is_empty() && !self.grace.awaits(lease.owner, None);
+        for former in if has_moved { others } else { own } {
+            former.end();
+            self.drop_client(former.client, true, now);
+        }
+    }
+
+    /// Fails while an open of `file`, or with `None` of any file, could conflict with a reclaim.
+    pub(super) fn check_grace(&self, file: Option<FileHandle>, deny: u32) -> Result<(), Refusal> {
+        match self.grace.holds_back(file, DENIAL) || (deny != 0 && self.grace.is_active()) {
+            true => Err(Status::GRACE.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// The same for a lock.
+    pub(super) fn check_lock_grace(&self, file: FileHandle, lock: ByteLock) -> Result<(), Refusal> {
+        let conflicting = WRITE_LOCK | if lock.is_write { READ_LOCK } else { 0 };
+        match self.grace.holds_back(Some(file), conflicting) {
+            true => Err(Status::GRACE.into()),
+            false => Ok(()),
+        }
     }
 
     /// Fails with `conflict` if a reservation of the file conflicts with `wanted` (RFC 8881 9.7).
@@ -200,25 +270,25 @@ impl ShareState {
             let held = state.reservation()?;
             ((held.deny & wanted.access) | (held.access & wanted.deny) != 0).then_some(())
         };
-        self.conflict(asking, conflicts)?
+        self.conflict((asking.file, asking.now), conflicts)?
             .map_or(Ok(()), |()| Err(conflict.into()))
     }
 
     /// The first conflict with a client whose lease is valid.
     fn conflict<T>(
         &self,
-        asking: Asking<'_>,
+        (file, now): (FileHandle, Instant),
         conflicts: impl Fn(&State) -> Option<T>,
     ) -> Result<Option<T>, Refusal> {
         let mut expired = Vec::new();
-        for (_, state) in self.states(asking.file) {
+        for (_, state) in self.states(file) {
             let Some(conflict) = conflicts(state) else {
                 continue;
             };
-            if state.lease.client == asking.lease.client || !state.lease.is_expired(asking.now) {
+            if !state.lease.is_expired(now) {
                 return Ok(Some(conflict));
             }
-            expired.push(state.lease.client);
+            expired.push(Arc::clone(&state.lease));
         }
         match expired.is_empty() {
             true => Ok(None),
@@ -235,10 +305,12 @@ impl ShareState {
         is_reclaim: bool,
         kept: &Arc<OpenFile>,
     ) -> Result<Stateid, Refusal> {
-        self.admit(asking.lease, is_reclaim, asking.now)?;
+        let claim = (wanted.deny != 0).then(|| (number_of(asking.file), DENIAL));
+        self.admit(asking.lease, is_reclaim, claim, asking.now)?;
         let conflict = if is_reclaim {
             Status::RECLAIM_CONFLICT
         } else {
+            self.check_grace(Some(asking.file), wanted.deny)?;
             Status::SHARE_DENIED
         };
         self.check_reservation(asking, wanted, conflict)?;
@@ -302,16 +374,10 @@ impl ShareState {
         access: u32,
     ) -> Result<bool, Refusal> {
         if id == Stateid::ANONYMOUS || id == Stateid::READ_BYPASS {
-            // A reservation that denies this may yet be reclaimed.
-            if self.grace.is_active() {
-                return Err(Status::GRACE.into());
-            }
+            self.check_grace(Some(asking.file), 0)?;
             self.check_reservation(asking, Reservation { access, deny: 0 }, Status::LOCKED)?;
-            return self
-                .grace
-                .is_saved()
-                .then_some(false)
-                .ok_or(Refusal::Unsaved);
+            let is_saved = self.records.allow_grant(|| None);
+            return is_saved.then_some(false).ok_or(Refusal::Unsaved);
         }
         let open = self.find(asking, id)?.parent().unwrap_or(id.serial);
         match (self.access(asking.file, open) & access, access) {
@@ -332,11 +398,26 @@ impl ShareState {
         owner: &[u8],
         wanted: ByteLock,
     ) -> Result<Option<Denied>, Refusal> {
-        self.conflict(asking, |state| match &state.kind {
-            Kind::Lock { ranges, .. } if !state.is_of(asking.lease, owner) => Some(Denied {
+        let place = (asking.file, asking.now);
+        match self.nlm.conflict(asking.file, None, wanted) {
+            Some(denied) if !active(Mutant::NlmLocksIgnored) => Ok(Some(denied)),
+            _ => self.conflicting_lock(place, wanted, |state| state.is_of(asking.lease, owner)),
+        }
+    }
+
+    /// The first lock of NFSv4 that conflicts with `wanted`.
+    fn conflicting_lock(
+        &self,
+        place: (FileHandle, Instant),
+        wanted: ByteLock,
+        is_own: impl Fn(&State) -> bool,
+    ) -> Result<Option<Denied>, Refusal> {
+        self.conflict(place, |state| match &state.kind {
+            Kind::Lock { ranges, .. } if !is_own(state) => Some(Denied {
                 lock: ranges.conflict(wanted)?,
                 client: state.lease.client,
                 owner: state.owner.clone(),
+                process: 0,
             }),
             _ => None,
         })
@@ -350,7 +431,11 @@ impl ShareState {
         id: Stateid,
     ) -> Result<Result<Stateid, Denied>, Refusal> {
         let (file, wanted) = (asking.file, request.range);
-        self.admit(asking.lease, request.is_reclaim, asking.now)?;
+        // What is refused anyway gets no claim, which would hold others back after a restart.
+        self.note_reclaimed(asking.lease);
+        if !request.is_reclaim {
+            self.check_lock_grace(file, wanted)?;
+        }
         let named = self.find(asking, id)?;
         let (open, owner) = match (&request.locker, named.parent()) {
             (Locker::New(owner), None) => (id.serial, owner.clone()),
@@ -372,6 +457,8 @@ impl ShareState {
             Some(denied) => return Ok(Err(denied)),
             None => {}
         }
+        let claim = Some((number_of(file), claim_of(wanted)));
+        self.admit(asking.lease, request.is_reclaim, claim, asking.now)?;
         let existing = (self.states(file))
             .find(|(_, state)| state.parent() == Some(open) && state.owner == owner)
             .map(|(serial, _)| serial);
@@ -413,34 +500,33 @@ impl ShareState {
         Ok(())
     }
 
-    /// The client has sent RECLAIM_COMPLETE.
-    pub(super) fn complete_reclaim(&mut self, lease: &Lease) {
-        let has_state = self.holders.contains_key(&lease.client);
-        self.grace.end_for(lease.owner, has_state);
+    /// Stops waiting for the client, if it has sent RECLAIM_COMPLETE.
+    pub(super) fn note_reclaimed(&mut self, lease: &Lease) {
+        if lease.has_reclaimed() && !lease.has_ended() {
+            self.grace.complete(&mut self.records, lease);
+        }
+    }
+
+    /// Whether the client has state here, or had some a moment ago.
+    pub(super) fn knows(&self, client: ClientId) -> bool {
+        self.holders.contains_key(&client)
     }
 
     /// Drops all state of a client. If it `may_reclaim` that, a grace period begins.
     pub(super) fn drop_client(&mut self, client: ClientId, may_reclaim: bool, now: Instant) {
-        let Some(Holder { lease, states, .. }) = self.holders.remove(&client) else {
+        let Some(Holder { states, .. }) = self.holders.remove(&client) else {
             return;
         };
-        if may_reclaim && !states.is_empty() {
-            self.grace.begin_for(lease.owner, now);
-        }
+        let may_reclaim = may_reclaim && !states.is_empty();
+        (self.grace).leave(&mut self.records, client, may_reclaim, now);
         for (serial, file) in states {
             self.remove_from_file(file, serial);
         }
-        let has_successor = self
-            .holders
-            .values()
-            .any(|other| other.lease.owner == lease.owner);
-        if !has_successor && !self.grace.awaits(lease.owner) {
-            self.grace.set_record(lease.owner, false);
-        }
     }
 
-    /// Drops the records of clients that have had no state for a while.
-    pub(super) fn sweep(&mut self, now: Instant) {
+    /// Drops the records and claims that have had no state for a while, and ends a grace period
+    /// whose time is over. Returns how many clients have not reclaimed in time.
+    pub(super) fn sweep(&mut self, now: Instant) -> usize {
         let is_idle = |holder: &&Holder| {
             holder.states.is_empty() && now.since(holder.last_used) >= RECORD_LINGER
         };
@@ -448,17 +534,29 @@ impl ShareState {
         let idle: Vec<_> = idle.map(|holder| holder.lease.client).collect();
         idle.into_iter()
             .for_each(|client| self.drop_client(client, false, now));
+        let held = |client| {
+            let mut claims = BTreeSet::new();
+            for (serial, file) in &self.holders[&client].states {
+                let kinds = self.files[file].states[serial].claims();
+                claims.extend(kinds.into_iter().map(|kind| (number_of(*file), kind)));
+            }
+            claims
+        };
+        self.grace.narrow(&mut self.records, held, now);
+        self.grace.sweep(&mut self.records, now)
     }
 
-    /// Grants nothing from now on. Returns the clients that have state.
+    /// Grants nothing from now on. Ends the leases that have state, and returns their clients.
     pub(super) fn retire(&mut self) -> Vec<ClientId> {
         self.is_retired = true;
+        self.leases().for_each(Lease::end);
         self.leases().map(|lease| lease.client).collect()
     }
 
     /// The addresses of the clients that have state.
     pub(super) fn addresses(&self) -> Vec<IpAddr> {
-        self.leases().map(|lease| lease.address).collect()
+        let all = self.leases().map(|lease| lease.address);
+        all.chain(self.nlm.addresses()).collect()
     }
 
     fn leases(&self) -> impl Iterator<Item = &Lease> {

@@ -1,0 +1,195 @@
+//! [`Relay`]: sends a gateway's requests to the holders of their shares.
+//!
+//! Invariants: a remembered holder is only a hint, and is forgotten at its first failure. Once a request
+//! has been given up, every later one carries a fence above it. One share takes at most half of the
+//! slots to its holder.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use hedgerow_env::metrics::Counter;
+use hedgerow_env::{Env, NodeId, VirtualDiskId};
+use hedgerow_namespace::files::{FileError, Forwarded, RemoteHolder};
+use hedgerow_net::{CallError, CallOptions, Directory, Message, Peer, RefusalCode, ServiceId};
+use hedgerow_protocol::{
+    LEVEL_FORWARDING, SERVICE_SHARES, ShareForward, ShareForwardReply, decode, encode,
+    protocol_version_of,
+};
+use hedgerow_proxy::Proxy;
+use tokio::sync::Semaphore;
+
+use super::unavailable;
+use crate::forwarding::Forwarding;
+
+/// Longer than a holder takes. A dead one is noticed sooner, by its connection's keep-alive.
+const CALL_TIMEOUT: Duration = Duration::from_secs(45);
+/// A holder answers a probe from memory.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a request waits for a slot.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Holders that are remembered. Finding one again takes one question to the root.
+const HINTS_MAX: usize = 4096;
+
+pub(super) struct Relay {
+    env: Env,
+    directory: Arc<Directory>,
+    forwarding: Arc<Forwarding>,
+    /// Each holder, with the slots of its share.
+    hints: Mutex<BTreeMap<VirtualDiskId, (RemoteHolder, Arc<Semaphore>)>>,
+    fence: AtomicU64,
+    forwarded: Counter,
+}
+
+/// Raises the fence when it is dropped, unless the request's outcome is known.
+struct Pending<'a> {
+    relay: &'a Relay,
+    is_known: bool,
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        if !self.is_known {
+            (self.relay.fence).fetch_max(self.relay.forwarding.nonce(), SeqCst);
+        }
+    }
+}
+
+impl Relay {
+    pub(super) fn new(proxy: &Proxy, forwarding: &Arc<Forwarding>) -> Arc<Self> {
+        Arc::new(Self {
+            env: proxy.env().clone(),
+            directory: Arc::clone(proxy.groups().directory()),
+            forwarding: Arc::clone(forwarding),
+            hints: Mutex::default(),
+            fence: AtomicU64::new(forwarding.nonce()),
+            forwarded: proxy.env().metrics().counter(
+                "hedgerow_share_forwarded_requests_total",
+                "Requests that this node has passed on to the holders of their shares.",
+                &[],
+            ),
+        })
+    }
+
+    /// Whether the cluster's feature level allows forwarding.
+    pub(super) fn is_allowed(&self) -> bool {
+        self.directory.view().state.feature_level >= LEVEL_FORWARDING
+    }
+
+    fn hints(&self) -> MutexGuard<'_, BTreeMap<VirtualDiskId, (RemoteHolder, Arc<Semaphore>)>> {
+        self.hints.lock().expect("no panic under this lock")
+    }
+
+    pub(super) fn hint(&self, share: VirtualDiskId) -> Option<RemoteHolder> {
+        self.hints().get(&share).map(|(holder, _)| *holder)
+    }
+
+    /// The share's attachment at `node`, if that serves it to clients.
+    pub(super) async fn probe(&self, node: NodeId, share: VirtualDiskId) -> Option<RemoteHolder> {
+        let message = Message::new(encode(&ShareForward::Probe(share)), "");
+        let (ShareForwardReply::Serves(attachment), _) =
+            self.call(node, message, PROBE_TIMEOUT).await
+        else {
+            return None;
+        };
+        let holder = RemoteHolder {
+            share,
+            node,
+            attachment,
+        };
+        let mut hints = self.hints();
+        if hints.len() >= HINTS_MAX {
+            hints.pop_first();
+        }
+        let slots = Semaphore::new(self.share_slots() as usize);
+        hints.insert(share, (holder, Arc::new(slots)));
+        Some(holder)
+    }
+
+    fn share_slots(&self) -> u32 {
+        self.forwarding.pool_slots(false).div_ceil(2)
+    }
+
+    /// `is_limited`: the share has QoS limits.
+    pub(super) async fn forward(
+        &self,
+        (holder, is_limited): (RemoteHolder, bool),
+        request: Forwarded,
+    ) -> Result<Forwarded, FileError> {
+        let hint = self.hints().get(&holder.share).cloned();
+        let (_, own) = (hint.filter(|(known, _)| *known == holder))
+            .ok_or_else(|| unavailable("the share's holder has changed"))?;
+        let (pool, taken) = (self.forwarding).pool(holder.node, is_limited, request.payload.len());
+        let turns = async {
+            let own = own.acquire_many(taken.min(self.share_slots())).await;
+            (own, pool.acquire_many(taken).await)
+        };
+        let turns = self.env.timeout(SLOT_TIMEOUT, turns).await;
+        let _slots = turns.map_err(|_| unavailable("the share's holder is busy"))?;
+        let head = encode(&ShareForward::Request {
+            disk: holder.share,
+            attachment: holder.attachment,
+            fence: self.fence.load(SeqCst),
+            nonce: self.forwarding.nonce(),
+            head: request.head,
+        });
+        self.forwarded.increment();
+        let message = Message::new(head, request.payload);
+        let mut pending = Pending {
+            relay: self,
+            is_known: false,
+        };
+        let result = match self.call(holder.node, message, CALL_TIMEOUT).await {
+            (ShareForwardReply::Served(head), payload) => Ok(Forwarded { head, payload }),
+            (ShareForwardReply::Unavailable(reason), _) => Err(unavailable(reason)),
+            _ => Err(FileError::Unknown),
+        };
+        pending.is_known = !matches!(result, Err(FileError::Unknown));
+        drop(pending);
+        if result.is_err() {
+            self.hints().retain(|_, (known, _)| *known != holder);
+        }
+        result
+    }
+
+    async fn call(
+        &self,
+        node: NodeId,
+        message: Message,
+        timeout: Duration,
+    ) -> (ShareForwardReply, bytes::Bytes) {
+        let not_run = |why: &dyn std::fmt::Display| {
+            ShareForwardReply::Unavailable(format!("the share's holder, {node}: {why}"))
+        };
+        let Some(address) = self.directory.address_of(node) else {
+            return (not_run(&"it is not known"), bytes::Bytes::new());
+        };
+        let options = CallOptions {
+            least_version: protocol_version_of(LEVEL_FORWARDING),
+            ..CallOptions::within(timeout)
+        };
+        let (peer, service) = (Peer::new(address, node), ServiceId(SERVICE_SHARES));
+        let reply = match (self
+            .forwarding
+            .rpc
+            .call_with(&peer, service, message, options))
+        .await
+        {
+            Ok(message) => {
+                let reply = decode(&message.head).unwrap_or(ShareForwardReply::Unknown);
+                return (reply, message.payload);
+            }
+            Err(CallError::Refused(refusal)) if refusal.code == RefusalCode::NotHere => {
+                not_run(&refusal)
+            }
+            Err(
+                error @ (CallError::Unreachable { .. }
+                | CallError::Older { .. }
+                | CallError::Foreign { .. }),
+            ) => not_run(&error),
+            Err(_) => ShareForwardReply::Unknown,
+        };
+        (reply, bytes::Bytes::new())
+    }
+}

@@ -1,0 +1,44 @@
+//! What a gateway sends to the holder of a share. The message's payload belongs to the gateways.
+
+use bytes::Bytes;
+use hedgerow_env::VirtualDiskId;
+use serde::{Deserialize, Serialize};
+
+use crate::codec::envelope;
+
+/// A request of [`crate::SERVICE_SHARES`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ShareForward {
+    /// Asks whether the node serves this share to clients.
+    Probe(VirtualDiskId),
+    /// A request for the holder's gateway.
+    Request {
+        /// The share.
+        disk: VirtualDiskId,
+        /// The attachment under which alone it may run.
+        attachment: u64,
+        /// Rises with each request of its sender, also across restarts.
+        nonce: u64,
+        /// The sender has given up a request below this nonce. None of those may run after this one.
+        fence: u64,
+        /// For the gateway.
+        head: Bytes,
+    },
+}
+
+/// The reply to a [`ShareForward`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ShareForwardReply {
+    /// To a probe: it does, under this attachment.
+    Serves(u64),
+    /// The head of the gateway's reply.
+    Served(Bytes),
+    /// Nothing was done, for this reason.
+    Unavailable(String),
+    /// It may have been executed.
+    Unknown,
+}
+
+envelope! { ShareForward = 346 v 1, ShareForwardReply = 347 v 1 }

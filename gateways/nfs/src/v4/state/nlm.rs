@@ -1,0 +1,272 @@
+//! The locks of NFSv3 among the state of a share. docs/protocol/nfs.md has their records' format.
+//!
+//! Invariants: each lock is in a record before its client hears of it, and no other is granted while
+//! a change of one is not stored. So no two stored locks conflict.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use hedgerow_env::Instant;
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_namespace::files::{FileHandle, RECORDS_MAX, RequestId};
+
+use super::{Denied, Refusal, ShareState};
+use crate::forward::decode_address;
+use crate::v4::ranges::{ByteLock, LockedRanges};
+use crate::v4::records::Records;
+use crate::v4::wire::{ClientId, Status};
+use crate::xdr::{Decoder, Encoder, XdrError};
+
+const KEY_PREFIX: &[u8] = b"nlm/";
+/// Pairs of an owner and a file: half of a share's records.
+const HOLDINGS_MAX: usize = RECORDS_MAX / 2;
+/// The ranges of one such pair, which fit a record.
+const RANGES_MAX: usize = 80;
+
+/// A process of a client.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NlmOwner {
+    pub(crate) address: IpAddr,
+    /// `caller_name`.
+    pub(crate) name: Bytes,
+    /// Linux numbers its lock owners for each server that it mounts from.
+    pub(crate) gateway: u64,
+    /// `svid`.
+    pub(crate) process: u32,
+}
+
+impl NlmOwner {
+    /// The longest host name.
+    pub(crate) const NAME_BYTES_MAX: usize = 255;
+}
+
+/// A client's host when it took a lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NlmHost {
+    /// The state of its status monitor.
+    pub(crate) state: u32,
+    /// The monitor at its address had that state.
+    pub(crate) is_monitored: bool,
+    /// Its export allowed writes.
+    pub(crate) could_write: bool,
+}
+
+/// What a call names.
+pub(crate) type NlmLock<'a> = (FileHandle, &'a NlmOwner, ByteLock);
+
+type Holding = (NlmHost, LockedRanges);
+
+#[derive(Default)]
+pub(super) struct NlmLocks {
+    files: BTreeMap<FileHandle, BTreeMap<NlmOwner, Holding>>,
+    /// The addresses whose locks were in somebody's way since their hosts were last checked.
+    contended: std::cell::RefCell<BTreeSet<IpAddr>>,
+}
+
+fn encode_name(file: FileHandle, owner: &NlmOwner) -> Encoder {
+    let mut output = Encoder::new();
+    output.fixed(&file.to_bytes());
+    output.opaque(owner.address.to_string().as_bytes());
+    output.opaque(&owner.name);
+    output.u64(owner.gateway).u32(owner.process);
+    output
+}
+
+fn key_of(file: FileHandle, owner: &NlmOwner) -> Bytes {
+    let hash = RequestId::of(&[&encode_name(file, owner).into_bytes()]);
+    [KEY_PREFIX, &hash.0].concat().into()
+}
+
+fn encode(file: FileHandle, owner: &NlmOwner, (host, ranges): &Holding) -> Bytes {
+    let mut output = encode_name(file, owner);
+    output.u32(host.state).bool(host.is_monitored);
+    output.bool(host.could_write).count(ranges.len());
+    for lock in ranges.iter() {
+        output.u64(lock.first).u64(lock.last).bool(lock.is_write);
+    }
+    output.into_bytes()
+}
+
+fn decode(input: &mut Decoder) -> Result<(FileHandle, NlmOwner, Holding), XdrError> {
+    let file = FileHandle::from_bytes(&input.fixed::<{ FileHandle::BYTES }>()?);
+    let owner = NlmOwner {
+        address: decode_address(input)?,
+        name: input.opaque(NlmOwner::NAME_BYTES_MAX)?,
+        gateway: input.u64()?,
+        process: input.u32()?,
+    };
+    let host = NlmHost {
+        state: input.u32()?,
+        is_monitored: input.bool()?,
+        could_write: input.bool()?,
+    };
+    let mut ranges = LockedRanges::default();
+    for _ in 0..input.count(RANGES_MAX)? {
+        ranges = ranges.with(ByteLock {
+            first: input.u64()?,
+            last: input.u64()?,
+            is_write: input.bool()?,
+        });
+    }
+    Ok((file.ok_or(XdrError::Undefined)?, owner, (host, ranges)))
+}
+
+impl NlmLocks {
+    pub(super) fn new(records: &Records) -> Self {
+        let mut locks = Self::default();
+        for (_, value) in records.stored(KEY_PREFIX) {
+            if let Ok((file, owner, holding)) = decode(&mut Decoder::new(value.clone())) {
+                locks.files.entry(file).or_default().insert(owner, holding);
+            }
+        }
+        locks
+    }
+
+    fn all(&self) -> impl Iterator<Item = (FileHandle, &NlmOwner, NlmHost)> {
+        self.files.iter().flat_map(|(file, owners)| {
+            (owners.iter()).map(|(owner, (host, _))| (*file, owner, *host))
+        })
+    }
+
+    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.all().map(|(_, owner, _)| owner.address)
+    }
+
+    /// The first lock that keeps `own`, or with `None` a client of NFSv4, from getting `wanted`.
+    pub(super) fn conflict(
+        &self,
+        file: FileHandle,
+        own: Option<&NlmOwner>,
+        wanted: ByteLock,
+    ) -> Option<Denied> {
+        let mut others = (self.files.get(&file)?.iter()).filter(|(owner, _)| Some(*owner) != own);
+        let (owner, lock) = others.find_map(|(owner, it)| Some((owner, it.1.conflict(wanted)?)))?;
+        self.contended.borrow_mut().insert(owner.address);
+        Some(Denied {
+            lock,
+            client: ClientId(0),
+            owner: owner.name.clone(),
+            process: owner.process,
+        })
+    }
+
+    fn get(&self, file: FileHandle, owner: &NlmOwner) -> Option<&Holding> {
+        self.files.get(&file)?.get(owner)
+    }
+
+    fn set(&mut self, records: &mut Records, file: FileHandle, owner: &NlmOwner, new: Holding) {
+        let is_held = new.1.len() > 0;
+        let value = is_held.then(|| encode(file, owner, &new));
+        let value = value.filter(|_| !active(Mutant::NlmLockNotStored));
+        records.set(key_of(file, owner), value, true);
+        let owners = self.files.entry(file).or_default();
+        match is_held {
+            true => owners.insert(owner.clone(), new),
+            false => owners.remove(owner),
+        };
+        if owners.is_empty() {
+            self.files.remove(&file);
+        }
+    }
+}
+
+impl ShareState {
+    /// TEST: the lock that keeps the owner from getting this one.
+    pub(in crate::v4) fn nlm_test(
+        &self,
+        (file, owner, wanted): NlmLock<'_>,
+        now: Instant,
+    ) -> Result<Option<Denied>, Refusal> {
+        if self.is_retired {
+            return Err(Status::DELAY.into());
+        }
+        self.check_lock_grace(file, wanted)?;
+        match self.nlm.conflict(file, Some(owner), wanted) {
+            Some(denied) => Ok(Some(denied)),
+            None => self.conflicting_lock((file, now), wanted, |_| false),
+        }
+    }
+
+    /// LOCK. The caller then stores the records.
+    pub(in crate::v4) fn nlm_lock(
+        &mut self,
+        lock @ (file, owner, wanted): NlmLock<'_>,
+        host: NlmHost,
+        now: Instant,
+    ) -> Result<Option<Denied>, Refusal> {
+        self.nlm_release(|other, its| {
+            (other.address, &other.name) == (owner.address, &owner.name) && its.state < host.state
+        });
+        if let Some(denied) = self.nlm_test(lock, now)? {
+            return Ok(Some(denied));
+        }
+        if !self.records.allow_grant(|| None) {
+            return Err(Refusal::Unsaved);
+        }
+        let ranges = match self.nlm.get(file, owner) {
+            Some((_, ranges)) => ranges.with(wanted),
+            None if self.nlm.all().count() < HOLDINGS_MAX => LockedRanges::default().with(wanted),
+            None => return Err(Status::NOSPC.into()),
+        };
+        if ranges.len() > RANGES_MAX || !self.records.has_room_for(&key_of(file, owner)) {
+            return Err(Status::NOSPC.into());
+        }
+        (self.nlm).set(&mut self.records, file, owner, (host, ranges));
+        Ok(None)
+    }
+
+    /// UNLOCK. The caller then stores the records.
+    pub(in crate::v4) fn nlm_unlock(
+        &mut self,
+        (file, owner, range): NlmLock<'_>,
+    ) -> Result<(), Refusal> {
+        if let Some((host, ranges)) = self.nlm.get(file, owner) {
+            let rest = (*host, ranges.without(range));
+            if rest.1.len() > RANGES_MAX {
+                return Err(Status::NOSPC.into());
+            }
+            self.nlm.set(&mut self.records, file, owner, rest);
+        }
+        Ok(())
+    }
+
+    /// Whether the owner holds a part of this lock's range, and whether it holds just this lock there.
+    pub(in crate::v4) fn nlm_held(&self, (file, owner, lock): NlmLock<'_>) -> (bool, bool) {
+        let any = ByteLock {
+            is_write: true,
+            ..lock
+        };
+        let held = |(_, it): &Holding| (it.conflict(any).is_some(), it.with(lock) == *it);
+        self.nlm.get(file, owner).map(held).unwrap_or_default()
+    }
+
+    pub(in crate::v4) fn has_nlm_locks(&self) -> bool {
+        !self.nlm.files.is_empty()
+    }
+
+    /// The monitored addresses with locks: all, or those that were in the way since the last call.
+    pub(in crate::v4) fn nlm_monitored(&mut self, wants_all: bool) -> BTreeSet<IpAddr> {
+        let contended = self.nlm.contended.take();
+        let monitored = self.nlm.all().filter(|(.., host)| host.is_monitored);
+        let addresses = monitored.map(|(_, owner, _)| owner.address);
+        (addresses.filter(|address| wants_all || contended.contains(address))).collect()
+    }
+
+    /// Releases the locks that are void. Returns their addresses.
+    pub(in crate::v4) fn nlm_release(
+        &mut self,
+        is_void: impl Fn(&NlmOwner, NlmHost) -> bool,
+    ) -> BTreeSet<IpAddr> {
+        let void = self
+            .nlm
+            .all()
+            .filter(|(_, owner, host)| is_void(owner, *host));
+        let void: Vec<_> = (void.map(|(file, owner, host)| (file, owner.clone(), host))).collect();
+        for (file, owner, host) in &void {
+            let nothing = (*host, LockedRanges::default());
+            self.nlm.set(&mut self.records, *file, owner, nothing);
+        }
+        void.into_iter().map(|(_, it, _)| it.address).collect()
+    }
+}
