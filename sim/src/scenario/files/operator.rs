@@ -73,7 +73,7 @@ async fn step(workload: &Workload, random: &mut Random) -> Option<()> {
 }
 
 /// Sends the share's clients to the next node. In half of the moves its holder releases it at once,
-/// under their calls; otherwise the next node has to ask for it.
+/// under their calls; otherwise the next node forwards them, or asks for it.
 pub(super) async fn move_share(workload: &Workload, view: &View) {
     if let Some(from) = workload.share(view, |share| share.server) {
         workload.move_on(view, from);
@@ -84,14 +84,22 @@ pub(super) async fn move_share(workload: &Workload, view: &View) {
     }
 }
 
-async fn release(workload: &Workload, view: &View) -> Option<()> {
+/// Has the share's holder release it, whoever uses it.
+pub(super) async fn release(workload: &Workload, view: &View) -> Option<()> {
+    let seen = workload.share(view, |share| share.verifiers.clone())?;
     let report = workload.console.show(&view.name, view.share).await?;
     let holder = report.view.record.attachments.first()?.session.node;
     let mut nodes = workload.cluster.nodes().into_iter();
     let (_, node) = nodes.find(|(_, node)| node.id() == holder)?;
     let (holder, share) = (node.clone(), view.share);
     let asking = async move { holder.release_share(share).await };
-    (workload.console.run_on(&node, ASK_TIMEOUT, asking).await).map(drop)
+    (workload.console.run_on(&node, ASK_TIMEOUT, asking).await?).then_some(())?;
+    let now_ns = workload.cluster.world().now_ns();
+    workload.share(view, |share| {
+        for (verifier, ended_ns) in seen {
+            share.verifiers.insert(verifier, ended_ns.or(Some(now_ns)));
+        }
+    })
 }
 
 /// Makes a share known, but not yet to clients.

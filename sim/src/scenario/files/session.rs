@@ -14,7 +14,6 @@ use super::calls::{self, Call, Reply};
 use super::workload::{View, Workload};
 use crate::oracles::trees::{History, Tree};
 use crate::scenario::failure::Failure;
-use crate::world::NodeIndex;
 
 /// The oracle on what clients are told about files.
 const ORACLE: &str = "files";
@@ -36,6 +35,8 @@ pub(super) struct Session<'a> {
     client: Client,
     /// The transaction id of the last call.
     xid: u32,
+    /// When that was first sent.
+    sent_ns: u64,
     /// The last call was sent more than once.
     is_retry: bool,
     _in_use: Arc<()>,
@@ -54,6 +55,7 @@ impl<'a> Session<'a> {
             has_strays: false,
             client,
             xid: 0,
+            sent_ns: 0,
             is_retry: false,
             _in_use: workload.share(view, |share| Arc::clone(&share.sessions))?,
         })
@@ -138,6 +140,7 @@ impl<'a> Session<'a> {
 
     fn take_xid(&mut self) {
         self.xid = u32::try_from(self.workload.number()).expect("a run is short");
+        self.sent_ns = self.workload.cluster.world().now_ns();
     }
 
     async fn send(&mut self, call: &Call, is_retry: bool) -> Option<Result<Reply, Status>> {
@@ -158,7 +161,7 @@ impl<'a> Session<'a> {
             let line = format!("client {client}, {name} at {server}, xid {xid}: {call}: {said}");
             workload.console.note(line);
             match result {
-                Ok(reply) => return self.check_verifier(&reply, server).map(|()| Ok(reply)),
+                Ok(reply) => return self.check_verifier(&reply).map(|()| Ok(reply)),
                 // These end a call, so what follows is a new one. Faults fill the nodes' disks.
                 Err(ClientError::Status(Status::Jukebox | Status::NoSpace)) => self.take_xid(),
                 Err(ClientError::Status(Status::Io)) if self.may_be_damaged() => self.take_xid(),
@@ -187,19 +190,17 @@ impl<'a> Session<'a> {
         cluster.lost_disks() > 0 || nodes.any(|index| cluster.may_look_damaged(index))
     }
 
-    /// A node knows nothing of another's unstable writes, so it must not have its verifier.
-    fn check_verifier(&self, reply: &Reply, server: NodeIndex) -> Option<()> {
+    /// An attachment knows nothing of another's unstable writes, so it must not have its verifier.
+    fn check_verifier(&self, reply: &Reply) -> Option<()> {
         let Some(verifier) = reply.verifier else {
             return Some(());
         };
-        let first = (self.workload).share(&self.view, |share| {
-            *share.verifiers.entry(verifier).or_insert(server)
+        let ended_ns = (self.workload).share(&self.view, |share| {
+            *share.verifiers.entry(verifier).or_default()
         })?;
-        match first == server {
+        match ended_ns.is_none_or(|ended_ns| self.sent_ns <= ended_ns) {
             true => Some(()),
-            false => self.fail(&format!(
-                "{first} and {server} have the verifier {verifier:?}"
-            )),
+            false => self.fail(&format!("two attachments have the verifier {verifier:?}")),
         }
     }
 }

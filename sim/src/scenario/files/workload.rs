@@ -31,8 +31,8 @@ pub(super) struct Share {
     /// By client.
     pub(super) trees: Vec<History>,
     pub(super) snapshots: BTreeMap<String, Snapshot>,
-    /// The node that each write verifier came from.
-    pub(super) verifiers: BTreeMap<[u8; 8], NodeIndex>,
+    /// Each write verifier, with when its attachment was known to have ended.
+    pub(super) verifiers: BTreeMap<[u8; 8], Option<u64>>,
     pub(super) is_clone: bool,
     /// The operator is filling or reverting it, so clients begin no step.
     pub(super) is_busy: bool,
