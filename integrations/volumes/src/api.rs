@@ -3,6 +3,7 @@
 //! Invariant: callers send only requests that are safe to repeat, because one without an answer is
 //! sent again, to the next node.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -49,6 +50,14 @@ pub(crate) struct Access {
     /// The PEM file of the authority that signed the API's certificate [default: the system's]
     #[arg(long, env = "HEDGEROW_CA_FILE", value_name = "FILE")]
     ca_file: Option<PathBuf>,
+    /// The virtual addresses of pairs, which hosts prefer; only a tenant's token cannot list them
+    #[arg(
+        long,
+        env = "HEDGEROW_VIRTUAL_ADDRESS",
+        value_name = "IP",
+        value_delimiter = ','
+    )]
+    virtual_address: Vec<IpAddr>,
 }
 
 pub(crate) struct Api {
@@ -57,6 +66,8 @@ pub(crate) struct Api {
     current: AtomicUsize,
     token_file: Option<PathBuf>,
     tls: TlsConnector,
+    /// Those that were given on the command line.
+    pub(crate) virtual_addresses: Vec<IpAddr>,
 }
 
 struct Node {
@@ -76,6 +87,7 @@ impl Api {
             current: AtomicUsize::new(0),
             token_file: access.token_file,
             tls: connector(access.ca_file).await?,
+            virtual_addresses: access.virtual_address,
         };
         api.token().await?;
         Ok(api)

@@ -1,11 +1,18 @@
 //! [`Disk`]: a disk as the API shows it, and the decisions that follow from that alone.
 
+use std::net::{IpAddr, SocketAddr};
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::error::{Error, Kind, Result};
 use crate::names::{self, NOBODY};
 use crate::options::{FIXED, Options};
+
+/// A description has at most 1,024 bytes, which must leave room for a label's `server`.
+const LABEL_BYTES_MAX: usize = 800;
+/// Stands in a label for the hosts that it has no room for.
+const OTHER_HOSTS: &str = "other hosts";
 
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Disk {
@@ -22,6 +29,8 @@ pub(crate) struct Disk {
     /// No host may use it. Older clusters do not say.
     #[serde(default)]
     pub(crate) closed: bool,
+    #[serde(default)]
+    pub(crate) read_only: bool,
     /// Only of the nodes that answered, in the same order each time.
     pub(crate) urls: Vec<String>,
     pub(crate) attached_to: Vec<String>,
@@ -38,6 +47,14 @@ pub(crate) struct Client {
     pub(crate) name: String,
 }
 
+/// What decides how hosts can use a disk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Shape {
+    pub(crate) is_share: bool,
+    pub(crate) is_clustered: bool,
+    pub(crate) is_read_only: bool,
+}
+
 /// What the drivers keep in a disk's description, as JSON.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Label {
@@ -52,9 +69,23 @@ pub(crate) struct Label {
     pub(crate) source: Option<String>,
     /// Since 1970.
     pub(crate) created_seconds: u64,
-    /// The URL at which all hosts mount this share.
+    /// The URL at which hosts were last told to mount this share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) server: Option<String>,
+    /// The Docker hosts that have created or mounted it, and have not removed it since.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) hosts: Vec<String>,
+}
+
+impl Label {
+    /// Whether that changed it.
+    pub(crate) fn add_host(&mut self, host: &str) -> bool {
+        let has_room = json!(self).to_string().len() + host.len() < LABEL_BYTES_MAX;
+        let entry = if has_room { host } else { OTHER_HOSTS };
+        let is_new = !self.hosts.iter().any(|one| one == host || one == entry);
+        self.hosts.extend(is_new.then(|| entry.to_owned()));
+        is_new
+    }
 }
 
 impl Disk {
@@ -71,6 +102,14 @@ impl Disk {
 
     pub(crate) fn is_share(&self) -> bool {
         self.kind == "share"
+    }
+
+    pub(crate) fn shape(&self) -> Shape {
+        Shape {
+            is_share: self.is_share(),
+            is_clustered: self.policy["clustered"] == true,
+            is_read_only: self.read_only,
+        }
     }
 
     pub(crate) fn is_bucket(&self) -> bool {
@@ -112,12 +151,18 @@ impl Disk {
         Kind::InUse.because(format!("{} is in use by {}", self.name, hosts.join(", ")))
     }
 
-    /// The URLs to try, in an order that spreads disks over the nodes (rendezvous hashing).
-    pub(crate) fn portals(&self) -> Result<Vec<String>> {
+    /// The URLs to try. Those at one of the `virtual_addresses` come first, since they outlive their
+    /// node. Otherwise the order spreads disks over the nodes (rendezvous hashing).
+    pub(crate) fn portals(&self, virtual_addresses: &[IpAddr]) -> Result<Vec<String>> {
         let scheme = if self.is_share() { "nfs" } else { "iscsi" };
         let mut urls = self.urls.clone();
         urls.retain(|url| url.starts_with(scheme));
-        urls.sort_by_cached_key(|url| names::hash(url));
+        // A share's holder is the node that its first host asked, and serves it without a detour.
+        let server = self.label().and_then(|label| label.server);
+        urls.sort_by_cached_key(|url| {
+            let is_virtual = address_of(url).is_some_and(|one| virtual_addresses.contains(&one));
+            (!is_virtual, server.as_ref() != Some(url), names::hash(url))
+        });
         if urls.is_empty() {
             let message = format!("no node that is up serves {} over {scheme}", self.name);
             return Err(Kind::Unavailable.because(message));
@@ -125,10 +170,10 @@ impl Disk {
         Ok(urls)
     }
 
-    /// The URL of a share. One node serves a share at a time, so hosts stay with the recorded one
-    /// until it is down and has lost the share.
-    pub(crate) fn server(&self) -> Result<String> {
-        let mut urls = self.portals()?;
+    /// The URL of a share in a cluster where only its holder serves it. Hosts stay with the recorded
+    /// one until it is down and has lost the share.
+    pub(crate) fn sole_server(&self, virtual_addresses: &[IpAddr]) -> Result<String> {
+        let mut urls = self.portals(virtual_addresses)?;
         match self.label().and_then(|label| label.server) {
             Some(url) if urls.contains(&url) => Ok(url),
             Some(url) if !self.attached_to.is_empty() => {
@@ -144,6 +189,7 @@ impl Disk {
             let present = match field {
                 "type" if self.is_share() => json!("nfs"),
                 "type" => json!(self.kind),
+                "clustered" => json!(self.shape().is_clustered),
                 _ => self.policy[field].clone(),
             };
             if let Some(wanted) = options.0.remove(field).filter(|wanted| *wanted != present) {
@@ -155,6 +201,15 @@ impl Disk {
         }
         Ok(())
     }
+}
+
+/// `None` if the URL has a host name.
+fn address_of(url: &str) -> Option<IpAddr> {
+    let authority = url.split('/').nth(2)?;
+    let with_port = authority.parse().map(|socket: SocketAddr| socket.ip());
+    with_port
+        .or_else(|_| authority.trim_matches(['[', ']']).parse())
+        .ok()
 }
 
 #[cfg(test)]
@@ -215,10 +270,42 @@ mod tests {
             attached_to: vec!["b".into()],
             ..Disk::default()
         };
-        assert_eq!(share.server().unwrap(), "nfs://b/s");
+        assert_eq!(share.sole_server(&[]).unwrap(), "nfs://b/s");
         share.urls.pop();
-        assert_eq!(share.server().unwrap_err().kind, Kind::Unavailable);
+        assert_eq!(share.sole_server(&[]).unwrap_err().kind, Kind::Unavailable);
         share.attached_to.clear();
-        assert_eq!(share.server().unwrap(), "nfs://a/s");
+        assert_eq!(share.sole_server(&[]).unwrap(), "nfs://a/s");
+    }
+
+    #[test]
+    fn a_virtual_address_comes_first_and_then_the_recorded_server() {
+        let urls =
+            ["10.0.0.1:2049", "10.0.0.2", "[fd00::3]:2049"].map(|at| format!("nfs://{at}/s"));
+        let addresses = ["10.0.0.1", "10.0.0.2", "fd00::3"].map(|one| one.parse().unwrap());
+        for (moving, recorded) in [(0, 1), (1, 2), (2, 0), (1, 0)] {
+            let label = Label {
+                server: Some(urls[recorded].clone()),
+                ..Label::default()
+            };
+            let share = Disk {
+                kind: "share".into(),
+                description: json!(label).to_string(),
+                urls: urls.to_vec(),
+                ..Disk::default()
+            };
+            let wanted = [moving, recorded, 3 - moving - recorded].map(|index| urls[index].clone());
+            assert_eq!(share.portals(&[addresses[moving]]).unwrap(), wanted);
+        }
+    }
+
+    #[test]
+    fn a_label_fits_a_description_and_forgets_no_host() {
+        let mut label = Label::default();
+        assert!(label.add_host("a") && !label.add_host("a"));
+        for number in 0..100 {
+            label.add_host(&format!("{number:080}"));
+        }
+        assert!(json!(label).to_string().len() < LABEL_BYTES_MAX + 2 * OTHER_HOSTS.len());
+        assert_eq!(label.hosts.last().unwrap(), OTHER_HOSTS);
     }
 }

@@ -3,7 +3,7 @@
 //! Both are thin layers over `volumes`, which manages disks through the REST API, and `host`,
 //! which attaches and mounts them on this machine.
 //!
-//! Invariants: a block volume is masked to at most one host; only an empty disk is formatted; a
+//! Invariants: a block volume with a writable file system is masked to at most one host; only an empty disk is formatted; a
 //! volume's name determines its disk's name, so a retry cannot make a second disk.
 
 mod api;

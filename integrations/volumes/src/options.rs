@@ -39,6 +39,7 @@ const OPTIONS: &[(&str, &str, Form)] = &[
     ("encryption", "encryption", Form::Switch),
     ("cipher", "cipher", Form::Text),
     ("client-cache", "client_cache", Form::Switch),
+    ("clustered", "clustered", Form::Switch),
     ("protect", "protected", Form::Switch),
     ("allow-ip", "access/ip_ranges", Form::List),
     ("max-iops", "qos/max_iops", Form::Number),
@@ -49,7 +50,13 @@ const OPTIONS: &[(&str, &str, Form)] = &[
 ];
 
 /// Fields that a disk keeps for life, and that a clone takes from its parent.
-pub(crate) const FIXED: [&str; 4] = ["type", "block_size", "deduplication", "encryption"];
+pub(crate) const FIXED: [&str; 5] = [
+    "type",
+    "block_size",
+    "deduplication",
+    "encryption",
+    "clustered",
+];
 
 /// Fields of the API's `DiskSpec`.
 #[derive(Debug, Clone, Default)]

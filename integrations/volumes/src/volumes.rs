@@ -3,6 +3,7 @@
 //! Invariant: a block volume's list of initiators is its lock. It changes only by compare-and-swap,
 //! and the cluster ends the sessions of every host that is not in it.
 
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hyper::Method;
@@ -24,6 +25,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 const PAGE_DISKS: usize = 500;
 /// Linux takes no block that is larger than a page.
 const BLOCK_BYTES_MAX: u64 = 4096;
+/// The feature level from which every node serves every share.
+const LEVEL_SHARES_EVERYWHERE: u64 = 15;
 
 pub(crate) struct Volumes(pub(crate) Api);
 
@@ -138,7 +141,8 @@ impl Volumes {
                  hosts' addresses or `any`",
             ));
         }
-        if let (Some(schedule), None) = (options.0.get("schedule"), &disk.schedule) {
+        let wanted = options.0.get("schedule").filter(|_| !disk.read_only);
+        if let (Some(schedule), None) = (wanted, &disk.schedule) {
             self.change(&disk, json!({ "schedule": schedule })).await?;
         }
         Ok(disk)
@@ -148,6 +152,11 @@ impl Volumes {
         let path = path(&disk.name)?;
         let changed = self.0.call::<Value>(Method::PATCH, &path, &change).await;
         changed.map(drop)
+    }
+
+    pub(crate) async fn relabel(&self, disk: &Disk, label: &Label) -> Result<()> {
+        let description = json!(label).to_string();
+        (self.change(disk, json!({ "description": description }))).await
     }
 
     pub(crate) async fn grow(&self, disk: &Disk, size_bytes: u64) -> Result<()> {
@@ -196,17 +205,20 @@ impl Volumes {
             return self.publish_share(&disk).await;
         }
         // A volume that no node serves is not reserved.
-        disk.portals()?;
+        disk.portals(&[])?;
         let patience = Patience::new(SETTLE_TIMEOUT);
         let is_own = |name: &&str| may_be_connected && *name == initiator;
         loop {
             disk.check_free_for(initiator)?;
             let is_held = disk.access.initiators == [initiator];
             if is_held && disk.sessions().is_some_and(|open| open.iter().all(is_own)) {
-                let (urls, is_empty) = (disk.portals()?, self.is_empty(&disk).await?);
-                return Ok(Attachment { urls, is_empty });
+                return Ok(Attachment {
+                    urls: disk.portals(&self.virtual_addresses().await?)?,
+                    is_empty: self.is_empty(&disk).await?,
+                    shape: disk.shape(),
+                });
             }
-            let is_swapped = !is_held && self.swap(&disk, initiator).await?;
+            let is_swapped = !is_held && self.swap(&disk, &[initiator]).await?;
             if !is_swapped && !patience.wait().await {
                 let open = disk.sessions().unwrap_or_default().join(", ");
                 let message = format!("{} still has sessions of [{open}]", disk.name);
@@ -216,27 +228,95 @@ impl Volumes {
         }
     }
 
-    async fn publish_share(&self, share: &Disk) -> Result<Attachment> {
-        let url = share.server()?;
-        if let Some(mut label) = share.label()
-            && label.server.replace(url.clone()).as_ref() != Some(&url)
-        {
-            let description = json!(label).to_string();
-            (self.change(share, json!({ "description": description }))).await?;
+    /// Lets `initiator` attach a clustered or read-only block volume beside its other hosts.
+    pub(crate) async fn publish_shared(
+        &self,
+        mut disk: Disk,
+        initiator: &str,
+    ) -> Result<Attachment> {
+        let mut urls = disk.portals(&self.virtual_addresses().await?)?;
+        let patience = Patience::new(SETTLE_TIMEOUT);
+        while !disk.holders().contains(&initiator) {
+            if disk.access.initiators.is_empty() {
+                disk.check_free_for(initiator)?;
+            }
+            if (self.swap(&disk, &[disk.holders(), vec![initiator]].concat())).await? {
+                break;
+            }
+            if !patience.wait().await {
+                return Err(Kind::Busy.because(format!("{} keeps changing", disk.name)));
+            }
+            disk = self.get(&disk.name).await?;
+        }
+        if !disk.shape().is_clustered {
+            // Only its holder's portal takes I/O, and a host without multipath tries no other.
+            let paths: Value = self.0.get(&(path(&disk.name)? + "/paths")).await?;
+            let paths = paths["paths"].as_array().into_iter().flatten();
+            let mut held = paths.filter(|path| path["attached"] == true);
+            let holder = held.find_map(|path| path["address"].as_str());
+            urls.sort_by_key(|url| url.split('/').nth(2) != holder);
         }
         Ok(Attachment {
-            urls: vec![url],
+            urls,
             is_empty: false,
+            shape: disk.shape(),
         })
+    }
+
+    /// Names every node that is up, because Kubernetes keeps the answer for later mounts.
+    async fn publish_share(&self, share: &Disk) -> Result<Attachment> {
+        let virtual_addresses = self.virtual_addresses().await?;
+        let urls = match self.serves_shares_everywhere().await? {
+            true => share.portals(&virtual_addresses)?,
+            false => vec![share.sole_server(&virtual_addresses)?],
+        };
+        if let Some(mut label) = share.label()
+            && label.server.replace(urls[0].clone()).as_ref() != Some(&urls[0])
+        {
+            self.relabel(share, &label).await?;
+        }
+        Ok(Attachment {
+            urls,
+            is_empty: false,
+            shape: share.shape(),
+        })
+    }
+
+    /// A tenant's token cannot read the feature level, and assumes that they do.
+    async fn serves_shares_everywhere(&self) -> Result<bool> {
+        let Some(settings) = self.get_if_allowed("/settings").await? else {
+            return Ok(true);
+        };
+        Ok(settings["feature_level"].as_u64() >= Some(LEVEL_SHARES_EVERYWHERE))
+    }
+
+    async fn virtual_addresses(&self) -> Result<Vec<IpAddr>> {
+        if !self.0.virtual_addresses.is_empty() {
+            return Ok(self.0.virtual_addresses.clone());
+        }
+        let path = format!("/pairs?limit={PAGE_DISKS}");
+        let page = self.get_if_allowed(&path).await?.unwrap_or_default();
+        let pairs = page["items"].as_array().into_iter().flatten();
+        let address = |pair: &Value| pair["address"].as_str()?.parse().ok();
+        Ok(pairs.filter_map(address).collect())
+    }
+
+    /// `None` if the token's role is too low, and `null` if the cluster is too old to have it.
+    async fn get_if_allowed(&self, path: &str) -> Result<Option<Value>> {
+        match self.0.get(path).await {
+            Err(error) if error.kind == Kind::Forbidden => Ok(None),
+            Err(error) if error.kind != Kind::Unavailable => Ok(Some(Value::Null)),
+            answer => answer.map(Some),
+        }
     }
 
     /// Ends the reservation of `initiator`, or of whoever has it. That host is fenced.
     pub(crate) async fn unpublish(&self, name: &str, initiator: Option<&str>) -> Result<()> {
         let patience = Patience::new(SETTLE_TIMEOUT);
         while let Some(disk) = found(self.get(name).await)? {
-            let holders = disk.holders();
-            let is_held = initiator.map_or(!holders.is_empty(), |name| holders == [name]);
-            if !is_held || self.swap(&disk, NOBODY).await? {
+            let mut others = disk.holders();
+            others.retain(|holder| initiator.is_some_and(|name| name != *holder));
+            if others == disk.holders() || self.swap(&disk, &others).await? {
                 break;
             }
             if !patience.wait().await {
@@ -251,7 +331,7 @@ impl Volumes {
         let patience = Patience::new(SETTLE_TIMEOUT);
         while let Some(disk) = found(self.get(name).await)? {
             let is_idle = disk.sessions().is_some_and(|open| open.is_empty());
-            if disk.holders() != [initiator] || is_idle && self.swap(&disk, NOBODY).await? {
+            if disk.holders() != [initiator] || is_idle && self.swap(&disk, &[]).await? {
                 break;
             }
             if !patience.wait().await {
@@ -261,11 +341,16 @@ impl Volumes {
         Ok(())
     }
 
-    /// Whether the initiators were still those of `seen`, and so are now `initiator` alone.
-    async fn swap(&self, seen: &Disk, initiator: &str) -> Result<bool> {
+    /// Whether the initiators were still those of `seen`, and so are now `holders`.
+    async fn swap(&self, seen: &Disk, holders: &[&str]) -> Result<bool> {
+        let initiators = if holders.is_empty() {
+            &[NOBODY]
+        } else {
+            holders
+        };
         let change = json!({
             "if_initiators": seen.access.initiators,
-            "access": { "initiators": [initiator] },
+            "access": { "initiators": initiators },
         });
         match self.change(seen, change).await {
             Err(error) if error.kind == Kind::Busy => Ok(false),

@@ -35,6 +35,10 @@ const COPIED: &[(&str, &str)] = &[
     ("docs/", "share/doc/hedgerow/docs/"),
     ("integrations/cinder/", "share/hedgerow/cinder/"),
     ("integrations/monitoring/", "share/hedgerow/monitoring/"),
+    (
+        "integrations/volumes/multipath.conf",
+        "share/hedgerow/multipath.conf",
+    ),
     ("integrations/vsphere/", "share/hedgerow/vsphere/"),
 ];
 

@@ -39,7 +39,12 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("CSI: snapshot, expand, delete", || {
         snapshot(&csi[1], &cluster)
     })?;
-    let plugin = start("docker", &urls, &saved)?;
+    step("CSI: volumes of several nodes", || many(&csi[0], &cluster))?;
+    let plugin = start("docker-a", &urls, &saved)?;
+    let other = start("docker-b", &urls, &saved)?;
+    step("Docker: two hosts and a refused token", || {
+        two_hosts(&plugin, &other, &saved)
+    })?;
     step("Docker: create, list, remove", || docker(&plugin, &cluster))?;
     for (urls, token, code, cause) in [
         (&closed, &*saved, "Unavailable", "cluster is unreachable"),
@@ -176,6 +181,71 @@ fn snapshot(driver: &Driver, cluster: &Cluster) -> anyhow::Result<()> {
     refused(foreign, &["not created by this driver"])
 }
 
+/// A raw volume for several writers, and a restore of it for several readers.
+fn many(driver: &Driver, cluster: &Cluster) -> anyhow::Result<()> {
+    let raw = |mode: &str| json!({ "block": {}, "access_mode": { "mode": mode } });
+    let (writers, readers) = (
+        raw("MULTI_NODE_MULTI_WRITER"),
+        raw("MULTI_NODE_READER_ONLY"),
+    );
+    let files = json!({ "mount": {}, "access_mode": readers["access_mode"] });
+    driver.csi("CreateVolume", &volume("one", MIB))?;
+    let publish = |id: &str, host: &str, capability: &Value| {
+        let request = json!({ "volume_id": id, "node_id": host, "volume_capability": capability });
+        driver.csi("ControllerPublishVolume", &request)
+    };
+    refused(publish("csi-one", HOSTS[0], &writers), &["clustered"])?;
+    refused(publish("csi-one", HOSTS[0], &files), &["for one node"])?;
+    let source = json!({ "volume": { "volume_id": "csi-one" } });
+    for (name, capability, source, field) in [
+        ("writers", &writers, &Value::Null, "/policy/clustered"),
+        ("readers", &readers, &source, "/read_only"),
+        ("files", &files, &source, "/read_only"),
+    ] {
+        let (id, mut request) = (format!("csi-{name}"), volume(name, MIB));
+        request["volume_capabilities"] = json!([capability]);
+        request["volume_content_source"] = source.clone();
+        same(
+            &driver.csi("CreateVolume", &request)?,
+            &driver.csi("CreateVolume", &request)?,
+        )?;
+        for host in HOSTS {
+            publish(&id, host, capability)?;
+        }
+        for (index, host) in HOSTS.iter().enumerate() {
+            let disk = cluster.get(&format!("/disks/{id}"))?;
+            same(&json!(disk.pointer(field)), &json!(true))?;
+            same(&disk["access"]["initiators"], &json!(HOSTS[index..]))?;
+            let request = json!({ "volume_id": id, "node_id": host });
+            driver.csi("ControllerUnpublishVolume", &request)?;
+        }
+        driver.csi("DeleteVolume", &json!({ "volume_id": id }))?;
+    }
+    (driver.csi("DeleteVolume", &json!({ "volume_id": "csi-one" }))).map(drop)
+}
+
+fn two_hosts(own: &Driver, other: &Driver, token: &str) -> anyhow::Result<()> {
+    let name = json!({ "Name": "db" });
+    own.docker("Create", &name)?;
+    other.docker("List", &json!({}))?;
+    refused(
+        other.docker("Remove", &name),
+        &["not been removed on docker-a"],
+    )?;
+
+    // Docker would take an error for "no such volume", and make a local one.
+    std::fs::write(other.folder.join("token"), "expired")?;
+    let status = other.docker("Get", &name)?["Volume"]["Status"].to_string();
+    ensure!(status.contains("refuses the token"), "{status}");
+    refused(other.docker("Mount", &name), &["refuses the token"])?;
+    let unknown = other.docker("Get", &json!({ "Name": "new" }));
+    refused(unknown, &["refuses the token"])?;
+    std::fs::write(other.folder.join("token"), token)?;
+
+    own.docker("Remove", &name)?;
+    refused(other.docker("Get", &name), &["docker-db"])
+}
+
 fn docker(plugin: &Driver, cluster: &Cluster) -> anyhow::Result<()> {
     let create =
         |options: Value| plugin.docker("Create", &json!({ "Name": "My_db", "Opts": options }));
@@ -272,6 +342,7 @@ impl Driver {
         let mut command = Command::new(program().with_file_name(driver));
         command.current_dir(folder).args(arguments.split(' '));
         command.args(["--api", urls, "--token-file", "token"]);
+        command.env("HEDGEROW_HOST_NAME", &*name);
         let mut process = Background::start(driver, &mut command)?;
         process.wait_line("ready", READY_TIMEOUT)?;
         Ok(Self {

@@ -136,8 +136,12 @@ impl controller_server::Controller for Controller {
         }
         let _lock = self.locks.lock(id).await?;
         let disk = self.volumes.get(id).await?;
-        usage.check(disk.is_share())?;
-        let publish_context = request::context(&self.volumes.publish(disk, node, true).await?);
+        usage.check(disk.shape())?;
+        let attachment = match usage.is_multi_node && !disk.is_share() {
+            true => self.volumes.publish_shared(disk, node).await?,
+            false => self.volumes.publish(disk, node, true).await?,
+        };
+        let publish_context = request::context(&attachment);
         Ok(Response::new(proto::ControllerPublishVolumeResponse {
             publish_context,
         }))
@@ -167,9 +171,9 @@ impl controller_server::Controller for Controller {
                 .because("volume_capabilities is missing")
                 .into());
         }
-        let is_share = self.volumes.get(id).await?.is_share();
+        let shape = self.volumes.get(id).await?.shape();
         let checked =
-            (volume_capabilities.iter()).try_for_each(|one| Usage::of(Some(one))?.check(is_share));
+            (volume_capabilities.iter()).try_for_each(|one| Usage::of(Some(one))?.check(shape));
         let confirmed = proto::validate_volume_capabilities_response::Confirmed {
             volume_capabilities,
         };

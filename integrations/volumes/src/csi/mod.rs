@@ -22,6 +22,7 @@ mod proto {
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use axum::Router;
 use clap::{ArgGroup, Parser};
@@ -76,6 +77,9 @@ struct Arguments {
     /// The command that runs the host's iscsiadm
     #[arg(long, default_value = "iscsiadm", value_name = "COMMAND")]
     iscsiadm: String,
+    /// What comes before `multipath` and `multipathd` in the commands that run the host's
+    #[arg(long, default_value = "", value_name = "COMMAND")]
+    multipath_prefix: String,
 }
 
 /// Runs the program.
@@ -97,12 +101,14 @@ async fn serve(arguments: Arguments) -> anyhow::Result<()> {
         router = router.route_service("/csi.v1.Controller/{call}", controller);
     }
     if let Some(name) = &arguments.node {
-        let node = NodeServer::new(Node {
-            host: Host::new(name, &arguments.iscsiadm)?,
+        let node = Arc::new(Node {
+            host: Host::new(name, &arguments.iscsiadm, &arguments.multipath_prefix)?,
             data_centre: arguments.data_centre,
             locks: Locks::default(),
         });
-        router = router.route_service("/csi.v1.Node/{call}", node);
+        let service = NodeServer::from_arc(Arc::clone(&node));
+        router = router.route_service("/csi.v1.Node/{call}", service);
+        tokio::spawn(async move { node.host.maintain_paths(&node.locks).await });
     }
     let router = service::uncancellable(router);
     let path = arguments.endpoint.trim_start_matches("unix://");

@@ -9,9 +9,10 @@ use super::proto::node_service_capability::{Rpc, rpc::Type};
 use super::proto::volume_usage::Unit;
 use super::proto::{self, Empty, VolumeUsage, node_server};
 use super::request::{self, Sizes, Usage, absolute, required, signed};
+use crate::disk::Shape;
 use crate::error::{Kind, Result, on};
 use crate::host::mounts::{self, Mount};
-use crate::host::{Host, iscsi};
+use crate::host::{Host, sysfs};
 use crate::locks::Locks;
 
 /// `statvfs` of a share hangs while its node is down.
@@ -79,7 +80,7 @@ impl node_server::Node for Node {
         let path = absolute("staging_target_path", &request.staging_target_path)?;
         let usage = Usage::of(request.volume_capability.as_ref())?;
         let attachment = request::attachment(&request.publish_context)?;
-        usage.check(attachment.is_share())?;
+        usage.check(attachment.shape)?;
         let _lock = self.locks.lock(id).await?;
         let is_new =
             self.host.mount_of(id, path)?.is_none() && !self.host.initiator.is_connected(id);
@@ -120,11 +121,16 @@ impl node_server::Node for Node {
         let path = absolute("target_path", &request.target_path)?;
         let mut usage = Usage::of(request.volume_capability.as_ref())?;
         usage.is_read_only |= request.readonly;
-        if usage.is_raw {
-            usage.check(false)?;
-        }
         let _lock = self.locks.lock(id).await?;
         let (source, is_read_only) = self.staged(id, &request.staging_target_path, usage.is_raw)?;
+        if usage.is_raw {
+            // Staging has checked that other nodes may use it too.
+            usage.check(Shape {
+                is_share: false,
+                is_clustered: true,
+                is_read_only: sysfs::is_read_only(&source),
+            })?;
+        }
         let is_read_only = is_read_only || usage.is_read_only;
         match self.host.mount_of(id, path)? {
             None => mounts::bind(&source, path, usage.is_raw, is_read_only).await?,
@@ -160,7 +166,7 @@ impl node_server::Node for Node {
         let usage = if self.mounted(id, path)?.is_raw() {
             let device = self.host.initiator.device(id).unwrap_or_default();
             vec![VolumeUsage {
-                total: signed(iscsi::size_bytes(&device)),
+                total: signed(sysfs::size_bytes(&device)),
                 unit: Unit::Bytes.into(),
                 ..VolumeUsage::default()
             }]

@@ -9,7 +9,7 @@ use super::controller::Controller;
 use super::proto::volume_content_source::Type as Source;
 use super::proto::{CreateVolumeRequest, TopologyRequirement};
 use super::request::{self, Sizes, Usage, data_centres, required};
-use crate::disk::{Disk, Label};
+use crate::disk::{Disk, Label, Shape};
 use crate::error::{Kind, Result};
 use crate::names;
 use crate::options::Options;
@@ -30,20 +30,37 @@ impl Controller {
         let _lock = self.locks.lock(&name).await?;
         // A retry succeeds even if the source has been deleted since.
         if let Some(disk) = self.volumes.created(&name, &hash, &options).await? {
-            return match sizes.contains(disk.size_bytes) {
-                true => Ok(disk),
-                false => Err(Kind::Exists.because(format!("{name} exists, with another size"))),
-            };
+            let other = |what| Kind::Exists.because(format!("{name} exists, with another {what}"));
+            if usages
+                .iter()
+                .any(|usage| usage.check(disk.shape()).is_err())
+            {
+                return Err(other("access mode"));
+            }
+            let has_size = sizes.contains(disk.size_bytes);
+            return has_size.then_some(disk).ok_or_else(|| other("size"));
         }
         let source = match source {
             Some(id) => Some(self.volumes.get(id).await?),
             None => None,
         };
         let size_bytes = sizes.choose(source.as_ref().map(|source| source.size_bytes))?;
-        let is_share = source.as_ref().map_or(options.is_share(), Disk::is_share);
+        let mut shape = source
+            .as_ref()
+            .map_or_else(|| shape_of(&options), Disk::shape);
+        // Nodes can share a copy of a block volume if none of them can write to it.
+        let is_read_only_many = |usage: &Usage<'_>| usage.is_multi_node && usage.is_read_only;
+        shape.is_read_only =
+            source.is_some() && !shape.is_share && usages.iter().all(is_read_only_many);
+        if shape.is_read_only {
+            options.0.insert("read_only".into(), json!(true));
+            if !request.parameters.contains_key("type") {
+                options.0.remove("type");
+            }
+        }
         for usage in usages {
-            usage.check(is_share)?;
-            let file_system = usage.file_system.filter(|_| !is_share);
+            usage.check(shape)?;
+            let file_system = usage.file_system.filter(|_| !shape.is_share);
             file_system.map_or(Ok(()), |one| one.check_size(size_bytes))?;
         }
         if let Some(topology) = request.accessibility_requirements.as_ref() {
@@ -121,13 +138,23 @@ fn read_options(request: &CreateVolumeRequest) -> Result<(Options, Vec<Usage<'_>
     let mut parameters = request.parameters.clone();
     parameters.extend(request.mutable_parameters.clone());
     let mut options = request::options(parameters)?;
-    if usages.iter().any(|usage| usage.needs_share) {
-        options.0.entry("type").or_insert(json!("nfs"));
-    }
     for usage in &usages {
-        usage.check(options.is_share())?;
+        if usage.needs_share || usage.is_multi_node && !usage.is_raw {
+            options.0.entry("type").or_insert(json!("nfs"));
+        } else if usage.is_multi_node && !usage.is_read_only {
+            options.0.entry("clustered").or_insert(json!(true));
+        }
     }
     Ok((options, usages))
+}
+
+/// Of a new disk that is no clone.
+fn shape_of(options: &Options) -> Shape {
+    Shape {
+        is_share: options.is_share(),
+        is_clustered: options.0.get("clustered") == Some(&json!(true)),
+        is_read_only: false,
+    }
 }
 
 fn label(name: &str, request: String) -> Label {

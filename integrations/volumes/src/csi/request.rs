@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::proto::volume_capability::AccessType;
 use super::proto::volume_capability::access_mode::Mode;
 use super::proto::{CapacityRange, Topology, VolumeCapability};
-use crate::disk::Disk;
+use crate::disk::{Disk, Shape};
 use crate::error::{Kind, Result};
 use crate::host::{Attachment, FileSystem};
 use crate::options::{MIB, Options};
@@ -54,6 +54,8 @@ pub(super) fn signed(number: u64) -> i64 {
 pub(super) struct Usage<'a> {
     pub(super) is_raw: bool,
     pub(super) is_read_only: bool,
+    pub(super) is_multi_node: bool,
+    /// Its file system type is NFS.
     pub(super) needs_share: bool,
     pub(super) file_system: Option<FileSystem>,
     pub(super) flags: Vec<&'a str>,
@@ -70,7 +72,7 @@ impl<'a> Usage<'a> {
         };
         let mut usage = Self {
             is_read_only: matches!(mode, Mode::SingleNodeReaderOnly | Mode::MultiNodeReaderOnly),
-            needs_share: !matches!(mode, Mode::SingleNodeWriter | Mode::SingleNodeReaderOnly),
+            is_multi_node: !matches!(mode, Mode::SingleNodeWriter | Mode::SingleNodeReaderOnly),
             ..Self::default()
         };
         match access {
@@ -87,14 +89,21 @@ impl<'a> Usage<'a> {
     }
 
     /// A share ignores ext4 and xfs, so that one class serves both kinds of volume.
-    pub(super) fn check(&self, is_share: bool) -> Result<()> {
-        let cause = if self.is_raw && (is_share || self.needs_share) {
-            "a raw block volume is for one node, and cannot be an NFS share"
-        } else if self.is_raw && self.is_read_only {
+    pub(super) fn check(&self, shape: Shape) -> Result<()> {
+        let is_plain = !self.is_multi_node || shape.is_share;
+        let cause = if self.is_raw && shape.is_share {
+            "a raw block volume cannot be an NFS share"
+        } else if self.is_raw && self.is_read_only && !shape.is_read_only {
             // A read-only mount of a device's file does not stop writes to the device.
-            "a raw block volume cannot be read-only"
-        } else if self.needs_share && !is_share {
-            "a block volume is for one node; access from several needs type=nfs"
+            "a raw block volume is read-only only as a ReadOnlyMany restore or clone"
+        } else if self.needs_share && !shape.is_share {
+            "a block volume cannot be mounted over NFS; that needs type=nfs"
+        } else if is_plain || self.is_read_only && shape.is_read_only {
+            return Ok(());
+        } else if !self.is_raw {
+            "a block volume's file system is for one node; access from several needs type=nfs"
+        } else if !shape.is_clustered {
+            "a raw block volume is for one node, unless it was created with clustered=true"
         } else {
             return Ok(());
         };
@@ -170,16 +179,27 @@ pub(super) fn page(disks: &mut Vec<Disk>, token: &str, entries_max: i32) -> Resu
 
 /// The publish context, which takes an [`Attachment`] from the controller to the node.
 pub(super) fn context(attachment: &Attachment) -> BTreeMap<String, String> {
-    let urls = ("urls".to_owned(), attachment.urls.join(" "));
-    [urls, ("empty".to_owned(), attachment.is_empty.to_string())].into()
+    let fields = [
+        ("urls", attachment.urls.join(" ")),
+        ("empty", attachment.is_empty.to_string()),
+        ("clustered", attachment.shape.is_clustered.to_string()),
+        ("read_only", attachment.shape.is_read_only.to_string()),
+    ];
+    fields.map(|(key, value)| (key.to_owned(), value)).into()
 }
 
 pub(super) fn attachment(context: &BTreeMap<String, String>) -> Result<Attachment> {
     let unpublished = || Kind::Refused.because("the controller has not published the volume");
     let urls = context.get("urls").ok_or_else(unpublished)?;
+    let is_set = |key: &str| context.get(key).is_some_and(|text| text == "true");
     Ok(Attachment {
         urls: urls.split(' ').map(str::to_owned).collect(),
-        is_empty: context.get("empty").is_some_and(|text| text == "true"),
+        is_empty: is_set("empty"),
+        shape: Shape {
+            is_share: urls.starts_with("nfs:"),
+            is_clustered: is_set("clustered"),
+            is_read_only: is_set("read_only"),
+        },
     })
 }
 
@@ -206,6 +226,34 @@ mod tests {
             Kind::OutOfRange
         );
         assert_eq!(choose(-1, 0, None).unwrap_err().kind, Kind::Invalid);
+    }
+
+    #[test]
+    fn several_nodes_share_only_what_they_cannot_corrupt() {
+        let shapes = ["ordinary", "share", "clustered", "read-only"];
+        let allowed = |is_raw, is_multi_node, is_read_only| {
+            let usage = Usage {
+                is_raw,
+                is_read_only,
+                is_multi_node,
+                ..Usage::default()
+            };
+            let is_allowed = |name: &&str| {
+                let shape = Shape {
+                    is_share: *name == "share",
+                    is_clustered: *name == "clustered",
+                    is_read_only: *name == "read-only",
+                };
+                usage.check(shape).is_ok()
+            };
+            Vec::from_iter(shapes.into_iter().filter(is_allowed))
+        };
+        assert_eq!(allowed(false, false, false), shapes);
+        assert_eq!(allowed(false, true, false), ["share"]);
+        assert_eq!(allowed(false, true, true), ["share", "read-only"]);
+        assert_eq!(allowed(true, true, false), ["clustered"]);
+        assert_eq!(allowed(true, true, true), ["read-only"]);
+        assert_eq!(allowed(true, false, true), ["read-only"]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! `hedgerow-docker`: the command line, and Docker's volume plugin protocol, which podman speaks too.
 
+mod catalogue;
 mod plugin;
 mod users;
 
@@ -28,6 +29,8 @@ use crate::volumes::Volumes;
 
 /// How often volumes are released that could not be while the cluster was unreachable.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
+/// How often the catalogue learns of the volumes that other hosts have created.
+const CATALOGUE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Hedgerow's volume plugin for Docker and podman
 #[derive(Parser)]
@@ -55,6 +58,9 @@ struct Arguments {
     /// Instead of serving: cut off the host that holds this volume, so that another can mount it
     #[arg(long, value_name = "VOLUME")]
     release: Option<String>,
+    /// Instead of serving: delete this volume, even if other hosts have used it and not removed it
+    #[arg(long, value_name = "VOLUME", conflicts_with = "release")]
+    remove: Option<String>,
 }
 
 /// Runs the program.
@@ -71,20 +77,42 @@ async fn serve(arguments: Arguments) -> anyhow::Result<()> {
         println!("{name} is free");
         return Ok(());
     }
-    let host = Host::new(&arguments.host_name.map_or_else(host_name, Ok)?, "iscsiadm")?;
+    if let Some(name) = arguments.remove {
+        let disk = volumes.get(&names::disk(&prefix, &name)?).await?;
+        volumes.delete(&disk.name).await?;
+        println!("{name} is deleted");
+        return Ok(());
+    }
+    let host = Host::new(
+        &arguments.host_name.map_or_else(host_name, Ok)?,
+        "iscsiadm",
+        "",
+    )?;
     let plugin = Plugin::new(volumes, host, prefix, &arguments.state)
         .with_context(|| arguments.state.display().to_string())?;
     let plugin = Arc::new(plugin);
     let listener = service::listen(&arguments.socket).await?;
     let router = Router::new().route("/{method}", post(answer));
     let router = router.with_state(Arc::clone(&plugin));
-    tokio::spawn(async move {
+    tokio::spawn(maintain(plugin));
+    Ok(axum::serve(listener, service::uncancellable(router)).await?)
+}
+
+async fn maintain(plugin: Arc<Plugin>) {
+    let sweeping = async {
         loop {
             plugin.sweep().await;
             tokio::time::sleep(SWEEP_INTERVAL).await;
         }
-    });
-    Ok(axum::serve(listener, service::uncancellable(router)).await?)
+    };
+    let listing = async {
+        loop {
+            // The engine's own calls report an unreachable cluster.
+            plugin.list().await.ok();
+            tokio::time::sleep(CATALOGUE_INTERVAL).await;
+        }
+    };
+    tokio::join!(sweeping, listing, plugin.maintain_paths());
 }
 
 /// Machines that were cloned from one image may share either part, but rarely both.

@@ -1,14 +1,17 @@
 //! [`Plugin`]: what each of Docker's calls does.
 //!
 //! Invariants: a volume is reserved before it is attached, and released only after it is detached.
-//! Its users count only while it is mounted, so a reboot clears them.
+//! Its users count only while it is mounted, so a reboot clears them. A volume is deleted only
+//! by the last of the hosts that have used it, since an engine knows only its own containers.
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
 
+use super::catalogue::Catalogue;
 use super::users::Users;
 use crate::disk::{Disk, Label};
 use crate::error::{Kind, Result, found};
@@ -21,6 +24,8 @@ use crate::volumes::{NewDisk, Volumes};
 
 /// Disks are thin, so a generous default costs nothing.
 const SIZE_DEFAULT: &str = "10GiB";
+/// Docker waits a minute for `Get`, and then takes the volume for absent.
+const GET_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Plugin {
     volumes: Volumes,
@@ -29,6 +34,7 @@ pub(super) struct Plugin {
     /// The folder of the mount points.
     mounts: String,
     users: Users,
+    catalogue: Catalogue,
     locks: Locks,
 }
 
@@ -47,6 +53,7 @@ impl Plugin {
             prefix,
             mounts: mounts.to_str().context("it is not UTF-8")?.to_owned(),
             users,
+            catalogue: Catalogue::open(state.join("catalogue"))?,
             locks: Locks::default(),
         })
     }
@@ -66,12 +73,14 @@ impl Plugin {
         let _lock = self.locks.lock(&disk).await?;
         // `docker run -v NAME:...` names a volume without repeating its options.
         if given.is_empty() && found(self.volumes.get(&disk).await)?.is_some() {
+            self.catalogue.insert(&disk);
             return Ok(());
         }
         let label = Label {
             volume: name.to_owned(),
             request: names::hash(&json!([options.0, size_bytes, fs]).to_string()),
             fs,
+            hosts: vec![self.host_name().to_owned()],
             ..Label::default()
         };
         let new = NewDisk {
@@ -81,7 +90,9 @@ impl Plugin {
             label,
             source: None,
         };
-        self.volumes.create(new).await.map(drop)
+        self.volumes.create(new).await?;
+        self.catalogue.insert(&disk);
+        Ok(())
     }
 
     pub(super) async fn remove(&self, name: &str) -> Result<()> {
@@ -91,24 +102,85 @@ impl Plugin {
             return Err(Kind::InUse.because(format!("{name} is mounted on this host")));
         }
         self.release_unused(&disk).await?;
-        self.volumes.delete(&disk).await
+        if let Some(details) = found(self.volumes.get(&disk).await)? {
+            self.leave(name, &details).await?;
+            self.volumes.delete(&disk).await?;
+        }
+        self.catalogue.remove(&disk);
+        Ok(())
     }
 
+    /// Fails if a stopped container of another host may need the volume, which then no longer
+    /// counts as used by this one. `volume prune` makes the same call as `volume rm`.
+    async fn leave(&self, name: &str, disk: &Disk) -> Result<()> {
+        if !disk.holders().is_empty() {
+            return Err(disk.in_use_by(&disk.holders()));
+        }
+        let kept = |cause: &str| {
+            let advice = format!("`hedgerow-docker --remove {name}` deletes it");
+            Kind::InUse.because(format!("{name} is kept, because {cause}; {advice}"))
+        };
+        let Some(mut label) = label_of(name, disk) else {
+            return Err(kept(
+                "its disk has a description in place of the list of its hosts",
+            ));
+        };
+        let count = label.hosts.len();
+        label.hosts.retain(|host| host != self.host_name());
+        if label.hosts.is_empty() {
+            return Ok(());
+        }
+        if label.hosts.len() < count {
+            self.volumes.relabel(disk, &label).await?;
+        }
+        let hosts = label.hosts.join(", ");
+        Err(kept(&format!("it has not been removed on {hosts}")))
+    }
+
+    /// Records in the cluster that this host uses the volume.
+    async fn join(&self, name: &str, disk: &str) -> Result<()> {
+        let disk = self.volumes.get(disk).await?;
+        if let Some(mut label) = label_of(name, &disk)
+            && label.add_host(self.host_name())
+        {
+            self.volumes.relabel(&disk, &label).await?;
+        }
+        Ok(())
+    }
+
+    /// A volume in the catalogue exists until the cluster says otherwise. Its mount then fails, with
+    /// the reason.
     pub(super) async fn get(&self, name: &str) -> Result<Value> {
-        let disk = self.volumes.get(&names::disk(&self.prefix, name)?).await?;
-        let holders = disk.holders().into_iter().filter_map(names::host_of);
-        let status = json!({
-            "disk": disk.name,
-            "size_bytes": disk.size_bytes,
-            "used_bytes": disk.used_bytes,
-            "policy": disk.policy,
-            "hosts": holders.collect::<Vec<_>>(),
-        });
+        let disk = names::disk(&self.prefix, name)?;
+        let asking = self.volumes.get(&disk);
+        let answer = match self.catalogue.contains(&disk) {
+            true => tokio::time::timeout(GET_TIMEOUT, asking).await,
+            false => Ok(asking.await),
+        };
+        let late = |_| Err(Kind::Unavailable.because("the Hedgerow cluster does not answer"));
+        let status = match answer.unwrap_or_else(late) {
+            Ok(details) => {
+                self.catalogue.insert(&disk);
+                status(&details)
+            }
+            Err(error) if error.kind == Kind::NotFound => {
+                self.catalogue.remove(&disk);
+                return Err(error);
+            }
+            Err(error) if self.catalogue.contains(&disk) => {
+                json!({ "disk": disk, "error": error.message })
+            }
+            Err(error) => return Err(error),
+        };
         Ok(json!({ "Name": name, "Mountpoint": self.path(name)?, "Status": status }))
     }
 
     pub(super) async fn list(&self) -> Result<Vec<Value>> {
+        // A volume that is created during the listing may be missing from it, and must stay.
+        let known = self.catalogue.all();
         let disks = self.volumes.list(&self.prefix).await?;
+        let listed = disks.iter().map(|disk| disk.name.clone()).collect();
+        self.catalogue.update(&known, &listed);
         let names = disks.iter().filter_map(|disk| self.name_of(disk));
         let entry = |name: String| Ok(json!({ "Name": name, "Mountpoint": self.path(&name)? }));
         names.map(entry).collect()
@@ -129,7 +201,7 @@ impl Plugin {
             // What is left of an earlier mount may be older than another host's writes.
             self.host.unmount(&disk, &self.mount_point(&disk)).await?;
             self.users.write(&disk, &[])?;
-            if let Err(error) = self.attach(details).await {
+            if let Err(error) = self.attach(name, details).await {
                 // If this fails too, the next sweep repeats it.
                 self.release_unused(&disk).await.ok();
                 return Err(error);
@@ -144,24 +216,42 @@ impl Plugin {
         Ok(self.mount_point(&disk))
     }
 
-    async fn attach(&self, disk: Disk) -> Result<()> {
+    async fn attach(&self, volume: &str, disk: Disk) -> Result<()> {
         let fs = disk.label().and_then(|label| label.fs).unwrap_or_default();
         let (name, wanted) = (disk.name.clone(), FileSystem::parse(&fs)?);
         // This host has no session now. One in its name would be of a host with the same name.
         let publishing = self.volumes.publish(disk, &self.host.initiator.name, false);
         let (attachment, path) = (publishing.await?, self.mount_point(&name));
-        (self.host.mount((&name, &attachment), &path, wanted, &[])).await
+        (self.host.mount((&name, &attachment), &path, wanted, &[])).await?;
+        if !attachment.shape.is_share {
+            // An engine gives a volume the image's files and owner only if it is empty. This fails
+            // if the folder has files, and `e2fsck` makes it again when it needs it.
+            tokio::fs::remove_dir(format!("{path}/lost+found"))
+                .await
+                .ok();
+        }
+        self.join(volume, &name).await
     }
 
     pub(super) async fn unmount(&self, name: &str, id: &str) -> Result<()> {
         let disk = names::disk(&self.prefix, name)?;
         let _lock = self.locks.lock(&disk).await?;
         let mut ids = self.ids(&disk)?;
-        if let Some(index) = ids.iter().position(|one| one == id) {
+        let index = ids.iter().position(|one| one == id);
+        if let Some(index) = index {
             ids.remove(index);
             self.users.write(&disk, &ids)?;
         }
-        self.release_unused(&disk).await
+        self.release_unused(&disk).await?;
+        if index.is_some() && ids.is_empty() {
+            // Of two hosts that mount a share at once, one may overwrite the other's record.
+            found(self.join(name, &disk).await)?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn maintain_paths(&self) {
+        self.host.maintain_paths(&self.locks).await;
     }
 
     /// Releases the volumes that a crash, a reboot or an unreachable cluster has left reserved.
@@ -196,6 +286,10 @@ impl Plugin {
         }
     }
 
+    fn host_name(&self) -> &str {
+        names::host_of(&self.host.initiator.name).expect("the name is a host's")
+    }
+
     fn mount_point(&self, disk: &str) -> String {
         format!("{}/{disk}", self.mounts)
     }
@@ -208,4 +302,25 @@ impl Plugin {
             |name: &String| names::disk(&self.prefix, name).is_ok_and(|of| of == disk.name);
         names.flatten().find(is_its)
     }
+}
+
+/// `None` for a disk with a person's description, which is not overwritten.
+fn label_of(name: &str, disk: &Disk) -> Option<Label> {
+    let new = || Label {
+        volume: name.to_owned(),
+        ..Label::default()
+    };
+    (disk.label()).or_else(|| disk.description.is_empty().then(new))
+}
+
+fn status(disk: &Disk) -> Value {
+    let holders = disk.holders().into_iter().filter_map(names::host_of);
+    json!({
+        "disk": disk.name,
+        "size_bytes": disk.size_bytes,
+        "used_bytes": disk.used_bytes,
+        "policy": disk.policy,
+        "hosts": holders.collect::<Vec<_>>(),
+        "used_by": disk.label().unwrap_or_default().hosts,
+    })
 }

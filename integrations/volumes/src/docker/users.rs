@@ -5,7 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::error::{Result, on};
 use crate::names;
@@ -45,19 +45,24 @@ impl Users {
     }
 
     pub(super) fn write(&self, disk: &str, ids: &[String]) -> Result<()> {
-        let (path, new) = (self.folder.join(disk), self.folder.join(format!("{disk}~")));
-        let replace = || {
-            let mut file = File::create(&new)?;
-            file.write_all(&serde_json::to_vec(ids)?)?;
-            file.sync_all()?;
-            std::fs::rename(&new, &path)?;
-            File::open(&self.folder)?.sync_all()
-        };
-        replace().map_err(on(path.display()))
+        let path = self.folder.join(disk);
+        let bytes = serde_json::to_vec(ids).map_err(on(path.display()))?;
+        replace(&path, &bytes).map_err(on(path.display()))
     }
 
     pub(super) fn remove(&self, disk: &str) -> Result<()> {
         let path = self.folder.join(disk);
         std::fs::remove_file(&path).map_err(on(path.display()))
     }
+}
+
+/// Replaces a file's contents, atomically and durably.
+pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut new = path.as_os_str().to_owned();
+    new.push("~");
+    let mut file = File::create(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    std::fs::rename(&new, path)?;
+    File::open(path.parent().unwrap_or(path))?.sync_all()
 }

@@ -1,106 +1,210 @@
 //! [`Initiator`]: sessions of open-iscsi, under the drivers' own initiator name.
 //!
-//! Sessions and their devices are found in sysfs, so nothing depends on udev or on a state file.
-//! Invariant: a session is not ended while its device is mounted, in any mount namespace.
+//! Sessions and their devices are found in sysfs, so nothing depends on a state file.
+//! Invariants: a session is not ended while its device is mounted, in any mount namespace. A disk
+//! has one session, or is used only through its multipath map; its sessions' interface says which.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
-use super::command::run_allowing;
-use super::{Url, reach};
+use super::command::Tool;
+use super::multipath::Multipath;
+use super::sysfs::{self, Map, Session};
+use super::{overlay, reach};
 use crate::error::{Kind, Result, on};
 use crate::names;
 use crate::service::Patience;
 
-const SESSIONS: &str = "/sys/class/iscsi_session";
 /// The kernel's scan waits if another node has to release the disk first.
 const DEVICE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A container's mounts go a moment after its last process.
 const UNUSED_TIMEOUT: Duration = Duration::from_secs(10);
-/// I/O waits this long for a node that restarts, instead of the default 120 s.
+/// I/O waits this long for a node that restarts, instead of the default 120 s. For the paths of a
+/// map, multipathd lowers it.
 const REPLACEMENT_SECONDS: &str = "600";
-const SECTOR_BYTES: u64 = 512;
+/// The paths that a disk should have: as many as a disk has copies by default.
+const PATHS: usize = 3;
+/// With those to nodes that are down, which may never return.
+const SESSIONS_MAX: usize = 2 * PATHS;
+/// What the name of the interface for multipath sessions ends with.
+const MULTIPATH_SUFFIX: &str = "-multipath";
 /// Exit codes of `iscsiadm`.
 const EXISTS: i32 = 15;
 const NOT_FOUND: i32 = 21;
 
 pub(crate) struct Initiator {
     pub(crate) name: String,
-    /// The open-iscsi interface that carries the name.
-    interface: String,
-    /// The command that runs `iscsiadm`.
-    tool: Vec<String>,
+    single: Interface,
+    multiple: Interface,
+    iscsiadm: Tool,
+    multipath: Multipath,
+}
+
+/// An open-iscsi interface, which carries the initiator's name.
+struct Interface {
+    name: String,
     /// Concurrent logins must not write the interface's file while another reads it.
-    has_interface: tokio::sync::OnceCell<()>,
+    exists: tokio::sync::OnceCell<()>,
 }
 
 impl Initiator {
-    pub(super) fn new(host: &str, tool: &str) -> Self {
+    pub(super) fn new(host: &str, iscsiadm: Tool, multipath: Multipath) -> Self {
         let name = names::initiator(host);
+        let interface = |suffix: &str| Interface {
+            name: format!("hedgerow-{}{suffix}", names::hash(&name)),
+            exists: tokio::sync::OnceCell::new(),
+        };
         Self {
-            interface: format!("hedgerow-{}", names::hash(&name)),
+            single: interface(""),
+            multiple: interface(MULTIPATH_SUFFIX),
             name,
-            tool: tool.split_whitespace().map(str::to_owned).collect(),
-            has_interface: tokio::sync::OnceCell::new(),
+            iscsiadm,
+            multipath,
         }
     }
 
     pub(crate) fn is_connected(&self, disk: &str) -> bool {
-        self.session(disk).is_some()
+        !self.sessions(disk).is_empty()
     }
 
     /// The path of the disk's device, if it is attached.
     pub(crate) fn device(&self, disk: &str) -> Option<String> {
-        let targets = children(&self.session(disk)?.0.join("device"));
-        let targets = targets.filter(|path| file_name(path).starts_with("target"));
-        let units = targets.flat_map(|target| children(&target));
-        let block = units
-            .flat_map(|unit| children(&unit.join("block")))
-            .next()?;
-        Some(format!("/dev/{}", file_name(&block)))
+        match self.is_multipath(disk) {
+            true => self.map(disk).map(|map| map.device),
+            false => self.paths(disk).pop(),
+        }
     }
 
-    /// Logs in at the first of `urls` that answers, unless it has a session. Returns the device.
+    /// Logs in at the first of `urls` that answers, unless it has a session, and with multipath at
+    /// further ones. Returns the device.
     pub(super) async fn attach(&self, disk: &str, urls: &[String]) -> Result<String> {
         if !self.is_connected(disk) {
             let (url, portal) = reach(urls).await?;
-            self.log_in(&url, portal).await?;
+            let interface = match self.multipath.check_configured().await {
+                Ok(()) => &self.multiple,
+                Err(error) => {
+                    eprintln!("{disk} gets a single path: {:?}", error.message);
+                    &self.single
+                }
+            };
+            self.log_in(interface, url.name, portal).await?;
         }
+        // The first portal to get a command takes the disk, so the others follow its scan.
         let patience = Patience::new(DEVICE_TIMEOUT);
-        loop {
-            let is_ready = |device: &String| Path::new(device).exists() && size_bytes(device) > 0;
-            if let Some(device) = self.device(disk).filter(is_ready) {
-                return Ok(device);
+        let path = loop {
+            let mut paths = self.paths(disk).into_iter();
+            if let Some(path) = paths.find(|path| sysfs::is_ready(path)) {
+                break path;
             }
             if !patience.wait().await {
                 return Err(Kind::Unavailable.because(format!("no device appeared for {disk}")));
             }
+        };
+        if !self.is_multipath(disk) {
+            return Ok(path);
+        }
+        self.add_paths(disk, urls).await;
+        self.assemble(disk).await
+    }
+
+    /// Logs in at those of `urls` that answer, until the disk has enough paths.
+    async fn add_paths(&self, disk: &str, urls: &[String]) {
+        for url in urls.chunks(1) {
+            let sessions = self.sessions(disk);
+            if !lacks_paths(&sessions) {
+                return;
+            }
+            let Ok((url, portal)) = reach(url).await else {
+                continue;
+            };
+            if sessions.iter().any(|one| one.portal() == Some(portal)) {
+                continue;
+            }
+            let adding = async {
+                if sessions.len() >= SESSIONS_MAX {
+                    self.drop_failed_paths(disk).await?;
+                }
+                self.log_in(&self.multiple, url.name, portal).await
+            };
+            if let Err(error) = adding.await {
+                eprintln!("{disk} gets no path at {portal}: {:?}", error.message);
+            }
         }
     }
 
-    async fn log_in(&self, url: &Url<'_>, portal: SocketAddr) -> Result<()> {
-        let interface = ["-m", "iface", "-I", &self.interface, "-o"];
-        let making = || async {
-            self.run(&interface, &["new"], &[EXISTS]).await?;
-            let name = ["update", "-n", "iface.initiatorname", "-v", &self.name];
-            self.run(&interface, &name, &[]).await
+    /// Waits until the disk's map has every path that is up, and returns its device.
+    async fn assemble(&self, disk: &str) -> Result<String> {
+        let (patience, mut cause) = (Patience::new(DEVICE_TIMEOUT), String::new());
+        loop {
+            let mut is_whole = true;
+            for session in self.sessions(disk).iter().filter(|one| one.is_logged_in()) {
+                match session.device() {
+                    Some(path) if Multipath::map_over(&path).is_some() => continue,
+                    Some(path) if sysfs::is_ready(&path) => {
+                        if let Err(error) = self.multipath.add(&path).await {
+                            cause = format!(": {error}");
+                        }
+                    }
+                    _ => {}
+                }
+                is_whole = false;
+            }
+            let device = self.device(disk).filter(|map| sysfs::is_ready(map));
+            if is_whole && device.is_some() || !patience.wait().await {
+                let message = format!("multipathd made no device for {disk}{cause}");
+                return device.ok_or_else(|| Kind::Host.because(message));
+            }
+        }
+    }
+
+    /// The multipath disks that have too few paths that are up.
+    pub(super) fn disks_lacking_paths(&self) -> BTreeSet<String> {
+        let sessions = Session::all_of(&self.name).into_iter();
+        let multipath = sessions.filter(|one| one.interface == self.multiple.name);
+        let mut disks: BTreeSet<String> = multipath.map(|one| one.disk().to_owned()).collect();
+        disks.retain(|disk| lacks_paths(&self.sessions(disk)));
+        disks
+    }
+
+    /// Adds paths to portals that were down when the disk was attached, or that are new.
+    /// multipathd adds their devices to the map by itself.
+    pub(super) async fn restore_paths(&self, disk: &str) -> Result<()> {
+        let session = self.sessions(disk).into_iter().find(Session::is_logged_in);
+        let portal = session.as_ref().and_then(Session::portal);
+        let (Some(session), Some(portal), Some(_)) = (session, portal, self.map(disk)) else {
+            return Ok(());
         };
-        self.has_interface.get_or_try_init(making).await?;
-        let (target, portal) = (url.name, portal.to_string());
-        let node = [
-            "-m",
-            "node",
-            "-T",
-            target,
-            "-I",
-            &self.interface,
-            "-p",
-            &portal,
-        ];
+        let portal = portal.to_string();
+        let discovery = ["-m", "discovery", "-t", "sendtargets", "-p", &portal];
+        let options = ["-I", &self.multiple.name, "-o", "nonpersistent"];
+        let listing = (self.iscsiadm.output(&[&discovery[..], &options].concat())).await?;
+        self.add_paths(disk, &urls_of(&session.target, &listing))
+            .await;
+        Ok(())
+    }
+
+    async fn drop_failed_paths(&self, disk: &str) -> Result<()> {
+        for session in self.sessions(disk).iter().filter(|one| !one.is_logged_in()) {
+            let logout = ["-m", "session", "-r", session.id(), "--logout"];
+            self.iscsiadm.run(&logout, &[NOT_FOUND]).await?;
+        }
+        Ok(())
+    }
+
+    async fn log_in(&self, interface: &Interface, target: &str, portal: SocketAddr) -> Result<()> {
+        let record = ["-m", "iface", "-I", &interface.name, "-o"];
+        let making = || async {
+            self.run(&record, &["new"], &[EXISTS]).await?;
+            let name = ["update", "-n", "iface.initiatorname", "-v", &self.name];
+            self.run(&record, &name, &[]).await
+        };
+        interface.exists.get_or_try_init(making).await?;
+        let (name, portal) = (&interface.name, portal.to_string());
+        let node = ["-m", "node", "-T", target, "-I", name, "-p", &portal];
         self.run(&node, &["-o", "new"], &[]).await?;
         let timeout = "node.session.timeo.replacement_timeout";
         let settings = [
@@ -117,19 +221,57 @@ impl Initiator {
         logged_in
     }
 
+    /// Has the kernel read the disk's size again, until it is at least `wanted_bytes`.
+    pub(super) async fn rescan(&self, disk: &str, wanted_bytes: u64) -> Result<u64> {
+        let patience = Patience::new(DEVICE_TIMEOUT);
+        loop {
+            let bytes = self.rescan_once(disk).await?;
+            if bytes >= wanted_bytes {
+                return Ok(bytes);
+            }
+            if !patience.wait().await {
+                let message = format!("{disk} has {bytes} bytes, not yet {wanted_bytes}");
+                return Err(Kind::Unavailable.because(message));
+            }
+        }
+    }
+
+    async fn rescan_once(&self, disk: &str) -> Result<u64> {
+        let (map, mut sessions) = (self.map(disk), self.sessions(disk));
+        sessions.retain(|one| map.is_none() || one.is_logged_in());
+        let mut sizes = Vec::new();
+        for path in sessions.iter().filter_map(Session::device) {
+            sysfs::rescan(&path).await?;
+            sizes.push(sysfs::size_bytes(&path));
+        }
+        let bytes = sizes.into_iter().min().unwrap_or(0);
+        let Some(map) = map else {
+            return Ok(bytes);
+        };
+        if bytes > sysfs::size_bytes(&map.device) {
+            // A path that is down keeps the old size, and no map is larger than one of its paths.
+            self.drop_failed_paths(disk).await?;
+            self.multipath.resize(&map).await?;
+        }
+        Ok(sysfs::size_bytes(&map.device))
+    }
+
     pub(crate) async fn detach(&self, disk: &str) -> Result<()> {
-        let Some((_, target)) = self.session(disk) else {
+        let Some(session) = self.sessions(disk).pop() else {
             return Ok(());
         };
         if let Some(device) = self.device(disk) {
-            let patience = Patience::new(UNUSED_TIMEOUT);
-            while is_mounted(&device).await? {
-                if !patience.wait().await {
-                    return Err(Kind::InUse.because(format!("{disk} ({device}) is still mounted")));
-                }
+            if let Some(overlay) = overlay::over(&device) {
+                wait_until_unmounted(disk, &overlay.device).await?;
+                overlay::remove(&overlay).await?;
             }
+            wait_until_unmounted(disk, &device).await?;
         }
-        let node = ["-m", "node", "-T", &target, "-I", &self.interface];
+        if let Some(map) = self.map(disk) {
+            self.multipath.remove(&map).await?;
+        }
+        let target = &session.target;
+        let node = ["-m", "node", "-T", target, "-I", &session.interface];
         self.run(&node, &["--logout"], &[NOT_FOUND]).await?;
         if self.is_connected(disk) {
             return Err(Kind::Host.because(format!("iscsiadm did not log out of {target}")));
@@ -137,43 +279,59 @@ impl Initiator {
         self.run(&node, &["-o", "delete"], &[NOT_FOUND]).await
     }
 
-    /// Its folder in sysfs, and its target's name.
-    fn session(&self, disk: &str) -> Option<(PathBuf, String)> {
-        children(Path::new(SESSIONS)).find_map(|folder| {
-            let target = attribute(&folder.join("targetname"))?;
-            let is_ours = attribute(&folder.join("initiatorname"))? == self.name;
-            (is_ours && target.rsplit(':').next() == Some(disk)).then_some((folder, target))
-        })
+    fn sessions(&self, disk: &str) -> Vec<Session> {
+        let mut sessions = Session::all_of(&self.name);
+        sessions.retain(|session| session.disk() == disk);
+        sessions
+    }
+
+    /// The SCSI devices of its sessions.
+    fn paths(&self, disk: &str) -> Vec<String> {
+        let sessions = self.sessions(disk);
+        sessions.iter().filter_map(Session::device).collect()
+    }
+
+    fn is_multipath(&self, disk: &str) -> bool {
+        let sessions = self.sessions(disk);
+        (sessions.iter()).any(|one| one.interface == self.multiple.name)
+    }
+
+    fn map(&self, disk: &str) -> Option<Map> {
+        let paths = self.is_multipath(disk).then(|| self.paths(disk))?;
+        paths.iter().find_map(|path| Multipath::map_over(path))
     }
 
     async fn run(&self, record: &[&str], operation: &[&str], allowed: &[i32]) -> Result<()> {
-        let tool: Vec<&str> = self.tool.iter().map(String::as_str).collect();
-        let words = [&tool[..], record, operation].concat();
-        run_allowing(&words, allowed).await.map(drop)
+        let arguments = [record, operation].concat();
+        self.iscsiadm.run(&arguments, allowed).await
     }
 }
 
-/// 0 if it is unknown.
-pub(crate) fn size_bytes(device: &str) -> u64 {
-    let sectors = attribute(&in_sysfs(device).join("size"));
-    sectors.and_then(|text| text.parse().ok()).unwrap_or(0) * SECTOR_BYTES
+fn lacks_paths(sessions: &[Session]) -> bool {
+    sessions.iter().filter(|one| one.is_logged_in()).count() < PATHS
 }
 
-/// Has the kernel read the device's size again, until it is at least `wanted_bytes`.
-pub(super) async fn rescan(device: &str, wanted_bytes: u64) -> Result<u64> {
-    let patience = Patience::new(DEVICE_TIMEOUT);
-    loop {
-        let rescanned = tokio::fs::write(in_sysfs(device).join("device/rescan"), "1").await;
-        rescanned.map_err(on(device))?;
-        let bytes = size_bytes(device);
-        if bytes >= wanted_bytes {
-            return Ok(bytes);
-        }
+/// The URLs of `target` in the output of a discovery, in the order in which all hosts try them.
+fn urls_of(target: &str, listing: &str) -> Vec<String> {
+    let url = |line: &str| {
+        let (portal, _) = line
+            .split_once(' ')
+            .filter(|(_, name)| name.trim() == target)?;
+        Some(format!("iscsi://{}/{target}/0", portal.split(',').next()?))
+    };
+    let mut urls: Vec<String> = listing.lines().filter_map(url).collect();
+    urls.sort_by_cached_key(|url| names::hash(url));
+    urls
+}
+
+async fn wait_until_unmounted(disk: &str, device: &str) -> Result<()> {
+    let patience = Patience::new(UNUSED_TIMEOUT);
+    while is_mounted(device).await? {
         if !patience.wait().await {
-            let message = format!("{device} has {bytes} bytes, not yet {wanted_bytes}");
-            return Err(Kind::Unavailable.because(message));
+            return Err(Kind::InUse.because(format!("{disk} ({device}) is still mounted")));
         }
     }
+    Ok(())
 }
 
 /// A mounted file system holds its device exclusively (open(2), `O_EXCL`).
@@ -187,20 +345,18 @@ async fn is_mounted(device: &str) -> Result<bool> {
     Ok(error.map_err(on(device))? == Some(Errno::BUSY))
 }
 
-fn in_sysfs(device: &str) -> PathBuf {
-    Path::new("/sys/block").join(file_name(Path::new(device)))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn attribute(path: &Path) -> Option<String> {
-    Some(std::fs::read_to_string(path).ok()?.trim().to_owned())
-}
-
-fn children(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten();
-    entries.flatten().map(|entry| entry.path())
-}
-
-fn file_name(path: &Path) -> &str {
-    let name = path.file_name().and_then(|name| name.to_str());
-    name.unwrap_or_default()
+    #[test]
+    fn a_discovery_gives_the_portals_of_one_target() {
+        let listing =
+            "10.0.0.1:3260,1 iqn.a:db\n10.0.0.1:3260,1 iqn.a:db2\n[fd00::2]:3260,2 iqn.a:db\n";
+        let mut urls = urls_of("iqn.a:db", listing);
+        urls.sort();
+        let wanted =
+            ["10.0.0.1", "[fd00::2]"].map(|host| format!("iscsi://{host}:3260/iqn.a:db/0"));
+        assert_eq!(urls, wanted);
+    }
 }

@@ -4,20 +4,30 @@
 
 mod command;
 mod file_system;
-pub(crate) mod iscsi;
+mod format_mark;
+mod iscsi;
 pub(crate) mod mounts;
+mod multipath;
+mod overlay;
+pub(crate) mod sysfs;
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
 
+use self::command::Tool;
 pub(crate) use self::file_system::FileSystem;
 use self::iscsi::Initiator;
 use self::mounts::Mount;
+use self::multipath::Multipath;
+use crate::disk::Shape;
 use crate::error::{Kind, Result};
+use crate::locks::Locks;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often missing paths are looked for. A node takes longer than that to restart and catch up.
+const PATH_INTERVAL: Duration = Duration::from_secs(15);
 
 /// What a host needs to know of a volume.
 pub(crate) struct Attachment {
@@ -25,12 +35,7 @@ pub(crate) struct Attachment {
     pub(crate) urls: Vec<String>,
     /// Whether the disk had no data when it was reserved.
     pub(crate) is_empty: bool,
-}
-
-impl Attachment {
-    pub(crate) fn is_share(&self) -> bool {
-        self.urls.iter().any(|url| url.starts_with("nfs:"))
-    }
+    pub(crate) shape: Shape,
 }
 
 pub(crate) struct Host {
@@ -38,11 +43,12 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// `iscsiadm` is the command that runs that tool.
-    pub(crate) fn new(name: &str, iscsiadm: &str) -> anyhow::Result<Self> {
+    /// `iscsiadm` is the command that runs that tool, and `multipath_prefix` what comes before
+    /// the names of multipath's tools.
+    pub(crate) fn new(name: &str, iscsiadm: &str, multipath_prefix: &str) -> anyhow::Result<Self> {
         anyhow::ensure!(!name.is_empty(), "the name of this host is empty");
         anyhow::ensure!(!iscsiadm.trim().is_empty(), "--iscsiadm is empty");
-        let initiator = Initiator::new(name, iscsiadm);
+        let initiator = Initiator::new(name, Tool::new(iscsiadm), Multipath::new(multipath_prefix));
         Ok(Self { initiator })
     }
 
@@ -60,7 +66,7 @@ impl Host {
         flags: &[&str],
     ) -> Result<()> {
         let is_mounted = self.mount_of(disk, path)?.is_some();
-        if attachment.is_share() {
+        if attachment.shape.is_share {
             if !is_mounted {
                 mount_share(&attachment.urls, path, flags).await?;
             }
@@ -68,13 +74,24 @@ impl Host {
         }
         if !is_mounted {
             let device = self.attach(disk, attachment).await?;
-            let file_system = FileSystem::prepare(&device, wanted, attachment.is_empty).await?;
-            file_system.mount(&device, path, flags).await?;
+            mount_block((disk, attachment), (&device, path), wanted, flags).await?;
+        }
+        if self
+            .mount_of(disk, path)?
+            .is_none_or(|mount| mount.is_read_only)
+        {
+            return Ok(());
         }
         // A clone can be larger than its source, and a disk can grow while it is detached.
-        match self.mount_of(disk, path)? {
-            Some(mount) if !mount.is_read_only => self.grow(disk, path, 0).await.map(drop),
-            _ => Ok(()),
+        let Err(error) = self.grow(disk, path, 0).await else {
+            return Ok(());
+        };
+        match self.initiator.device(disk) {
+            Some(device) if FileSystem::has_errors(&device).await => {
+                eprintln!("{disk} keeps its size until its file system's errors are repaired");
+                Ok(())
+            }
+            _ => Err(error),
         }
     }
 
@@ -84,7 +101,7 @@ impl Host {
         let (Some(mount), Some(device)) = (mount, device) else {
             return Err(Kind::NotFound.because(format!("{disk} is not mounted at {path}")));
         };
-        let bytes = iscsi::rescan(&device, wanted_bytes).await?;
+        let bytes = self.initiator.rescan(disk, wanted_bytes).await?;
         if let Ok(Some(file_system)) = FileSystem::parse(&mount.file_system) {
             file_system.grow(&device, path).await?;
         }
@@ -97,7 +114,11 @@ impl Host {
             return Ok(None);
         };
         let is_its = match self.initiator.device(disk) {
-            Some(device) => mount.source == device || format!("/dev{}", mount.root) == device,
+            Some(device) if mount.is_raw() && format!("/dev{}", mount.root) == device => true,
+            Some(device) => {
+                let top = overlay::over(&device).map_or(device, |overlay| overlay.device);
+                sysfs::number(&top).as_ref() == Some(&mount.number)
+            }
             None => mount.is_share() && mount.source.ends_with(&format!(":/{disk}")),
         };
         if !is_its {
@@ -112,6 +133,43 @@ impl Host {
         mounts::unmount(path).await?;
         self.initiator.detach(disk).await
     }
+
+    /// Keeps adding the paths that attached disks lack. `locks` are those of the volumes.
+    pub(crate) async fn maintain_paths(&self, locks: &Locks) {
+        loop {
+            for disk in self.initiator.disks_lacking_paths() {
+                let restoring = async {
+                    let _lock = locks.lock(&disk).await?;
+                    self.initiator.restore_paths(&disk).await
+                };
+                if let Err(error) = restoring.await {
+                    eprintln!("looking for paths to {disk}: {:?}", error.message);
+                }
+            }
+            tokio::time::sleep(PATH_INTERVAL).await;
+        }
+    }
+}
+
+async fn mount_block(
+    (disk, attachment): (&str, &Attachment),
+    (device, path): (&str, &str),
+    wanted: Option<FileSystem>,
+    flags: &[&str],
+) -> Result<()> {
+    if sysfs::is_read_only(device) {
+        let overlay = match overlay::over(device) {
+            Some(overlay) => overlay.device,
+            None => overlay::create(device).await?,
+        };
+        let file_system = FileSystem::prepare(&overlay, wanted, false).await?;
+        return (file_system.mount(&overlay, path, &[flags, &["ro"]].concat())).await;
+    }
+    let file_system = FileSystem::prepare(device, wanted, attachment.is_empty).await?;
+    if !flags.contains(&"ro") {
+        file_system.check(disk, device).await;
+    }
+    file_system.mount(device, path, flags).await
 }
 
 async fn mount_share(urls: &[String], path: &str, flags: &[&str]) -> Result<()> {
@@ -121,7 +179,10 @@ async fn mount_share(urls: &[String], path: &str, flags: &[&str]) -> Result<()> 
         SocketAddr::V6(server) => format!("[{}]:/{}", server.ip(), url.name),
     };
     let port = format!("port={}", server.port());
-    let options = [&["vers=4.1", "retry=0", port.as_str()], flags].concat();
+    // `mount.nfs` finds the newest minor version that the node has, and refuses two versions.
+    let has_version = flags.iter().any(|flag| flag.contains("vers="));
+    let version: &[&str] = if has_version { &[] } else { &["vers=4"] };
+    let options = [version, &["retry=0", port.as_str()], flags].concat();
     mounts::mount("nfs", &source, path, &options).await
 }
 

@@ -3,17 +3,24 @@
 //! Invariant: a look-up never touches the mounted file system, which may hang.
 
 use std::path::Path;
+use std::time::Duration;
 
-use super::command::run;
+use super::command::{run, run_within};
 use crate::error::{Kind, Result, on};
 
 const TABLE: &str = "/proc/self/mountinfo";
+/// A mount of a share waits for ever while its node is down, and holds the volume's lock meanwhile.
+const SHARE_MOUNT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the last unmount of a share may take to flush it and to end its session.
+const SHARE_UNMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Mount {
     /// What part of the file system is mounted: `/`, or the device's file for a raw volume.
     pub(super) root: String,
     pub(super) source: String,
+    /// `MAJOR:MINOR` of its device, which unlike `source` has one spelling.
+    pub(super) number: String,
     pub(crate) file_system: String,
     pub(crate) is_read_only: bool,
 }
@@ -44,10 +51,12 @@ impl Mount {
 fn find(table: &str, path: &Path) -> Option<Mount> {
     table.lines().rev().find_map(|line| {
         let (mount, file_system) = line.split_once(" - ")?;
-        let (mut mount, mut file_system) = (mount.split(' ').skip(3), file_system.split(' '));
+        let (mut mount, mut file_system) = (mount.split(' ').skip(2), file_system.split(' '));
+        let number = mount.next()?;
         let (root, point, options) = (mount.next()?, mount.next()?, mount.next()?);
         (Path::new(&unescape(point)) == path).then_some(Mount {
             root: unescape(root),
+            number: number.to_owned(),
             file_system: file_system.next()?.to_owned(),
             source: unescape(file_system.next()?),
             is_read_only: options.split(',').any(|option| option == "ro"),
@@ -70,7 +79,11 @@ fn unescape(field: &str) -> String {
 pub(super) async fn mount(kind: &str, source: &str, path: &str, options: &[&str]) -> Result<()> {
     std::fs::create_dir_all(path).map_err(on(path))?;
     let options = [&["defaults"], options].concat().join(",");
-    run(&["mount", "-t", kind, "-o", &options, "--", source, path]).await
+    let words = ["mount", "-t", kind, "-o", &options, "--", source, path];
+    match kind {
+        "nfs" => run_within(SHARE_MOUNT_TIMEOUT, &words, &[]).await.map(drop),
+        _ => run(&words).await,
+    }
 }
 
 /// Shows the folder or device `source` at `path` too.
@@ -90,16 +103,34 @@ pub(crate) async fn bind(
     };
     made.map_err(on(path))?;
     let options = if is_read_only { "bind,ro" } else { "bind" };
-    run(&["mount", "-o", options, "--", source, path]).await
+    let words = ["mount", "-o", options, "--", source, path];
+    run_within(SHARE_MOUNT_TIMEOUT, &words, &[]).await.map(drop)
 }
 
 pub(crate) async fn unmount(path: &str) -> Result<()> {
-    if Mount::at(path)?.is_some() {
-        run(&["umount", "--", path]).await?;
+    match Mount::at(path)? {
+        Some(mount) if mount.is_share() => unmount_share(path).await?,
+        Some(_) => run(&["umount", "--", path]).await?,
+        None => {}
     }
     match Mount::at(path)? {
         Some(_) => Err(Kind::Busy.because(format!("{path} has a further mount"))),
         None => Ok(()),
+    }
+}
+
+/// Succeeds also while the share's node is down. The kernel then keeps what it has not written yet.
+///
+/// `--force` would not do: it fails the requests of every other mount of the share on this host.
+async fn unmount_share(path: &str) -> Result<()> {
+    // Both `umount` and its helper would first look at the path, which asks the server. A process
+    // that is stuck in such a call keeps the mount busy, hence `--lazy`.
+    let options = ["--no-canonicalize", "--internal-only", "--lazy"];
+    let words = [&["umount"], &options[..], &["--", path]].concat();
+    match run_within(SHARE_UNMOUNT_TIMEOUT, &words, &[]).await {
+        // The kernel detaches a mount before it waits for the server.
+        Err(error) if Mount::at(path)?.is_some() => Err(error),
+        _ => Ok(()),
     }
 }
 
@@ -125,7 +156,10 @@ mod tests {
             32 1 0:5 /sdb /raw rw - devtmpfs udev rw\n";
         let share = find(table, Path::new("/a b")).unwrap();
         assert!(share.is_share() && share.is_read_only && !share.is_raw());
-        assert_eq!(share.source, "10.0.0.1:/files");
+        assert_eq!(
+            (&*share.source, &*share.number),
+            ("10.0.0.1:/files", "0:40")
+        );
         assert!(find(table, Path::new("/raw")).unwrap().is_raw());
         assert_eq!(find(table, Path::new("/a")), None);
     }
