@@ -4,10 +4,9 @@ name: hedgerow
 
 x-node: &node
   image: localhost/hedgerow
-  build:
-    context: ../..
-    dockerfile: packaging/container/Containerfile
-  restart: on-failure
+  pull_policy: never
+  # `on-failure` would leave the nodes down after a restart of the engine.
+  restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
   ulimits:
@@ -18,6 +17,10 @@ x-node: &node
 services:
   node-1:
     <<: *node
+    # Only this service builds the image: concurrent builds of one tag can fail.
+    build:
+      context: ../..
+      dockerfile: packaging/container/Containerfile
     volumes: ["node-1:/var/lib/hedgerow", "./node-1.toml:/etc/hedgerow/node.toml:ro,z"]
     networks: { storage: { ipv4_address: 172.28.0.11 } }
     ports: ["127.0.0.1:7480:7480"]

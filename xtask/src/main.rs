@@ -11,6 +11,7 @@ mod dist;
 mod e2e;
 mod index_scale;
 mod jepsen;
+mod kubernetes;
 mod mutants;
 mod namespace;
 mod nfs;

@@ -16,6 +16,12 @@ api:
 # What the names of the disks begin with. Each Kubernetes cluster needs its own.
 prefix: csi
 
+# The virtual addresses of pairs, at which workers prefer to mount. Only a tenant's token needs them.
+virtualAddresses: []
+
+# By default ReadWriteOnceWithFSType; before Kubernetes 1.32 File, which covers ReadWriteOncePod.
+fsGroupPolicy: ""
+
 controller:
   replicas: 2
   nodeSelector: {}
@@ -27,6 +33,8 @@ node:
   kubeletDirectory: /var/lib/kubelet
   # iscsiadm must be of the same version as the host's iscsid.
   iscsiadm: nsenter --target 1 --mount --net iscsiadm
+  # What runs the host's multipath and multipathd, whose names follow it.
+  multipathPrefix: nsenter --target 1 --mount --net --ipc
   nodeSelector: {}
   tolerations:
     - operator: Exists

@@ -132,6 +132,10 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
 
 /// Runs the compose file's three configurations at their addresses, without containers.
 fn compose(folder: &Path) -> anyhow::Result<()> {
+    let file = fs::read_to_string(repository::root().join("packaging/container/compose.yaml"))?;
+    let (shared, services) = file.split_once("\nservices:").context("no services")?;
+    let builds = [shared, services].map(|part| part.matches("build:").count());
+    ensure!(builds == [0, 1], "more than one service builds the image");
     let mut nodes = Vec::new();
     for number in 1..=3 {
         let address = format!("172.28.0.1{number}/32");

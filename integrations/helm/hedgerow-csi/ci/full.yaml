@@ -14,3 +14,4 @@ storageClasses:
     parameters: {class: gold, max-iops: 2000000, encryption: true, csi.storage.k8s.io/fstype: xfs}
 snapshots:
   enabled: true
+virtualAddresses: [10.0.0.50]

@@ -52,6 +52,9 @@ spec:
             {{- if .Values.api.ownAuthority }}
             - --ca-file=/secret/ca.pem
             {{- end }}
+            {{- with .Values.virtualAddresses }}
+            - {{ print "--virtual-address=" (join "," .) | quote }}
+            {{- end }}
             {{- if .Values.dataCentres }}
             - --topology
             {{- end }}

@@ -1,3 +1,12 @@
+{{- /* Before 1.32, ReadWriteOnceWithFSType leaves out ReadWriteOncePod (Kubernetes issue 127817). */}}
+{{- $version := .Capabilities.KubeVersion.Version }}
+{{- $fsGroupPolicy := semverCompare "<1.32.0-0" $version | ternary "File" "ReadWriteOnceWithFSType" }}
+{{- /* Before 1.29 the field is immutable, and an upgrade must keep it. */}}
+{{- if semverCompare "<1.29.0-0" $version }}
+{{- with lookup "storage.k8s.io/v1" "CSIDriver" "" "csi.hedgerow.io" }}
+{{- $fsGroupPolicy = .spec.fsGroupPolicy }}
+{{- end }}
+{{- end }}
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:
@@ -6,7 +15,7 @@ metadata:
 spec:
   # Attaching reserves a block volume for one node.
   attachRequired: true
-  fsGroupPolicy: ReadWriteOnceWithFSType
+  fsGroupPolicy: {{ .Values.fsGroupPolicy | default $fsGroupPolicy }}
   volumeLifecycleModes: [Persistent]
 {{- range $name, $class := .Values.storageClasses }}
 ---

@@ -38,6 +38,7 @@ spec:
             - --endpoint=/csi/csi.sock
             - --node=$(NODE_NAME)
             - {{ print "--iscsiadm=" $.Values.node.iscsiadm | quote }}
+            - {{ print "--multipath-prefix=" ($.Values.node.multipathPrefix | default "") | quote }}
             {{- with $dataCentre }}
             - {{ print "--data-centre=" . | quote }}
             {{- end }}

@@ -26,6 +26,8 @@ metadata:
   name: {{ $.Release.Name }}-{{ . }}
   labels: {{- include "hedgerow.labels" $ | nindent 4 }}
 spec:
+  # No pod is ready while the metadata has no quorum, and hosts should wait rather than be refused.
+  publishNotReadyAddresses: true
   selector:
     statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ . }}
   ports: [{name: iscsi, port: 3260}, {name: nfs, port: 2049}]

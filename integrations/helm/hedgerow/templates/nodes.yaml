@@ -63,8 +63,13 @@ spec:
             - {name: api, containerPort: 7480}
             - {name: iscsi, containerPort: 3260}
             - {name: nfs, containerPort: 2049}
+          # The port is open before the node has joined, and the disruption budget counts ready pods.
           readinessProbe:
-            tcpSocket: {port: api}
+            httpGet:
+              path: /readyz
+              port: api
+              scheme: {{ empty .Values.api.certificateSecret | ternary "HTTP" "HTTPS" }}
+            timeoutSeconds: 5
           resources: {{ toJson .Values.resources }}
           securityContext:
             allowPrivilegeEscalation: false
