@@ -31,6 +31,7 @@ const RESULT_STATUS: Tag = Tag(0x42_007F);
 const TEMPLATE_ATTRIBUTE: Tag = Tag(0x42_0091);
 pub(super) const UNIQUE_IDENTIFIER: Tag = Tag(0x42_0094);
 pub(super) const DATA: Tag = Tag(0x42_00C2);
+const IV_LENGTH: Tag = Tag(0x42_00CD);
 const TAG_LENGTH: Tag = Tag(0x42_00CE);
 const AUTHENTICATED_ENCRYPTION_TAG: Tag = Tag(0x42_00FF);
 
@@ -49,6 +50,7 @@ pub(super) const CRYPTOGRAPHIC_FAILURE: u32 = 0x0A;
 pub(super) const GENERAL_FAILURE: u32 = 0x100;
 
 pub(super) const NONCE_BYTES: usize = 12;
+const NONCE_BITS: i32 = 96;
 const TAG_BYTES: u8 = 16;
 /// How much of a server's message an error quotes.
 const MESSAGE_CHARS_MAX: usize = 200;
@@ -95,11 +97,13 @@ pub(super) fn activate(key: &str) -> Cleared {
     request(ACTIVATE, &[text(UNIQUE_IDENTIFIER, key)])
 }
 
-/// The fields that Encrypt and Decrypt share.
+/// The fields that Encrypt and Decrypt share. GCM requires both lengths, of which that of the IV is
+/// in bits and that of the tag in bytes (3.6).
 fn with_gcm(key: &str, data: &[u8], nonce: &[u8]) -> Vec<Cleared> {
     let parameters = [
         enumeration(BLOCK_CIPHER_MODE, GCM),
         enumeration(CRYPTOGRAPHIC_ALGORITHM, AES),
+        integer(IV_LENGTH, NONCE_BITS),
         integer(TAG_LENGTH, TAG_BYTES.into()),
     ];
     vec![
@@ -188,6 +192,21 @@ mod tests {
         let refusal = payload(Items(&structure(BATCH_ITEM, &item))).err().unwrap();
         assert_eq!(refusal.text, r#"Permission Denied: "not\nyours""#);
         assert!(payload(Items(&structure(BATCH_ITEM, &[]))).is_err());
+    }
+
+    #[test]
+    fn both_directions_state_the_length_of_the_iv_in_bits() {
+        let lengths = [
+            integer(Tag(0x42_00CD), (NONCE_BYTES * 8).try_into().unwrap()).to_vec(),
+            integer(Tag(0x42_00CE), 16).to_vec(),
+        ];
+        let lengths = lengths.concat();
+        for request in [
+            encrypt("1", b"data", &[1; 12]),
+            decrypt("1", &[1; 32]).unwrap(),
+        ] {
+            assert!(request.windows(lengths.len()).any(|part| part == lengths));
+        }
     }
 
     #[test]
