@@ -6,17 +6,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::{Env, event};
+use hedgerow_env::{Env, Instant, event};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{Mutex, Semaphore};
 
+use super::access_rules::AccessRules;
 use super::keystone_client::KeystoneClient;
-use super::{Identity, Level, User};
+use super::{Identity, Level, User, token};
 use crate::cache::Cache;
 use crate::error::{Error, Result};
 use crate::names::{ACCOUNT_PREFIX, NO_TENANT, Names, is_tenant_name};
+use crate::request::Request;
 use crate::{KeystoneConfig, text};
 
 /// How long a verdict is reused, and so how long a revoked token may still work.
@@ -29,6 +31,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const VALIDATIONS_MAX: usize = 16;
 /// Well above Fernet and JWS tokens.
 const TOKEN_BYTES_MAX: usize = 2048;
+/// The role that makes an `X-Service-Token` count, as by default in keystonemiddleware.
+const SERVICE_ROLE: &str = "service";
+/// The pauses after consecutive refused logins; the last one repeats. Keystone can lock a user
+/// after a few failures (`lockout_failure_attempts`), and with it every other gateway.
+const LOGIN_PAUSES_SECONDS: [u64; 4] = [30, 300, 1800, 3600];
 
 /// What Keystone says of a valid token.
 struct Claims {
@@ -38,6 +45,15 @@ struct Claims {
     roles: Vec<String>,
     /// Seconds since the epoch.
     expires: u64,
+    access_rules: Option<AccessRules>,
+}
+
+/// The state of the service user.
+#[derive(Default)]
+struct Login {
+    token: Option<String>,
+    /// How many logins in a row were refused, and when the next may be made.
+    refused: Option<(usize, Instant)>,
 }
 
 pub(crate) struct Keystone {
@@ -45,10 +61,10 @@ pub(crate) struct Keystone {
     config: KeystoneConfig,
     client: KeystoneClient,
     /// Locked during a login, so that only one is made.
-    service_token: Mutex<Option<String>>,
+    login: Mutex<Login>,
     turns: Semaphore,
-    /// By the digest of the token.
-    verdicts: Cache<[u8; 32], Option<Arc<Claims>>>,
+    /// By the digest of the token, and whether it was allowed to have expired.
+    verdicts: Cache<([u8; 32], bool), Option<Arc<Claims>>>,
     /// Has an entry while failures are not logged again.
     logged: Cache<(), ()>,
 }
@@ -69,19 +85,28 @@ impl Keystone {
             env: env.clone(),
             config,
             client,
-            service_token: Mutex::new(None),
+            login: Mutex::default(),
             turns: Semaphore::new(VALIDATIONS_MAX),
             verdicts: Cache::default(),
             logged: Cache::default(),
         })
     }
 
-    /// The holder of a token; `None` unless it is valid.
-    pub(super) async fn user(&self, names: &Names, token: &str) -> Result<Option<User>> {
-        let claims = self.claims(token).await?;
-        let Some(claims) =
-            claims.filter(|claims| self.env.cluster_time().estimate.0 / 1000 < claims.expires)
-        else {
+    /// The holder of a token; `None` unless it is valid for `request`.
+    pub(super) async fn user(
+        &self,
+        names: &Names,
+        request: &Request,
+        token: &str,
+    ) -> Result<Option<User>> {
+        // A service that acts for a user, as Cinder does in a backup, may outlast the user's token.
+        // The access rules applied to the user's own request to that service.
+        let is_relayed = self.is_from_service(request).await?;
+        let is_allowed = |claims: &Arc<Claims>| {
+            let allow = |rules: &AccessRules| rules.allow(request.method.as_str(), &request.path);
+            is_relayed || self.is_current(claims) && claims.access_rules.as_ref().is_none_or(allow)
+        };
+        let Some(claims) = self.claims(token, is_relayed).await?.filter(is_allowed) else {
             return Ok(None);
         };
         let tenant = match &claims.project {
@@ -112,23 +137,38 @@ impl Keystone {
         }))
     }
 
-    async fn claims(&self, token: &str) -> Result<Option<Arc<Claims>>> {
+    async fn is_from_service(&self, request: &Request) -> Result<bool> {
+        let header = request.header("x-service-token");
+        let Some(token) = header.filter(|text| !text.starts_with(token::PREFIX)) else {
+            return Ok(false);
+        };
+        Ok(self.claims(token, false).await?.is_some_and(|claims| {
+            let has_role = claims.roles.iter().any(|role| role == SERVICE_ROLE);
+            has_role && self.is_current(&claims) && claims.access_rules.is_none()
+        }))
+    }
+
+    fn is_current(&self, claims: &Claims) -> bool {
+        self.env.cluster_time().estimate.0 / 1000 < claims.expires
+    }
+
+    async fn claims(&self, token: &str, allow_expired: bool) -> Result<Option<Arc<Claims>>> {
         if token.len() > TOKEN_BYTES_MAX || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Ok(None);
         }
-        let digest: [u8; 32] = Sha256::digest(token).into();
-        if let Some(verdict) = self.verdicts.get(&digest, self.env.now()) {
+        let key = (Sha256::digest(token).into(), allow_expired);
+        if let Some(verdict) = self.verdicts.get(&key, self.env.now()) {
             return Ok(verdict);
         }
         let validation = async {
             let _turn = self.turns.acquire().await;
             let asked = self.env.now();
-            if let Some(verdict) = self.verdicts.get(&digest, asked) {
+            if let Some(verdict) = self.verdicts.get(&key, asked) {
                 return Ok(verdict);
             }
-            let verdict = self.validate(token).await?.map(Arc::new);
+            let verdict = self.validate(token, allow_expired).await?.map(Arc::new);
             let lifetime = verdict.as_ref().map_or(INVALID_FOR, |_| VALID_FOR);
-            (self.verdicts).insert(digest, verdict.clone(), asked + lifetime);
+            (self.verdicts).insert(key, verdict.clone(), asked + lifetime);
             Ok(verdict)
         };
         let late = |_| Err(format!("no answer within {} s", TIMEOUT.as_secs()));
@@ -144,12 +184,12 @@ impl Keystone {
         })
     }
 
-    async fn validate(&self, token: &str) -> Outcome<Option<Claims>> {
+    async fn validate(&self, token: &str, allow_expired: bool) -> Outcome<Option<Claims>> {
         let mut own = self.service_token(None).await?;
-        let mut answer = self.client.validate(&own, token).await?;
+        let mut answer = self.client.validate(&own, token, allow_expired).await?;
         if answer.status == StatusCode::UNAUTHORIZED {
             own = self.service_token(Some(&own)).await?;
-            answer = self.client.validate(&own, token).await?;
+            answer = self.client.validate(&own, token, allow_expired).await?;
         }
         match answer.status {
             StatusCode::OK => match parse_claims(&answer.body) {
@@ -159,7 +199,7 @@ impl Keystone {
             StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST => Ok(None),
             StatusCode::FORBIDDEN => {
                 // The role may be granted later, and a token has those of its login.
-                *self.service_token.lock().await = None;
+                self.login.lock().await.token = None;
                 Err("the service user may not validate tokens: give it the role service".into())
             }
             status => Err(format!("a validation was answered {status}")),
@@ -168,11 +208,22 @@ impl Keystone {
 
     /// The service user's token: a new one, if the present one is `refused`.
     async fn service_token(&self, refused: Option<&str>) -> Outcome<String> {
-        let mut present = self.service_token.lock().await;
-        if let Some(token) = present.as_deref().filter(|token| Some(*token) != refused) {
+        let mut present = self.login.lock().await;
+        if let Some(token) = present
+            .token
+            .as_deref()
+            .filter(|token| Some(*token) != refused)
+        {
             return Ok(token.to_owned());
         }
-        *present = None;
+        present.token = None;
+        let now = self.env.now();
+        if let Some((_, next)) = present.refused.filter(|(_, next)| now < *next) {
+            let seconds = next.since(now).as_secs();
+            return Err(format!(
+                "the service user's login was answered 401, and is tried again in {seconds} s"
+            ));
+        }
         let config = &self.config;
         let user = json!({
             "name": config.user,
@@ -185,10 +236,16 @@ impl Keystone {
         }});
         let answer = self.client.login(login.to_string()).await?;
         let status = answer.status;
+        if status == StatusCode::UNAUTHORIZED {
+            let count = present.refused.map_or(0, |(count, _)| count);
+            let seconds = LOGIN_PAUSES_SECONDS[count.min(LOGIN_PAUSES_SECONDS.len() - 1)];
+            present.refused = Some((count + 1, now + Duration::from_secs(seconds)));
+        }
         let token = answer.subject_token.filter(|_| status.is_success());
         let token =
             token.ok_or_else(|| format!("the service user's login was answered {status}"))?;
-        Ok(present.insert(token).clone())
+        present.refused = None;
+        Ok(present.token.insert(token).clone())
     }
 }
 
@@ -202,5 +259,6 @@ fn parse_claims(body: &[u8]) -> Option<Claims> {
         project: token["project"]["id"].as_str().map(str::to_owned),
         roles: roles.map(str::to_lowercase).collect(),
         expires: text::parse_rfc3339(token["expires_at"].as_str()?)?,
+        access_rules: AccessRules::of(token),
     })
 }

@@ -57,8 +57,21 @@ impl KeystoneClient {
         self.send(request, json.into()).await
     }
 
-    pub(super) async fn validate(&self, own: &str, subject: &str) -> Result<Answer, String> {
-        let request = Request::get(&self.path).header("x-auth-token", own);
+    /// With `allow_expired`, Keystone also accepts a token that has expired recently.
+    pub(super) async fn validate(
+        &self,
+        own: &str,
+        subject: &str,
+        allow_expired: bool,
+    ) -> Result<Answer, String> {
+        let query = if allow_expired {
+            "&allow_expired=1"
+        } else {
+            ""
+        };
+        let request = Request::get(format!("{}{query}", self.path)).header("x-auth-token", own);
+        // Keystone calls a restricted token invalid unless the caller enforces its rules.
+        let request = request.header("openstack-identity-access-rules", "1");
         let request = request.header("x-subject-token", subject);
         self.send(request, Bytes::new()).await
     }

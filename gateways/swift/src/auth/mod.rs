@@ -2,6 +2,7 @@
 //!
 //! Invariant: credentials that are wrong are an error, and never count as none.
 
+mod access_rules;
 pub(crate) mod acl;
 mod keystone;
 mod keystone_client;
@@ -143,7 +144,7 @@ pub(crate) async fn authenticate(
     // One of our own tokens is never shown to Keystone.
     let user = match &gateway.keystone {
         Some(keystone) if !token.starts_with(token::PREFIX) => {
-            keystone.user(&gateway.names, token).await?
+            keystone.user(&gateway.names, request, token).await?
         }
         _ => token::user(gateway, token).await?,
     };

@@ -3,6 +3,7 @@
 mod access;
 mod cluster;
 mod containers;
+mod keystone;
 mod large;
 mod objects;
 
