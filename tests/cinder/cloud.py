@@ -126,9 +126,10 @@ class Cloud:
         self.api.retype(self.context, volume, volume_type.id, "never")
         return bool(settled(volume).volume_type_id == volume_type.id)
 
-    def attach(self, volume: Any, initiator: str) -> Any:
+    def attach(self, volume: Any, initiator: str, multipath: bool = False) -> Any:
         volume.refresh()
-        connector = {"initiator": initiator, "host": initiator.split(":")[-1]}
+        host = initiator.split(":")[-1]
+        connector = {"initiator": initiator, "host": host, "multipath": multipath}
         attachment = self.api.attachment_create(self.context, volume, None, connector)
         attachment.update({"attach_status": "attached"})
         attachment.save()

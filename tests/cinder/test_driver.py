@@ -112,6 +112,21 @@ def test_only_attached_hosts_with_the_secret_log_in(cloud: Cloud, admin: Client)
     assert not io(info, HOST_A, "length")
 
 
+def test_only_a_multipath_host_gets_the_list_of_portals(cloud: Cloud, admin: Client) -> None:
+    volume = cloud.create(volume_type=cloud.volume_type(MULTIATTACH))
+    assert disk(admin, volume)["policy"]["clustered"]
+    assert "target_portals" not in cloud.attach(volume, HOST_A).connection_info
+    info = cloud.attach(volume, HOST_B, multipath=True).connection_info
+    paths = admin.request("GET", f"/disks/{disk_name(volume)}/paths")["paths"]
+    assert sorted(info["target_portals"]) == sorted(path["address"] for path in paths)
+    assert info["target_portals"][0] == info["target_portal"]
+    for portal, target, lun in zip(
+        info["target_portals"], info["target_iqns"], info["target_luns"], strict=True
+    ):
+        path = {"target_portal": portal, "target_iqn": target, "target_lun": lun}
+        assert io(info | path, HOST_B, "write 0 4k")
+
+
 def test_a_forced_detach_masks_every_host(cloud: Cloud, admin: Client) -> None:
     volume = cloud.create()
     cloud.attach(volume, HOST_A)

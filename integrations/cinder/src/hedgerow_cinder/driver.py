@@ -2,7 +2,7 @@
 
 Invariants: a disk is named after its volume's id, so a repeated request finds what an earlier one
 made; from its creation a disk needs its own CHAP secret, and admits only attached initiators; all
-attachments of a volume use one portal, because one node serves a disk at a time.
+hosts of a disk that is not clustered get the same portals, because one node serves it at a time.
 """
 
 import contextlib
@@ -11,7 +11,7 @@ import secrets
 import time
 from collections.abc import Iterator
 from typing import Any
-from urllib.parse import quote, urlsplit
+from urllib.parse import SplitResult, quote, urlsplit
 
 from cinder import coordination, exception, interface, objects
 from cinder.volume import configuration, driver, volume_types
@@ -28,6 +28,8 @@ GIB = 1 << 30
 NOBODY = "iqn.2026-11.io.hedgerow:detached-"
 # Followed by a volume's id; held while its list of initiators is changed.
 LOCK = "hedgerow-"
+# The most portals that a multipath host logs in at. It never adds one later, hence a spare.
+PATHS_MAX = 4
 
 OPTIONS = [
     cfg.ListOpt("hedgerow_api_urls", default=[], help="URLs of nodes: https://node-1:7480."),
@@ -93,19 +95,39 @@ def _requested(type_id: str) -> Json:
     return policy.requested(extra_specs, qos_specs)
 
 
-def _choose_url(volume: objects.Volume, disk: Json) -> str:
-    """The portal that the volume's hosts use, or else one that its name picks.
+def _rank(url: str) -> bytes:
+    """A rendezvous hash, so that two attachments that do not see each other yet agree."""
+    return hashlib.sha256(url.encode()).digest()
 
-    The choice is a rendezvous hash, so two attachments that do not see each other yet agree.
-    """
+
+def _choose_url(volume: objects.Volume, disk: Json, paths: list[Json]) -> str:
+    """The portal that the volume's hosts use, or else a pair's, or else one that its name picks."""
     urls: list[str] = [url for url in disk["urls"] if url.startswith("iscsi://")]
     if not urls:
         raise ApiError("unavailable", f"no node that is up exports {disk['name']} over iSCSI")
-    attachments = volume.volume_attachment
-    used = {(one.connection_info or {}).get("target_portal") for one in attachments}
-    return max(
-        urls, key=lambda url: (urlsplit(url).netloc in used, hashlib.sha256(url.encode()).digest())
+    # Multipath hosts move a disk, and then the portal that they were given refuses I/O.
+    standby = {path["address"] for path in paths if path["state"] == "standby"}
+    used = {(one.connection_info or {}).get("target_portal") for one in volume.volume_attachment}
+    pairs = {path["address"] for path in paths if len(path["nodes"]) > 1}
+
+    def preference(url: str) -> tuple[bool, bool, bool, bytes]:
+        portal = urlsplit(url).netloc
+        return portal not in standby, portal in used, portal in pairs, _rank(url)
+
+    return max(urls, key=preference)
+
+
+def _portals(first: SplitResult, paths: list[Json]) -> list[str]:
+    """The portals of a multipath host. os-brick passes over those that are down."""
+    others = [path for path in paths if path["address"] != first.netloc]
+    others.sort(
+        key=lambda path: (
+            path["state"] != "unavailable",
+            _rank(first._replace(netloc=path["address"]).geturl()),
+        ),
+        reverse=True,
     )
+    return [first.netloc, *(path["address"] for path in others)][:PATHS_MAX]
 
 
 @interface.volumedriver
@@ -193,7 +215,12 @@ class HedgerowDriver(driver.ISCSIDriver):
 
     @_reported()
     def create_volume(self, volume: objects.Volume) -> Json:
-        return self._create("/disks", volume, _requested(volume.volume_type_id))
+        fields = _requested(volume.volume_type_id)
+        if volume.multiattach:
+            # Every portal then serves it, so its hosts fail over independently of each other.
+            with _reported("needs_upgrade"):
+                return self._create("/disks", volume, fields | {"clustered": True})
+        return self._create("/disks", volume, fields)
 
     @_reported()
     def create_volume_from_snapshot(
@@ -317,7 +344,11 @@ class HedgerowDriver(driver.ISCSIDriver):
             raise exception.InvalidVolume(reason="its creation did not finish; delete it")
         with coordination.COORDINATOR.get_lock(LOCK + volume.id):
             disk = self._api.request("GET", _path(volume))
-            url = urlsplit(_choose_url(volume, disk))
+            paths: list[Json] = []
+            # Below feature level 10 the cluster has neither multipath nor clustered disks.
+            with _reported("needs_upgrade"):
+                paths = self._api.request("GET", f"{_path(volume)}/paths")["paths"]
+            url = urlsplit(_choose_url(volume, disk, paths))
             access = _masked(_admitted(disk) | {_initiator(connector)})
             self._api.request("PATCH", _path(volume), {"access": access})
         _, target, lun = url.path.split("/")
@@ -335,6 +366,13 @@ class HedgerowDriver(driver.ISCSIDriver):
             "logical_block_size": str(disk["block_size"]),
             "physical_block_size": str(disk["block_size"]),
         }
+        # Without the lists, os-brick discovers every portal through this one, and fails while it is
+        # down. A host without multipath would try them in turn, and could end up at a standby.
+        if connector.get("multipath"):
+            portals = _portals(url, paths)
+            data["target_portals"] = portals
+            data["target_iqns"] = [target] * len(portals)
+            data["target_luns"] = [int(lun)] * len(portals)
         return {"driver_volume_type": "iscsi", "data": data}
 
     @_reported("not_found")
