@@ -44,3 +44,19 @@ cinder_holds() {
         sha256sum -c "/tmp/$name.sum"
     done
 }
+
+# cinder_connect NAME CONNECTION_INFO: os-brick attaches the volume with multipath, as Nova has it
+# do. A writer starts on the device.
+cinder_connect() {
+    echo "$2" > "/tmp/$1.json"
+    python3 /job/container/brick.py connect "/tmp/$1.json" > "/tmp/$1.device"
+    [[ $(realpath "$(< "/tmp/$1.device")") == /dev/dm-* ]]
+    volumes_start_writer "$1" "$(< "/tmp/$1.device")"
+    volumes_await_writer "$1"
+}
+
+# cinder_disconnect NAME
+cinder_disconnect() {
+    volumes_check_writer "$1"
+    python3 /job/container/brick.py disconnect "/tmp/$1.json"
+}

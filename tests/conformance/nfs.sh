@@ -12,10 +12,13 @@ refused() {
     [[ $said == *"$1"* ]] || { echo "expected '$1', found '$said'" >&2; return 1; }
 }
 
-# What a distribution starts at boot for NFSv3.
+# nfs_start_services [restarted]: what a distribution starts at boot for NFSv3. The guest's disk
+# forgets every boot, so a later one has to be counted here.
 nfs_start_services() {
+    ! pgrep -x rpc.statd > /dev/null || return 0
     mkdir -p /run/rpcbind /run/sendsigs.omit.d
     rpcbind
+    [ -z "${1:-}" ] || printf '\011\0\0\0' > /var/lib/nfs/state
     rpc.statd --no-notify
 }
 
@@ -105,38 +108,113 @@ nfs_fio() {
     grep -E '^ +(READ|WRITE):' /tmp/fio.txt
 }
 
+# nfs_is_locked FILE
+nfs_is_locked() {
+    local status=0
+    flock -n -E 9 "$1" true || status=$?
+    same 9 $status
+}
+
+# nfs_hold FILE: locks it until the guest ends.
+nfs_hold() {
+    exec 3> "$1"
+    flock 3
+    sleep infinity > /dev/null 2>&1 &
+}
+
 # nfs_lock_conflicts ONE OTHER: two mounts that share nothing but the server.
 nfs_lock_conflicts() {
+    local waiter
     exec 3> "$1/lock"
     flock 3
-    local status=0
-    flock -n -E 9 "$2/lock" true || status=$?
-    same 9 $status
+    nfs_is_locked "$2/lock"
+    flock "$2/lock" true 3>&- &
+    waiter=$!
+    sleep 6
+    kill -0 $waiter
     flock -u 3
-    flock -n "$2/lock" true
+    wait $waiter
+    exec 3>&-
 }
 
-# nfs_sqlite_write TRANSACTIONS FOLDER...: a writer in each folder. A lost update repeats a key.
-nfs_sqlite_write() {
-    local folder writers=() writer
-    sqlite3 "$2/db" 'create table counter(n); insert into counter values(0);
+NFS_RECLAIM_EVENT=/sys/kernel/tracing/events/nfs4/nfs4_state_lock_reclaim
+
+# nfs_sqlite_start FOLDER...: a writer in each folder, until nfs_stop_load. Each keeps the database
+# open, and counts its transactions in /tmp/load. A lost update repeats a key.
+nfs_sqlite_start() {
+    local folder loop=0
+    mkdir /tmp/load
+    mount -t tracefs none /sys/kernel/tracing
+    [ ! -d $NFS_RECLAIM_EVENT ] || echo 1 > $NFS_RECLAIM_EVENT/enable
+    sqlite3 "$1/db" 'create table counter(n); insert into counter values(0);
         create table log(n primary key, filler);'
-    for folder in "${@:2}"; do
-        for _ in $(seq "$1"); do
-            echo 'begin immediate; update counter set n = n + 1;
-                insert into log select n, randomblob(3000) from counter; commit;'
-        done | sqlite3 -bail -cmd '.timeout 300000' "$folder/db" &
-        writers+=($!)
-    done
-    for writer in "${writers[@]}"; do
-        wait "$writer"
+    for folder in "$@"; do
+        echo 0 > /tmp/load/writer$((++loop))
+        (
+            trap 'echo $? > /tmp/load/writer$loop.exit' EXIT
+            python3 /job/sqlite_writer.py "$folder/db" /tmp/load/writer$loop /tmp/load/stop
+        ) &
     done
 }
 
-# nfs_sqlite_check FOLDER TRANSACTIONS
+# The kernel's log also counts a lock as lost that was only being asked for. Its trace does not.
+nfs_sqlite_stop() {
+    nfs_stop_loops
+    same '' "$(grep -E 'LOST|NOGRACE' /sys/kernel/tracing/trace || true)"
+    [ ! -d $NFS_RECLAIM_EVENT ] || grep -c lock_flags=INITIALIZED /sys/kernel/tracing/trace
+    same '' "$(dmesg | grep -iE 'NFS.*(stale|error)' || true)"
+}
+
+# nfs_sqlite_check FOLDER
 nfs_sqlite_check() {
+    local total=$(($(cat /tmp/load/writer[0-9] | paste -sd+)))
     same ok "$(sqlite3 "$1/db" 'pragma integrity_check')"
-    same "$2|$2" "$(sqlite3 "$1/db" 'select n, (select count(*) from log) from counter')"
+    same "$total|$total" "$(sqlite3 "$1/db" 'select n, (select count(*) from log) from counter')"
+}
+
+# nfs_xattrs ONE OTHER: what rsync copies through one mount is seen through the other.
+nfs_xattrs() {
+    mkdir -p /var/tmp/tagged/folder
+    echo bytes > /var/tmp/tagged/folder/file
+    setfattr -n user.colour -v green /var/tmp/tagged/folder
+    setfattr -n user.empty /var/tmp/tagged/folder/file
+    setfattr -n user.long -v "$(head -c 2000 /dev/urandom | base64 -w0)" /var/tmp/tagged/folder/file
+    rsync -aX /var/tmp/tagged "$1"
+    diff <(cd /var/tmp && getfattr -Rd tagged) <(cd "$2" && getfattr -Rd tagged)
+    same '' "$(rsync -aXni /var/tmp/tagged "$2")"
+    setfattr -x user.empty "$2/tagged/folder/file"
+    refused 'No such attribute' setfattr -x user.empty "$2/tagged/folder/file"
+}
+
+# nfs_holes FOLDER
+nfs_holes() {
+    cd "$1"
+    fallocate -l 1G file
+    same "$((1 << 30)) $((1 << 21))" "$(stat -c '%s %b' file)"
+    refused 'No space left on device' fallocate -l 1T file
+    echo far | dd of=file bs=1 seek=$((1 << 29)) conv=notrunc,fsync status=none
+    fallocate -p -o 0 -l $(((1 << 29) + 1)) file
+    same "$((1 << 20))" "$(stat -c %b file)"
+    same "$((1 << 29))" "$(qemu-img map -f raw --output json file | jq '.[1].start')"
+    cmp -n 4 -i $((1 << 29)):0 file <(printf '\0ar\n')
+
+    qemu-img create -q -f qcow2 vm.qcow2 1G
+    qemu-io -c 'write -q -P 7 0 16M' vm.qcow2
+    [ "$(stat -c %b vm.qcow2)" -gt 32768 ]
+    qemu-io -d unmap -c 'discard -q 0 15M' -c 'read -q -P 7 15M 1M' vm.qcow2
+    [ "$(stat -c %b vm.qcow2)" -lt 4096 ]
+}
+
+# nfs_same_extended ONE OTHER: what nfs_xattrs and nfs_holes made.
+nfs_same_extended() {
+    diff <(cd "$1" && getfattr -Rd tagged) <(cd "$2" && getfattr -Rd tagged)
+    same "$(stat -c '%s %b' "$1/file")" "$(stat -c '%s %b' "$2/file")"
+    cmp -n $((2 << 20)) -i $((511 << 20)) "$1/file" "$2/file"
+}
+
+# The loops that count their rounds in /tmp/load.
+nfs_loops() {
+    ls /tmp/load | grep -v -e '\.' -e stop
 }
 
 # nfs_start_load FOLDER: two loops, until nfs_stop_load. Each counts its rounds in /tmp/load.
@@ -185,7 +263,7 @@ nfs_load_data() {
 # Returns when each loop has done a whole round more.
 nfs_await_load() {
     local loop wanted
-    for loop in names data; do
+    for loop in $(nfs_loops); do
         wanted=$(($(cat /tmp/load/$loop) + 2))
         while [ "$(cat /tmp/load/$loop)" -lt $wanted ]; do
             [ ! -e /tmp/load/$loop.exit ]
@@ -194,14 +272,18 @@ nfs_await_load() {
     done
 }
 
-nfs_stop_load() {
+nfs_stop_loops() {
     local loop
     touch /tmp/load/stop
-    for loop in names data; do
+    for loop in $(nfs_loops); do
         until [ -s /tmp/load/$loop.exit ]; do sleep 0.2; done
         same 0 "$(cat /tmp/load/$loop.exit)"
         echo "$loop: $(cat /tmp/load/$loop) rounds"
     done
+}
+
+nfs_stop_load() {
+    nfs_stop_loops
     same '' "$(dmesg | grep -iE 'NFS.*(lost|stale|error)' || true)"
 }
 

@@ -9,9 +9,9 @@ volumes_api() {
         -H 'Content-Type: application/json' "http://10.0.2.3:7480/api/v1$1" "${@:2}"
 }
 
-# volumes_until COMMAND...: repeats it for two minutes at most.
+# volumes_until COMMAND...: repeats it for two minutes at most, or VOLUMES_PATIENCE seconds.
 volumes_until() {
-    local end=$((SECONDS + 120))
+    local end=$((SECONDS + ${VOLUMES_PATIENCE:-120}))
     until "$@" 2> /dev/null; do
         ((SECONDS < end)) || { "$@"; return; }
         sleep 0.5
@@ -44,11 +44,69 @@ volumes_scribble() {
         "http://10.0.2.3:7480/api/v1/disks/$1/image?offset=$((8 << 20))"
 }
 
-# No disk, session or mount is left.
+# What every container engine needs, and in /tmp/image the root of the test containers.
+volumes_prepare_containers() {
+    mkdir -p /dev/shm /tmp/image/{bin,data}
+    mount -t tmpfs shm /dev/shm
+    mount -t cgroup2 cgroup /sys/fs/cgroup
+    modprobe -a overlay loop
+    cp /bin/busybox /job/container/writer /tmp/image/bin
+    chroot /tmp/image /bin/busybox --install -s /bin
+    echo seeded > /tmp/image/data/seed
+    chown -R 1000 /tmp/image/data
+}
+
+# As the manual says.
+volumes_start_multipathd() {
+    modprobe -a dm_multipath dm_service_time scsi_dh_alua
+    install -D /job/multipath.conf /etc/multipath/conf.d/hedgerow.conf
+    multipathd
+    volumes_until multipathd show daemon
+}
+
+# volumes_has_paths COUNT: so many paths are usable, of all maps together.
+volumes_has_paths() {
+    same "$1" "$(multipathd show paths raw format '%t %T %o' | grep -cE 'active (ready|ghost) running')"
+}
+
+# volumes_start_writer NAME TARGET: a writer outside of a container. It reports in /tmp/NAME.
+volumes_start_writer() {
+    mkdir "/tmp/$1"
+    /job/container/writer "$2" "/tmp/$1" &
+}
+
+# volumes_has_written NAME COUNT: the writer has come so far, or has ended.
+volumes_has_written() {
+    [ -e "/tmp/$1/ended" ] || [ "$(cat "/tmp/$1/count")" -ge "$2" ]
+}
+
+# volumes_await_writer NAME...: each writes and reads three more blocks.
+volumes_await_writer() {
+    local name count
+    for name; do
+        count=$(cat "/tmp/$name/count" 2> /dev/null || echo 0)
+        volumes_until volumes_has_written "$name" $((count + 3)) || return
+        [ ! -e "/tmp/$name/ended" ] || { cat "/tmp/$name/log"; return 1; }
+    done
+}
+
+# volumes_check_writer NAME...: each reads all its blocks again, and was never restarted.
+volumes_check_writer() {
+    local name
+    for name; do
+        touch "/tmp/$name/stop"
+        VOLUMES_PATIENCE=500 volumes_until test -s "/tmp/$name/ended"
+        cat "/tmp/$name/log"
+        same '0 started' "$(cat "/tmp/$name"/{ended,starts} | xargs)"
+    done
+}
+
+# No disk, session, map, loop device or mount is left.
 volumes_none() {
     same '' "$(volumes_api /disks | jq -r '.items[].name')"
     same '' "$(ls /sys/class/iscsi_session)"
-    same '' "$(awk '/^(\/dev\/sd|10\.0\.2\.)/' /proc/mounts)"
+    same '' "$(ls /sys/block | awk '/^dm-/')$(losetup --all)"
+    same '' "$(awk '/^(\/dev\/(sd|dm|mapper)|10\.0\.2\.)/' /proc/mounts)"
 }
 
 # podman_on HOST ARGUMENTS...
@@ -79,10 +137,7 @@ podman_call() {
 
 podman_set_up() {
     start_iscsid
-    mkdir -p /dev/shm /tmp/image/bin
-    mount -t tmpfs shm /dev/shm
-    mount -t cgroup2 cgroup /sys/fs/cgroup
-    cp /bin/busybox /tmp/image/bin
+    volumes_prepare_containers
     for host in a b; do
         printf '%s\n' '[engine]' 'cgroup_manager = "cgroupfs"' 'events_logger = "none"' \
             'lock_type = "file"' 'volume_plugin_timeout = 300' '[engine.volume_plugins]' \
@@ -101,7 +156,19 @@ podman_volume_follows_its_container() {
     refused 'in use by a' podman_run b My_db true
     refused 'in use by a' podman_call b Remove My_db ''
     podman_on a volume unmount My_db
-    podman_on a volume rm My_db
+    refused 'has not been removed on b' podman_on a volume rm My_db
+    podman_on b volume rm My_db
+    podman_on a volume reload
+}
+
+podman_prune_spares_the_volume_of_another_host() {
+    podman_on a volume create --driver hedgerow -o size=64MiB own
+    podman_run a own 'echo kept > /data/file'
+    podman_on b volume reload
+    refused 'has not been removed on a' podman_on b volume prune --force
+    same kept "$(podman_run a own 'cat /data/file')"
+    podman_on a volume prune --force
+    same '' "$(volumes_api /disks | jq -r '.items[].name')"
     podman_on b volume reload
 }
 
@@ -112,6 +179,7 @@ podman_share_is_on_two_hosts() {
     podman_run b files 'echo shared > /data/file'
     same shared "$(< /var/lib/a/mounts/docker-files/file)"
     podman_on a volume unmount files
+    refused 'has not been removed on a' podman_on b volume rm files
     podman_on a volume rm files
 }
 
@@ -176,6 +244,7 @@ podman_released_host_is_fenced() {
     podman_call a Unmount db one
     volumes_held docker-db b
     podman_call b Unmount db one
+    refused 'has not been removed on b' podman_call a Remove db ''
     podman_call b Remove db ''
 }
 
@@ -183,6 +252,7 @@ CSI_EXT4='{mount: {}, access_mode: {mode: 1}}'
 CSI_XFS='{mount: {fs_type: "xfs", mount_flags: ["noatime"]}, access_mode: {mode: 1}}'
 CSI_RAW='{block: {}, access_mode: {mode: 1}}'
 CSI_SHARED='{mount: {}, access_mode: {mode: 5}}'
+CSI_RAW_SHARED='{block: {}, access_mode: {mode: 5}}'
 
 # csi DRIVER SERVICE/CALL REQUEST: the request is in jq's notation.
 csi() {
@@ -190,13 +260,17 @@ csi() {
         -d "$(jq -nc "$3")" "unix:///tmp/$1.sock" "csi.v1.$2"
 }
 
-# csi_node HOST: starts its driver, which has no token.
+# csi_node HOST: starts its driver, which has no token. It prefers the tools in /tmp/tools.
 csi_node() {
-    volumes_start "$1" env -u HEDGEROW_TOKEN_FILE hedgerow-csi --endpoint "/tmp/$1.sock" --node "$1"
+    volumes_start "$1" env -u HEDGEROW_TOKEN_FILE PATH="/tmp/tools:$PATH" \
+        hedgerow-csi --endpoint "/tmp/$1.sock" --node "$1"
 }
 
 csi_set_up() {
     start_iscsid
+    # systemd would make the device files through which these load on demand.
+    modprobe -a loop dm_mod
+    mkdir /tmp/tools
     volumes_start controller hedgerow-csi --endpoint /tmp/controller.sock --controller
     csi_node a
     csi_node b
@@ -208,15 +282,24 @@ csi_create() {
         capacity_range: {required_bytes: $(($3 << 20))}, ${4:-}}" > /dev/null
 }
 
-# csi_attach HOST NAME CAPABILITY: the kubelet's calls for a pod, which finds it at /srv/HOST/NAME.
-csi_attach() {
-    local volume="volume_id: \"csi-$2\", volume_capability: $3" context
+# csi_publish HOST NAME CAPABILITY: the attacher's call. Kubernetes keeps its answer.
+csi_publish() {
+    csi controller Controller/ControllerPublishVolume "{volume_id: \"csi-$2\",
+        volume_capability: $3, node_id: \"iqn.2026-11.io.hedgerow.host:$1\"}" > "/tmp/$1-$2.context"
+}
+
+# csi_mount HOST NAME CAPABILITY: the kubelet's calls for a pod, which finds it at /srv/HOST/NAME.
+csi_mount() {
+    local volume="volume_id: \"csi-$2\", volume_capability: $3"
     local staged="$volume, staging_target_path: \"/srv/$1/staged-$2\""
     mkdir -p "/srv/$1/staged-$2"
-    context=$(csi controller Controller/ControllerPublishVolume \
-        "{$volume, node_id: \"iqn.2026-11.io.hedgerow.host:$1\"}") &&
-        csi "$1" Node/NodeStageVolume "{$staged} + $context" > /dev/null &&
+    csi "$1" Node/NodeStageVolume "{$staged} + $(< "/tmp/$1-$2.context")" > /dev/null &&
         csi "$1" Node/NodePublishVolume "{$staged, target_path: \"/srv/$1/$2\"}" > /dev/null
+}
+
+# csi_attach HOST NAME CAPABILITY
+csi_attach() {
+    csi_publish "$@" && csi_mount "$@"
 }
 
 # csi_detach HOST NAME
@@ -345,4 +428,190 @@ csi_share_is_on_two_hosts() {
     csi_detach a restored
     csi_delete restored
     csi controller Controller/DeleteSnapshot '{snapshot_id: "csi.snapshot-monday"}'
+}
+
+# csi_format_is_repeated TYPE CAPABILITY WRITE: mkfs is killed at that write, and the pod moves.
+csi_format_is_repeated() {
+    printf '#!/bin/sh\nexec strace -o /dev/null -e inject=pwrite64:signal=KILL:when=%s %s "$@"\n' \
+        "$3" "/usr/sbin/mkfs.$1" > "/tmp/tools/mkfs.$1"
+    chmod +x "/tmp/tools/mkfs.$1"
+    csi_create new "$2" 1024
+    refused SIGKILL csi_attach a new "$2"
+    rm "/tmp/tools/mkfs.$1"
+    csi_detach a new
+    csi_attach b new "$2"
+    same false "$(jq -r .publishContext.empty /tmp/b-new.context)"
+    echo kept > /srv/b/new/file
+    csi_detach b new
+    csi_attach a new "$2"
+    same kept "$(< /srv/a/new/file)"
+    csi_detach a new
+    csi_delete new
+}
+
+csi_killed_mkfs_is_repeated() {
+    csi_format_is_repeated ext4 "$CSI_EXT4" 40
+    csi_format_is_repeated xfs "$CSI_XFS" 8
+}
+
+# csi_damage NAME MIB DEBUGFS_REQUEST...: edits the ext4 of a detached volume, and enlarges the disk.
+csi_damage() {
+    csi_attach a "$1" "$CSI_RAW"
+    printf '%s\n' "${@:3}" | debugfs -w -f - "/srv/a/$1" > /dev/null
+    csi_detach a "$1"
+    csi controller Controller/ControllerExpandVolume \
+        "{volume_id: \"csi-$1\", capacity_range: {required_bytes: $(($2 << 20))}}" > /dev/null
+}
+
+csi_ext4_with_errors_is_checked_and_mounted() {
+    csi_create hurt "$CSI_EXT4" 128
+    csi_attach a hurt "$CSI_EXT4"
+    echo kept > /srv/a/hurt/file
+    mkdir /srv/a/hurt/folder
+    csi_detach a hurt
+    # The kernel sets this state when it meets an error.
+    csi_damage hurt 256 'set_super_value state 3'
+    csi_attach a hurt "$CSI_EXT4"
+    csi_has a hurt 256
+    csi_detach a hurt
+
+    # e2fsck leaves an unconnected directory to a person.
+    csi_damage hurt 512 'unlink folder' 'set_super_value state 3'
+    csi_attach a hurt "$CSI_EXT4"
+    same kept "$(< /srv/a/hurt/file)"
+    grep -q 'csi-hurt needs a manual check' /tmp/a.out
+    csi_detach a hurt
+    csi_delete hurt
+}
+
+# csi_restore_for_readers TYPE: the snapshot has the file only in its journal.
+csi_restore_for_readers() {
+    local writer="{mount: {fs_type: \"$1\"}, access_mode: {mode: 1}}" source host
+    local readers="{mount: {fs_type: \"$1\"}, access_mode: {mode: 3}}"
+    csi_create old "$writer" 320
+    csi_attach a old "$writer"
+    echo synced | dd of=/srv/a/old/file conv=fsync status=none
+    source=$(csi_snapshot old monday)
+    csi_create copy "$readers" 320 "$source"
+    for host in a b; do
+        csi_attach $host copy "$readers"
+        same synced "$(< /srv/$host/copy/file)"
+        refused 'Read-only file system' touch /srv/$host/copy/file
+    done
+    same true "$(volumes_api /disks/csi-copy | jq .read_only)"
+    csi_detach a copy
+    echo 3 > /proc/sys/vm/drop_caches
+    same synced "$(< /srv/b/copy/file)"
+    csi_detach b copy
+    csi_detach a old
+    csi_delete copy
+    csi_delete old
+    csi controller Controller/DeleteSnapshot '{snapshot_id: "csi.snapshot-monday"}'
+}
+
+csi_block_snapshot_is_restored_read_only_many() {
+    csi_restore_for_readers ext4
+    csi_restore_for_readers xfs
+}
+
+csi_raw_volume_is_on_two_hosts() {
+    csi_create both "$CSI_RAW_SHARED" 64
+    csi_attach a both "$CSI_RAW_SHARED"
+    # As if the other host could reach only another portal.
+    csi_publish b both "$CSI_RAW_SHARED"
+    jq '.publishContext.urls |= (split(" ") | last)' /tmp/b-both.context > /tmp/context
+    mv /tmp/context /tmp/b-both.context
+    csi_mount b both "$CSI_RAW_SHARED"
+    same 2 "$(volumes_api /disks/csi-both/paths | jq '[.paths[] | select(.clients != [])] | length')"
+    local from to
+    for from in a b; do
+        to=$(tr ab ba <<< $from)
+        head -c 1M /dev/urandom > /tmp/data
+        dd if=/tmp/data of=/srv/$from/both bs=1M oflag=direct status=none
+        dd if="/srv/$to/both" bs=1M count=1 iflag=direct status=none | cmp - /tmp/data
+    done
+    csi_detach a both
+    volumes_held csi-both b
+    dd if=/tmp/data of=/srv/b/both bs=1M oflag=direct status=none
+    csi_detach b both
+    csi_delete both
+}
+
+# Its name makes the first node its server.
+csi_mount_share_at_first_node() {
+    csi_create home "$CSI_SHARED" 256
+    csi_attach a home "$CSI_SHARED"
+    same 10.0.2.1:/csi-home "$(findmnt -no SOURCE /srv/a/home)"
+    echo before > /srv/a/home/file
+    csi_publish b home "$CSI_SHARED"
+}
+
+# The kubelet's request for statistics hangs meanwhile, and keeps the mount busy.
+csi_share_is_unmounted_without_its_node() {
+    csi a Node/NodeGetVolumeStats '{volume_id: "csi-home", volume_path: "/srv/a/home"}' &> /dev/null &
+    volumes_until sh -c "grep -qs 'rpc_\|nfs' /proc/$(< /tmp/a.pid)/task/*/wchan"
+    local began=$SECONDS
+    csi_detach a home
+    ((SECONDS - began < 90))
+    same '' "$(awk '/^10\.0\.2\./' /proc/mounts)"
+}
+
+# The host b was told its URLs before the first node went down.
+csi_share_is_mounted_without_its_first_node() {
+    csi_mount b home "$CSI_SHARED"
+    same before "$(< /srv/b/home/file)"
+}
+
+csi_share_is_written_through_two_nodes() {
+    echo from-a > /srv/a/home/a
+    echo from-b > /srv/b/home/b
+    same 'from-a from-b' "$(cat /srv/b/home/a /srv/a/home/b | xargs)"
+    csi_detach a home
+}
+
+csi_delete_share() {
+    csi_detach b home
+    volumes_until csi_delete home
+}
+
+# csi_start_writers_at ADDRESS: on a share and on a disk with one path, which both use that address.
+csi_start_writers_at() {
+    csi_create files "$CSI_SHARED" 256
+    csi_attach a files "$CSI_SHARED"
+    same "$1:/csi-files" "$(findmnt -no SOURCE /srv/a/files)"
+    volumes_start_writer files /srv/a/files/file
+    csi_create db "$CSI_EXT4" 64
+    csi_attach a db "$CSI_EXT4"
+    same "$1" "$(cat /sys/class/iscsi_connection/*/persistent_address)"
+    volumes_start_writer db /srv/a/db/file
+    volumes_await_writer files db
+}
+
+csi_start_multipath_writer() {
+    volumes_start_multipathd
+    csi_create db "$CSI_EXT4" 128
+    csi_attach a db "$CSI_EXT4"
+    volumes_has_paths 3
+    volumes_start_writer db /srv/a/db/file
+    volumes_await_writer db
+}
+
+# One of its paths is down, and so cannot learn the new size.
+csi_multipath_volume_grows() {
+    volumes_until volumes_has_paths 2
+    volumes_kill a
+    csi_node a
+    csi_attach a db "$CSI_EXT4"
+    csi_expand a db 256
+    csi_has a db 256
+}
+
+# csi_finish_writers NAME...
+csi_finish_writers() {
+    local name
+    volumes_check_writer "$@"
+    for name; do
+        csi_detach a "$name"
+        csi_delete "$name"
+    done
 }

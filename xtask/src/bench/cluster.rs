@@ -269,9 +269,9 @@ impl Cluster {
         format!("nbd://127.0.0.1:{}/{disk}", self.ports.nbd)
     }
 
-    pub(super) fn nfs_address(&self) -> anyhow::Result<String> {
+    pub(super) fn nfs_address(&self, node: usize) -> anyhow::Result<String> {
         let port = self.ports.nfs.context("the cluster has no NFS server")?;
-        Ok(format!("127.0.0.1:{port}"))
+        Ok(format!("127.0.0.{}:{port}", node + 1))
     }
 
     pub(super) fn rpc_ports(&self) -> [u16; NODES] {
@@ -379,9 +379,10 @@ fn configuration(
         for (name, port) in [("iscsi", ports.iscsi), ("nbd", ports.nbd), ("s3", ports.s3)] {
             text += &format!("[{name}]\nlisten = \"127.0.0.1:{port}\"\n");
         }
-        if let Some(port) = ports.nfs {
-            text += &format!("[nfs]\nlisten = \"127.0.0.1:{port}\"\nportmapper = \"off\"\n");
-        }
+    }
+    if let Some(port) = ports.nfs {
+        let address = format!("127.0.0.{}:{port}", node + 1);
+        text += &format!("[nfs]\nlisten = \"{address}\"\nportmapper = \"off\"\n");
     }
     if build.encrypts() {
         let file = data.with_file_name(KEY_FILE);

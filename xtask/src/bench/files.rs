@@ -37,6 +37,9 @@ pub(super) struct Files {
     /// Random 4 KiB reads a second at depth 32: in a file, against a disk through NBD.
     pub(super) read: Comparison,
     pub(super) write: Comparison,
+    /// The same through a node that does not hold the share, against the holder.
+    pub(super) forwarded_read: Comparison,
+    pub(super) forwarded_write: Comparison,
     /// Each is created, and gets 4 KiB.
     pub(super) small_files_per_s: Spread,
     pub(super) entries: u64,
@@ -64,6 +67,16 @@ impl Files {
             );
             row("the same of a disk, ops/s".into(), rates.reference);
             row("ratio (aim: 0.8 or more)".into(), rates.ratio);
+        }
+        for (kind, rates) in [
+            ("reads", self.forwarded_read),
+            ("writes", self.forwarded_write),
+        ] {
+            row(
+                format!("{kind} through a second node, ops/s"),
+                rates.measured,
+            );
+            row("ratio to the holder (aim: 0.7 or more)".into(), rates.ratio);
         }
         let created = "files of 4 KiB created a second (aim: 2,000 or more)";
         row(created.into(), self.small_files_per_s);
@@ -97,7 +110,7 @@ pub(super) fn run(
     let create = ["disk", "create", SHARE, SHARE_SIZE, "--type=nfs"];
     let export = ["--export=127.0.0.1,no_root_squash"];
     cluster.ask(&[&create[..], &export, &cluster.policy_flags()].concat())?;
-    let mut client = Client::connect(&cluster.nfs_address()?)?;
+    let mut client = Client::connect(&cluster.nfs_address(0)?)?;
     let root = client.mount(SHARE)?;
     let mut run = Run {
         cluster,
@@ -109,6 +122,9 @@ pub(super) fn run(
     report.progress("files: random reads and writes");
     let read = run.beside_the_disk(&file, Workload::SMALL_READS)?;
     let write = run.beside_the_disk(&file, Workload::SMALL_WRITES)?;
+    report.progress("files: through a second node");
+    let forwarded_read = run.beside_the_holder(&file, Workload::SMALL_READS)?;
+    let forwarded_write = run.beside_the_holder(&file, Workload::SMALL_WRITES)?;
     report.progress("files: small files");
     let rates = (0..options.rounds()).map(|round| run.small_files(&root, round));
     let small_files_per_s = spread(rates.collect::<anyhow::Result<_>>()?);
@@ -123,6 +139,8 @@ pub(super) fn run(
     Ok(Files {
         read,
         write,
+        forwarded_read,
+        forwarded_write,
         small_files_per_s,
         entries,
         lookup_us,
@@ -181,6 +199,25 @@ impl Run<'_> {
             |run| run.file_rate(file, workload),
             |run| run.disk_rate(workload),
         )
+    }
+
+    fn beside_the_holder(
+        &mut self,
+        file: &Handle,
+        workload: Workload,
+    ) -> anyhow::Result<Comparison> {
+        let forwarded = |run: &mut Self| {
+            run.settle()?;
+            // A holder that has been idle would hand the share over.
+            run.client.call(Call::read(file, 0, 1))?;
+            let mut second = Client::connect(&run.cluster.nfs_address(1)?)?;
+            second.call(Call::read(file, 0, 1))?;
+            let first = std::mem::replace(&mut run.client, second);
+            let rate = run.file_rate(file, workload);
+            run.client = first;
+            rate
+        };
+        self.compare(forwarded, |run| run.file_rate(file, workload))
     }
 
     fn disk_rate(&mut self, workload: Workload) -> anyhow::Result<f64> {

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use super::lab::{HOSTS, Lab};
+use super::volumes::give_multipath_conf;
 use crate::e2e::drivers::{install, python_in};
 use crate::repository;
 use crate::run::Background;
@@ -21,13 +22,18 @@ pub(super) fn volumes(lab: &mut Lab) -> anyhow::Result<()> {
     let mut command = python_in(&lab.folder, &install("cinder")?);
     command.arg(repository::root().join("tests/cinder/mounts.py"));
     command.arg(&lab.folder);
-    command.args([format!("http://{}:7480", HOSTS[0]), lab.token()?]);
+    let urls = HOSTS.map(|host| format!("http://{host}:7480"));
+    command.args([urls.join(","), lab.token()?]);
+    give_multipath_conf(lab)?;
     let mut cinder = Background::start_talking("Cinder", &mut command)?;
     let mut guest = lab.boot()?;
     loop {
-        match cinder.wait_line("guest ", STEP_TIMEOUT)?.as_str() {
-            "done" => return Ok(()),
-            line => guest.run(line)?,
+        let line = cinder.wait_line("guest ", STEP_TIMEOUT)?;
+        match line.split_once(' ').unwrap_or((&line, "")) {
+            ("done", _) => return Ok(()),
+            ("kill", node) => lab.kill(node.parse()?)?,
+            ("start", node) => lab.start_again(node.parse()?)?,
+            _ => guest.run(&line)?,
         }
         cinder.say("passed")?;
     }

@@ -11,12 +11,14 @@ use serde_json::Value;
 
 use super::guest::Guest;
 use super::root;
-use crate::e2e::cluster::{Node, ask_node, free_ports, program, wait_until, whole};
+use crate::e2e::cluster::{Node, ask_node, program, wait_until, whole};
 use crate::e2e::step;
 use crate::run::expected;
 
 /// The host's end of the guest's network.
 pub(super) const TAP: &str = "tap0";
+/// Joins the guest, the nodes and the proxies of a pair.
+pub(super) const BRIDGE: &str = "lab";
 /// Of the nodes' gateways. The guest has 10.0.2.15.
 pub(super) const HOSTS: [&str; 3] = ["10.0.2.1", "10.0.2.2", "10.0.2.3"];
 /// Generous, since the emulator takes a core.
@@ -25,11 +27,15 @@ const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Sets up the new network namespace of this thread.
 pub(super) fn make_network() -> anyhow::Result<()> {
     let ip = |line: &str| expected(Command::new("ip").args(line.split(' '))).map(drop);
-    ip(&format!("tuntap add {TAP} mode tap"))?;
+    // With an Ethernet address of its own, or it would change it with its ports.
+    ip(&format!(
+        "link add {BRIDGE} address 02:00:00:00:02:01 up type bridge"
+    ))?;
     for host in HOSTS {
-        ip(&format!("address add {host}/24 dev {TAP}"))?;
+        ip(&format!("address add {host}/24 dev {BRIDGE}"))?;
     }
-    ip(&format!("link set {TAP} up"))
+    ip(&format!("tuntap add {TAP} mode tap"))?;
+    ip(&format!("link set {TAP} master {BRIDGE} up"))
 }
 
 pub(super) struct Lab {
@@ -47,8 +53,7 @@ impl Lab {
             logs: String::new(),
         };
         lab.give(&root::scripts(), "")?;
-        let ports = free_ports(HOSTS.len())?.into_iter();
-        let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
+        let addresses = HOSTS.map(|host| format!("{host}:7100"));
         step("three nodes start", || {
             for (index, host) in HOSTS.iter().enumerate() {
                 let portal = format!("{host}:3260");

@@ -4,6 +4,7 @@
 //! answers for the server.
 
 use std::process::Command;
+use std::time::Duration;
 
 use super::guest::Guest;
 use super::lab::{HOSTS, Lab};
@@ -15,9 +16,8 @@ const SHARE_BYTES: u64 = 4 << 30;
 /// The part of this repository that is unpacked: some hundred files.
 const TREE: &str = "core/pages";
 const IMAGE_BYTES: u64 = 48 << 20;
-/// SQLite's writers, and the transactions of each.
-const WRITERS: usize = 3;
-const TRANSACTIONS: usize = 20;
+/// Long enough for another node to take a share over.
+const DOWN_TIME: Duration = Duration::from_secs(10);
 const RESTARTS: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,15 +27,18 @@ pub(super) enum Version {
 }
 
 impl Version {
-    /// The version that the mount must have, and its options. NFSv3 has no lock manager here.
+    /// The version that the mount must have, and its options.
     fn arguments(self) -> &'static str {
         match self {
-            Self::V3 => "3 vers=3,nolock",
-            Self::V4 => "4.1",
+            Self::V3 => "3 vers=3",
+            Self::V4 => "4.2",
         }
     }
 
     fn mount(self, guest: &mut Guest, source: &str, folder: &str) -> anyhow::Result<()> {
+        if self == Self::V3 {
+            guest.run("nfs_start_services")?;
+        }
         guest.run(&format!("nfs_mount {source} {folder} {}", self.arguments()))
     }
 
@@ -65,14 +68,9 @@ fn mounted(lab: &Lab, version: Version) -> anyhow::Result<Guest> {
 
 /// A mount needs no option but the older version, and keeps every kind of file.
 pub(super) fn mount(lab: &mut Lab, version: Version) -> anyhow::Result<()> {
-    let source = create_share(lab)?;
-    let mut guest = lab.boot()?;
+    let mut guest = mounted(lab, version)?;
     if version == Version::V3 {
-        guest.run("nfs_start_services")?;
-        guest.run(&format!("nfs_mount {source} /mnt 3 vers=3"))?;
         guest.run(&format!("nfs_listed {} {SHARE}", HOSTS[0]))?;
-    } else {
-        version.mount(&mut guest, &source, "/mnt")?;
     }
     guest.run("nfs_make_kinds /mnt")?;
     version.mount_again(&mut guest)?;
@@ -104,23 +102,68 @@ pub(super) fn fio(lab: &mut Lab, version: Version) -> anyhow::Result<()> {
     guest.run("nfs_fio /mnt --verify_only")
 }
 
-/// Concurrent writers lose no transaction. With NFSv4.1 each has a mount of its own, so that only
-/// the server's locks keep them apart.
+/// Writers with mounts of their own, through different nodes, lose no transaction while each node is
+/// killed and started again in turn. Only the server's locks keep them apart.
 pub(super) fn sqlite(lab: &mut Lab, version: Version) -> anyhow::Result<()> {
     let mut guest = mounted(lab, version)?;
-    let mut folders = vec!["/mnt".to_owned(); WRITERS];
-    if version == Version::V4 {
-        for (number, folder) in folders.iter_mut().enumerate().skip(1) {
-            *folder = format!("/mnt{number}");
-            let source = source(0, SHARE);
-            guest.run(&format!("nfs_mount {source} {folder} 4.1 nosharecache"))?;
-        }
-        guest.run("nfs_lock_conflicts /mnt /mnt1")?;
+    version.mount(&mut guest, &source(1, SHARE), "/mnt1")?;
+    guest.run("nfs_lock_conflicts /mnt /mnt1")?;
+    guest.run("nfs_hold /mnt1/held")?;
+    guest.run("nfs_sqlite_start /mnt /mnt1; nfs_await_load")?;
+    for node in [0, 1, 2, 0] {
+        lab.kill(node)?;
+        std::thread::sleep(DOWN_TIME);
+        lab.start_again(node)?;
+        guest.run("nfs_await_load; nfs_is_locked /mnt/held")?;
     }
-    let folders = folders.join(" ");
-    guest.run(&format!("nfs_sqlite_write {TRANSACTIONS} {folders}"))?;
+    guest.run("nfs_sqlite_stop")?;
     version.mount_again(&mut guest)?;
-    guest.run(&format!("nfs_sqlite_check /mnt {}", WRITERS * TRANSACTIONS))
+    guest.run("nfs_sqlite_check /mnt")
+}
+
+/// Locks of both versions conflict. One of NFSv3 outlives its node, and ends with its host's restart.
+pub(super) fn locks(lab: &mut Lab) -> anyhow::Result<()> {
+    let mut guest = mounted(lab, Version::V3)?;
+    Version::V4.mount(&mut guest, &source(1, SHARE), "/mnt1")?;
+    guest.run("nfs_lock_conflicts /mnt /mnt1")?;
+    guest.run("nfs_lock_conflicts /mnt1 /mnt")?;
+    guest.run("nfs_hold /mnt/held")?;
+    lab.kill(0)?;
+    guest.run("nfs_is_locked /mnt1/held")?;
+    drop(guest);
+
+    let mut guest = lab.boot()?;
+    Version::V4.mount(&mut guest, &source(1, SHARE), "/mnt1")?;
+    guest.run("nfs_is_locked /mnt1/held")?;
+    guest.run("nfs_start_services restarted; flock -w 60 /mnt1/held true")
+}
+
+/// A mount that is idle with a lock keeps it through its node's restart, and holds nothing else back.
+pub(super) fn idle(lab: &mut Lab) -> anyhow::Result<()> {
+    let mut guest = mounted(lab, Version::V4)?;
+    Version::V4.mount(&mut guest, &source(1, SHARE), "/mnt1")?;
+    guest.run("nfs_hold /mnt/held")?;
+    lab.kill(0)?;
+    guest.run("time timeout 30 flock /mnt1/other cp /etc/hosts /mnt1/new")?;
+    lab.start_again(0)?;
+    guest.run("nfs_is_locked /mnt1/held")
+}
+
+/// `rsync -aX`, `fallocate` and a VM image that shrinks, through a node that does not hold the share.
+/// A snapshot and a restored backup have the same.
+pub(super) fn extended(lab: &mut Lab) -> anyhow::Result<()> {
+    let mut guest = mounted(lab, Version::V4)?;
+    guest.run("nfs_hold /mnt/held")?;
+    Version::V4.mount(&mut guest, &source(1, SHARE), "/mnt1")?;
+    guest.run("nfs_xattrs /mnt1 /mnt")?;
+    guest.run("nfs_holes /mnt1")?;
+    lab.ask(&format!("snapshot create {SHARE} whole"))?;
+    guest.run("nfs_same_extended /mnt /mnt1/.snapshot/whole")?;
+    let repository = lab.folder.join("repository").display().to_string();
+    lab.ask(&format!("backup create {SHARE}@whole {repository}"))?;
+    lab.ask(&format!("backup restore {repository} {SHARE} restored"))?;
+    Version::V4.mount(&mut guest, &source(2, "restored"), "/restored")?;
+    guest.run("nfs_same_extended /mnt /restored")
 }
 
 /// The serving node is killed and started again under load, and no program notices.
