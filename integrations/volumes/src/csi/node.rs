@@ -37,8 +37,10 @@ impl Node {
     fn staged(&self, id: &str, staging_path: &str, is_raw: bool) -> Result<(String, bool)> {
         let staged = match is_raw {
             true => self.host.initiator.device(id).map(|device| (device, false)),
-            false => (self.host.mount_of(id, staging_path)?)
-                .map(|mount| (staging_path.to_owned(), mount.is_read_only)),
+            false => {
+                let path = mount_point(staging_path)?;
+                (self.host.mount_of(id, &path)?).map(|mount| (path, mount.is_read_only))
+            }
         };
         staged.ok_or_else(|| Kind::Refused.because(format!("{id} is not staged")))
     }
@@ -82,6 +84,10 @@ impl node_server::Node for Node {
         let attachment = request::attachment(&request.publish_context)?;
         usage.check(attachment.shape)?;
         let _lock = self.locks.lock(id).await?;
+        let path = &match attachment.shape.is_share {
+            true => mount_point(path)?,
+            false => path.to_owned(),
+        };
         let is_new =
             self.host.mount_of(id, path)?.is_none() && !self.host.initiator.is_connected(id);
         let staged = if usage.is_raw {
@@ -108,7 +114,8 @@ impl node_server::Node for Node {
         let id = required("volume_id", &request.volume_id)?;
         let path = absolute("staging_target_path", &request.staging_target_path)?;
         let _lock = self.locks.lock(id).await?;
-        self.host.unmount(id, path).await?;
+        self.host.unmount(id, &mount_point(path)?).await?;
+        mounts::remove_point(&mount_point(path)?)?;
         Ok(Response::new(Empty {}))
     }
 
@@ -199,6 +206,15 @@ impl node_server::Node for Node {
             capacity_bytes,
         }))
     }
+}
+
+/// A share is staged in a subfolder: before it unstages, the kubelet looks at the staging path
+/// itself, which would hang while the share's node is down.
+fn mount_point(staging_path: &str) -> Result<String> {
+    Ok(match Mount::at(staging_path)? {
+        Some(_) => staging_path.to_owned(),
+        None => format!("{}/share", staging_path.trim_end_matches('/')),
+    })
 }
 
 async fn statistics(path: &str, lock: impl Send + 'static) -> Result<Vec<VolumeUsage>> {
