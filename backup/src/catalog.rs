@@ -71,7 +71,7 @@ pub struct Backup {
     pub bucket: bool,
     /// Whether its disk is a share.
     pub share: bool,
-    /// The master key that a restore needs; `null` if it is not encrypted.
+    /// The master key that a restore needs; `null` if neither it nor any of its objects is under one.
     pub master_key: Option<String>,
     /// Bytes that the cluster had lost when it was made. They may read as zeros.
     pub lost_bytes: u64,
@@ -131,7 +131,8 @@ impl Item {
             bucket: manifest.is_some_and(|known| known.bucket.is_some()),
             share: manifest.is_some_and(|known| known.share.is_some()),
             master_key: manifest
-                .and_then(|known| Some(known.encryption.as_ref()?.master_key.clone())),
+                .and_then(|known| known.wrapped_key().or_else(|| known.wrapped_bucket_key()))
+                .map(|key| key.master),
         }
     }
 }

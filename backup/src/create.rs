@@ -426,6 +426,7 @@ impl Job<'_> {
             bucket: self.bucket.clone(),
             share: snapshot.is_share.then_some(SourceShare { size_bytes }),
             encryption: None,
+            bucket_key: None,
             id: backup_id(&self.disk, &source),
             disk: self.disk.clone(),
             snapshot: source,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
 use hedgerow_env::BoxFuture;
-use hedgerow_protocol::Encryption;
+use hedgerow_protocol::{BackupKey, Encryption, WrappedBackupKey};
 
 use crate::catalog::Item;
 use crate::cipher::Cipher;
@@ -58,18 +58,25 @@ pub(crate) async fn for_backup(
     Ok(Some(Arc::new(cipher)))
 }
 
-/// The cipher of `manifest`, which is authentic.
-pub(crate) async fn of_backup(client: &AdminClient, manifest: &Manifest) -> Result<MaybeCipher> {
-    let (Some(wrapped), id) = (manifest.wrapped_key(), &manifest.id) else {
-        return Ok(None);
-    };
+async fn unwrap(client: &AdminClient, id: &str, wrapped: &WrappedBackupKey) -> Result<BackupKey> {
     let named = |error: AdminError| {
         let master = &wrapped.master;
         let text = format!("{id} needs the master key {master:?}: {}", error.message);
         AdminError::new(error.code, text)
     };
-    let key = client.open_backup_key(id, wrapped.clone()).await;
-    let cipher = Cipher::new(&key.map_err(named)?, wrapped);
+    Ok((client.open_backup_key(id, wrapped.clone()).await).map_err(named)?)
+}
+
+/// The cipher of `manifest`, which is authentic. The cluster can also unwrap its bucket's key.
+pub(crate) async fn of_backup(client: &AdminClient, manifest: &Manifest) -> Result<MaybeCipher> {
+    let id = &manifest.id;
+    if let Some(wrapped) = manifest.wrapped_bucket_key() {
+        unwrap(client, id, &wrapped).await?;
+    }
+    let Some(wrapped) = manifest.wrapped_key() else {
+        return Ok(None);
+    };
+    let cipher = Cipher::new(&unwrap(client, id, &wrapped).await?, wrapped);
     match cipher.has_signed(manifest) {
         true => Ok(Some(Arc::new(cipher))),
         false => Err(BackupError::Damaged(format!(

@@ -23,6 +23,8 @@ pub(crate) const EXTENDED_VERSION: u32 = 2;
 pub(crate) const SHARE_VERSION: u32 = 3;
 /// The version of a manifest with `lost_bytes`, or with `encryption` although its disk has none.
 pub(crate) const OPTIONS_VERSION: u32 = 4;
+/// Of a bucket that has a key for single objects, which an earlier release would serve as ciphertext.
+pub(crate) const BUCKET_KEY_VERSION: u32 = 5;
 /// A leaf page lists the chunks of this many bytes: at most 1,024 lines.
 pub(crate) const LEAF_BYTES: u64 = CHUNK_BYTES << 10;
 /// An index page lists the leaf pages of this many bytes: at most 1,024 lines.
@@ -163,6 +165,14 @@ pub(crate) struct Protection {
     pub(crate) mac: Hash,
 }
 
+/// A copy of the key in a bucket's rows, which tells without them what a restore needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BucketKey {
+    pub(crate) master_key: String,
+    /// In hexadecimal.
+    pub(crate) wrapped_key: String,
+}
+
 /// A page that a running backup is changing, and has not stored yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OpenPage {
@@ -203,6 +213,8 @@ pub(crate) struct Manifest {
     pub(crate) share: Option<SourceShare>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) encryption: Option<Protection>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bucket_key: Option<BucketKey>,
     /// Bytes that were lost in the cluster, and may be zeros here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lost_bytes: Option<u64>,
@@ -224,11 +236,11 @@ impl Manifest {
         let manifest: Self = serde_json::from_slice(line)
             .map_err(|error| format!("its manifest cannot be read: {error}"))?;
         let version = manifest.version;
-        if !(FORMAT_VERSION..=OPTIONS_VERSION).contains(&version) {
+        if !(FORMAT_VERSION..=BUCKET_KEY_VERSION).contains(&version) {
             return Err(format!("its manifest has the unknown version {version}"));
         }
         let is_share = manifest.share.is_some();
-        let has_options = version == OPTIONS_VERSION;
+        let has_options = version >= OPTIONS_VERSION;
         if is_share && manifest.bucket.is_some()
             || !has_options && is_share != (version == SHARE_VERSION)
         {
@@ -267,6 +279,22 @@ impl Manifest {
         Some(WrappedBackupKey {
             master: protection.master_key.clone(),
             wrapped: unhex(&protection.wrapped_key)?,
+        })
+    }
+
+    pub(crate) fn set_bucket_key(&mut self, key: WrappedBackupKey) {
+        self.version = BUCKET_KEY_VERSION;
+        self.bucket_key = Some(BucketKey {
+            master_key: key.master,
+            wrapped_key: hex::encode(key.wrapped),
+        });
+    }
+
+    pub(crate) fn wrapped_bucket_key(&self) -> Option<WrappedBackupKey> {
+        let key = self.bucket_key.as_ref()?;
+        Some(WrappedBackupKey {
+            master: key.master_key.clone(),
+            wrapped: unhex(&key.wrapped_key)?,
         })
     }
 

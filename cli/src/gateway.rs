@@ -10,7 +10,7 @@ use hedgerow_env::event;
 use hedgerow_http::{Server, ServerConfig};
 use hedgerow_node::Node;
 use hedgerow_protocol::LEVEL_OBJECTS;
-use hedgerow_s3::S3Config;
+use hedgerow_s3::{S3Config, S3Options};
 use hedgerow_swift::SwiftConfig;
 
 use crate::api::{self, Https};
@@ -40,7 +40,7 @@ pub(crate) enum SecretFile {
 /// What a gateway speaks, with that protocol's settings.
 #[derive(Debug)]
 pub(crate) enum Protocol {
-    S3(S3Config),
+    S3(S3Config, S3Options),
     Swift(Box<SwiftConfig>),
 }
 
@@ -48,7 +48,7 @@ impl Protocol {
     /// The name of its section and of its endpoint.
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Self::S3(_) => "s3",
+            Self::S3(..) => "s3",
             Self::Swift(_) => "swift",
         }
     }
@@ -62,7 +62,7 @@ pub(crate) async fn serve(
 ) -> anyhow::Result<Server> {
     let (env, name) = (node.env(), options.protocol.name());
     let handler = match options.protocol {
-        Protocol::S3(config) => hedgerow_s3::handler(node.objects(), config),
+        Protocol::S3(config, more) => hedgerow_s3::handler_with(node.objects(), config, more),
         Protocol::Swift(config) => hedgerow_swift::handler(node.objects(), *config),
     };
     let handler = handler.map_err(|problem| anyhow!("[{name}]: {problem}"))?;
@@ -74,6 +74,9 @@ pub(crate) async fn serve(
     let is_plain = config.tls.is_none();
     let server = Server::start(node.client_env(), config, handler).await;
     let server = server.with_context(|| format!("the {name} gateway cannot listen"))?;
+    if let Some(drain) = node.drain() {
+        server.join(drain);
+    }
     if is_plain && !api::is_loopback(server.address()) {
         let url = server.url();
         event!(

@@ -38,9 +38,10 @@ impl VersionRange {
     /// - 15: it knows feature level 13.
     /// - 16: it knows feature level 14, and takes part in a recovery.
     /// - 17: it knows feature level 15, and takes forwarded requests for its shares.
+    /// - 18: it knows feature level 16, and decrypts single objects.
     pub const SPOKEN: Self = Self {
         oldest: 1,
-        newest: 17,
+        newest: 18,
     };
 }
 

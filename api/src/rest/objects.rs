@@ -17,6 +17,7 @@ use axum::{Extension, Json};
 use futures_util::StreamExt as _;
 use hedgerow_admin::{ObjectFilter, ObjectSummary};
 use hedgerow_env::{Env, event};
+use hedgerow_namespace::sse::SseRequest;
 use hedgerow_namespace::{Bucket, Staged, Staging};
 use hedgerow_protocol::{
     Attributes, BucketEntry, OBJECT_KEY_BYTES_MAX, ObjectRange, Precondition, PutObject,
@@ -234,7 +235,7 @@ async fn write_object(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<ObjectSummary>, Problem> {
-    let (attributes, precondition) = (attributes(&headers)?, precondition(&headers)?);
+    let (mut attributes, precondition) = (attributes(&headers)?, precondition(&headers)?);
     let entry = caller.client.authorize_upload(&path.name).await?;
     let (bucket, _permit) = begin(&caller, entry).await?;
     let lock = bucket.config().documents.get("s3.lock");
@@ -243,9 +244,14 @@ async fn write_object(
         let detail = "the bucket has a default retention, so it is written through S3 only";
         return Err(Problem::new(StatusCode::CONFLICT, "protected", detail));
     }
-    let staging = bucket.stage(body.size_hint().exact())?;
+    let size = body.size_hint().exact();
+    let staging = bucket
+        .stage_object(&key, size, SseRequest::BucketDefault)
+        .await?;
     let deadline = deadline.map(|deadline| deadline.0);
-    let (content, data) = (receive(&caller.env, body, staging, deadline).await?).into_content();
+    let staged = receive(&caller.env, body, staging, deadline).await?;
+    staged.describe(&mut attributes);
+    let (content, data) = staged.into_content();
     let object = PutObject {
         key,
         content,

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use hedgerow_protocol::Roles;
-use hedgerow_s3::S3Config;
+use hedgerow_s3::{S3Config, S3Options};
 use hedgerow_swift::SwiftConfig;
 use serde::Deserialize;
 use toml::Spanned;
@@ -39,6 +39,7 @@ pub(super) struct S3Table {
     region: Option<Spanned<String>>,
     #[serde(default)]
     domains: Vec<Spanned<String>>,
+    signature_v2: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -105,10 +106,12 @@ fn s3(places: &mut Places<'_>, table: S3Table, directory: &Path) -> anyhow::Resu
         let checked = domain(&name, &domains);
         domains.push(checked.map_err(|problem| places.wrong("s3.domains", entry, &problem))?);
     }
+    let mut options = S3Options::default();
+    options.signature_v2 = table.signature_v2.unwrap_or(options.signature_v2);
     Ok(GatewayOptions {
         listen,
         https,
-        protocol: Protocol::S3(S3Config { region, domains }),
+        protocol: Protocol::S3(S3Config { region, domains }, options),
         secret_file: None,
     })
 }
@@ -181,7 +184,7 @@ mod tests {
         let gateways = parse(&format!("{NODE}{s3}{KEYSTONE}{rest}"))
             .unwrap()
             .gateways;
-        let (Protocol::S3(s3), Protocol::Swift(swift)) =
+        let (Protocol::S3(s3, _), Protocol::Swift(swift)) =
             (&gateways[0].protocol, &gateways[1].protocol)
         else {
             panic!("{gateways:?}");

@@ -66,7 +66,7 @@ pub(super) fn resolve(
     }
     for gateway in &file.gateways {
         let key = match gateway.protocol {
-            crate::gateway::Protocol::S3(_) => "s3.listen",
+            crate::gateway::Protocol::S3(..) => "s3.listen",
             crate::gateway::Protocol::Swift(_) => "swift.listen",
         };
         at_virtual_address(places, key, &gateway.listen, ip)?;

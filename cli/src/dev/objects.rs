@@ -12,7 +12,7 @@ use hedgerow_env::NetworkError;
 use hedgerow_http::Server;
 use hedgerow_node::Node;
 use hedgerow_protocol::LEVEL_OBJECTS;
-use hedgerow_s3::S3Config;
+use hedgerow_s3::{S3Config, S3Options};
 
 use super::{ANY_FREE_PORT, Endpoints, admin};
 use crate::api::Https;
@@ -47,10 +47,13 @@ impl Gateway {
 
     pub(super) async fn serve_at(self, node: &Node, listen: &str) -> anyhow::Result<Server> {
         let protocol = match self {
-            Self::S3 => Protocol::S3(S3Config {
-                region: REGION_DEFAULT.into(),
-                domains: vec!["localhost".into()],
-            }),
+            Self::S3 => Protocol::S3(
+                S3Config {
+                    region: REGION_DEFAULT.into(),
+                    domains: vec!["localhost".into()],
+                },
+                S3Options::default(),
+            ),
             Self::Swift => Protocol::Swift(Box::default()),
         };
         let options = GatewayOptions {

@@ -14,6 +14,7 @@ mod client_memory;
 mod clock;
 mod cluster_time;
 mod disk;
+mod drain;
 mod env;
 mod events;
 mod ids;
@@ -36,6 +37,7 @@ pub use client_memory::{Account, ClientMemory, ClientMemoryUsage, Direction, Gra
 pub use clock::{Clock, Instant, WallTime};
 pub use cluster_time::{ClockReading, ClusterTime};
 pub use disk::{BlockingFile, DIRECT_ALIGNMENT, Disk, DiskError, File, OpenMode};
+pub use drain::{Drain, InFlight};
 pub use env::{Elapsed, Env, EnvParts};
 pub use events::{Escaped, Events, Field, Level};
 pub use ids::*;

@@ -449,6 +449,14 @@ catalogue! {
     NlmLockNotStored = "nlm-lock-not-stored",
     /// A lock of NFSv4 is granted against one of NFSv3.
     NlmLocksIgnored = "nlm-locks-ignored",
+    /// An object with server-side encryption is stored and read as plaintext.
+    ObjectStoredInClear = "object-stored-in-clear",
+    /// A range of an encrypted object is decrypted as if it began its part.
+    KeystreamNotSought = "keystream-not-sought",
+    /// All parts of an encrypted object are decrypted with the nonce of the first that is read.
+    PartNonceReused = "part-nonce-reused",
+    /// Of two writers that draw a bucket's key at once, the later replaces the other's.
+    BucketKeyReplaced = "bucket-key-replaced",
     /// File handles from before a share's revert stay valid.
     RevertKeepsHandles = "revert-keeps-handles",
     /// A tenant's requests reach the disks of others.

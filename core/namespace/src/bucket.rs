@@ -10,6 +10,7 @@ use hedgerow_protocol::{
     Upload, VersionChoice,
 };
 
+use crate::sse::{CustomerKey, Encryptor};
 use crate::{Download, ObjectStore, Staged, Staging};
 
 /// How often a read-modify-write is begun again because somebody else was quicker.
@@ -103,9 +104,14 @@ impl Bucket {
                 Err(ObjectError::Conflict) => {}
                 done => return Ok(done.map(drop)?),
             }
-            config = self.store.describe(Arc::clone(&self.entry)).await?.config;
+            config = self.refreshed().await?.config;
         }
         Err(ObjectError::Busy.into())
+    }
+
+    /// With its configuration as it is now.
+    pub(crate) async fn refreshed(&self) -> Result<Self, ObjectError> {
+        self.store.describe(Arc::clone(&self.entry)).await
     }
 
     /// The exact totals.
@@ -113,7 +119,8 @@ impl Bucket {
         ask!(self, ObjectAction::Usage, ObjectReply::Usage(usage) => usage)
     }
 
-    /// Takes in a body of `size` bytes, if that is known.
+    /// Takes in a body of `size` bytes, if that is known. Unlike [`Bucket::stage_object`] it applies no
+    /// default encryption.
     pub fn stage(&self, size: Option<u64>) -> Result<Staging, ObjectError> {
         Staging::new(self.clone(), size)
     }
@@ -123,9 +130,10 @@ impl Bucket {
         &self,
         key: &str,
         body: Staged,
-        attributes: Attributes,
+        mut attributes: Attributes,
         precondition: Precondition,
     ) -> Result<ObjectHead, ObjectError> {
+        body.describe(&mut attributes);
         let (content, data) = body.into_content();
         let action = ObjectAction::Put(Box::new(PutObject {
             key: key.into(),
@@ -149,7 +157,26 @@ impl Bucket {
         version: VersionChoice,
         range: ObjectRange,
     ) -> Result<Download, ObjectError> {
-        Download::open(self.clone(), key, version, range).await
+        self.get_with_key(key, version, range, None).await
+    }
+
+    /// As [`Bucket::get`], also of a version that is encrypted with the client's key.
+    pub async fn get_with_key(
+        &self,
+        key: &str,
+        version: VersionChoice,
+        range: ObjectRange,
+        customer: Option<&CustomerKey>,
+    ) -> Result<Download, ObjectError> {
+        for _ in 0..CONFLICTS_MAX {
+            let mut download = Download::open(self.clone(), key, version, range).await?;
+            match download.unlock(customer).await {
+                // It was replaced before its parts were listed.
+                Err(ObjectError::NoSuchVersion) => {}
+                unlocked => return unlocked.map(|()| download),
+            }
+        }
+        Err(ObjectError::Busy)
     }
 
     /// Changes a version's attributes atomically; with `touch` it also counts as written now.
@@ -222,6 +249,10 @@ impl Bucket {
         body: Staged,
         note: String,
     ) -> Result<ObjectPart, ObjectError> {
+        let note = match &body.note {
+            Some(nonce) => Encryptor::add_nonce(&note, nonce),
+            None => note,
+        };
         let (content, data) = body.into_content();
         let action = ObjectAction::PutPart(Box::new(PutPart {
             key: key.into(),

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::Bucket;
 use crate::bucket::unexpected;
+use crate::sse::{self, CustomerKey, Decryptor};
 
 /// Pieces that are read ahead of the client, if the node has memory to spare.
 const PIECES_AHEAD: usize = 3;
@@ -34,6 +35,7 @@ pub struct Download {
     returned: u64,
     requested: u64,
     reading: VecDeque<oneshot::Receiver<Piece>>,
+    decryptor: Option<Decryptor>,
 }
 
 impl Drop for Download {
@@ -76,8 +78,21 @@ impl Download {
                 range,
                 first,
                 reading: VecDeque::new(),
+                decryptor: None,
             })
         })
+    }
+
+    /// Gets the key of an encrypted version.
+    pub(crate) async fn unlock(
+        &mut self,
+        customer: Option<&CustomerKey>,
+    ) -> Result<(), ObjectError> {
+        if self.head.attributes.notes.contains_key(sse::NOTE) {
+            let decryptor = Decryptor::new(&self.bucket, &self.head, self.range(), customer);
+            self.decryptor = Box::pin(decryptor).await?;
+        }
+        Ok(())
     }
 
     /// The version.
@@ -116,6 +131,10 @@ impl Download {
         if data.is_empty() {
             return Err(unexpected());
         }
+        let data = match &mut self.decryptor {
+            Some(decryptor) => decryptor.decrypt(self.returned, data)?,
+            None => data,
+        };
         self.returned += data.len() as u64;
         Ok(Some(data))
     }

@@ -14,6 +14,7 @@ mod format;
 pub mod grants;
 mod held;
 mod service;
+pub mod sse;
 mod store;
 mod upload;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, TenantId};
+use hedgerow_env::{BoxFuture, KeyError, Secret, TenantId};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, BucketEntry, ClassRecord, NewBucket,
     ObjectAction, ObjectError, ObjectReply, Principal,
@@ -61,4 +61,24 @@ pub trait ObjectService: Send + Sync {
 
     /// The classes of service, by name.
     fn classes(&self) -> Answer<Vec<ClassRecord>>;
+
+    /// Refuses, with the advice to upgrade, unless the cluster has this feature level.
+    fn check_level(&self, needed: u16) -> Answer<()> {
+        let text = format!("this needs feature level {needed}");
+        Box::pin(std::future::ready(Err(ObjectError::Invalid(text))))
+    }
+
+    /// The form in which a bucket's key is stored, under a master key of the key service.
+    fn wrap_bucket_key(&self, _key: Secret) -> Answer<String> {
+        Box::pin(std::future::ready(Err(ObjectError::Key(
+            KeyError::NotConfigured,
+        ))))
+    }
+
+    /// The inverse of [`ObjectService::wrap_bucket_key`].
+    fn unwrap_bucket_key(&self, _stored: &str) -> Answer<Secret> {
+        Box::pin(std::future::ready(Err(ObjectError::Key(
+            KeyError::NotConfigured,
+        ))))
+    }
 }

@@ -7,13 +7,15 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::BoxFuture;
 use hedgerow_protocol::{
-    BODY_BYTES_MAX, Content, OBJECT_PIECE_BYTES, ObjectAction, ObjectError, ObjectReply, TransferId,
+    Attributes, BODY_BYTES_MAX, Content, LEVEL_SSE, OBJECT_PIECE_BYTES, ObjectAction, ObjectError,
+    ObjectReply, TransferId,
 };
 use md5::{Digest as _, Md5};
 use tokio::sync::oneshot;
 
 use crate::Bucket;
 use crate::bucket::unexpected;
+use crate::sse::{self, Encryptor};
 
 /// Pieces of one body that are being written at once, if the node has memory to spare.
 const PIECES_AT_ONCE: usize = 4;
@@ -41,6 +43,11 @@ pub struct Staging {
     buffer: BytesMut,
     pieces: u32,
     writing: VecDeque<oneshot::Receiver<Result<(), ObjectError>>>,
+    /// The key that it is for, unless it is a part.
+    pub(crate) key: Option<String>,
+    pub(crate) encryptor: Option<Encryptor>,
+    /// What is stored of its encryption: an object's note, or a part's nonce.
+    pub(crate) note: Option<String>,
 }
 
 /// A whole body, to be verified and then published.
@@ -48,7 +55,9 @@ pub struct Staged {
     stage: Stage,
     size: u64,
     md5: [u8; 16],
+    tag: [u8; 16],
     data: Bytes,
+    pub(crate) note: Option<String>,
 }
 
 fn too_large() -> ObjectError {
@@ -69,6 +78,9 @@ impl Staging {
             buffer: BytesMut::with_capacity(usize::try_from(first_piece).expect("a piece")),
             pieces: 0,
             writing: VecDeque::new(),
+            key: None,
+            encryptor: None,
+            note: None,
         })
     }
 
@@ -98,7 +110,11 @@ impl Staging {
             }
             let (now, later) =
                 data.split_at(data.len().min(OBJECT_PIECE_BYTES - self.buffer.len()));
+            let start = self.buffer.len();
             self.buffer.extend_from_slice(now);
+            if let Some(encryptor) = &mut self.encryptor {
+                encryptor.encrypt(&mut self.buffer[start..]);
+            }
             data = later;
         }
         Ok(())
@@ -116,10 +132,13 @@ impl Staging {
             self.send_piece().await?;
             self.wait_until(0).await?;
         }
+        let md5 = self.md5.finalize().into();
         Ok(Staged {
             stage: self.stage,
             size: self.size,
-            md5: self.md5.finalize().into(),
+            md5,
+            tag: self.encryptor.map_or(md5, |encryptor| encryptor.tag(md5)),
+            note: self.note,
             data: self.buffer.freeze(),
         })
     }
@@ -136,11 +155,14 @@ impl Staging {
             let stage = match self.stage.id {
                 Some(stage) => stage,
                 None => {
-                    let size = self.announced;
-                    match bucket
-                        .call(ObjectAction::Begin { size }, Bytes::new())
-                        .await?
-                    {
+                    let (size, service) = (self.announced, bucket.store().service());
+                    let action = match self.key.take() {
+                        Some(key) if service.check_level(LEVEL_SSE).await.is_ok() => {
+                            ObjectAction::BeginFor { key, size }
+                        }
+                        _ => ObjectAction::Begin { size },
+                    };
+                    match bucket.call(action, Bytes::new()).await? {
                         (ObjectReply::Stage(stage), _) => *self.stage.id.insert(stage),
                         _ => return Err(unexpected()),
                     }
@@ -189,10 +211,18 @@ impl Staged {
         self.md5
     }
 
-    /// Its MD5 in hexadecimal.
+    /// Its entity tag: its MD5 in hexadecimal, unless it is encrypted with a client's key.
     #[must_use]
     pub fn etag(&self) -> String {
-        format!("{:032x}", u128::from_be_bytes(self.md5))
+        format!("{:032x}", u128::from_be_bytes(self.tag))
+    }
+
+    /// Records its encryption in the attributes of its object, as [`Bucket::put`] does.
+    pub fn describe(&self, attributes: &mut Attributes) {
+        match &self.note {
+            Some(note) => attributes.notes.insert(sse::NOTE.into(), note.clone()),
+            None => attributes.notes.remove(sse::NOTE),
+        };
     }
 
     /// From here on the holder ends the stage.

@@ -12,7 +12,7 @@ use hedgerow_disk::Recovery;
 use hedgerow_disk::journal::CLOSED;
 use hedgerow_disk::superblock::SuperblockError;
 use hedgerow_env::{
-    BoxFuture, ClusterId, Env, HaltReason, NodeId, Phase, StoreId, VirtualDiskId, event,
+    BoxFuture, ClusterId, Drain, Env, HaltReason, NodeId, Phase, StoreId, VirtualDiskId, event,
 };
 use hedgerow_net::{GroupClient, Rpc, ServiceId};
 use hedgerow_protocol::{
@@ -595,6 +595,12 @@ impl Node {
     #[must_use]
     pub fn client_env(&self) -> Env {
         self.0.running.client_env()
+    }
+
+    /// In a pair, where such a gateway counts its requests, so that a handover lets them end.
+    #[must_use]
+    pub fn drain(&self) -> Option<Drain> {
+        self.0.running.pair().map(|pair| pair.drain.clone())
     }
 
     /// False on a node of a pair, unless it is the active one and its lease holds.

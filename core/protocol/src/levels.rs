@@ -54,6 +54,9 @@ pub const LEVEL_RECOVERY: u16 = 14;
 /// The feature level at which every gateway serves every share, with NFSv4.2 and locks for NFSv3.
 pub const LEVEL_FORWARDING: u16 = 15;
 
+/// The feature level that brought the encryption of single objects.
+pub const LEVEL_SSE: u16 = 16;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
@@ -77,7 +80,8 @@ pub const fn protocol_version_of(feature_level: u16) -> u16 {
         12 => 14,
         13 => 15,
         14 => 16,
-        15.. => 17,
+        15 => 17,
+        16.. => 18,
     }
 }
 

@@ -6,10 +6,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use hedgerow_env::Instant;
+use hedgerow_env::{InFlight, Instant};
 use http_body_util::{BodyExt as _, Empty, Full};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use hyper::header::{self, HeaderValue};
@@ -30,6 +31,8 @@ use crate::{Body, BodyError, Client, Operation};
 
 /// For a request that no handler has named.
 const OTHER: Operation = Operation("other");
+/// The time that a small response, and the end of a large one, get to leave the socket's buffer.
+const DELIVERY_TIMES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(200)];
 
 /// Why a request does not reach the handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +40,7 @@ pub(crate) enum Refusal {
     TooManyConnections,
     TooManyBodies,
     NeedsHttps,
+    HandingOver,
 }
 
 impl Refusal {
@@ -46,6 +50,7 @@ impl Refusal {
         let (status, text) = match self {
             Self::TooManyConnections => (busy, "too many open connections: close some, or retry\n"),
             Self::TooManyBodies => (busy, "too many transfers are in progress: retry\n"),
+            Self::HandingOver => (busy, "this node hands its clients over to another: retry\n"),
             Self::NeedsHttps => (
                 StatusCode::BAD_REQUEST,
                 "this port serves HTTPS: use https:// in the URL\n",
@@ -56,7 +61,9 @@ impl Refusal {
         *response.status_mut() = status;
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-        if status == busy {
+        if self == Self::HandingOver {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        } else if status == busy {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(1));
         }
         response
@@ -81,6 +88,7 @@ pub(crate) struct Exchange {
     accounts: Arc<Accounts>,
     /// Shared with the frames that wait to be written.
     memory: Option<Arc<Reservation>>,
+    in_flight: Option<InFlight>,
 }
 
 impl Exchange {
@@ -102,6 +110,7 @@ impl Exchange {
             sent_bytes: 0,
             accounts,
             memory: None,
+            in_flight: None,
         }
     }
 
@@ -109,8 +118,12 @@ impl Exchange {
     pub(crate) async fn run(
         mut self,
         request: Request<Incoming>,
-        refusal: Option<Refusal>,
+        mut refusal: Option<Refusal>,
     ) -> Result<Response<ResponseBody>, Unanswered> {
+        if let Some(drain) = self.server.drain.get() {
+            let is_admitted = self.in_flight.insert(drain.enter().await).is_admitted();
+            refusal = refusal.or((!is_admitted).then_some(Refusal::HandingOver));
+        }
         let (server, received) = (Arc::clone(&self.server), Arc::clone(&self.received));
         let request = request.map(|body| RequestBody::new(server, body, received).boxed_unsync());
         let mut response = match refusal {
@@ -204,6 +217,10 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.watch.step(Activity::response_ended);
+        if let Some(request) = self.in_flight.as_ref().filter(|it| it.is_admitted()) {
+            let time = DELIVERY_TIMES[usize::from(self.sent_bytes > SMALL_BODY_BYTES)];
+            request.delivered_by(self.server.env.now() + time);
+        }
         self.server.metrics.record(&Sample {
             operation: self.operation,
             status: self.status,

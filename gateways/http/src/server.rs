@@ -4,10 +4,10 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::future::select;
-use hedgerow_env::{AbortOnDrop, BoxFuture, Env, Listener, NetworkError, StreamKind, event};
+use hedgerow_env::{AbortOnDrop, BoxFuture, Drain, Env, Listener, NetworkError, StreamKind, event};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 
@@ -38,6 +38,7 @@ pub(crate) struct Shared {
     pub(crate) handler: Arc<dyn Handler>,
     pub(crate) budget: Budget,
     pub(crate) metrics: Metrics,
+    pub(crate) drain: OnceLock<Drain>,
     pub(crate) stopping: Flag,
     dropped: Flag,
 }
@@ -71,6 +72,7 @@ impl Server {
                 handler,
                 budget: Budget::new(env.client_memory()),
                 metrics: Metrics::new(env.clone(), config.protocol),
+                drain: OnceLock::new(),
                 stopping: Flag::new(),
                 dropped: Flag::new(),
             });
@@ -86,6 +88,11 @@ impl Server {
                 accepting: Some(accepting.abort_on_drop()),
             })
         })
+    }
+
+    /// Counts its requests in `drain` from now on. Only the first call has an effect.
+    pub fn join(&self, drain: Drain) {
+        self.shared.drain.get_or_init(|| drain);
     }
 
     /// `s3` or `swift`.

@@ -457,3 +457,30 @@ async fn a_stop_without_requests_takes_no_time() {
     let stopped = stage.server.take().unwrap().stop();
     assert_eq!(stage.timed(stopped).await.1, Duration::ZERO);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_lets_requests_end_and_only_then_refuses_those_that_came_since() {
+    let (stage, drain) = (Stage::new().await, hedgerow_env::Drain::default());
+    stage.server.as_ref().unwrap().join(drain.clone());
+    let mut early = stage.request("PUT /upload", &length(1)).await;
+    stage.env.sleep(SECOND).await;
+    drain.set(true);
+    let mut late = stage.request("POST /upload", "").await;
+    assert!(stage.env.timeout(SECOND, late.next(1)).await.is_err());
+    assert!(!drain.is_empty(stage.env.now()));
+    assert!(early.send("x").await);
+    early.expect(200, "stored 1").await;
+    late.expect(503, "connection: close").await;
+    stage.env.sleep(SECOND).await;
+    assert!(drain.is_empty(stage.env.now()));
+
+    // A handover that is called off refuses nobody.
+    drain.set(false);
+    let _slow = stage.request("PUT /upload", &length(1)).await;
+    stage.env.sleep(SECOND).await;
+    drain.set(true);
+    let mut held = stage.request("POST /upload", "").await;
+    stage.env.sleep(SECOND).await;
+    drain.set(false);
+    held.expect(200, "stored 0").await;
+}

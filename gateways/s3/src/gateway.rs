@@ -10,11 +10,10 @@ use hedgerow_env::{BoxFuture, Env};
 use hedgerow_http::{Body, BodyError, Client, Handler};
 use hedgerow_namespace::{Bucket, ObjectStore};
 use hedgerow_protocol::{AccessKeyView, check_bucket_name};
+use hedgerow_swift::LargeObjects;
 use http_body_util::BodyExt as _;
-use hyper::Method;
-use hyper::http::request::Parts;
+use hyper::{Method, Uri};
 
-use crate::S3Config;
 use crate::error::Result;
 use crate::operations::{self, cors};
 use crate::request::Request;
@@ -23,6 +22,7 @@ use crate::routes::Operation;
 use crate::signature::{self, Signed};
 use crate::text::percent_encode;
 use crate::xml::DECLARATION;
+use crate::{S3Config, S3Options};
 
 /// How long a copy stays silent. Clients give up after a minute without a byte.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
@@ -30,10 +30,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 pub(crate) struct Gateway {
     pub(crate) store: ObjectStore,
     pub(crate) config: S3Config,
+    pub(crate) options: S3Options,
+    pub(crate) large_objects: LargeObjects,
     next_request_id: AtomicU64,
 }
 
 /// An authenticated request.
+#[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) client: Client,
@@ -107,11 +110,13 @@ struct Labels {
 }
 
 impl Gateway {
-    pub(crate) fn new(store: ObjectStore, config: S3Config) -> Self {
+    pub(crate) fn new(store: ObjectStore, config: S3Config, options: S3Options) -> Self {
         let first = store.env().random("s3-request-id").bits();
         Self {
+            large_objects: LargeObjects::new(store.clone()),
             store,
             config,
+            options,
             next_request_id: AtomicU64::new(first),
         }
     }
@@ -138,7 +143,9 @@ impl Gateway {
         labels.cors = cors::headers(&self, &request).await;
         let operation = Operation::of(&request)?;
         labels.operation = operation.name();
-        let call = self.authenticate(client, operation, request, parts).await?;
+        let call = self
+            .authenticate(client, operation, request, &parts.uri)
+            .await?;
         let env = call.env().clone();
         let work = Box::pin(operations::serve(call, body));
         match operation {
@@ -152,13 +159,12 @@ impl Gateway {
         client: Client,
         operation: Operation,
         mut request: Request,
-        parts: Parts,
+        uri: &Uri,
     ) -> Result<Call> {
         let mut signed = None;
         // A form is signed by its fields.
         if operation != Operation::PostObject {
-            signed = signature::authenticate(&self.store, &request, parts).await?;
-            request.adopt_header_parameters()?;
+            signed = signature::authenticate(&self, &mut request, uri).await?;
         }
         Ok(Call {
             gateway: self,

@@ -1,9 +1,9 @@
 //! The S3 gateway; docs/operations/s3.md is its manual.
 //!
 //! A request is parsed, routed, authenticated and authorized, in that order, before its body is
-//! read. The crate s3s verifies the signatures of headers and URLs, parses XML and computes
-//! checksums. It is never given a body, because it holds a whole chunk or form in memory, nor asked
-//! to route, because it ignores subresources that it does not know.
+//! read. The crate s3s parses XML and computes checksums. It is never given a body, because it holds a
+//! whole chunk or form in memory, nor asked to route, because it ignores subresources that it does not
+//! know, nor to authenticate, because it refuses most regions.
 //!
 //! Does not: listen, or limit headers and slow clients; `hedgerow-http` does.
 
@@ -38,11 +38,37 @@ pub struct S3Config {
     pub domains: Vec<String>,
 }
 
+/// The settings of `[s3]` that have defaults.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct S3Options {
+    /// Whether Signature Version 2 is accepted.
+    pub signature_v2: bool,
+}
+
+impl Default for S3Options {
+    fn default() -> Self {
+        Self { signature_v2: true }
+    }
+}
+
 /// Serves the buckets of `store`.
 ///
 /// # Errors
 /// A sentence that names the setting that is wrong.
-pub fn handler(store: ObjectStore, mut config: S3Config) -> Result<Arc<dyn Handler>, String> {
+pub fn handler(store: ObjectStore, config: S3Config) -> Result<Arc<dyn Handler>, String> {
+    handler_with(store, config, S3Options::default())
+}
+
+/// As [`handler`], with other options than the defaults.
+///
+/// # Errors
+/// As [`handler`].
+pub fn handler_with(
+    store: ObjectStore,
+    mut config: S3Config,
+    options: S3Options,
+) -> Result<Arc<dyn Handler>, String> {
     let is_label = |label: &str| {
         let is_plain = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
         !label.is_empty() && label.bytes().all(is_plain)
@@ -61,5 +87,5 @@ pub fn handler(store: ObjectStore, mut config: S3Config) -> Result<Arc<dyn Handl
             ));
         }
     }
-    Ok(Arc::new(gateway::Gateway::new(store, config)))
+    Ok(Arc::new(gateway::Gateway::new(store, config, options)))
 }

@@ -23,6 +23,7 @@ const SINGLE_HEADERS: [&str; 5] = [
 ];
 
 /// What a request asks for.
+#[derive(Clone)]
 pub(crate) struct Request {
     pub(crate) method: Method,
     /// Empty if it names none.

@@ -5,6 +5,7 @@
 use crate::access::Action;
 use crate::error::Result;
 use crate::request::Request;
+use crate::signature::v2;
 
 /// Subresources of S3 that no operation here has.
 const UNSUPPORTED: [&str; 20] = [
@@ -129,6 +130,10 @@ operations! {
     ListParts: "GET" Object "uploadId" ListMultipartUploadParts,
 }
 
+pub(crate) fn is_subresource(name: &str) -> bool {
+    !name.is_empty() && ROUTES.iter().any(|route| route.2 == name)
+}
+
 impl Operation {
     pub(crate) fn of(request: &Request) -> Result<Self> {
         let mut subresource = "";
@@ -136,7 +141,7 @@ impl Operation {
             if UNSUPPORTED.contains(&name) {
                 refuse!(NotImplemented, "the subresource {name} is not supported");
             }
-            if !name.is_empty() && ROUTES.iter().any(|route| route.2 == name) {
+            if is_subresource(name) {
                 if !subresource.is_empty() {
                     refuse!(InvalidArgument, "{subresource} conflicts with {name}");
                 }
@@ -177,6 +182,14 @@ impl Operation {
         )
     }
 
+    /// Whether it adds to an upload, whose first request has had the object's headers.
+    pub(crate) fn continues_upload(self) -> bool {
+        matches!(
+            self,
+            Self::UploadPart | Self::UploadPartCopy | Self::CompleteMultipartUpload
+        )
+    }
+
     /// A parameter that is not understood might make a change another one, so it is refused.
     fn check_parameters(self, request: &Request, subresource: &str) -> Result {
         let own = match self {
@@ -190,7 +203,10 @@ impl Operation {
             _ => "",
         };
         let is_known = |name: &str| {
-            name == subresource || name == own || name.to_ascii_lowercase().starts_with("x-")
+            name == subresource
+                || name == own
+                || name.to_ascii_lowercase().starts_with("x-")
+                || v2::PARAMETERS.contains(&name) && request.parameter("Signature").is_some()
         };
         match request.query.keys().find(|name| !is_known(name)) {
             Some(name) => refuse!(NotImplemented, "{} has no parameter {name:?}", self.name()),

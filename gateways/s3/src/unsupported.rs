@@ -1,10 +1,9 @@
 //! Refuses headers that ask for what the gateway does not do, which it would otherwise ignore.
 
 use crate::error::Result;
+use crate::operations::encryption::{CUSTOMER, ENCRYPTION, KEY_ID, SOURCE_CUSTOMER};
 use crate::request::Request;
 use crate::routes::Operation;
-
-pub(crate) const ENCRYPTION: &str = "x-amz-server-side-encryption";
 
 /// Beginnings of header names.
 const UNSUPPORTED: [&str; 8] = [
@@ -18,8 +17,8 @@ const UNSUPPORTED: [&str; 8] = [
     "x-amz-write-offset-bytes",
 ];
 
-pub(crate) fn check(operation: Operation, request: &Request, is_encrypted: bool) -> Result {
-    check_encryption(request)?;
+pub(crate) fn check(operation: Operation, request: &Request) -> Result {
+    let is_copy = matches!(operation, Operation::CopyObject | Operation::UploadPartCopy);
     for (name, value) in &request.headers {
         let is_supported = match name.as_str() {
             "x-amz-storage-class" if value != "STANDARD" => refuse!(
@@ -27,12 +26,16 @@ pub(crate) fn check(operation: Operation, request: &Request, is_encrypted: bool)
                 "the only storage class is STANDARD; a bucket's class of service decides how it \
                  is stored"
             ),
-            ENCRYPTION if operation.stores_bytes() && !is_encrypted => refuse!(
-                NotImplemented,
-                "the bucket is not encrypted, and single objects cannot be: create a bucket in a \
-                 class that has encryption"
-            ),
-            ENCRYPTION => operation.stores_bytes() && value != "aws:kms:dsse",
+            ENCRYPTION if request.method.is_safe() => {
+                refuse!(InvalidArgument, "{ENCRYPTION} is only for writes")
+            }
+            ENCRYPTION | KEY_ID | "x-amz-server-side-encryption-bucket-key-enabled" => {
+                operation.stores_bytes()
+            }
+            name if name.starts_with(CUSTOMER) => {
+                operation.stores_bytes() || request.method.is_safe()
+            }
+            name if name.starts_with(SOURCE_CUSTOMER) => is_copy,
             "if-match" | "if-none-match" => match operation {
                 Operation::PutObject
                 | Operation::CopyObject
@@ -44,9 +47,7 @@ pub(crate) fn check(operation: Operation, request: &Request, is_encrypted: bool)
             "x-amz-if-match-size" | "x-amz-if-match-last-modified-time" => {
                 operation == Operation::DeleteObject
             }
-            "x-amz-copy-source" => {
-                matches!(operation, Operation::CopyObject | Operation::UploadPartCopy)
-            }
+            "x-amz-copy-source" => is_copy,
             "x-amz-copy-source-range" => operation == Operation::UploadPartCopy,
             name => !UNSUPPORTED.iter().any(|start| name.starts_with(start)),
         };
@@ -57,32 +58,6 @@ pub(crate) fn check(operation: Operation, request: &Request, is_encrypted: bool)
                 "{operation} does not support the header {name}"
             );
         }
-    }
-    Ok(())
-}
-
-/// A request that contradicts itself is the client's error, whatever is supported.
-fn check_encryption(request: &Request) -> Result {
-    if !request
-        .headers
-        .keys()
-        .any(|name| name.starts_with(ENCRYPTION))
-    {
-        return Ok(());
-    }
-    let has = |suffix: &str| request.header(&format!("{ENCRYPTION}-{suffix}")).is_some();
-    let is_customers = has("customer-algorithm");
-    let is_consistent = match request.header(ENCRYPTION) {
-        Some(_) if request.method.is_safe() || is_customers => false,
-        Some("aws:kms" | "aws:kms:dsse") => true,
-        Some("AES256") | None => !has("aws-kms-key-id"),
-        Some(_) => false,
-    };
-    if !is_consistent || is_customers != has("customer-key") {
-        refuse!(
-            InvalidArgument,
-            "the headers of server-side encryption are invalid"
-        );
     }
     Ok(())
 }

@@ -135,6 +135,26 @@ where
     }
 }
 
+/// Splits off an element that s3s does not know: the document without it, and its content.
+pub(crate) fn take(document: &[u8], name: &str) -> Result<(String, Option<String>)> {
+    let malformed = || error!(MalformedXML, "the XML is not well-formed UTF-8");
+    let text = std::str::from_utf8(document).ok().and_then(simplify);
+    let text = text.ok_or_else(malformed)?;
+    let mut starts = text.match_indices('<').map(|(at, _)| at);
+    let Some(start) = starts.find(|at| text[at + 1..].split('>').next().map(name_of) == Some(name))
+    else {
+        return Ok((text, None));
+    };
+    let (tag, rest) = text[start..].split_once('>').ok_or_else(malformed)?;
+    let (content, after) = match tag.ends_with('/') {
+        true => ("", rest),
+        false => rest
+            .split_once(&format!("</{name}>"))
+            .ok_or_else(malformed)?,
+    };
+    Ok(([&text[..start], after].concat(), Some(content.into())))
+}
+
 /// What is between each `<` and `>` of a simplified document, with the text after it.
 fn tags(document: &str) -> impl Iterator<Item = (&str, &str)> {
     let pieces = document.split('<').skip(1);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use hedgerow_env::{TenantId, WallTime};
 use hedgerow_namespace::Bucket;
 use hedgerow_namespace::grants::{TenantIds, tenant_of_item};
-use hedgerow_protocol::{BucketConfig, BucketEntry};
+use hedgerow_protocol::{BucketConfig, BucketEntry, Versioning};
 use hyper::{Method, StatusCode};
 
 use crate::auth::{Level, acl};
@@ -57,6 +57,13 @@ async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
     let usage = bucket.usage().await?;
     let mut response = if request.method == Method::HEAD {
         format.without_listing()
+    } else if request.parameter("versions").is_some() {
+        session.require(tenant, Level::Read)?;
+        Format::of_versions(request)?.listing(
+            "container",
+            name,
+            &query.versions(&bucket, request).await?,
+        )
     } else {
         format.listing("container", name, &query.objects(&bucket).await?)
     };
@@ -64,6 +71,14 @@ async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
     let settings = settings_of(&bucket);
     response.set("x-container-object-count", usage.objects);
     response.set("x-container-bytes-used", usage.bytes);
+    if config.versioning != Versioning::Off {
+        let is_enabled = config.versioning == Versioning::Enabled;
+        response.set(
+            "x-versions-enabled",
+            if is_enabled { "True" } else { "False" },
+        );
+        response.set("x-container-bytes-used", usage.total_bytes);
+    }
     response.set("x-storage-policy", policy_of(bucket.entry()));
     response.set("x-timestamp", text::timestamp(created));
     response.set_modified(created.max(settings.modified));
@@ -180,6 +195,7 @@ struct Changes {
     write: Option<BoundAcl>,
     quota_bytes: Option<Option<u64>>,
     quota_objects: Option<Option<u64>>,
+    keeps_versions: Option<bool>,
 }
 
 impl Changes {
@@ -198,6 +214,10 @@ impl Changes {
             write: BoundAcl::of(session, "write").await?,
             quota_bytes,
             quota_objects,
+            keeps_versions: session
+                .request
+                .header("x-versions-enabled")
+                .map(text::is_true),
         })
     }
 
@@ -224,6 +244,14 @@ impl Changes {
         settings.store(config);
         config.quota_bytes = self.quota_bytes.unwrap_or(config.quota_bytes);
         config.quota_objects = self.quota_objects.unwrap_or(config.quota_objects);
+        config.versioning = match (self.keeps_versions, config.versioning) {
+            (Some(true), _) => Versioning::Enabled,
+            (Some(false), _) if config.has_object_lock() => {
+                return Err(Error::conflict("object lock needs versioning"));
+            }
+            (Some(false), Versioning::Enabled) => Versioning::Suspended,
+            (_, present) => present,
+        };
         Ok(())
     }
 

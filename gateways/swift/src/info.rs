@@ -45,6 +45,7 @@ pub(crate) async fn get(gateway: &Gateway, request: &Request) -> Result<Response
             "max_failed_deletes": bulk::NAMES_MAX,
         },
         "dlo": {"max_segments": manifest::DYNAMIC_SEGMENTS_MAX},
+        "object_versioning": {},
         "slo": {
             "max_manifest_segments": manifest::STATIC_SEGMENTS_MAX,
             "max_manifest_size": manifest::MANIFEST_BYTES_MAX,

@@ -34,6 +34,7 @@ use hedgerow_http::Handler;
 use hedgerow_namespace::ObjectStore;
 
 pub use config::{KeystoneConfig, SwiftConfig};
+pub use object::foreign::{LargeObjects, LargeReader, SegmentGuard};
 
 /// Serves the buckets of `store`.
 ///

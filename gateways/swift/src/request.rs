@@ -27,10 +27,9 @@ const UNSUPPORTED_HEADERS: &[&str] = &[
     "x-symlink-target",
     "x-symlink-target-account",
     "x-symlink-target-etag",
-    "x-versions-enabled",
     "x-versions-location",
 ];
-const UNSUPPORTED_PARAMETERS: &[&str] = &["extract-archive", "version-id", "versions"];
+const UNSUPPORTED_PARAMETERS: &[&str] = &["extract-archive"];
 
 /// A request's head, as text.
 pub(crate) struct Request {

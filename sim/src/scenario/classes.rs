@@ -114,6 +114,8 @@ classes! {
     Snapshots = "snapshots",
     /// Objects are written, read, listed and deleted in buckets that are snapshotted and cloned.
     Objects = "objects",
+    /// The same, and most of the objects have server-side encryption.
+    EncryptedObjects = "encrypted-objects",
     /// Disks deduplicate and their clients write duplicates; some also encrypt or cache.
     Services = "services",
     /// HDD pools have their journals and read caches on flash, and containers move between tiers by use.
@@ -175,6 +177,7 @@ impl Class {
                 | Self::Management
                 | Self::Snapshots
                 | Self::Objects
+                | Self::EncryptedObjects
                 | Self::Services
                 | Self::Tiers
                 | Self::Files

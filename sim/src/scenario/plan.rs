@@ -215,6 +215,9 @@ pub struct Plan {
     /// Whether other clients keep objects in buckets.
     #[serde(default)]
     pub objects: bool,
+    /// Whether those clients have most of their objects encrypted.
+    #[serde(default)]
+    pub encrypted_objects: bool,
     /// Whether NFS clients keep files in shares.
     #[serde(default)]
     pub files: bool,
@@ -299,6 +302,7 @@ impl Plan {
             management: false,
             snapshots: false,
             objects: false,
+            encrypted_objects: false,
             files: false,
             clustered: false,
             pair: false,

@@ -311,7 +311,7 @@ impl Feature {
             Self::Nbd => plan.nbd = false,
             Self::Management => plan.management = false,
             Self::Snapshots => plan.snapshots = false,
-            Self::Objects => plan.objects = false,
+            Self::Objects => (plan.objects, plan.encrypted_objects) = (false, false),
             Self::Files => plan.files = false,
             Self::Clustered => plan.clustered = false,
             Self::Pair => plan.pair = false,

@@ -56,8 +56,25 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("hedgerow-http", &["hedgerow-env", "hedgerow-protocol"]),
-    ("hedgerow-s3", OBJECT_GATEWAY),
-    ("hedgerow-swift", OBJECT_GATEWAY),
+    (
+        "hedgerow-s3",
+        &[
+            "hedgerow-env",
+            "hedgerow-protocol",
+            "hedgerow-namespace",
+            "hedgerow-http",
+            "hedgerow-swift",
+        ],
+    ),
+    (
+        "hedgerow-swift",
+        &[
+            "hedgerow-env",
+            "hedgerow-protocol",
+            "hedgerow-namespace",
+            "hedgerow-http",
+        ],
+    ),
     ("hedgerow-iscsi", &["hedgerow-env", "hedgerow-ports"]),
     ("hedgerow-nbd", &["hedgerow-env", "hedgerow-ports"]),
     ("hedgerow-nfs", &["hedgerow-env", "hedgerow-namespace"]),
@@ -163,13 +180,6 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("hedgerow-volumes", &[]),
     ("xtask", &[]),
-];
-
-const OBJECT_GATEWAY: &[&str] = &[
-    "hedgerow-env",
-    "hedgerow-protocol",
-    "hedgerow-namespace",
-    "hedgerow-http",
 ];
 
 /// Edges that only a crate's tests may have: here, for the in-memory network.

@@ -266,6 +266,7 @@ impl HeldBucket {
         let is_staging = matches!(
             action,
             ObjectAction::Begin { .. }
+                | ObjectAction::BeginFor { .. }
                 | ObjectAction::Write { .. }
                 | ObjectAction::Lend { .. }
                 | ObjectAction::Stored { .. }
@@ -377,7 +378,12 @@ impl Holder {
         let done = |()| ObjectReply::Done;
         match action {
             ObjectAction::Configure(config) => self.configure(*config).await,
-            ObjectAction::Begin { size } => self.begin_stage(size).await.map(ObjectReply::Stage),
+            ObjectAction::Begin { size } => {
+                (self.begin_stage(size, None).await).map(ObjectReply::Stage)
+            }
+            ObjectAction::BeginFor { key, size } => {
+                (self.begin_stage(size, Some(&key)).await).map(ObjectReply::Stage)
+            }
             ObjectAction::Write { stage, piece } => {
                 self.write_piece(stage, piece, source.data).await.map(done)
             }

@@ -85,7 +85,8 @@ impl Holder {
                  {NOTE_BYTES_MAX} bytes"
             )));
         }
-        let written = self.take(&request.content, source).await?;
+        let mut written = self.take(&request.content, source, None).await?;
+        (self.settle_credit(&mut written, request.content.size, None)).await?;
         let lock = self.lock_key(&request.key).await?;
         let row = keys::part(request.upload, request.number);
         let rows = [keys::upload(&request.key, request.upload), row.clone()];

@@ -215,11 +215,13 @@ impl Holder {
         check_etag(&put.content.etag)?;
         check_attributes(&put.attributes)?;
         // The look-up fills the cache while the data is written.
-        let (written, _cached) = join(self.take(&put.content, source), self.head(&put.key)).await;
-        let written = written?;
+        let taking = self.take(&put.content, source, Some(&put.key));
+        let (written, _cached) = join(taking, self.head(&put.key)).await;
+        let mut written = written?;
         let lock = self.lock_key(&put.key).await?;
         let head = self.head(&put.key).await?;
         self.check_current(&head, &put.precondition)?;
+        (self.settle_credit(&mut written, put.content.size, Some(&put.key))).await?;
         let (mut edit, blank) = self.supersede(&put.key, &head, false).await?;
         let version = Version {
             size: put.content.size,

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_protocol::{
-    BODY_BYTES_MAX, Content, OBJECT_PIECE_BYTES, ObjectError, RowChange, TransferId,
+    BODY_BYTES_MAX, Content, OBJECT_PIECE_BYTES, ObjectError, RowChange, TransferId, VersionChoice,
+    Versioning,
 };
 use tokio::sync::{Mutex, RwLock, oneshot};
 
@@ -41,6 +42,9 @@ pub(super) struct Source {
 pub(super) struct Written {
     allocations: Vec<Allocation>,
     promise: Promise,
+    /// The key that it is for, and its bytes that have no promise because they replace that key's.
+    key: Option<String>,
+    credit_bytes: u64,
 }
 
 impl Written {
@@ -108,10 +112,11 @@ impl Holder {
         self: &Arc<Self>,
         content: &Content,
         source: Source,
+        key: Option<&str>,
     ) -> Result<Written, ObjectError> {
         match (content.stage, source.stage) {
             (None, _) if source.data.len() as u64 == content.size => {
-                self.write_whole(source.data).await
+                self.write_whole(source.data, key).await
             }
             (None, _) => Err(invalid("the body does not have the size that is stated")),
             (Some(_), Some(Transfer::Stage(stage))) => {
@@ -128,9 +133,62 @@ impl Holder {
         }
     }
 
-    async fn write_whole(self: &Arc<Self>, data: Bytes) -> Result<Written, ObjectError> {
-        let promise = self.promise_bytes(data.len() as u64).await?;
-        let allocations = match data.len() {
+    /// A body without bytes yet, which has room for `size`.
+    async fn reserve_body(&self, key: Option<&str>, size: u64) -> Result<Written, ObjectError> {
+        let mut body = Written {
+            allocations: Vec::new(),
+            promise: self.promise_bytes(0).await?,
+            key: key.map(str::to_owned),
+            credit_bytes: 0,
+        };
+        self.make_room(&mut body, size).await?;
+        Ok(body)
+    }
+
+    /// Where a quota has no room for `size`, the bytes that the body will replace make some.
+    async fn make_room(&self, body: &mut Written, size: u64) -> Result<(), ObjectError> {
+        let more = size.saturating_sub(body.promise.bytes() + body.credit_bytes);
+        let promise = match (self.promise_bytes(more).await, &body.key) {
+            (Err(ObjectError::QuotaExceeded(_)), Some(key)) => {
+                body.credit_bytes = body.credit_bytes.max(self.replaced_bytes(key).await?);
+                let more = size.saturating_sub(body.promise.bytes() + body.credit_bytes);
+                self.promise_bytes(more).await?
+            }
+            (promised, _) => promised?,
+        };
+        body.promise.absorb(promise);
+        Ok(())
+    }
+
+    /// Under the key's lock: what the body was to replace may have shrunk or gone meanwhile.
+    pub(super) async fn settle_credit(
+        &self,
+        body: &mut Written,
+        size: u64,
+        key: Option<&str>,
+    ) -> Result<(), ObjectError> {
+        if std::mem::take(&mut body.credit_bytes) == 0 {
+            return Ok(());
+        }
+        body.key = key.map(str::to_owned);
+        self.make_room(body, size).await
+    }
+
+    async fn replaced_bytes(&self, key: &str) -> Result<u64, ObjectError> {
+        if self.config().versioning == Versioning::Enabled {
+            return Ok(0);
+        }
+        let replaced = self.find(key, VersionChoice::Null).await?;
+        Ok(replaced.map_or(0, |version| version.size))
+    }
+
+    async fn write_whole(
+        self: &Arc<Self>,
+        data: Bytes,
+        key: Option<&str>,
+    ) -> Result<Written, ObjectError> {
+        let mut body = self.reserve_body(key, data.len() as u64).await?;
+        body.allocations = match data.len() {
             0 => Vec::new(),
             1..=SMALL_BYTES_MAX => vec![self.write_small(data).await?],
             _ => {
@@ -138,10 +196,7 @@ impl Holder {
                 vec![self.write_new(lane, self.pad(&[data])).await?]
             }
         };
-        Ok(Written {
-            allocations,
-            promise,
-        })
+        Ok(body)
     }
 
     async fn write_small(self: &Arc<Self>, data: Bytes) -> Result<Allocation, ObjectError> {
@@ -238,17 +293,18 @@ impl Holder {
         Ok(own(taken.expect("the arena was planned for it")))
     }
 
-    pub(super) async fn begin_stage(&self, size: Option<u64>) -> Result<TransferId, ObjectError> {
+    pub(super) async fn begin_stage(
+        &self,
+        size: Option<u64>,
+        key: Option<&str>,
+    ) -> Result<TransferId, ObjectError> {
         if size.is_some_and(|size| size > BODY_BYTES_MAX) {
             return Err(ObjectError::Invalid(format!(
                 "a body has at most {BODY_BYTES_MAX} bytes"
             )));
         }
         let pieces = Pieces {
-            body: Written {
-                allocations: Vec::new(),
-                promise: self.promise_bytes(size.unwrap_or(0)).await?,
-            },
+            body: self.reserve_body(key, size.unwrap_or(0)).await?,
             durable: BTreeMap::new(),
             end: 0,
         };
@@ -326,8 +382,7 @@ impl Holder {
         length: u64,
     ) -> Result<u64, ObjectError> {
         let body = &mut pieces.body;
-        let more = (offset + length).saturating_sub(body.promise.bytes());
-        body.promise.absorb(self.promise_bytes(more).await?);
+        self.make_room(body, offset + length).await?;
         let mut bytes = size.map_or(FIRST_EXTENT_BYTES, |size| self.geometry.padded(size));
         let (mut index, mut within) = (0, offset);
         loop {

@@ -58,6 +58,10 @@ impl ControlPlane for AdminService {
         Box::pin(self.wrap_secrets(record))
     }
 
+    fn secret_keys(&self) -> &hedgerow_proxy::SecretKeys {
+        &self.secret_keys
+    }
+
     fn classes(&self) -> Pending<'_, Vec<ClassRecord>> {
         Box::pin(Self::classes(self))
     }

@@ -50,6 +50,9 @@ pub(crate) trait ControlPlane: Send + Sync {
     /// Wraps the temp URL keys of a record that is to be stored.
     fn wrap_account<'a>(&'a self, record: &'a mut AccountRecord) -> Pending<'a, ()>;
 
+    /// The keys under which secrets are stored.
+    fn secret_keys(&self) -> &hedgerow_proxy::SecretKeys;
+
     /// The built-in classes, then the cluster's own.
     fn classes(&self) -> Pending<'_, Vec<ClassRecord>>;
 

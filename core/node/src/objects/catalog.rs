@@ -77,7 +77,7 @@ impl Catalog {
     }
 
     /// Waits until the node serves.
-    async fn control(&self) -> Result<Arc<dyn ControlPlane>, ObjectError> {
+    pub(super) async fn control(&self) -> Result<Arc<dyn ControlPlane>, ObjectError> {
         let give_up = self.env.now() + RETRY_TIMEOUT;
         loop {
             let state = self.control.upgrade();
@@ -91,6 +91,10 @@ impl Catalog {
             }
             self.env.sleep(PAUSE).await;
         }
+    }
+
+    pub(super) async fn check_level(&self, needed: u16) -> Result<(), ObjectError> {
+        (self.control().await?.check_level(needed).await).map_err(failed)
     }
 
     pub(super) async fn find(

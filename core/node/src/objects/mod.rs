@@ -8,6 +8,7 @@
 //! Invariants: a change is executed at most once; nothing runs until there is a bucket.
 //! Does not: know rows or ranges (`hedgerow_namespace` does), or decide who may do what.
 
+pub(crate) mod bucket_keys;
 mod cache;
 mod catalog;
 mod endpoint;
@@ -23,7 +24,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hedgerow_env::{BoxFuture, Env, NodeId, TenantId, VirtualDiskId};
+use hedgerow_env::{BoxFuture, Env, NodeId, Secret, TenantId, VirtualDiskId};
 use hedgerow_namespace::{Account, ObjectService, ObjectStore};
 use hedgerow_net::{GroupClient, GroupError, Rpc, ServiceId};
 use hedgerow_protocol::{
@@ -206,5 +207,24 @@ impl ObjectService for Service {
     fn classes(&self) -> Answer<Vec<ClassRecord>> {
         let catalog = Arc::clone(&self.catalog);
         Box::pin(async move { catalog.classes().await })
+    }
+
+    fn check_level(&self, needed: u16) -> Answer<()> {
+        let catalog = Arc::clone(&self.catalog);
+        Box::pin(async move { catalog.check_level(needed).await })
+    }
+
+    fn wrap_bucket_key(&self, key: Secret) -> Answer<String> {
+        let catalog = Arc::clone(&self.catalog);
+        Box::pin(
+            async move { bucket_keys::wrap(catalog.control().await?.secret_keys(), &key).await },
+        )
+    }
+
+    fn unwrap_bucket_key(&self, stored: &str) -> Answer<Secret> {
+        let (catalog, stored) = (Arc::clone(&self.catalog), stored.to_owned());
+        Box::pin(async move {
+            bucket_keys::unwrap(catalog.control().await?.secret_keys(), stored).await
+        })
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use hedgerow_env::{AddressAction, Env, Instant, event};
+use hedgerow_env::{AddressAction, Drain, Env, Instant, event};
 use hedgerow_protocol::{
     Handover, PairCommand, PairConnections, PairHeartbeat, PairIntent, PairMember, ProxySession,
     RootCommand, RootOutcome, RootRefusal,
@@ -26,7 +26,9 @@ const HEARTBEATS_PER_LEASE: u32 = 4;
 /// How long one command to the root is tried.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The least pause between heartbeats, and a standby's pause while it expects a handover.
-const HANDOVER_PAUSE: Duration = Duration::from_millis(20);
+pub(super) const HANDOVER_PAUSE: Duration = Duration::from_millis(20);
+/// A handover waits this long for requests in flight. The operator's request waits 8 s for it.
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a refusal, which lasts until an operator acts.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 /// The address outlasts the lease by this, so that a short lapse does not take it away.
@@ -45,12 +47,16 @@ struct Tenure {
     inherited: PairConnections,
     contested_until: Instant,
     announced: Instant,
+    draining_since: Option<Instant>,
 }
 
 pub(super) struct Member {
     env: Env,
     config: PairConfig,
     gate: Gate,
+    drain: Drain,
+    /// The node stops, and keeps the drain until it has resigned.
+    pub(super) is_leaving: bool,
     connections: Connections,
     proxy: Proxy,
     running: Arc<Running>,
@@ -70,6 +76,8 @@ impl Member {
             env: proxy.env().clone(),
             config: pair.config.clone(),
             gate: pair.gate.clone(),
+            drain: pair.drain.clone(),
+            is_leaving: false,
             connections: pair.connections.clone(),
             proxy,
             running,
@@ -119,12 +127,28 @@ impl Member {
                 due.clamp(soonest, next)
             };
         }
-        if is_handing_over || (self.tenure.is_none() && !is_ready) {
+        let is_draining = self.drain(is_handing_over && is_ready);
+        if (is_handing_over && !is_draining) || (self.tenure.is_none() && !is_ready) {
             self.resign().await;
         } else {
             self.serve(session, sent, inherited).await;
         }
-        next
+        if is_draining {
+            sent + HANDOVER_PAUSE
+        } else {
+            next
+        }
+    }
+
+    /// Admits no new request if that `is_wanted`. Returns whether to wait for those in flight.
+    fn drain(&mut self, is_wanted: bool) -> bool {
+        let (Some(tenure), now) = (&mut self.tenure, self.env.now()) else {
+            return false;
+        };
+        self.drain.set(is_wanted || self.is_leaving);
+        tenure.draining_since = is_wanted.then(|| tenure.draining_since.unwrap_or(now));
+        (tenure.draining_since)
+            .is_some_and(|since| !self.drain.is_empty(now) && now.since(since) < DRAIN_TIMEOUT)
     }
 
     async fn next_heartbeat(&mut self, session: ProxySession) -> PairHeartbeat {
@@ -167,6 +191,7 @@ impl Member {
                 inherited,
                 contested_until: now + lifetime + ADDRESS_LINGER,
                 announced: now,
+                draining_since: None,
             }
         });
         self.gate.open_until(sent + self.config.lease);
@@ -198,6 +223,7 @@ impl Member {
             event!(self.env, Warn, "pair", "{name}: no longer active: {reason}");
             self.is_released = self.act(AddressAction::Release).await;
             self.gate.close();
+            self.drain.set(false);
         }
     }
 

@@ -9,11 +9,11 @@ mod watch;
 
 use std::sync::Arc;
 
-use hedgerow_env::Env;
+use hedgerow_env::{Drain, Env};
 use hedgerow_proxy::{Gate, Proxy};
 
 use self::connections::Connections;
-use self::member::Member;
+use self::member::{DRAIN_TIMEOUT, HANDOVER_PAUSE, Member};
 use crate::config::pair::PairConfig;
 use crate::roles::Running;
 
@@ -21,6 +21,8 @@ use crate::roles::Running;
 pub(crate) struct Pair {
     pub(crate) config: PairConfig,
     pub(crate) gate: Gate,
+    /// The requests of the HTTP gateways, which a client cannot resume elsewhere.
+    pub(crate) drain: Drain,
     /// For the gateways.
     pub(crate) client_env: Env,
     connections: Connections,
@@ -36,6 +38,7 @@ impl Pair {
         Arc::new(Self {
             config,
             gate,
+            drain: Drain::default(),
             client_env: env.with_network(Arc::new(connections.clone())),
             connections,
             member: tokio::sync::Mutex::default(),
@@ -57,6 +60,16 @@ impl Pair {
 
     /// Hands over to the standby, and takes no part any more. Idempotent.
     pub(crate) async fn leave(&self) {
+        let env = &self.client_env;
+        let give_up = env.now() + DRAIN_TIMEOUT;
+        if let Some(member) = &mut *self.member.lock().await {
+            member.is_leaving = true;
+            self.drain.set(true);
+        }
+        // Heartbeats go on meanwhile.
+        while self.gate.is_open() && !self.drain.is_empty(env.now()) && env.now() < give_up {
+            env.sleep(HANDOVER_PAUSE).await;
+        }
         let mut member = self.member.lock().await;
         if let Some(mut member) = member.take() {
             member.resign().await;

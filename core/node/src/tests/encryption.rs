@@ -7,15 +7,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_admin::{AdminClient, Disk, FlatteningState};
 use hedgerow_env::{BoxFuture, KeyError, KeyService, Secret};
+use hedgerow_namespace::sse::SseRequest;
 use hedgerow_ports::{BlockCatalog as _, OpenError};
 use hedgerow_protocol::{
-    Attributes, KeyRingId, ObjectError, ObjectRange, Precondition, Roles, ShardReply, ShardRequest,
-    VersionChoice,
+    Attributes, KeyRingId, ObjectError, ObjectRange, Precondition, RestoreStep, Roles, ShardReply,
+    ShardRequest, VersionChoice,
 };
 use hedgerow_proxy::{AttachError, OperationTag, Proxy, VirtualDisk, Volumes};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value, json};
 
+use super::bucket_restore::{PARTITIONS, steps};
 use super::cluster::{A_WHILE, Cluster, Machine};
 
 const TEXT: &str = "no node may store this sentence.";
@@ -357,4 +359,60 @@ async fn without_any_key_service_no_encrypted_disk_is_created() {
     let spec = json!({"name": "demo", "size_bytes": 1 << 30, "encryption": "aes-256-gcm"});
     let refused = n1.admin().provision_disk(form(spec), None).await;
     assert!(refused.unwrap_err().to_string().contains("[kms]"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_encrypted_object_outlives_a_rotation_and_is_restored_in_another_cluster() {
+    let read = async |machine: &Machine| {
+        let bucket = machine.node.objects().bucket("photos").await.unwrap();
+        let download = bucket.get("key", VersionChoice::Current, ObjectRange::All);
+        download.await.unwrap().next().await.unwrap().unwrap()
+    };
+    let (stage, spec) = (
+        Stage::set().await,
+        json!({ "name": "photos", "partitions": PARTITIONS }),
+    );
+    let admin = stage.front.admin();
+    admin.create_bucket(form(spec), None).await.unwrap();
+    let bucket = stage.front.node.objects().bucket("photos").await.unwrap();
+    let mut staging = bucket
+        .stage_object("key", None, SseRequest::S3)
+        .await
+        .unwrap();
+    staging.write(&text(1, 4 * KIB)).await.unwrap();
+    let body = staging.finish().await.unwrap();
+    (bucket
+        .put("key", body, Default::default(), Default::default())
+        .await)
+        .unwrap();
+    stage
+        .proxy()
+        .key_rings()
+        .set_master(Some("a"), "ax")
+        .await
+        .unwrap();
+    // This node has no key service of its own.
+    assert_eq!(read(&stage.stores[0]).await, text(1, 4 * KIB));
+    stage.check_files("photos");
+    let taking = admin.create_snapshot("photos", form(json!({ "name": "now" })), None);
+    let snapshot = taking.await.unwrap();
+    let steps = steps(&admin, &snapshot).await;
+
+    let other = Stage::set().await;
+    let (admin, spec) = (
+        other.front.admin(),
+        hedgerow_admin::DiskSpec {
+            name: "photos".into(),
+            ..Default::default()
+        },
+    );
+    let creating = admin.create_incomplete_bucket(spec, PARTITIONS, snapshot.id);
+    let bucket = creating.await.unwrap().disk;
+    for (step, data) in steps
+        .into_iter()
+        .chain([(RestoreStep::Finish, Bytes::new())])
+    {
+        admin.restore_bucket(&bucket, step, data).await.unwrap();
+    }
+    assert_eq!(read(&other.front).await, text(1, 4 * KIB));
 }

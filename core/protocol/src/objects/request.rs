@@ -180,6 +180,13 @@ pub enum ObjectAction {
         /// reverted.
         record: bool,
     },
+    /// As `Begin`, for a stage that needs no quota for the bytes that it will replace. Feature level 16.
+    BeginFor {
+        /// The key that it is to be put under.
+        key: String,
+        /// Its size, if that is known.
+        size: Option<u64>,
+    },
 }
 
 /// What [`ObjectAction::Put`] asks for.
@@ -375,6 +382,7 @@ impl ObjectAction {
             Self::Describe { .. }
             | Self::Usage
             | Self::Begin { .. }
+            | Self::BeginFor { .. }
             | Self::Write { .. }
             | Self::Lend { .. }
             | Self::Stored { .. }

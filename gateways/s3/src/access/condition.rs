@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::net::IpAddr;
 
-use hedgerow_protocol::VersionChoice;
+use hedgerow_protocol::{Attributes, VersionChoice};
 use ipnet::IpNet;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
@@ -14,6 +14,8 @@ use serde_json::Value;
 use super::policy::strings;
 use super::{Access, Action, Subject};
 use crate::error::Result;
+use crate::request::Request;
+use crate::routes::Operation;
 use crate::text::{self, is_like};
 
 /// The longest value that is tested, which bounds the work. A key with its bucket is within it.
@@ -38,6 +40,28 @@ const HEADERS: [&str; 16] = [
     "x-amz-tagging",
     "x-amz-website-redirect-location",
 ];
+
+/// Each of those that describe the object is kept in a note of its upload, with this before its name.
+const UPLOAD_NOTE_PREFIX: &str = "s3.header.";
+
+fn describes_object(header: &str) -> bool {
+    !matches!(
+        header,
+        "if-match" | "if-none-match" | "x-amz-content-sha256"
+    ) && HEADERS.contains(&header)
+}
+
+pub(super) fn remember_headers(request: &Request, upload: &mut Attributes) {
+    for (name, value) in request
+        .headers
+        .iter()
+        .filter(|(name, _)| describes_object(name))
+    {
+        upload
+            .notes
+            .insert(format!("{UPLOAD_NOTE_PREFIX}{name}"), value.clone());
+    }
+}
 
 /// The members of a JSON object, repeated ones too: a map would keep only the last.
 struct Members<T>(Vec<(String, T)>);
@@ -89,6 +113,7 @@ enum Fact {
     KeyName,
     Header(&'static str),
     CopySource,
+    CreatesObject,
     Prefix,
     Parameter(&'static str),
     VersionId,
@@ -203,6 +228,7 @@ impl Fact {
                 ("aws:referer", _) => Self::Header("referer"),
                 ("aws:useragent", _) => Self::Header("user-agent"),
                 ("s3:x-amz-copy-source", _) => Self::CopySource,
+                ("s3:objectcreationoperation", _) => Self::CreatesObject,
                 ("s3:prefix", _) => Self::Prefix,
                 ("s3:delimiter", _) => Self::Parameter("delimiter"),
                 ("s3:max-keys", _) => Self::Parameter("max-keys"),
@@ -232,7 +258,7 @@ impl Fact {
             Self::Header(name) if *name == "x-amz-acl" || name.starts_with("x-amz-grant-") => {
                 writes || matches!(requested, A::PutObjectAcl | A::PutBucketAcl)
             }
-            Self::Header(_) | Self::CopySource => writes,
+            Self::Header(_) | Self::CopySource | Self::CreatesObject => writes,
             Self::RequestTag(_) => writes || requested == A::PutObjectTagging,
             Self::VersionId => !subject.key.is_empty() && action != A::ListMultipartUploadParts,
             Self::SourceIp
@@ -252,7 +278,23 @@ impl Fact {
             Self::CurrentTime => call.env().cluster_time().estimate.to_string(),
             Self::EpochTime => (call.env().cluster_time().estimate.0 / 1000).to_string(),
             Self::KeyName => call.caller()?.name.clone(),
+            Self::Header(name) if call.operation.continues_upload() && describes_object(name) => {
+                subject
+                    .object?
+                    .notes
+                    .get(&format!("{UPLOAD_NOTE_PREFIX}{name}"))?
+                    .clone()
+            }
+            Self::Header("if-match") => subject.if_match.or(request.header("if-match"))?.into(),
             Self::Header(name) => request.header(name)?.into(),
+            Self::CreatesObject => {
+                use Operation as O;
+                (!matches!(
+                    call.operation,
+                    O::CreateMultipartUpload | O::UploadPart | O::UploadPartCopy
+                ))
+                .to_string()
+            }
             // Decoded, so that no other spelling of a source escapes a Deny.
             Self::CopySource => {
                 let source = request.copy_source().ok()?;

@@ -10,6 +10,7 @@ pub(crate) mod policy;
 
 use std::collections::BTreeMap;
 
+use hedgerow_namespace::sse::CustomerKey;
 use hedgerow_namespace::{Bucket, Download};
 use hedgerow_protocol::{
     Attributes, BucketConfig, ObjectError, ObjectHead, ObjectRange, Upload, VersionChoice,
@@ -40,6 +41,8 @@ pub(crate) struct Subject<'a> {
     pub(crate) tags: Option<&'a BTreeMap<String, String>>,
     /// In place of the request's prefix.
     pub(crate) prefix: Option<&'a str>,
+    /// In place of the request's `If-Match`.
+    pub(crate) if_match: Option<&'a str>,
 }
 
 impl<'a> Subject<'a> {
@@ -71,24 +74,27 @@ pub(crate) struct Access<'a> {
 impl<'a> Access<'a> {
     /// Looks a bucket up. The header `expected` may say whose it must be.
     pub(crate) async fn to(call: &'a Call, name: &str, expected: &str) -> Result<Self> {
-        let bucket = call.gateway.bucket(name).await?;
-        let config = bucket.config();
-        let block = config.documents.get(PUBLIC_ACCESS);
-        let block = block.map(|text| xml::parse(text.as_bytes())).transpose()?;
-        let access = Self {
-            call,
-            request: &call.request,
-            block: block.unwrap_or_default(),
-            ownership: Ownership::of(config)?,
-            policy: Policy::of(config)?,
-            bucket,
-        };
+        let access = Self::of(call, call.gateway.bucket(name).await?)?;
         match call.request.header(expected) {
             Some(owner) if owner != access.owner().name => {
                 refuse!(AccessDenied, "the bucket's owner is not {owner:?}")
             }
             _ => Ok(access),
         }
+    }
+
+    pub(crate) fn of(call: &'a Call, bucket: Bucket) -> Result<Self> {
+        let config = bucket.config();
+        let block = config.documents.get(PUBLIC_ACCESS);
+        let block = block.map(|text| xml::parse(text.as_bytes())).transpose()?;
+        Ok(Self {
+            call,
+            request: &call.request,
+            block: block.unwrap_or_default(),
+            ownership: Ownership::of(config)?,
+            policy: Policy::of(config)?,
+            bucket,
+        })
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -199,13 +205,25 @@ impl<'a> Access<'a> {
     }
 
     /// A range of a version, if the caller may read it.
-    pub(crate) async fn open(&self, subject: Subject<'_>, range: ObjectRange) -> Result<Download> {
+    pub(crate) async fn open(
+        &self,
+        subject: Subject<'_>,
+        range: ObjectRange,
+        key: Option<&CustomerKey>,
+    ) -> Result<Download> {
         let action = Action::GetObject;
         if self.check(action, subject).is_err() {
             // The object's ACL or tags may still admit the caller. No data is read to find out.
             self.head(action, subject).await?;
         }
-        let download = self.bucket.get(subject.key, subject.version, range).await;
+        let download = self
+            .bucket
+            .get_with_key(subject.key, subject.version, range, key)
+            .await;
+        if matches!(download, Err(ObjectError::Invalid(_))) {
+            // Only who may read it learns whether a key fits.
+            self.head(action, subject).await?;
+        }
         let download = download.map_err(|error| self.not_found(error, action, subject))?;
         self.check(action, subject.with_object(&download.head().attributes))?;
         Ok(download)
@@ -229,20 +247,50 @@ impl<'a> Access<'a> {
         .await
     }
 
+    /// Keeps what a policy may test of a new upload's headers, for its later requests.
+    pub(crate) fn remember_headers(&self, upload: &mut Attributes) {
+        condition::remember_headers(self.request, upload);
+    }
+
     /// An upload, if the caller may do the request's action to it.
     pub(crate) async fn upload(&self) -> Result<Upload> {
-        let (action, subject) = (self.call.operation.action(), Subject::of(self.request)?);
-        let found = match self.request.upload() {
-            Some(id) => self.bucket.upload(subject.key, id).await,
-            None => Err(ObjectError::NoSuchUpload),
+        let found = self.find_upload().await?;
+        self.check_upload(found.as_ref().map(|upload| &upload.attributes))?;
+        Ok(found.ok_or(ObjectError::NoSuchUpload)?)
+    }
+
+    /// As [`Self::upload`]. A repeated completion finds none, and is decided by the object that it made.
+    pub(crate) async fn upload_to_complete(&self) -> Result<Option<Upload>> {
+        let found = self.find_upload().await?;
+        if let Some(upload) = &found {
+            self.check_upload(Some(&upload.attributes))?;
+        } else {
+            let head = self
+                .bucket
+                .head(&self.request.key, VersionChoice::Current)
+                .await;
+            self.check_upload(head.as_ref().ok().map(|head| &head.attributes))?;
+        }
+        Ok(found)
+    }
+
+    async fn find_upload(&self) -> Result<Option<Upload>> {
+        let Some(id) = self.request.upload() else {
+            return Ok(None);
         };
-        let object = match &found {
-            Ok(upload) => Some(&upload.attributes),
-            Err(ObjectError::NoSuchUpload) => None,
-            Err(error) => return Err(error.clone().into()),
+        match self.bucket.upload(&self.request.key, id).await {
+            Err(ObjectError::NoSuchUpload) => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
+
+    fn check_upload(&self, object: Option<&Attributes>) -> Result {
+        let subject = Subject {
+            object,
+            tags: object.map(|object| &object.tags),
+            ..Subject::of(self.request)?
         };
-        self.check(action, Subject { object, ..subject })?;
-        Ok(found?)
+        self.check(self.call.operation.action(), subject)
     }
 
     /// Only a caller who may list the bucket learns that a key does not exist.

@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use hedgerow_http::Body;
-use hedgerow_namespace::{Bucket, Staged};
+use hedgerow_namespace::{Staged, Staging};
 use hedgerow_protocol::BODY_BYTES_MAX;
 use http_body_util::BodyExt as _;
 use hyper::StatusCode;
@@ -140,13 +140,16 @@ impl Payload {
         self
     }
 
-    /// Writes the content to `bucket`, where it is not visible yet.
-    pub(crate) async fn stage(mut self, bucket: &Bucket) -> Result<(Staged, Vec<Checksum>)> {
-        let too_large = || error!(EntityTooLarge, "a body has at most {BODY_BYTES_MAX} bytes");
-        if self.announced.is_some_and(|size| size > BODY_BYTES_MAX) {
-            return Err(too_large());
+    /// The size of the content, if the request tells it.
+    pub(crate) fn announced(&self) -> Result<Option<u64>> {
+        match self.announced {
+            Some(size) if size > BODY_BYTES_MAX => Err(too_large()),
+            size => Ok(size),
         }
-        let mut staging = bucket.stage(self.announced)?;
+    }
+
+    /// Writes the content to `staging`, where it is not visible yet.
+    pub(crate) async fn stage(mut self, mut staging: Staging) -> Result<(Staged, Vec<Checksum>)> {
         while let Some(data) = self.next().await? {
             if self.size > BODY_BYTES_MAX {
                 return Err(too_large());
@@ -249,6 +252,10 @@ impl Payload {
             None => Ok(computed),
         }
     }
+}
+
+fn too_large() -> Error {
+    error!(EntityTooLarge, "a body has at most {BODY_BYTES_MAX} bytes")
 }
 
 fn check_md5(claimed: Option<[u8; 16]>, computed: [u8; 16]) -> Result {

@@ -5,7 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 use hedgerow_protocol::{Attributes, ObjectHead, Versioning};
 use hyper::header::{HeaderName, HeaderValue};
 
-use super::{lifecycle, lock, permissions, tags};
+use super::{encryption, lifecycle, lock, permissions, tags};
 use crate::access::{Access, Action, Subject};
 use crate::body::checksum::Checksum;
 use crate::error::Result;
@@ -25,8 +25,6 @@ pub(super) const STORED_HEADERS: [&str; 6] = [
 const METADATA: &str = "x-amz-meta-";
 /// Of names and values together; four times S3's limit.
 const METADATA_BYTES_MAX: usize = 8 << 10;
-/// Notes of an object whose bytes only list the segments of a large one.
-const MANIFESTS: [&str; 2] = ["swift.slo", "swift.dlo"];
 
 /// The headers, metadata and tags in a request.
 pub(super) fn of_request(request: &Request) -> Result<Attributes> {
@@ -92,20 +90,6 @@ pub(super) async fn protect(access: &Access<'_>, mut new: Attributes) -> Result<
     Ok(new)
 }
 
-pub(super) fn is_manifest(attributes: &Attributes) -> bool {
-    (MANIFESTS.iter()).any(|note| attributes.notes.contains_key(*note))
-}
-
-pub(super) fn check_not_manifest(head: &ObjectHead) -> Result {
-    if is_manifest(&head.attributes) {
-        refuse!(
-            NotImplemented,
-            "the object is a Swift large object: read it through Swift"
-        );
-    }
-    Ok(())
-}
-
 /// A version's id, unless its bucket has never had versioning.
 pub(super) fn version_of(access: &Access<'_>, head: &ObjectHead) -> Option<String> {
     let has_versions = !head.is_null || access.config().versioning != Versioning::Off;
@@ -118,6 +102,7 @@ pub(super) fn set_version(access: &Access<'_>, head: &ObjectHead, response: &mut
 
 /// What every response says of a version that it has written.
 pub(super) fn set_written(access: &Access<'_>, head: &ObjectHead, response: &mut Response) {
+    encryption::label(access, &head.attributes, response);
     response
         .set_optional(
             "x-amz-version-id",

@@ -7,7 +7,7 @@ use hedgerow_protocol::{
 };
 use s3s::dto::{CreateBucketConfiguration, VersioningConfiguration};
 
-use super::lock;
+use super::{lock, tags};
 use crate::access::Access;
 use crate::access::acl::{Account, Acl, Grantee, OWNERSHIP, Ownership};
 use crate::body::{Payload, SETTING_BYTES_MAX};
@@ -19,6 +19,10 @@ use crate::xml::{self, Xml};
 
 /// The region that clients assume, and that S3 therefore never spells out.
 const DEFAULT_REGION: &str = "us-east-1";
+/// The document with the region that a bucket's creator named. It is only reported.
+const REGION: &str = "s3.region";
+/// Of a label of a host name (RFC 1035 2.3.4). SDKs fail on a region that is none.
+const REGION_BYTES_MAX: usize = 63;
 
 fn caller(call: &Call) -> Result<&AccessKeyView> {
     let missing = || error!(AccessDenied, "{} needs a signature", call.operation.name());
@@ -30,13 +34,10 @@ pub(super) async fn list(call: &Call) -> Result<Response> {
     let limit = request.parsed_parameter::<std::num::NonZeroUsize>("max-buckets")?;
     let prefix = request.parameter("prefix");
     let after = request.parameter("continuation-token").unwrap_or_default();
-    let is_here = request
-        .parameter("bucket-region")
-        .is_none_or(|wanted| wanted == region);
     let mut buckets = call.gateway.store.service().buckets(key.tenant).await?;
     buckets.retain(|bucket| {
         let name = bucket.disk.record.name.as_str();
-        is_here && name > after && name.starts_with(prefix.unwrap_or_default())
+        name > after && name.starts_with(prefix.unwrap_or_default())
     });
     let limit = limit.map_or(usize::MAX, usize::from);
     let next = (buckets.len() > limit).then(|| &buckets[limit - 1].disk.record.name);
@@ -61,10 +62,11 @@ pub(super) async fn create(call: &Call, body: Payload) -> Result<Response> {
     if key.read_only {
         refuse!(AccessDenied, "the access key is read-only");
     }
-    unsupported::check(call.operation, &call.request, false)?;
+    unsupported::check(call.operation, &call.request)?;
     check_name(name)?;
-    let class = chosen_class(call, &body.read(SETTING_BYTES_MAX).await?).await?;
-    let wanted = first_config(call, key).await?;
+    let body = body.read(SETTING_BYTES_MAX).await?;
+    let mut wanted = first_config(call, key).await?;
+    let class = apply_body(call, &body, &mut wanted).await?;
     let new = NewBucket {
         nonce: store.env().random("s3-create-bucket").bits(),
         name: name.clone(),
@@ -127,28 +129,30 @@ fn principal(call: &Call, key: &AccessKeyView) -> Principal {
     }
 }
 
-/// The class of a `LocationConstraint` of the form `REGION:CLASS`.
-async fn chosen_class(call: &Call, body: &[u8]) -> Result<Option<String>> {
+/// Adds the body's region and tags. Returns the class of a `LocationConstraint` `REGION:CLASS`.
+async fn apply_body(call: &Call, body: &[u8], config: &mut BucketConfig) -> Result<Option<String>> {
     if body.is_empty() {
         return Ok(None);
     }
-    let document: CreateBucketConfiguration = xml::parse(body)?;
-    let has_tags = body.windows(5).any(|window| window == b"<Tag>");
-    if document.bucket.is_some() || document.location.is_some() || has_tags {
-        refuse!(
-            NotImplemented,
-            "of a bucket's configuration only LocationConstraint is supported"
-        );
+    let (rest, given) = xml::take(body, "Tags")?;
+    if let Some(given) = given.filter(|given| !given.trim().is_empty()) {
+        let tagging = format!("<Tagging><TagSet>{given}</TagSet></Tagging>");
+        let document = tags::bucket_document(xml::parse_whole(tagging.as_bytes())?)?;
+        config.documents.insert(tags::TAGS.into(), document);
+    }
+    let document: CreateBucketConfiguration = xml::parse(rest.as_bytes())?;
+    if document.bucket.is_some() || document.location.is_some() {
+        refuse!(NotImplemented, "directory buckets are not supported");
     }
     let location = document.location_constraint.as_ref();
     let location = location.map_or("", |location| location.as_str());
     let (region, class) = location.split_once(':').unwrap_or((location, ""));
-    let own = &call.gateway.config.region;
-    if !region.is_empty() && region != own {
-        refuse!(
-            InvalidLocationConstraint,
-            "the region is {own}, not {region:?}"
-        );
+    let is_label = (1..=REGION_BYTES_MAX).contains(&region.len())
+        && region
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    if is_label && region != call.gateway.config.region {
+        config.documents.insert(REGION.into(), region.into());
     }
     if class.is_empty() {
         return Ok(None);
@@ -196,7 +200,8 @@ async fn check_same(
         Err(error) => return Err(error.into()),
     };
     let present = &bucket.config().documents;
-    let differs = |(name, document)| present.get(name) != Some(document);
+    let differs =
+        |(name, document): (&String, _)| name != REGION && present.get(name) != Some(document);
     if wanted.documents.iter().any(differs)
         || (class.is_some() && class != bucket.entry().disk.labels().class)
     {
@@ -214,9 +219,13 @@ async fn check_same(
     Ok(())
 }
 
+fn region<'a>(access: &'a Access<'_>) -> &'a str {
+    (access.config().documents.get(REGION)).unwrap_or(&access.call.gateway.config.region)
+}
+
 pub(super) fn head(access: &Access<'_>) -> Response {
     let mut response = response::ok();
-    response.set("x-amz-bucket-region", &access.call.gateway.config.region);
+    response.set("x-amz-bucket-region", region(access));
     response
 }
 
@@ -227,7 +236,7 @@ pub(super) async fn delete(access: &Access<'_>) -> Result<Response> {
 
 pub(super) fn location(access: &Access<'_>) -> Response {
     let mut xml = Xml::new("LocationConstraint");
-    let region = &access.call.gateway.config.region;
+    let region = region(access);
     if region != DEFAULT_REGION {
         xml.content(region);
     }

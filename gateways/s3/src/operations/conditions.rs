@@ -1,7 +1,10 @@
 //! Conditional requests (RFC 9110 13). Those of a change are decided by the bucket's holder.
 
-use hedgerow_protocol::{ObjectHead, Precondition};
+use hedgerow_protocol::{ObjectError, ObjectHead, Precondition, VersionChoice};
 
+use super::content::{self, LARGE_SUFFIX};
+use crate::access::Access;
+use crate::error::Result;
 use crate::request::Request;
 use crate::text;
 
@@ -42,15 +45,51 @@ pub(super) fn allows_range(request: &Request, head: &ObjectHead) -> bool {
     })
 }
 
-pub(super) fn of_write(request: &Request) -> Precondition {
+pub(super) async fn of_write(access: &Access<'_>) -> Result<Precondition> {
+    let request = access.request;
     let unwanted = request.header("if-none-match");
     let mut unwanted = unwanted.map_or_else(Vec::new, |list| text::etags(&list.replace("W/", "")));
     let absent = unwanted.iter().any(|tag| tag == "*");
     unwanted.retain(|tag| tag != "*");
-    Precondition {
+    let precondition = Precondition {
         absent,
         etag_in: request.header("if-match").map(text::etags),
         etag_not_in: unwanted,
         ..Precondition::default()
+    };
+    for_holder(access, (&request.key, VersionChoice::Current), precondition).await
+}
+
+/// The holder knows a large object of Swift only by its manifest, so its tag is compared here.
+pub(super) async fn for_holder(
+    access: &Access<'_>,
+    (key, version): (&str, VersionChoice),
+    mut wanted: Precondition,
+) -> Result<Precondition> {
+    let mut tags = wanted.etag_in.iter().flatten().chain(&wanted.etag_not_in);
+    if !tags.any(|tag| tag.ends_with(LARGE_SUFFIX)) {
+        return Ok(wanted);
     }
+    let mut head = match access.bucket.head(key, version).await {
+        Err(
+            ObjectError::NoSuchKey | ObjectError::NoSuchVersion | ObjectError::DeleteMarker { .. },
+        ) => {
+            return Ok(wanted);
+        }
+        found => found?,
+    };
+    let (stored_tag, stored_size) = (head.etag.clone(), head.size);
+    content::resolve(access, &mut head).await?;
+    let tags = wanted
+        .etag_in
+        .iter_mut()
+        .flatten()
+        .chain(&mut wanted.etag_not_in);
+    tags.filter(|tag| **tag == head.etag)
+        .for_each(|tag| tag.clone_from(&stored_tag));
+    wanted.size = wanted
+        .size
+        .map(|size| if size == head.size { stored_size } else { size });
+    wanted.stamp = Some(head.stamp);
+    Ok(wanted)
 }

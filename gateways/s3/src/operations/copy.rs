@@ -1,11 +1,13 @@
 //! CopyObject and UploadPartCopy. The bytes pass through the gateway in bounded memory.
 
-use hedgerow_namespace::{Download, Staged};
+use hedgerow_namespace::sse::{Sse, SseRequest};
+use hedgerow_namespace::{Staged, Staging};
 use hedgerow_protocol::{BODY_BYTES_MAX, ObjectError, ObjectRange, VersionChoice};
 use s3s::dto::Range;
 
 use super::conditions::{self, Outcome};
-use super::{attributes, multipart};
+use super::content::Content;
+use super::{attributes, encryption, multipart};
 use crate::access::{Access, Action, Subject};
 use crate::body::checksum::{self, Algorithm, Checksum, Hasher};
 use crate::error::Result;
@@ -18,7 +20,7 @@ const SOURCE_VERSION: &str = "x-amz-copy-source-version-id";
 
 /// What is copied.
 struct Source {
-    download: Download,
+    content: Content,
     version: Option<String>,
     /// Why the caller may not read its tags.
     tags_check: Result,
@@ -35,16 +37,16 @@ impl Source {
             version: named.version,
             ..Subject::default()
         };
-        let download = access.open(subject, range).await?;
-        let head = download.head();
-        attributes::check_not_manifest(head)?;
+        let key = encryption::customer_key(target.request, encryption::SOURCE_CUSTOMER)?;
+        let content = Content::open(&access, subject, range, key.as_ref()).await?;
+        let head = &content.head;
         if conditions::of_read(target.request, "x-amz-copy-source-", head) != Outcome::Proceed {
             return Err(ObjectError::PreconditionFailed.into());
         }
         if matches!(range, ObjectRange::Between(_, end) if end > head.size) {
             refuse!(InvalidRange, "the source has {} bytes", head.size);
         }
-        if download.range().end - download.range().start > BODY_BYTES_MAX {
+        if content.range.end - content.range.start > BODY_BYTES_MAX {
             refuse!(
                 InvalidRequest,
                 "a copy has at most {BODY_BYTES_MAX} bytes: copy it in parts"
@@ -56,20 +58,22 @@ impl Source {
                 Action::GetObjectTagging,
                 subject.with_object(&head.attributes),
             ),
-            download,
+            content,
         })
+    }
+
+    fn size(&self) -> Option<u64> {
+        Some(self.content.range.end - self.content.range.start)
     }
 }
 
 async fn stage(
-    target: &Access<'_>,
-    mut download: Download,
+    mut staging: Staging,
+    mut content: Content,
     algorithm: Option<Algorithm>,
 ) -> Result<(Staged, Option<Checksum>)> {
-    let range = download.range();
-    let mut staging = target.bucket.stage(Some(range.end - range.start))?;
     let mut hasher = algorithm.map(Hasher::new);
-    while let Some(data) = download.next().await? {
+    while let Some(data) = content.next().await? {
         hasher.iter_mut().for_each(|hasher| hasher.update(&data));
         staging.write(&data).await?;
     }
@@ -90,16 +94,20 @@ pub(super) async fn object(access: &Access<'_>) -> Result<Response> {
     let new_tags = replaces(request, "x-amz-tagging-directive")?;
     let (named, algorithm) = (request.copy_source()?, Algorithm::requested(request)?);
     let is_itself = (&named.bucket, &named.key) == (&request.bucket, &request.key);
-    let changes = new_metadata || new_tags || algorithm.is_some();
+    let sse = encryption::requested(access)?;
+    let encrypts =
+        !matches!(sse, SseRequest::BucketDefault) || Sse::default_of(access.config()).is_some();
+    let changes = new_metadata || new_tags || algorithm.is_some() || encrypts;
     if is_itself && named.version == VersionChoice::Current && !changes {
         refuse!(
             InvalidRequest,
-            "a copy onto itself must replace the metadata"
+            "a copy onto itself must replace the metadata or the encryption"
         );
     }
     let source = Source::open(access, ObjectRange::All).await?;
+    let size = source.size();
     let (old, mut new) = (
-        &source.download.head().attributes,
+        &source.content.head.attributes,
         attributes::of_request(request)?,
     );
     if !new_metadata {
@@ -114,12 +122,13 @@ pub(super) async fn object(access: &Access<'_>) -> Result<Response> {
     }
     let mut new = attributes::protect(access, new).await?;
     let algorithm = algorithm.or(Checksum::of_object(old).map(|checksum| checksum.algorithm));
-    let (staged, checksum) = stage(access, source.download, algorithm).await?;
+    let staging = access.bucket.stage_object(&request.key, size, sse).await?;
+    let (staged, checksum) = stage(staging, source.content, algorithm).await?;
     if let Some(checksum) = &checksum {
         new.notes
             .insert(checksum::NOTE.into(), checksum.to_string());
     }
-    let precondition = conditions::of_write(request);
+    let precondition = conditions::of_write(access).await?;
     let head = access
         .bucket
         .put(&request.key, staged, new, precondition)
@@ -153,7 +162,12 @@ pub(super) async fn part(access: &Access<'_>) -> Result<Response> {
     };
     let source = Source::open(access, range).await?;
     let algorithm = multipart::Plan::of(&upload).map(|plan| plan.algorithm);
-    let (staged, checksum) = stage(access, source.download, algorithm).await?;
+    let key = encryption::of_part(access, &upload)?;
+    let staging = access
+        .bucket
+        .stage_part(&upload, source.size(), key.as_ref())
+        .await?;
+    let (staged, checksum) = stage(staging, source.content, algorithm).await?;
     let note = checksum
         .as_ref()
         .map(Checksum::to_string)
@@ -170,5 +184,6 @@ pub(super) async fn part(access: &Access<'_>) -> Result<Response> {
     }
     let mut response = response::xml(xml);
     response.set_optional(SOURCE_VERSION, source.version);
+    encryption::label(access, &upload.attributes, &mut response);
     Ok(response)
 }

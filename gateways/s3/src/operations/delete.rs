@@ -6,7 +6,7 @@ use futures_util::{StreamExt as _, stream};
 use hedgerow_protocol::{DeleteObject, ObjectError, Precondition, VersionChoice};
 use s3s::dto::{Delete, ObjectIdentifier};
 
-use super::lock;
+use super::{conditions, lock};
 use crate::access::{Access, Action, Subject};
 use crate::body::{LIST_BYTES_MAX, Payload};
 use crate::error::Result;
@@ -25,19 +25,35 @@ async fn delete(
     (key, version): (&str, VersionChoice),
     precondition: Precondition,
 ) -> Result<Option<String>> {
+    let tags = precondition.etag_in.clone().unwrap_or_default();
     let subject = Subject {
         key,
         version,
+        if_match: tags.first().map(String::as_str),
         ..Subject::default()
     };
     access.check(Action::DeleteObject, subject)?;
+    // The answer tells whether it has that tag, as a read would.
+    if tags.iter().any(|tag| tag != "*") && access.check(Action::GetObject, subject).is_err() {
+        access.head(Action::GetObject, subject).await?;
+    }
+    let is_conditional =
+        precondition != Precondition::default() && version == VersionChoice::Current;
     let request = DeleteObject {
         key: key.into(),
         version,
-        precondition,
+        precondition: conditions::for_holder(access, (key, version), precondition).await?,
         bypass_retention: lock::is_bypassing(access, subject)?,
     };
     match access.bucket.delete(request).await {
+        Ok(done) if is_conditional && !done.found => match access.bucket.head(key, version).await {
+            // Only `If-Match` demands an object.
+            Err(ObjectError::NoSuchKey) if tags.is_empty() => Ok(None),
+            Ok(_) | Err(ObjectError::DeleteMarker { .. }) => {
+                Err(ObjectError::PreconditionFailed.into())
+            }
+            Err(error) => Err(error.into()),
+        },
         Ok(done) => Ok(done
             .marker
             .map(|marker| text::version_id(marker.stamp, marker.is_null))),

@@ -32,9 +32,6 @@ pub(super) async fn post(mut call: Call, body: Body) -> Result<Response> {
         file_name,
         mut file,
     } = Form::read(content_type, body).await?;
-    if fields.contains_key("signature") || fields.contains_key("awsaccesskeyid") {
-        return Err(signature::version_2());
-    }
     let Some(key) = fields.get_mut("key") else {
         refuse!(
             InvalidArgument,
@@ -58,9 +55,15 @@ pub(super) async fn post(mut call: Call, body: Body) -> Result<Response> {
             "the field \"bucket\" names another bucket than the URL"
         );
     }
-    if ["policy", "x-amz-signature", "x-amz-credential"]
-        .iter()
-        .any(|name| fields.contains_key(*name))
+    if [
+        "policy",
+        "x-amz-signature",
+        "x-amz-credential",
+        "signature",
+        "awsaccesskeyid",
+    ]
+    .iter()
+    .any(|name| fields.contains_key(*name))
     {
         call.signed = Some(authenticate(&call, &fields).await?);
         file.sizes = check_policy(&call, &fields)?;
@@ -68,8 +71,11 @@ pub(super) async fn post(mut call: Call, body: Body) -> Result<Response> {
     adopt_fields(&mut call, &fields)?;
     let access = super::admit(&call).await?;
     let head = write::publish(&access, Payload::of_form(&call.request, file)?).await?;
-    let response = super::encryption::label(&access, success(&call, &fields, &head.etag));
-    Ok(write::describe(&access, &head, response))
+    Ok(write::describe(
+        &access,
+        &head,
+        success(&call, &fields, &head.etag),
+    ))
 }
 
 async fn authenticate(call: &Call, fields: &Fields) -> Result<Signed> {
@@ -77,6 +83,10 @@ async fn authenticate(call: &Call, fields: &Fields) -> Result<Signed> {
         let missing = || error!(InvalidArgument, "a signed form needs the field {name:?}");
         fields.get(name).ok_or_else(missing)
     };
+    if fields.contains_key("signature") || fields.contains_key("awsaccesskeyid") {
+        let claim = (&**field("awsaccesskeyid")?, &**field("signature")?);
+        return signature::v2::authenticate_form(&call.gateway, claim, field("policy")?).await;
+    }
     if field("x-amz-algorithm")? != ALGORITHM {
         refuse!(InvalidArgument, "x-amz-algorithm must be {ALGORITHM}");
     }
@@ -115,7 +125,8 @@ fn check_policy(call: &Call, fields: &Fields) -> Result<RangeInclusive<u64>> {
         refuse!(AccessDenied, "the form's policy has expired");
     }
     let mut sizes = 0..=u64::MAX;
-    let mut covered = BTreeSet::from(["policy", "x-amz-signature"].map(String::from));
+    let exempt = ["policy", "x-amz-signature", "signature", "awsaccesskeyid"];
+    let mut covered = BTreeSet::from(exempt.map(String::from));
     for condition in &policy.conditions {
         let malformed = || invalid(format!("{condition} is no condition"));
         let mut tests = Vec::new();

@@ -8,28 +8,43 @@ use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule, Timestamp, Timestamp
 
 use crate::access::Access;
 use crate::error::Result;
-use crate::response::{self, Response};
+use crate::response::{self, Response, SetHeader as _};
 use crate::text::{self, DAY_MS};
 use crate::xml;
 
 /// The document that has all rules as they were sent, the disabled ones too.
 const LIFECYCLE: &str = "s3.lifecycle";
+/// A header, and the document that holds it. It is about transitions, so it is only reported.
+const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
+const MINIMUM_SIZE_DOCUMENT: &str = "s3.lifecycle-minimum-size";
+/// Its values, the default first.
+const MINIMUM_SIZES: [&str; 2] = ["all_storage_classes_128K", "varies_by_storage_class"];
 /// As in S3.
 const ID_BYTES_MAX: usize = 255;
 
 pub(super) fn get(access: &Access<'_>) -> Result<Response> {
-    super::document(access, LIFECYCLE, || {
+    let mut response = super::document(access, LIFECYCLE, || {
         error!(
             NoSuchLifecycleConfiguration,
             "the bucket has no lifecycle rules"
         )
-    })
+    })?;
+    let size = access.config().documents.get(MINIMUM_SIZE_DOCUMENT);
+    response.set(MINIMUM_SIZE, size.map_or(MINIMUM_SIZES[0], String::as_str));
+    Ok(response)
 }
 
 pub(super) async fn put(
     access: &Access<'_>,
     mut document: BucketLifecycleConfiguration,
 ) -> Result<Response> {
+    let size = access
+        .request
+        .header(MINIMUM_SIZE)
+        .unwrap_or(MINIMUM_SIZES[0]);
+    if !MINIMUM_SIZES.contains(&size) {
+        refuse!(InvalidArgument, "{MINIMUM_SIZE} cannot be {size:?}");
+    }
     let (mut enabled, mut ids) = (Vec::new(), BTreeSet::new());
     let mut random = access.call.env().random("s3-lifecycle-id");
     for rule in &mut document.rules {
@@ -57,15 +72,21 @@ pub(super) async fn put(
     let text = xml::print(&document)?;
     let changed = access.bucket.configure(|config| {
         config.documents.insert(LIFECYCLE.into(), text.clone());
+        (config.documents).insert(MINIMUM_SIZE_DOCUMENT.into(), size.into());
         config.expiry.clone_from(&enabled);
         Ok(())
     });
-    changed.await.map(|()| response::ok())
+    changed.await.map(|()| {
+        let mut response = response::ok();
+        response.set(MINIMUM_SIZE, size);
+        response
+    })
 }
 
 pub(super) async fn delete(access: &Access<'_>) -> Result<Response> {
     let changed = access.bucket.configure(|config| {
         config.documents.remove(LIFECYCLE);
+        config.documents.remove(MINIMUM_SIZE_DOCUMENT);
         config.expiry.clear();
         Ok(())
     });

@@ -6,7 +6,7 @@ use hedgerow_protocol::{
     Attributes, LISTED_MAX, ListRange, Listing, ObjectHead, Stamp, VersionChoice,
 };
 
-use super::multipart;
+use super::{content, multipart};
 use crate::access::Access;
 use crate::access::acl::Account;
 use crate::body::checksum::Checksum;
@@ -132,7 +132,8 @@ pub(super) async fn objects(access: &Access<'_>) -> Result<Response> {
         .map(key_of_token)
         .transpose()?;
     let query = Query::new(access, "max-keys", resumed.as_deref().or(start))?;
-    let page = access.bucket.list(query.range.clone()).await?;
+    let mut page = access.bucket.list(query.range.clone()).await?;
+    content::resolve_all(access, &mut page.entries).await?;
     let next = next(&page, |head| (&head.key, head.stamp)).map(|(key, _)| key);
     let mut xml = Xml::new("ListBucketResult");
     xml.text("Name", access.name());
@@ -169,7 +170,8 @@ pub(super) async fn versions(access: &Access<'_>) -> Result<Response> {
         }
         query.range.after_version = Some(text::parse_version(Some(marker))?);
     }
-    let page = access.bucket.versions(query.range.clone()).await?;
+    let mut page = access.bucket.versions(query.range.clone()).await?;
+    content::resolve_all(access, &mut page.entries).await?;
     // Also a null version is named by its stamp, which keeps its place when the version is deleted.
     let (next_key, next_version) = next(&page, |head| (&head.key, head.stamp)).unzip();
     let mut xml = Xml::new("ListVersionsResult");

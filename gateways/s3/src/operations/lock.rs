@@ -38,7 +38,7 @@ fn check_enabled(access: &Access<'_>) -> Result {
 
 /// A lock on a Swift manifest would not keep its segments, which are its contents.
 fn check_lockable(attributes: &Attributes) -> Result {
-    if super::attributes::is_manifest(attributes) {
+    if hedgerow_swift::LargeObjects::is_manifest(attributes) {
         refuse!(
             InvalidRequest,
             "a large object of Swift cannot be locked: upload it through S3"

@@ -6,10 +6,11 @@
 mod attributes;
 mod buckets;
 mod conditions;
+mod content;
 mod copy;
 pub(crate) mod cors;
 mod delete;
-mod encryption;
+pub(crate) mod encryption;
 mod form;
 mod lifecycle;
 mod list;
@@ -39,8 +40,7 @@ pub(crate) async fn serve(call: Call, body: Body) -> Result<Response> {
         Operation::PostObject => form::post(call, body).await,
         _ => {
             let access = admit(&call).await?;
-            let response = dispatch(&access, Payload::new(&call, body)?).await?;
-            Ok(encryption::label(&access, response))
+            dispatch(&access, Payload::new(&call, body)?).await
         }
     }
 }
@@ -49,8 +49,9 @@ pub(crate) async fn serve(call: Call, body: Body) -> Result<Response> {
 async fn admit(call: &Call) -> Result<Access<'_>> {
     let (request, action) = (&call.request, call.operation.action());
     let access = Access::to(call, &request.bucket, "x-amz-expected-bucket-owner").await?;
-    // A list of keys to delete is authorized key by key.
-    if !action.needs_object() && call.operation != Operation::DeleteObjects {
+    // A list of keys to delete is authorized key by key, and a part with its upload.
+    let is_later = call.operation == Operation::DeleteObjects || call.operation.continues_upload();
+    if !action.needs_object() && !is_later {
         let tags = tags::of_header(request)?;
         let subject = Subject {
             tags: Some(&tags),
@@ -58,8 +59,7 @@ async fn admit(call: &Call) -> Result<Access<'_>> {
         };
         access.check(action, subject)?;
     }
-    let is_encrypted = encryption::algorithm(&access).is_some();
-    unsupported::check(call.operation, request, is_encrypted)?;
+    unsupported::check(call.operation, request)?;
     Ok(access)
 }
 
@@ -95,8 +95,10 @@ async fn dispatch(access: &Access<'_>, body: Payload) -> Result<Response> {
         O::PutBucketCors => cors::put(access, setting(body).await?).await,
         O::DeleteBucketCors => remove(access, &[cors::CORS]).await,
         O::GetBucketEncryption => encryption::get(access),
-        O::PutBucketEncryption => encryption::put(access, &setting(body).await?),
-        O::DeleteBucketEncryption => encryption::delete(access),
+        O::PutBucketEncryption => {
+            encryption::put(access, &body.read(SETTING_BYTES_MAX).await?).await
+        }
+        O::DeleteBucketEncryption => encryption::delete(access).await,
         O::GetBucketLifecycle => lifecycle::get(access),
         O::PutBucketLifecycle => lifecycle::put(access, setting(body).await?).await,
         O::DeleteBucketLifecycle => lifecycle::delete(access).await,

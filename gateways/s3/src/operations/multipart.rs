@@ -3,13 +3,14 @@
 //! A part's note has its checksums: first that of the upload's algorithm, which the gateway computes
 //! whether or not the client sends it, then any other that the client sent.
 
+use hedgerow_namespace::sse;
 use hedgerow_protocol::{
     CompleteUpload, LISTED_MAX, ObjectError, ObjectPart, PARTS_MAX, PartsOf, Upload,
 };
 use md5::{Digest as _, Md5};
 use s3s::dto::{CompletedMultipartUpload, CompletedPart};
 
-use super::{attributes, conditions, write};
+use super::{attributes, conditions, encryption, write};
 use crate::access::Access;
 use crate::access::acl::Account;
 use crate::body::checksum::{self, Algorithm, Checksum};
@@ -84,6 +85,11 @@ pub(super) async fn create(access: &Access<'_>) -> Result<Response> {
             format!("{} {}", plan.algorithm.name(), plan.kind()),
         );
     }
+    access.remember_headers(&mut new);
+    (access
+        .bucket
+        .encrypt_upload(&mut new, encryption::requested(access)?))
+    .await?;
     let upload = access.bucket.create_upload(&request.key, new).await?;
     let mut xml = Xml::new("InitiateMultipartUploadResult");
     xml.text("Bucket", access.name())
@@ -96,6 +102,7 @@ pub(super) async fn create(access: &Access<'_>) -> Result<Response> {
             plan.map(|plan| plan.algorithm.name()),
         )
         .set_optional("x-amz-checksum-type", plan.map(Plan::kind));
+    encryption::label(access, &upload.attributes, &mut response);
     Ok(response)
 }
 
@@ -104,7 +111,11 @@ pub(super) async fn put_part(access: &Access<'_>, mut body: Payload) -> Result<R
     write::check_length(request)?;
     let (number, upload) = (part_number(request)?, access.upload().await?);
     body.compute(Plan::of(&upload).map(|plan| plan.algorithm));
-    let (staged, checksums) = body.stage(&access.bucket).await?;
+    let key = encryption::of_part(access, &upload)?;
+    let staging = access
+        .bucket
+        .stage_part(&upload, body.announced()?, key.as_ref());
+    let (staged, checksums) = body.stage(staging.await?).await?;
     let note = checksums
         .iter()
         .map(Checksum::to_string)
@@ -116,6 +127,7 @@ pub(super) async fn put_part(access: &Access<'_>, mut body: Payload) -> Result<R
         .await?;
     let mut response = response::ok();
     response.set("etag", text::quoted(&part.etag));
+    encryption::label(access, &upload.attributes, &mut response);
     for checksum in checksums {
         response.set(checksum.algorithm.header(), checksum.value);
     }
@@ -241,14 +253,17 @@ fn etag_of(listed: &[Listed]) -> String {
 }
 
 pub(super) async fn complete(access: &Access<'_>, body: Payload) -> Result<Response> {
-    let (request, listed) = (access.request, read_list(body).await?);
+    let (request, upload) = (access.request, access.upload_to_complete().await?);
+    let listed = read_list(body).await?;
     let id = request.upload().ok_or(ObjectError::NoSuchUpload)?;
-    let checksum = match verify(access, id, &listed).await {
-        // The holder answers a repeated completion as it did the first.
-        Err(error) if error.code == s3s::S3ErrorCode::NoSuchUpload => None,
-        verified => verified?,
+    // Without the upload, the holder answers a repeated completion as it did the first.
+    let notes = match &upload {
+        Some(upload) => match notes_of(access, upload, &listed).await {
+            Err(error) if error.code == s3s::S3ErrorCode::NoSuchUpload => Vec::new(),
+            verified => verified?,
+        },
+        None => Vec::new(),
     };
-    let notes = checksum.map(|checksum| (checksum::NOTE.into(), checksum.to_string()));
     let completion = CompleteUpload {
         key: request.key.clone(),
         upload: id,
@@ -258,8 +273,8 @@ pub(super) async fn complete(access: &Access<'_>, body: Payload) -> Result<Respo
             .map(|part| (part.number, part.etag))
             .collect(),
         part_bytes_min: PART_BYTES_MIN,
-        notes: notes.into_iter().collect(),
-        precondition: conditions::of_write(request),
+        notes,
+        precondition: conditions::of_write(access).await?,
     };
     let head = access.bucket.complete(completion).await?;
     let mut xml = Xml::new("CompleteMultipartUploadResult");
@@ -276,17 +291,31 @@ pub(super) async fn complete(access: &Access<'_>, body: Payload) -> Result<Respo
     Ok(response)
 }
 
-/// Verifies the sizes and checksums that a completion claims, and returns the object's checksum.
+/// Verifies a completion, and returns the notes that its object gets.
 ///
 /// A part that is replaced after this has another tag, so the holder refuses the completion.
-async fn verify(
+async fn notes_of(
     access: &Access<'_>,
-    id: hedgerow_protocol::Stamp,
+    upload: &Upload,
     listed: &[Listed],
-) -> Result<Option<Checksum>> {
-    let request = access.request;
-    let upload = access.bucket.upload(&request.key, id).await?;
-    let parts = stored_parts(access, &upload, listed).await?;
+) -> Result<Vec<(String, String)>> {
+    // As in S3, a client's key is optional here.
+    if let Some(key) = encryption::of_part(access, upload)? {
+        access
+            .bucket
+            .check_customer_key(&upload.attributes, Some(&key))?;
+    }
+    let parts = stored_parts(access, upload, listed).await?;
+    let checksum = verify(access.request, upload, &parts)?;
+    let checksum = checksum.map(|checksum| (checksum::NOTE.into(), checksum.to_string()));
+    Ok(checksum
+        .into_iter()
+        .chain(sse::part_size_note(&upload.attributes, &parts))
+        .collect())
+}
+
+/// Verifies the sizes and checksums that a completion claims, and returns the object's checksum.
+fn verify(request: &Request, upload: &Upload, parts: &[ObjectPart]) -> Result<Option<Checksum>> {
     let size: u64 = parts.iter().map(|part| part.size).sum();
     let claimed_size = request.parsed_header::<u64>("x-amz-mp-object-size")?;
     if claimed_size.is_some_and(|claimed| claimed != size) {
@@ -299,7 +328,7 @@ async fn verify(
         Checksum::of_request(request)?,
         request.header("x-amz-checksum-type"),
     );
-    let plan = match (Plan::of(&upload), &claimed) {
+    let plan = match (Plan::of(upload), &claimed) {
         (Some(plan), _) if kind.is_some_and(|kind| kind != plan.kind()) => {
             refuse!(BadDigest, "the upload's checksum type is {}", plan.kind())
         }

@@ -2,7 +2,6 @@
 
 use futures_util::TryStreamExt as _;
 use hedgerow_http::BodyError;
-use hedgerow_namespace::Download;
 use hedgerow_protocol::{LISTED_MAX, ObjectError, ObjectHead, ObjectRange, PartsOf};
 use hyper::header::HeaderValue;
 use hyper::{Method, StatusCode};
@@ -10,7 +9,8 @@ use s3s::dto::Range;
 
 use super::attributes::{self, STORED_HEADERS};
 use super::conditions::{self, Outcome};
-use super::{lifecycle, lock, multipart};
+use super::content::{self, Content};
+use super::{encryption, lifecycle, lock, multipart};
 use crate::access::{Access, Action, Subject};
 use crate::body::checksum::Checksum;
 use crate::error::Result;
@@ -31,7 +31,9 @@ pub(super) async fn object(access: &Access<'_>) -> Result<Response> {
         Some(not_modified) => return Ok(not_modified),
         None => describe(access, &head),
     };
-    let bytes = download.as_ref().map_or(0..head.size, Download::range);
+    let bytes = download
+        .as_ref()
+        .map_or(0..head.size, |it| it.range.clone());
     match range {
         ObjectRange::Part(number) if number > head.parts.max(1) => {
             refuse!(InvalidPart, "the object has {} parts", head.parts.max(1));
@@ -54,6 +56,7 @@ pub(super) async fn object(access: &Access<'_>) -> Result<Response> {
         );
     }
     attributes::set_stored(&head.attributes, &mut response);
+    encryption::label(access, &head.attributes, &mut response);
     override_headers(access, &mut response)?;
     let subject = subject.with_object(&head.attributes);
     lock::set_headers(access, subject, &mut response);
@@ -98,12 +101,23 @@ async fn open(
     access: &Access<'_>,
     subject: Subject<'_>,
     range: ObjectRange,
-) -> Result<(ObjectHead, Option<Download>)> {
+) -> Result<(ObjectHead, Option<Content>)> {
     if access.request.method == Method::HEAD && range == ObjectRange::All {
-        return Ok((access.head(Action::GetObject, subject).await?, None));
+        return Ok((head(access, subject).await?, None));
     }
-    let download = access.open(subject, range).await?;
-    Ok((download.head().clone(), Some(download)))
+    let key = encryption::customer_key(access.request, encryption::CUSTOMER)?;
+    let content = Content::open(access, subject, range, key.as_ref()).await?;
+    Ok((content.head.clone(), Some(content)))
+}
+
+async fn head(access: &Access<'_>, subject: Subject<'_>) -> Result<ObjectHead> {
+    let mut head = access.head(Action::GetObject, subject).await?;
+    let key = encryption::customer_key(access.request, encryption::CUSTOMER)?;
+    access
+        .bucket
+        .check_customer_key(&head.attributes, key.as_ref())?;
+    content::resolve(access, &mut head).await?;
+    Ok(head)
 }
 
 /// A response with what identifies a version.
@@ -118,7 +132,6 @@ fn describe(access: &Access<'_>, head: &ObjectHead) -> Response {
 
 /// The response 304, if that is the answer.
 fn check_conditions(access: &Access<'_>, head: &ObjectHead) -> Result<Option<Response>> {
-    attributes::check_not_manifest(head)?;
     match conditions::of_read(access.request, "", head) {
         Outcome::Proceed => Ok(None),
         Outcome::Failed => Err(ObjectError::PreconditionFailed.into()),
@@ -189,7 +202,7 @@ async fn set_checksum(
 
 pub(super) async fn attributes(access: &Access<'_>) -> Result<Response> {
     let (request, subject) = (access.request, Subject::of(access.request)?);
-    let head = access.head(Action::GetObject, subject).await?;
+    let head = head(access, subject).await?;
     access.check(
         Action::GetObjectAttributes,
         subject.with_object(&head.attributes),

@@ -2,7 +2,7 @@
 
 use hedgerow_protocol::ObjectHead;
 
-use super::{attributes, conditions};
+use super::{attributes, conditions, encryption};
 use crate::access::Access;
 use crate::body::Payload;
 use crate::body::checksum::{self, Algorithm, Checksum};
@@ -34,12 +34,17 @@ pub(super) async fn publish(access: &Access<'_>, mut body: Payload) -> Result<Ob
     let request = access.request;
     let mut new = attributes::protect(access, attributes::of_request(request)?).await?;
     body.compute(Algorithm::requested(request)?);
-    let (staged, checksums) = body.stage(&access.bucket).await?;
+    let staging = (access.bucket).stage_object(
+        &request.key,
+        body.announced()?,
+        encryption::requested(access)?,
+    );
+    let (staged, checksums) = body.stage(staging.await?).await?;
     if let Some(checksum) = checksums.first() {
         new.notes
             .insert(checksum::NOTE.into(), checksum.to_string());
     }
-    let precondition = conditions::of_write(request);
+    let precondition = conditions::of_write(access).await?;
     Ok(access
         .bucket
         .put(&request.key, staged, new, precondition)

@@ -1,6 +1,8 @@
-//! Signatures, and what is refused in front of s3s.
+//! Signatures, and requests that are ambiguous or mangled.
 
 use super::client::Fixture;
+use crate::signature::v2::sign;
+use crate::{S3Options, text};
 
 #[tokio::test]
 async fn a_signature_covers_key_time_and_headers() {
@@ -39,8 +41,45 @@ async fn an_unsigned_amz_header_is_refused() {
 }
 
 #[tokio::test]
-async fn version_2_is_refused_in_header_query_and_form() {
+async fn version_2_covers_time_headers_and_every_subresource() {
     let s3 = Fixture::new();
+    let link = |expires: i32, rest: &str| {
+        let signed = format!("PUT\n\n\n{expires}\nx-amz-meta-a:1\nx-amz-meta-b:2\n/box/k");
+        let signature = text::percent_encode(&sign("owner", &signed));
+        s3.by(
+            "",
+            &format!(
+                "PUT /box/k?AWSAccessKeyId=OWNER&Expires={expires}&Signature={signature}&{rest}"
+            ),
+        )
+        .without("x-amz-content-sha256")
+    };
+    let headers = "x-amz-meta-a=1&x-amz-meta-b=2";
+    link(-1, headers).gets("403 AccessDenied").await;
+    for more in ["legal-hold", "tagging", "x-amz-acl=public-read"] {
+        (link(60, &format!("{headers}&{more}")).gets("403 SignatureDoesNotMatch")).await;
+    }
+    (link(60, "x-amz-meta-a=1%0Ax-amz-meta-b:2").gets("400 InvalidArgument")).await;
+    assert_eq!(s3.keys(), [""; 0]);
+    link(60, headers).gets("200").await;
+
+    for (time, outcome) in [("00:14", "200"), ("00:16", "403 RequestTimeTooSkewed")] {
+        let date = format!("Thu, 01 Jan 1970 {time}:00 GMT");
+        let signature = sign("owner", &format!("GET\n\n\n{date}\n/box/k"));
+        let hosted = s3
+            .by("", "GET /k")
+            .header("host", "box.example.org")
+            .without("x-amz-content-sha256");
+        let signed = hosted.header("authorization", &format!("AWS OWNER:{signature}"));
+        signed.header("date", &date).gets(outcome).await;
+    }
+}
+
+#[tokio::test]
+async fn version_2_can_be_turned_off_in_header_query_and_form() {
+    let s3 = Fixture::with(S3Options {
+        signature_v2: false,
+    });
     let header = s3
         .by("", "GET /box")
         .header("authorization", "AWS OWNER:c2ln");
@@ -52,6 +91,7 @@ async fn version_2_is_refused_in_header_query_and_form() {
         ("key", "k"),
         ("AWSAccessKeyId", "OWNER"),
         ("signature", "c2ln"),
+        ("policy", "e30="),
     ];
     for request in [header, query, super::bodies::form(&s3, &fields, "")] {
         let reply = request.gets("400 InvalidRequest").await;

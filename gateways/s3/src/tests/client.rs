@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use super::store::Store;
 use crate::signature::{ALGORITHM, SigningKey};
 use crate::text;
-use crate::{S3Config, response};
+use crate::{S3Config, S3Options, response};
 
 pub(super) struct Fixture {
     pub(super) store: Arc<Store>,
@@ -42,13 +42,17 @@ pub(super) struct Draft<'a> {
 
 impl Fixture {
     pub(super) fn new() -> Self {
+        Self::with(S3Options::default())
+    }
+
+    pub(super) fn with(options: S3Options) -> Self {
         let store = Arc::new(Store::new());
         let config = S3Config {
             region: "us-east-1".into(),
             domains: vec!["example.org".into(), "s3.example.org".into()],
         };
         let objects = ObjectStore::new(MemoryNetwork::new(1).env(), store.clone());
-        let gateway = crate::handler(objects, config).unwrap();
+        let gateway = crate::handler_with(objects, config, options).unwrap();
         Self { store, gateway }
     }
 
@@ -78,17 +82,12 @@ impl Fixture {
 }
 
 /// The time of a signature, and its scope.
-#[expect(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "s3s reads this clock"
-)]
 pub(super) fn time_and_scope(seconds_ago: i64) -> (String, String) {
-    let now = chrono::DateTime::<chrono::Utc>::from(std::time::SystemTime::now());
+    let now = chrono::DateTime::UNIX_EPOCH;
     let time = (now - chrono::TimeDelta::seconds(seconds_ago))
         .format("%Y%m%dT%H%M%SZ")
         .to_string();
-    let scope = format!("{}/us-east-1/s3/aws4_request", &time[..8]);
+    let scope = format!("{}/Any Region_1/s3/aws4_request", &time[..8]);
     (time, scope)
 }
 
@@ -101,6 +100,11 @@ pub(super) fn in_pieces(data: &[u8], piece_bytes: usize) -> Vec<Result<Bytes, Bo
 impl Draft<'_> {
     pub(super) fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.insert(name.into(), value.into());
+        self
+    }
+
+    pub(super) fn without(mut self, header: &str) -> Self {
+        self.headers.remove(header);
         self
     }
 
@@ -157,7 +161,7 @@ impl Draft<'_> {
              X-Amz-SignedHeaders={}",
             if self.target.contains('?') { '&' } else { '?' },
             self.key,
-            when.1,
+            when.1.replace(' ', "%20"),
             when.0,
             self.names(),
         );

@@ -104,7 +104,8 @@ async fn what_is_not_supported_is_not_ignored() {
         .gets("405 MethodNotAllowed")
         .await;
     for (name, value, outcome) in [
-        ("x-amz-server-side-encryption", "AES256", unsupported),
+        ("x-amz-server-side-encryption", "aws:kms:dsse", unsupported),
+        ("x-amz-server-side-encryption-context", "e30=", unsupported),
         ("x-amz-write-offset-bytes", "4", unsupported),
         ("x-amz-checksum-xxhash64", "AAAAAAAAAAA=", unsupported),
         (
@@ -160,21 +161,50 @@ async fn a_lifecycle_rule_is_taken_whole_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn a_swift_manifest_is_not_served_as_data() {
+async fn a_swift_manifest_is_served_as_the_segments_that_the_caller_may_read() {
     let s3 = Fixture::new();
-    s3.by("OWNER", "PUT /box/k").body("[]").gets("200").await;
-    for (head, _) in s3.store.state().objects.values_mut() {
-        head.attributes
-            .notes
-            .insert("swift.slo".into(), String::new());
-    }
-    s3.by("OWNER", "GET /box/k")
-        .gets("501 NotImplemented")
+    let part = s3
+        .by("OWNER", "PUT /parts/1")
+        .body("data")
+        .gets("200")
         .await;
+    let manifest = format!(
+        r#"[{{"name":"/parts/1","hash":{},"bytes":4,"content_type":"","last_modified":""}},{{"data":"IQ=="}}]"#,
+        part.headers["etag"].to_str().unwrap()
+    );
+    let put = s3
+        .by("OWNER", "PUT /box/k")
+        .header("x-amz-acl", "public-read");
+    put.body(&manifest).gets("200").await;
+    let note = ("swift.slo".into(), "5 abc 1".into());
+    (s3.store
+        .state()
+        .objects
+        .values_mut()
+        .next()
+        .unwrap()
+        .0
+        .attributes
+        .notes)
+        .extend([note]);
+    let read = s3.by("OWNER", "GET /box/k").gets("200").await;
+    assert_eq!(
+        (&*read.body, read.headers["etag"].to_str().unwrap()),
+        ("data!", "\"abc-N\"")
+    );
+    assert_eq!(
+        s3.by("OWNER", "GET /box").gets("200").await.element("Size"),
+        Some("5")
+    );
+    s3.by("", "GET /box/k").gets("403 AccessDenied").await;
     let copy = s3
         .by("OWNER", "PUT /box/copy")
         .header("x-amz-copy-source", "box/k");
-    copy.gets("501 NotImplemented").await;
+    copy.gets("200").await;
+    assert_eq!(
+        s3.by("OWNER", "GET /box/copy").gets("200").await.body,
+        "data!"
+    );
 }
 
 #[tokio::test]
@@ -196,7 +226,7 @@ async fn headers_and_metadata_keep_any_text() {
 #[tokio::test]
 async fn server_side_encryption_is_reported_as_the_bucket_has_it() {
     const HEADER: &str = "x-amz-server-side-encryption";
-    let (s3, unsupported) = (Fixture::new(), "501 NotImplemented");
+    let s3 = Fixture::new();
     let configure = |bucket: &str, algorithm: &str| {
         s3.by("OWNER", &format!("PUT /{bucket}?encryption"))
             .body(&format!(
@@ -208,7 +238,13 @@ async fn server_side_encryption_is_reported_as_the_bucket_has_it() {
     let missing = "404 ServerSideEncryptionConfigurationNotFoundError";
     s3.by("OWNER", "GET /box?encryption").gets(missing).await;
     s3.by("OWNER", "DELETE /box?encryption").gets("204").await;
-    configure("box", "AES256").gets(unsupported).await;
+    for request in [
+        configure("box", "AES256"),
+        s3.by("OWNER", "PUT /box/k").header(HEADER, "AES256"),
+    ] {
+        let refused = request.gets("400 KMS.NotFoundException").await;
+        assert!(refused.body.contains("no key service"), "{}", refused.body);
+    }
     let plain = s3.by("OWNER", "PUT /box/k").body("x").gets("200").await;
     assert!(!plain.headers.contains_key(HEADER));
 
@@ -217,18 +253,17 @@ async fn server_side_encryption_is_reported_as_the_bucket_has_it() {
         ("chacha", "aws:kms", "AES256"),
     ] {
         let ask = |method: &str, rest: &str| s3.by("OWNER", &format!("{method} /{bucket}{rest}"));
-        let shown = ask("GET", "?encryption").gets("200").await;
-        assert_eq!(shown.element("SSEAlgorithm"), Some(own));
-        configure(bucket, own).gets("200").await;
-        configure(bucket, other).gets(unsupported).await;
-        ask("DELETE", "?encryption")
-            .gets("400 InvalidRequest")
-            .await;
-        let put = |algorithm| ask("PUT", "/k").header(HEADER, algorithm).body("x");
-        for request in [put(other), ask("GET", "/k"), ask("HEAD", "/k")] {
-            assert_eq!(request.gets("200").await.headers[HEADER], own);
-        }
-        let with_key = put("aws:kms").header(&format!("{HEADER}-aws-kms-key-id"), "mine");
-        with_key.gets(unsupported).await;
+        let check = async |algorithm: &str| {
+            let shown = ask("GET", "?encryption").gets("200").await;
+            assert_eq!(shown.element("SSEAlgorithm"), Some(algorithm));
+            for request in [ask("PUT", "/k"), ask("GET", "/k"), ask("HEAD", "/k")] {
+                assert_eq!(request.gets("200").await.headers[HEADER], algorithm);
+            }
+        };
+        check(own).await;
+        configure(bucket, other).gets("200").await;
+        check(other).await;
+        ask("DELETE", "?encryption").gets("204").await;
+        check(own).await;
     }
 }

@@ -129,7 +129,9 @@ impl State {
                     .collect(),
                 is_truncated: false,
             },
-            ObjectAction::Begin { .. } => ObjectReply::Stage(TransferId(Stamp(0, 0))),
+            ObjectAction::Begin { .. } | ObjectAction::BeginFor { .. } => {
+                ObjectReply::Stage(TransferId(Stamp(0, 0)))
+            }
             ObjectAction::Write { .. } | ObjectAction::Close(_) => ObjectReply::Done,
             other => panic!("not expected: {other:?}"),
         };
@@ -285,5 +287,9 @@ impl ObjectService for Store {
 
     fn classes(&self) -> Answer<Vec<ClassRecord>> {
         Box::pin(ready(Ok(Vec::new())))
+    }
+
+    fn check_level(&self, _needed: u16) -> Answer<()> {
+        Box::pin(ready(Ok(())))
     }
 }

@@ -40,6 +40,19 @@ impl Format {
         }
     }
 
+    /// Versions are listed only as JSON.
+    pub(crate) fn of_versions(request: &Request) -> Result<Self> {
+        let is_open = request.parameter("format").is_none()
+            && request.header("accept").is_none_or(|it| it.contains("*/*"));
+        match is_open || Self::of(request)? == Self::Json {
+            true => Ok(Self::Json),
+            false => Err(Error::new(
+                StatusCode::NOT_ACCEPTABLE,
+                "accept application/json",
+            )),
+        }
+    }
+
     pub(crate) fn accepted(request: &Request) -> Result<Self> {
         let accept = request.header("accept").unwrap_or("*/*").to_lowercase();
         let mut best = None;

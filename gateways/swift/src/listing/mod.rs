@@ -1,6 +1,7 @@
 //! Listings of an account's containers and of a container's objects, in the order of their bytes.
 
 mod format;
+mod versions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -68,6 +69,7 @@ impl Entry {
 }
 
 /// Which names a listing has.
+#[derive(Clone)]
 pub(crate) struct Query {
     prefix: String,
     delimiter: String,

@@ -6,6 +6,7 @@ use hedgerow_protocol::{Attributes, Precondition};
 use hyper::{Method, StatusCode};
 
 use super::manifest::DYNAMIC_NOTE;
+use super::origin::Origin;
 use super::reader::Reader;
 use super::source::{Selection, Source};
 use super::write::Writer;
@@ -76,8 +77,8 @@ async fn transfer(session: &Session, from: Place<'_>, to: Place<'_>) -> Result<R
                 return Err(Error::new(StatusCode::RANGE_NOT_SATISFIABLE, reason));
             }
         };
-        let mut staging = writer.stage(Some(range.end - range.start))?;
-        let mut reader = Reader::new(session, from.tenant, vec![source.piece(range)]);
+        let mut staging = writer.stage(Some(range.end - range.start)).await?;
+        let mut reader = Reader::new(Origin::of(session, from.tenant), vec![source.piece(range)]);
         while let Some(data) = reader.next().await? {
             staging.write(&data).await?;
         }

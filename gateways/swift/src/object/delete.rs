@@ -11,11 +11,12 @@ use hedgerow_protocol::{
 use hyper::StatusCode;
 
 use super::manifest::{self, Segment, Summary};
-use super::{Place, conditions};
+use super::{Place, conditions, versions};
+use crate::auth::Level;
 use crate::bulk::Report;
 use crate::error::{Error, Result};
 use crate::listing::Format;
-use crate::response::{self, Response};
+use crate::response::{self, Headers as _, Response};
 use crate::session::{Access, Session};
 use crate::text;
 
@@ -25,18 +26,50 @@ const SEGMENTS_MAX: usize = 10_000;
 pub(super) async fn delete(session: &Session, place: Place<'_>) -> Result<Response> {
     let request = &session.request;
     let bucket = place.open(session, Access::Write).await?;
+    let version = versions::requested(session, place.tenant, Level::Full)?;
     let mut precondition = conditions::for_change(request)?;
     if let Some(given) = request.header("x-if-delete-at") {
         let given = text::number(given);
         let given = given.ok_or_else(|| Error::bad_request("Non-integer X-If-Delete-At"))?;
-        let head = bucket.head(place.key, VersionChoice::Current).await?;
+        let head = bucket.head(place.key, version).await?;
         if head.attributes.expires.map(|time| time.0 / 1000) != Some(given) {
             return Err(Error::precondition("the object has another X-Delete-At"));
         }
         precondition.stamp = Some(head.stamp);
     }
-    remove(&bucket, place.key, precondition).await?;
-    Ok(response::empty(StatusCode::NO_CONTENT))
+    if version == VersionChoice::Current && bucket.config().versioning != Versioning::Enabled {
+        remove(&bucket, place.key, precondition).await?;
+        return Ok(response::empty(StatusCode::NO_CONTENT));
+    }
+    delete_version(&bucket, (place.key, version), precondition).await
+}
+
+/// As in Swift, deleting the current version leaves a marker even where there was no object.
+async fn delete_version(
+    bucket: &Bucket,
+    (key, version): (&str, VersionChoice),
+    precondition: Precondition,
+) -> Result<Response> {
+    let request = DeleteObject {
+        key: key.into(),
+        version,
+        precondition,
+        ..DeleteObject::default()
+    };
+    let done = bucket.delete(request).await?;
+    let mut response =
+        match done.found || done.marker.is_some() && version != VersionChoice::Current {
+            true => response::empty(StatusCode::NO_CONTENT),
+            false => response::failure(StatusCode::NOT_FOUND, "no such object"),
+        };
+    match (done.marker, version) {
+        (Some(marker), _) => {
+            response.set(versions::HEADER, versions::id(marker.stamp, marker.is_null))
+        }
+        (None, VersionChoice::Exactly(stamp)) => response.set(versions::HEADER, stamp),
+        (None, _) => {}
+    }
+    Ok(response)
 }
 
 /// Deletes an object. Unlike in S3, it is an error if there is none.
@@ -60,16 +93,23 @@ pub(crate) async fn remove(bucket: &Bucket, key: &str, precondition: Preconditio
 /// Serves `multipart-manifest=delete`.
 pub(super) async fn with_segments(session: &Session, place: Place<'_>) -> Result<Response> {
     let format = Format::accepted(&session.request)?;
-    place.open(session, Access::Write).await?;
+    let bucket = place.open(session, Access::Write).await?;
+    let version = versions::requested(session, place.tenant, Level::Full)?;
     let mut report = Report::default();
-    match collect(session, place).await {
-        Ok(rounds) => {
+    match collect(session, place, version).await {
+        Ok(mut rounds) => {
+            let named = rounds.pop_if(|_| version != VersionChoice::Current);
             for objects in rounds {
                 if !report.has_errors() {
                     report
                         .delete_objects(session, place.tenant, objects)
                         .await?;
                 }
+            }
+            if named.is_some() && !report.has_errors() {
+                let deleted =
+                    delete_version(&bucket, (place.key, version), Precondition::default());
+                report.record(place.key, deleted.await.map(drop))?;
             }
         }
         Err(error) if error.is_not_found() => report.record(place.key, Err(error))?,
@@ -79,7 +119,11 @@ pub(super) async fn with_segments(session: &Session, place: Place<'_>) -> Result
 }
 
 /// The objects to delete, in rounds: the plain segments, then the manifests from the deepest up.
-async fn collect(session: &Session, place: Place<'_>) -> Result<Vec<Vec<(String, String)>>> {
+async fn collect(
+    session: &Session,
+    place: Place<'_>,
+    mut version: VersionChoice,
+) -> Result<Vec<Vec<(String, String)>>> {
     let top = (place.container.to_owned(), place.key.to_owned());
     let mut seen = BTreeSet::from([top.clone()]);
     let (mut plain, mut rounds, mut level) = (Vec::new(), Vec::new(), vec![top]);
@@ -91,7 +135,8 @@ async fn collect(session: &Session, place: Place<'_>) -> Result<Vec<Vec<(String,
                 key,
                 ..place
             };
-            let segments = match segments_of(session, manifest).await {
+            let segments = match segments_of(session, manifest, std::mem::take(&mut version)).await
+            {
                 Ok(Some(segments)) => segments,
                 Ok(None) if rounds.is_empty() => {
                     return Err(Error::bad_request("Not an SLO manifest"));
@@ -125,9 +170,13 @@ async fn collect(session: &Session, place: Place<'_>) -> Result<Vec<Vec<(String,
 }
 
 /// `None` if the object is no static large object.
-async fn segments_of(session: &Session, place: Place<'_>) -> Result<Option<Vec<Segment>>> {
+async fn segments_of(
+    session: &Session,
+    place: Place<'_>,
+    version: VersionChoice,
+) -> Result<Option<Vec<Segment>>> {
     let bucket = place.open(session, Access::Read).await?;
-    let download = (bucket.get(place.key, VersionChoice::Current, ObjectRange::All)).await?;
+    let download = (bucket.get(place.key, version, ObjectRange::All)).await?;
     if Summary::of(download.head()).is_none() {
         return Ok(None);
     }

@@ -15,6 +15,7 @@ use super::manifest::{
     self, DEPTH_MAX, DYNAMIC_NOTE, DYNAMIC_SEGMENTS_MAX, MANIFEST_BYTES_MAX, Reference,
     STATIC_SEGMENTS_MAX, Segment, Stored, Summary,
 };
+use super::origin::Origin;
 use super::{Place, concurrently, content_type, ranges};
 use crate::error::{Error, Result};
 use crate::names::Tenant;
@@ -241,13 +242,9 @@ fn check_object(
 }
 
 /// The segments that `X-Object-Manifest` names now, and the tag that they make.
-pub(super) async fn list(
-    session: &Session,
-    tenant: &Tenant,
-    header: &str,
-) -> Result<(Vec<Segment>, String)> {
+pub(super) async fn list(origin: &Origin, header: &str) -> Result<(Vec<Segment>, u64, String)> {
     let (container, prefix) = manifest::parse_dynamic(header)?;
-    let bucket = session.open(tenant, &container, Access::List).await?;
+    let bucket = origin.open_to_list(&container, &prefix).await?;
     let mut range = ListRange {
         prefix,
         limit: LISTED_MAX,
@@ -276,7 +273,9 @@ pub(super) async fn list(
             )));
         }
         if is_last {
-            return Ok((segments, text::md5_hex(tags.as_bytes())));
+            let size = manifest::total_length(&segments);
+            let size = size.ok_or_else(|| Error::conflict("the segments have 16 EiB or more"))?;
+            return Ok((segments, size, text::md5_hex(tags.as_bytes())));
         }
     }
 }

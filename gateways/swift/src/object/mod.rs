@@ -4,12 +4,15 @@ mod attributes;
 mod conditions;
 mod copy;
 mod delete;
+pub(crate) mod foreign;
 mod large;
 pub(crate) mod manifest;
+mod origin;
 mod ranges;
 mod read;
 mod reader;
 mod source;
+pub(crate) mod versions;
 mod write;
 
 use futures_util::StreamExt as _;
@@ -18,7 +21,7 @@ use hedgerow_namespace::Bucket;
 
 pub(crate) use self::attributes::content_type;
 pub(crate) use self::delete::remove;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::names::Tenant;
 use crate::response::Response;
 use crate::session::{Access, Session};
@@ -53,9 +56,18 @@ pub(crate) async fn serve(
         container,
         key,
     };
+    let copies = request.header("x-copy-from").is_some();
+    if matches!(request.method.as_str(), "PUT" | "POST")
+        && !copies
+        && request.parameter("version-id").is_some()
+    {
+        return Err(Error::bad_request(
+            "a version cannot be changed: copy it to make it the current one",
+        ));
+    }
     match request.method.as_str() {
         "COPY" => copy::copy(session, place).await,
-        "PUT" if request.header("x-copy-from").is_some() => copy::copy(session, place).await,
+        "PUT" if copies => copy::copy(session, place).await,
         "PUT" => write::put(session, place, body).await,
         "POST" => write::post(session, place).await,
         "DELETE" if request.is_manifest("delete") => delete::with_segments(session, place).await,

@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use hyper::{Method, StatusCode};
 
+use super::origin::Origin;
 use super::reader::{Piece, Reader};
 use super::source::{Selection, Source};
-use super::{Place, attributes, conditions, ranges};
+use super::{Place, attributes, conditions, ranges, versions};
 use crate::error::{Error, Result};
 use crate::response::{self, Headers as _, Response};
 use crate::session::Session;
@@ -17,6 +18,9 @@ pub(super) async fn get(session: &Session, place: Place<'_>) -> Result<Response>
     let mut source = match Source::open(session, place, wants_raw).await {
         Err(error) if error.is_not_found() && request.header("if-match") == Some("*") => {
             return Err(Error::precondition(error.to_string()));
+        }
+        Err(error) if error.is_not_found() => {
+            return versions::not_found(session, place, error).await;
         }
         source => source?,
     };
@@ -33,6 +37,9 @@ pub(super) async fn get(session: &Session, place: Place<'_>) -> Result<Response>
         response.headers_mut().remove("content-encoding");
     }
     response.set("accept-ranges", "bytes");
+    if let Some(id) = &source.version {
+        response.set(versions::HEADER, id);
+    }
     // Swift quotes only the tags that are not the MD5 of the content.
     if source.is_large {
         response.set("etag", format!("\"{}\"", source.etag));
@@ -78,7 +85,7 @@ async fn content(session: &Session, place: Place<'_>, source: &mut Source) -> Re
     };
     response.set("content-length", length);
     if session.request.method == Method::GET {
-        let mut reader = Reader::new(session, place.tenant, pieces);
+        let mut reader = Reader::new(Origin::of(session, place.tenant), pieces);
         reader.start().await?;
         *response.body_mut() = reader.into_body();
     }

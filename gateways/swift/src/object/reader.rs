@@ -14,12 +14,12 @@ use hedgerow_http::{Body, BodyError};
 use hedgerow_namespace::{Bucket, Download};
 use hedgerow_protocol::{ObjectRange, Stamp, VersionChoice};
 use http_body_util::{BodyExt as _, StreamBody};
+use hyper::StatusCode;
 use hyper::body::Frame;
 
 use super::manifest::{self, DEPTH_MAX, Reference, Segment, Summary};
+use super::origin::Origin;
 use crate::error::{Error, Result};
-use crate::names::Tenant;
-use crate::session::{Access, Session};
 use crate::text;
 
 /// What is passed over in search of the first object: the head of a range, and inline data. Nested
@@ -84,18 +84,16 @@ impl Cursor {
 }
 
 pub(super) struct Reader {
-    session: Session,
-    tenant: Tenant,
+    origin: Origin,
     pieces: VecDeque<Piece>,
     /// The container of the last segment, which is usually that of the next.
     container: Option<(String, Bucket)>,
 }
 
 impl Reader {
-    pub(super) fn new(session: &Session, tenant: &Tenant, pieces: Vec<Piece>) -> Self {
+    pub(super) fn new(origin: Origin, pieces: Vec<Piece>) -> Self {
         Self {
-            session: session.clone(),
-            tenant: tenant.clone(),
+            origin,
             pieces: pieces.into(),
             container: None,
         }
@@ -145,14 +143,16 @@ impl Reader {
             match reader.next().await {
                 Ok(data) => Ok(data.map(|data| (Frame::data(data), reader))),
                 Err(error) => {
-                    let (session, reason) = (&reader.session, error.to_string());
-                    let path = &session.request.path;
-                    event!(
-                        session.env(),
-                        Warn,
-                        "swift",
-                        "GET {path:?} broke off: {reason:?}"
-                    );
+                    let reason = error.to_string();
+                    if let Origin::Swift(session, _) = &reader.origin {
+                        let path = &session.request.path;
+                        event!(
+                            session.env(),
+                            Warn,
+                            "swift",
+                            "GET {path:?} broke off: {reason:?}"
+                        );
+                    }
                     Err(BodyError::Broken(reason))
                 }
             }
@@ -187,7 +187,7 @@ impl Reader {
                     Segment::Inline(data) => Piece::slice(data, range),
                     Segment::Object(object) => {
                         let opened = self.open_segment(object, range, cursor.depth).await;
-                        opened.map_err(|error| unreadable(object, error))?
+                        opened.map_err(|error| unreadable(&self.origin, object, error))?
                     }
                 };
                 self.pieces.push_front(Piece::Segments(cursor));
@@ -207,12 +207,7 @@ impl Reader {
         let range = object.range.start + within.start..object.range.start + within.end;
         let bucket = match self.container.take() {
             Some((name, bucket)) if name == object.container => bucket,
-            _ => {
-                (self
-                    .session
-                    .open(&self.tenant, &object.container, Access::Read))
-                .await?
-            }
+            _ => self.origin.open(&object.container).await?,
         };
         self.container = Some((object.container.clone(), bucket.clone()));
         let wanted = if object.is_manifest {
@@ -221,6 +216,7 @@ impl Reader {
             ObjectRange::Between(range.start, range.end)
         };
         let download = (bucket.get(&object.key, VersionChoice::Current, wanted)).await?;
+        self.origin.check_read(&bucket, download.head())?;
         let found = Summary::as_segment(download.head());
         if (&found.etag, found.size, found.depth > 0)
             != (&object.etag, object.size, object.is_manifest)
@@ -238,11 +234,16 @@ impl Reader {
     }
 }
 
-/// A segment that is missing or forbidden is a conflict: the large object itself is neither.
-fn unreadable(object: &Reference, error: Error) -> Error {
-    if error.client_status().is_none() {
-        return error;
-    }
+/// In Swift a segment that is missing or forbidden is a conflict: the large object itself is neither.
+fn unreadable(origin: &Origin, object: &Reference, error: Error) -> Error {
+    let status = match (error.client_status(), origin) {
+        (None, _) => return error,
+        (Some(StatusCode::FORBIDDEN), Origin::Foreign(..)) => StatusCode::FORBIDDEN,
+        _ => StatusCode::CONFLICT,
+    };
     let name = text::encode(&format!("{}/{}", object.container, object.key));
-    Error::conflict(format!("the segment {name} cannot be read: {error}"))
+    Error::new(
+        status,
+        format!("the segment {name} cannot be read: {error}"),
+    )
 }

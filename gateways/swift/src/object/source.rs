@@ -9,8 +9,10 @@ use hedgerow_protocol::{ObjectHead, ObjectRange, VersionChoice};
 use hyper::Method;
 
 use super::manifest::{self, DYNAMIC_NOTE, STATIC_NOTE, Segment, Summary};
+use super::origin::Origin;
 use super::reader::Piece;
-use super::{Place, conditions, content_type, large, ranges};
+use super::{Place, conditions, content_type, large, ranges, versions};
+use crate::auth::Level;
 use crate::error::{Error, Result};
 use crate::request::Request;
 use crate::session::{Access, Session};
@@ -32,6 +34,8 @@ pub(super) struct Source {
     pub(super) content_type: String,
     /// The size and the tag are those of its segments.
     pub(super) is_large: bool,
+    /// Its id, unless its container has never had versioning.
+    pub(super) version: Option<String>,
     content: Content,
 }
 
@@ -49,11 +53,12 @@ impl Source {
     pub(super) async fn open(session: &Session, place: Place<'_>, wants_raw: bool) -> Result<Self> {
         let request = &session.request;
         let bucket = place.open(session, Access::Read).await?;
+        let version = versions::requested(session, place.tenant, Level::Read)?;
         let has_part = part_number(request)?.is_some();
         let (head, download) = if request.method == Method::HEAD && !has_part && !wants_raw {
-            (bucket.head(place.key, VersionChoice::Current).await?, None)
+            (bucket.head(place.key, version).await?, None)
         } else {
-            let download = Box::new(begin(&bucket, place.key, request).await?);
+            let download = Box::new(begin(&bucket, (place.key, version), request).await?);
             (download.head().clone(), Some(download))
         };
         let mut source = Self {
@@ -61,6 +66,7 @@ impl Source {
             etag: head.etag.clone(),
             content_type: content_type(&head).into(),
             is_large: false,
+            version: versions::id_in(&bucket, &head),
             content: Content::Own(bucket, download),
             head,
         };
@@ -79,10 +85,9 @@ impl Source {
         } else if let Some(header) = source.head.attributes.notes.get(DYNAMIC_NOTE)
             && !wants_manifest
         {
-            let (segments, etag) = large::list(session, place.tenant, header).await?;
-            source.size = manifest::total_length(&segments)
-                .ok_or_else(|| Error::conflict("the segments have 16 EiB or more"))?;
-            (source.etag, source.is_large) = (etag, true);
+            let (segments, size, etag) =
+                large::list(&Origin::of(session, place.tenant), header).await?;
+            (source.size, source.etag, source.is_large) = (size, etag, true);
             source.content = Content::Segments(segments.into());
         }
         Ok(source)
@@ -183,12 +188,16 @@ fn is_static(head: &ObjectHead) -> bool {
 
 /// Opens the first range that is asked for, so that most reads take one request to the holder; but
 /// all of a static manifest.
-async fn begin(bucket: &Bucket, key: &str, request: &Request) -> Result<Download> {
+async fn begin(
+    bucket: &Bucket,
+    (key, version): (&str, VersionChoice),
+    request: &Request,
+) -> Result<Download> {
     let wanted = ranges::parse(request.header("range").unwrap_or_default());
     let first = wanted.first().copied().unwrap_or_default();
-    let download = bucket.get(key, VersionChoice::Current, first).await?;
+    let download = bucket.get(key, version, first).await?;
     if is_static(download.head()) && download.range() != (0..download.head().size) {
-        return Ok((bucket.get(key, VersionChoice::Current, ObjectRange::All)).await?);
+        return Ok((bucket.get(key, version, ObjectRange::All)).await?);
     }
     Ok(download)
 }

@@ -5,6 +5,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hedgerow_http::Body;
+use hedgerow_namespace::sse::SseRequest;
 use hedgerow_namespace::{Bucket, Staged, Staging};
 use hedgerow_protocol::{
     Attributes, BODY_BYTES_MAX, ObjectError, ObjectHead, Precondition, VersionChoice, Versioning,
@@ -13,7 +14,7 @@ use http_body_util::BodyExt as _;
 use hyper::StatusCode;
 
 use super::manifest::{DYNAMIC_NOTE, MANIFEST_BYTES_MAX, STATIC_NOTE, Summary};
-use super::{Place, attributes, conditions, large};
+use super::{Place, attributes, conditions, large, versions};
 use crate::auth::Level;
 use crate::error::{Error, Result};
 use crate::request::Request;
@@ -35,7 +36,7 @@ pub(super) async fn put(session: &Session, place: Place<'_>, mut body: Body) -> 
             "X-Static-Large-Object is reserved: use multipart-manifest=put",
         ));
     }
-    let mut staging = writer.stage(request.body_size()?)?;
+    let mut staging = writer.stage(request.body_size()?).await?;
     while let Some(frame) = body.frame().await {
         let data = frame?.into_data().unwrap_or_default();
         check_size(staging.size() + data.len() as u64)?;
@@ -104,9 +105,12 @@ impl<'a> Writer<'a> {
         })
     }
 
-    pub(super) fn stage(&self, size: Option<u64>) -> Result<Staging> {
+    pub(super) async fn stage(&self, size: Option<u64>) -> Result<Staging> {
         check_size(size.unwrap_or(0))?;
-        Ok(self.bucket.stage(size)?)
+        Ok((self
+            .bucket
+            .stage_object(self.place.key, size, SseRequest::BucketDefault))
+        .await?)
     }
 
     pub(super) async fn put(self, body: Staged) -> Result<Response> {
@@ -125,7 +129,7 @@ impl<'a> Writer<'a> {
             large::verify(self.session, self.place, json).await?;
         check_etag(&self.session.request, &summary.etag)?;
         (self.attributes.notes).insert(STATIC_NOTE.into(), summary.note());
-        let mut staging = self.stage(Some(json.len() as u64))?;
+        let mut staging = self.stage(Some(json.len() as u64)).await?;
         staging.write(&json).await?;
         let body = staging.finish().await?;
         self.publish(body, format!("\"{}\"", summary.etag)).await
@@ -141,6 +145,9 @@ impl<'a> Writer<'a> {
         let mut response = response::empty(StatusCode::CREATED);
         response.set("etag", etag);
         response.set_modified(head.modified);
+        if !head.is_null {
+            response.set(versions::HEADER, head.stamp);
+        }
         Ok(response)
     }
 }

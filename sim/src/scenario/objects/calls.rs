@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use hedgerow_namespace::{Bucket, Download, ObjectStore, Staged};
 use hedgerow_protocol::{
-    DeleteObject, ListRange, ObjectError, ObjectHead, ObjectRange, Precondition, VersionChoice,
+    DeleteObject, ListRange, ObjectError, ObjectHead, ObjectRange, Precondition, Upload,
+    VersionChoice,
 };
 
-use super::ORACLE;
 use super::bodies::{self, Body};
 use super::workload::{Kind, Known, Workload};
+use super::{ORACLE, encryption};
 use crate::oracles::keys::{ABSENT, Found, KEYS};
 use crate::scenario::failure::Failure;
 
@@ -125,14 +126,42 @@ impl Session {
 
     /// Takes in a new body, and returns its tag. Half of the sizes are announced.
     pub(super) async fn stage(&self, size: u64) -> Option<(u64, Staged)> {
-        let tag = self.workload.number();
-        let bytes = bodies::bytes(tag, size, self.workload.cluster.plan().policy.deduplication);
+        self.stage_for(None, size).await
+    }
+
+    /// The same, for a part of the upload with that tag if there is one.
+    pub(super) async fn stage_for(
+        &self,
+        upload: Option<(u64, &Upload)>,
+        size: u64,
+    ) -> Option<(u64, Staged)> {
+        let (tag, plan, bucket) = (
+            self.workload.number(),
+            self.workload.cluster.plan(),
+            &self.bucket,
+        );
+        let mut bytes = bodies::bytes(tag, size, plan.policy.deduplication);
+        if plan.encrypted_objects {
+            bytes = encryption::marked(bucket, upload.map_or(tag, |(tag, _)| tag), bytes);
+        }
+        let size = tag.is_multiple_of(2).then_some(size);
         let staging = async {
-            let mut staging = self.bucket.stage(tag.is_multiple_of(2).then_some(size))?;
+            let mut staging = match upload {
+                _ if !plan.encrypted_objects => bucket.stage(size)?,
+                None => {
+                    bucket
+                        .stage_object(&name(tag % KEYS), size, encryption::request(tag))
+                        .await?
+                }
+                Some((_, upload)) => {
+                    let key = encryption::customer_key_of(bucket, &upload.attributes);
+                    bucket.stage_part(upload, size, key.as_ref()).await?
+                }
+            };
             staging.write(&bytes).await?;
             staging.finish().await
         };
-        let staged = self.answer(("stage", tag, size), staging.await)?;
+        let staged = self.answer(("stage", tag, bytes.len()), staging.await)?;
         let etag = staged.etag();
         (self.workload).with(|state| state.bodies.add(tag, Body { bytes, etag }));
         Some((tag, staged))
@@ -227,10 +256,26 @@ impl Session {
         self.done("delete-empty-bucket")
     }
 
+    pub(super) async fn open_version(
+        &self,
+        key: &str,
+        version: VersionChoice,
+        range: ObjectRange,
+    ) -> Result<Download, ObjectError> {
+        let customer = encryption::customer_key();
+        (self
+            .bucket
+            .get_with_key(key, version, range, Some(&customer)))
+        .await
+    }
+
     /// Opens the key's current version; `Some(None)` if it has none.
     pub(super) async fn open_key(&self, key: u64, range: ObjectRange) -> Option<Option<Download>> {
         let asked = self.workload.tick();
-        let result = match (self.bucket.get(&name(key), VersionChoice::Current, range)).await {
+        let result = match self
+            .open_version(&name(key), VersionChoice::Current, range)
+            .await
+        {
             Err(
                 ObjectError::NoSuchKey
                 | ObjectError::DeleteMarker { .. }

@@ -11,6 +11,7 @@ mod bodies;
 mod calls;
 mod clients;
 mod clock_jump;
+mod encryption;
 mod ending;
 mod operator;
 mod uploads;
@@ -38,9 +39,12 @@ const ORACLE: &str = "objects";
 /// Concurrent clients.
 const CLIENTS: u64 = 3;
 
-/// One of four mixed seeds has this workload.
+/// One of four mixed seeds has this workload, and a third of those encrypt objects.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    plan.objects = Class::Objects.is_due(random, 4, wanted) && plan.has_features();
+    let is_due =
+        Class::Objects.is_due(random, 4, wanted) || wanted.contains(&Class::EncryptedObjects);
+    plan.objects = is_due && plan.has_features();
+    plan.encrypted_objects = Class::EncryptedObjects.is_due(random, 3, wanted) && plan.objects;
 }
 
 /// The running workload, if the plan has one.
@@ -51,6 +55,11 @@ impl Objects {
     pub(super) fn start(cluster: &Cluster) -> Self {
         if !cluster.plan().objects || !cluster.plan().has_features() {
             return Self(None);
+        }
+        if cluster.plan().encrypted_objects {
+            cluster
+                .world()
+                .forbid("an encrypted object's plaintext", encryption::MARK);
         }
         let workload = Arc::new(Workload::new(cluster));
         let (running, busy) = (Arc::clone(&workload), workload.busy());

@@ -35,3 +35,17 @@ fn without_faults_every_kind_of_step_succeeds() {
         assert!(counts.contains(&format!("{step:?}")), "{step}: {counts}");
     }
 }
+
+#[test]
+fn encrypted_objects_are_read_back_and_no_disk_or_link_shows_their_plaintext() {
+    let plan = Plan {
+        seed: 5,
+        nodes: 3,
+        pause: Duration::from_millis(500),
+        safety: Duration::from_secs(30),
+        objects: true,
+        encrypted_objects: true,
+        ..Plan::plain()
+    };
+    assert_eq!(run_plan(&plan, Recording::Logs, false).verdict, Ok(()));
+}

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use hedgerow_env::Random;
-use hedgerow_protocol::{CompleteUpload, Stamp};
+use hedgerow_protocol::{CompleteUpload, Upload};
 
 use super::bodies::{self, Body};
 use super::calls::{Session, name};
+use super::encryption;
 use crate::oracles::keys::Found;
 
 /// Parts are numbered up to this, so that some are uploaded twice.
@@ -22,11 +23,18 @@ pub(super) async fn upload(
     random: &mut Random,
 ) -> Option<()> {
     let (tag, name) = (session.workload.number(), name(key));
-    let creating = (session.bucket).create_upload(&name, bodies::attributes(tag));
-    let upload = session
-        .answer(("begin upload", key, tag), creating.await)?
-        .id;
-    let mut parts = put_parts(session, (&name, upload), random).await?;
+    let creating = async {
+        let mut attributes = bodies::attributes(tag);
+        if session.workload.cluster.plan().encrypted_objects {
+            (session
+                .bucket
+                .encrypt_upload(&mut attributes, encryption::request(tag)))
+            .await?;
+        }
+        session.bucket.create_upload(&name, attributes).await
+    };
+    let begun = session.answer(("begin upload", key, tag), creating.await)?;
+    let (upload, mut parts) = (begun.id, put_parts(session, (tag, &begun), random).await?);
     match random.below(8) {
         0 => return session.done("abandon-upload"),
         1 => {
@@ -57,7 +65,7 @@ pub(super) async fn upload(
 /// The last body of each number.
 async fn put_parts(
     session: &Session,
-    upload: (&str, Stamp),
+    (upload_tag, upload): (u64, &Upload),
     random: &mut Random,
 ) -> Option<BTreeMap<u32, Body>> {
     let (workload, mut parts) = (&session.workload, BTreeMap::new());
@@ -68,8 +76,9 @@ async fn put_parts(
             false => None,
         };
         let size = size.unwrap_or_else(|| bodies::small_size(random));
-        let (tag, staged) = session.stage(size).await?;
-        let put = (session.bucket).put_part(upload, number, staged, String::new());
+        let (tag, staged) = session.stage_for(Some((upload_tag, upload)), size).await?;
+        let put =
+            (session.bucket).put_part((&upload.key, upload.id), number, staged, String::new());
         session.answer(("part", number, tag), put.await)?;
         let body = workload.with(|state| state.bodies.get(tag));
         if parts.insert(number, body).is_some() {

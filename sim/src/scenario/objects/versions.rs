@@ -17,7 +17,7 @@ use crate::scenario::requests::any;
 
 /// Reads a version whole, and demands that it is the body `tag`.
 async fn expect(session: &Session, key: &str, version: VersionChoice, tag: u64) -> Option<()> {
-    let found = match session.bucket.get(key, version, ObjectRange::All).await {
+    let found = match session.open_version(key, version, ObjectRange::All).await {
         Err(
             ObjectError::NoSuchKey | ObjectError::NoSuchVersion | ObjectError::DeleteMarker { .. },
         ) => ABSENT,

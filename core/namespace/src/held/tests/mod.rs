@@ -8,6 +8,7 @@ mod model;
 mod multipart;
 mod objects;
 mod space;
+mod sse;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,7 +16,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{
-    BoxFuture, Clock, Env, FamilyId, Generation, Instant, Random, TenantId, VirtualDiskId, WallTime,
+    BoxFuture, Clock, Env, FamilyId, Generation, Instant, Random, Secret, TenantId, VirtualDiskId,
+    WallTime,
 };
 use hedgerow_net::testing::{MemoryNetwork, TestParts};
 use hedgerow_protocol::*;
@@ -139,6 +141,20 @@ impl ObjectService for Node {
 
     fn classes(&self) -> Answer<Vec<ClassRecord>> {
         unreachable!()
+    }
+
+    fn check_level(&self, _: u16) -> Answer<()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn wrap_bucket_key(&self, key: Secret) -> Answer<String> {
+        Box::pin(async move { Ok(hex::encode(key.expose())) })
+    }
+
+    fn unwrap_bucket_key(&self, stored: &str) -> Answer<Secret> {
+        Box::pin(std::future::ready(Ok(Secret::new(
+            hex::decode(stored).unwrap(),
+        ))))
     }
 }
 
@@ -306,7 +322,13 @@ impl Bed {
         attributes: Attributes,
         precondition: Precondition,
     ) -> Result<ObjectHead, ObjectError> {
-        let body = self.body(data).await?;
+        let size = Some(data.len() as u64).filter(|size| size.is_multiple_of(2));
+        let mut staging = self
+            .bucket
+            .stage_object(key, size, Default::default())
+            .await?;
+        staging.write(data).await?;
+        let body = staging.finish().await?;
         self.bucket.put(key, body, attributes, precondition).await
     }
 

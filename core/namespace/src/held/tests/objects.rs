@@ -201,7 +201,7 @@ async fn quotas_hold_against_racing_puts_and_never_stop_a_deletion() {
     assert!(is_over(bed.try_put("a", &vec![0; 3 * MIB]).await));
     assert!(is_over(bed.try_put("a", &vec![0; 3 * MIB + 1]).await));
     bed.node.quota.0.store(0, Ordering::SeqCst);
-    assert!(is_over(bed.try_put("a", b"x").await));
+    assert!(is_over(bed.try_put("a", &[0; 28]).await));
     join_all(keys.map(|key| bed.delete(key))).await;
     bed.release().await;
     assert_eq!(bed.stored_bytes(), 0);
@@ -313,4 +313,40 @@ async fn what_exceeds_a_limit_is_invalid_and_stores_nothing() {
     assert_eq!(write(0).await, Err(ObjectError::Interrupted));
     bed.release().await;
     assert_eq!(bed.stored_bytes(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bucket_at_its_quota_takes_an_overwrite_that_does_not_grow_it() {
+    let is_over = |put: Result<_, _>| matches!(put, Err(ObjectError::QuotaExceeded(_)));
+    for (size, is_tenants) in [(10, false), (3 * MIB, true), (3 * MIB + 1, false)] {
+        let bed = Bed::new();
+        bed.put("key", &pattern(1, size)).await;
+        match is_tenants {
+            true => bed.node.quota.0.store(size as u64, Ordering::SeqCst),
+            false => bed.configure(|it| it.quota_bytes = Some(size as u64)).await,
+        }
+        bed.put("key", &pattern(2, size)).await;
+        assert!(is_over(bed.try_put("key", &pattern(3, size + 1)).await));
+        assert!(is_over(bed.try_put("other", b"x").await));
+        assert_eq!(bed.get("key").await.unwrap(), pattern(2, size));
+
+        // What it was to replace goes, and another key takes the room.
+        let mut staging = (bed
+            .bucket
+            .stage_object("key", None, Default::default())
+            .await)
+            .unwrap();
+        staging.write(&pattern(4, size)).await.unwrap();
+        let late = staging.finish().await.unwrap();
+        bed.delete("key").await;
+        bed.put("other", &pattern(5, size)).await;
+        let putting = bed
+            .bucket
+            .put("key", late, Default::default(), Default::default());
+        assert!(is_over(putting.await));
+
+        bed.set_versioning(Versioning::Enabled).await;
+        assert!(is_over(bed.try_put("other", b"x").await));
+        bed.release().await;
+    }
 }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use hedgerow_env::{ContainerId, ContainerIndex};
 use hedgerow_protocol::{
     BucketReply, BucketTransfer, CHANGES_PAGE_MAX, DiskRecord, LEVEL_SERVICES, ObjectAction,
-    PARTITIONS_MAX, ReadSource, RefusalKind, RowAnswer, RowPage, RowQuery, RowRead, RowScan,
-    SCAN_ROWS_MAX, STAMP_BASE_MAX, ShardReply, ShardRequest, SnapshotRef,
+    PARTITIONS_MAX, ReadSource, RefusalKind, RestoreStep, RowAnswer, RowPage, RowQuery, RowRead,
+    RowScan, SCAN_ROWS_MAX, STAMP_BASE_MAX, ShardReply, ShardRequest, SnapshotRef,
 };
 use hedgerow_proxy::AttachError;
 
@@ -53,7 +53,11 @@ impl AdminService {
                 let created = self.create_bucket(None, *new, Some(stamp_base)).await?;
                 BucketReply::Bucket(Box::new(created))
             }
-            BucketTransfer::Restore { bucket, step, data } => {
+            BucketTransfer::Restore {
+                bucket,
+                mut step,
+                data,
+            } => {
                 let entry = match self.bucket_seen(None, &bucket).await {
                     Err(AdminError::Refused(RefusalKind::NOT_FOUND, _)) => {
                         Box::pin(self.restore_share(&bucket, step, data)).await?;
@@ -62,6 +66,9 @@ impl AdminService {
                     found => found?,
                 };
                 self.proxy_for_contents(&entry.disk.record)?;
+                if let RestoreStep::Rows { rows, .. } = &mut step {
+                    Box::pin(self.import_bucket_key(rows)).await?;
+                }
                 (self.serve_object(&entry, ObjectAction::Restore(step), data)).await?;
                 BucketReply::Done
             }
@@ -91,7 +98,11 @@ impl AdminService {
             return Err(unexpected_answer());
         };
         let is_share = source.snapshot.is_some_and(|one| one.share().is_some());
-        self.opened((&source.disk, is_share), page).await
+        let mut page = self.opened((&source.disk, is_share), page).await?;
+        if !is_share {
+            Box::pin(self.export_bucket_key(&mut page.rows)).await?;
+        }
+        Ok(page)
     }
 
     /// Reads rows as they are stored, without an attachment.

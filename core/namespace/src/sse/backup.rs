@@ -1,0 +1,57 @@
+//! A bucket's key in the rows of a backup.
+//!
+//! In a cluster it is wrapped under that cluster's secrets key, which no other has. In a backup it is
+//! wrapped under a master key itself, as the key of an encrypted backup is.
+
+use bytes::Bytes;
+use hedgerow_protocol::{BucketConfig, WrappedBackupKey, encode};
+
+use super::KEY;
+use crate::format::keys::Table;
+use crate::format::records::read;
+
+const EXPORTED_PREFIX: &str = "backup ";
+
+/// The row with the configuration of a bucket that has a key.
+pub struct ConfigRow(BucketConfig);
+
+impl ConfigRow {
+    /// `None` for any other row of a bucket.
+    #[must_use]
+    pub fn of(key: &Bytes, value: &Bytes) -> Option<Self> {
+        let config: BucketConfig = (*key == Table::Config.prefix())
+            .then(|| read(value))?
+            .ok()?;
+        config.documents.contains_key(KEY).then_some(Self(config))
+    }
+
+    /// The bucket's key as it is stored.
+    #[must_use]
+    pub fn key(&self) -> &str {
+        &self.0.documents[KEY]
+    }
+
+    /// The row's value with the key in another form.
+    #[must_use]
+    pub fn with_key(mut self, stored: String) -> Bytes {
+        self.0.documents.insert(KEY.into(), stored);
+        encode(&self.0)
+    }
+
+    /// The row's value in a backup.
+    #[must_use]
+    pub fn with_exported_key(self, key: &WrappedBackupKey) -> Bytes {
+        let (wrapped, master) = (hex::encode(&key.wrapped), &key.master);
+        self.with_key(format!("{EXPORTED_PREFIX}{wrapped} {master}"))
+    }
+
+    /// The key in a backup's row; `None` if it is not in that form.
+    #[must_use]
+    pub fn exported_key(&self) -> Option<WrappedBackupKey> {
+        let (wrapped, master) = self.key().strip_prefix(EXPORTED_PREFIX)?.split_once(' ')?;
+        Some(WrappedBackupKey {
+            master: master.into(),
+            wrapped: hex::decode(wrapped).ok()?,
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! Authenticates a request by its signature, of version 4 or 2.
+//!
+//! Invariant: no `x-amz-*` header and no subresource has an effect unless the signature covers it.
+
+pub(crate) mod v2;
+mod v4;
+
+use std::sync::Arc;
+
+use hedgerow_namespace::ObjectStore;
+use hedgerow_protocol::AccessKeyRecord;
+use hyper::Uri;
+use subtle::ConstantTimeEq as _;
+
+pub(crate) use self::v4::{ALGORITHM, SigningKey, look_up};
+use crate::error::Result;
+use crate::gateway::Gateway;
+use crate::request::Request;
+
+/// How far the clocks of a client and the node may differ, as in S3.
+const SKEW_SECONDS_MAX: i64 = 15 * 60;
+/// Longer ids are not looked up.
+const KEY_ID_BYTES_MAX: usize = 128;
+
+/// A verified signature.
+#[derive(Clone)]
+pub(crate) struct Signed {
+    pub(crate) key: Arc<AccessKeyRecord>,
+    /// `DATE/REGION/s3/aws4_request`; empty in version 2.
+    pub(crate) scope: String,
+    pub(crate) signature: String,
+}
+
+/// `None` for an anonymous request. Also turns the `x-amz-*` parameters into headers.
+pub(crate) async fn authenticate(
+    gateway: &Gateway,
+    request: &mut Request,
+    uri: &Uri,
+) -> Result<Option<Signed>> {
+    let has = |name| request.parameter(name).is_some();
+    let in_url = [
+        has("X-Amz-Signature") || has("X-Amz-Credential"),
+        has("Signature") || has("AWSAccessKeyId"),
+    ];
+    let header = request.header("authorization");
+    let is_v2 = match (in_url, header) {
+        ([false, false], None) => return request.adopt_header_parameters().map(|()| None),
+        ([false, false], Some(header)) => header.starts_with("AWS "),
+        ([true, true], _) | (_, Some(_)) => refuse!(InvalidArgument, "the request is signed twice"),
+        ([_, is_v2], None) => is_v2,
+    };
+    let signed = if is_v2 {
+        // Version 2 signs them as headers, and version 4 as parameters.
+        request.adopt_header_parameters()?;
+        v2::authenticate(gateway, request, uri).await?
+    } else {
+        let signed = v4::authenticate(&gateway.store, request, uri).await?;
+        request.adopt_header_parameters()?;
+        signed
+    };
+    if request.header("x-amz-security-token").is_some() {
+        refuse!(InvalidToken, "session tokens are not supported");
+    }
+    Ok(Some(signed))
+}
+
+async fn access_key(store: &ObjectStore, id: &str) -> Result<Arc<AccessKeyRecord>> {
+    let key = match id.len() {
+        1..=KEY_ID_BYTES_MAX => store.service().access_key(id).await?,
+        _ => None,
+    };
+    key.ok_or_else(|| error!(InvalidAccessKeyId, "no access key has the id {id:?}"))
+}
+
+/// Seconds since 1970.
+fn now(store: &ObjectStore) -> i64 {
+    (store.env().cluster_time().estimate.0 / 1000).cast_signed()
+}
+
+/// `age` is that of a signature, in seconds.
+fn check_skew(age: i64) -> Result {
+    if age.abs() > SKEW_SECONDS_MAX {
+        refuse!(
+            RequestTimeTooSkewed,
+            "the request's time differs from the node's by {} s",
+            age.abs()
+        );
+    }
+    Ok(())
+}
+
+/// Refuses unless the signature that is `given` is among those that are `right`.
+fn check_any(mut right: impl Iterator<Item = String>, given: &str, of: &str) -> Result {
+    if !right.any(|one| one.as_bytes().ct_eq(given.as_bytes()).into()) {
+        refuse!(
+            SignatureDoesNotMatch,
+            "the signature of {of} does not fit the secret key"
+        );
+    }
+    Ok(())
+}

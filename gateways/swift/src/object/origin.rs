@@ -1,0 +1,55 @@
+//! [`Origin`]: who reads a large object, which decides the segments that may be opened.
+
+use std::sync::Arc;
+
+use hedgerow_env::TenantId;
+use hedgerow_namespace::Bucket;
+use hedgerow_protocol::ObjectHead;
+
+use super::foreign::SegmentGuard;
+use crate::error::{Error, Result};
+use crate::names::{Names, Tenant};
+use crate::session::{Access, Session};
+
+/// With the account that has the segments.
+pub(super) enum Origin {
+    Swift(Session, Tenant),
+    /// A client of another protocol, under that one's rules.
+    Foreign(Arc<Names>, TenantId, Arc<dyn SegmentGuard>),
+}
+
+impl Origin {
+    pub(super) fn of(session: &Session, tenant: &Tenant) -> Self {
+        Self::Swift(session.clone(), tenant.clone())
+    }
+
+    /// A container to read from. Each object must also pass [`Origin::check_read`].
+    pub(super) async fn open(&self, container: &str) -> Result<Bucket> {
+        match self {
+            Self::Swift(session, tenant) => session.open(tenant, container, Access::Read).await,
+            Self::Foreign(names, tenant, _) => (names.bucket(*tenant, container).await?)
+                .ok_or_else(|| Error::not_found("no such container")),
+        }
+    }
+
+    /// A container in which `prefix` may be listed.
+    pub(super) async fn open_to_list(&self, container: &str, prefix: &str) -> Result<Bucket> {
+        match self {
+            Self::Swift(session, tenant) => session.open(tenant, container, Access::List).await,
+            Self::Foreign(.., guard) => {
+                let bucket = self.open(container).await?;
+                guard
+                    .check_list(&bucket, prefix)
+                    .map_err(Error::forbidden)?;
+                Ok(bucket)
+            }
+        }
+    }
+
+    pub(super) fn check_read(&self, bucket: &Bucket, head: &ObjectHead) -> Result<()> {
+        match self {
+            Self::Swift(..) => Ok(()),
+            Self::Foreign(.., guard) => guard.check_read(bucket, head).map_err(Error::forbidden),
+        }
+    }
+}
