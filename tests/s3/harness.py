@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 import boto3
 import pytest
+import swiftclient
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
@@ -35,6 +36,11 @@ def client(url=HTTP, key=KEY, style="path", **config):
         aws_secret_access_key=key["secret"],
         config=Config(s3={"addressing_style": style}, read_timeout=TIMEOUT_SECONDS, **config),
     )
+
+
+def swift():
+    url = os.environ["SWIFT_URL"] + "/auth/v1.0"
+    return swiftclient.Connection(url, KEY["id"], KEY["secret"], retries=0)
 
 
 def hedgerow(*arguments):

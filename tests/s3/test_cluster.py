@@ -1,13 +1,12 @@
 """Buckets as disks of the cluster: tenants, clones, space, Swift, and the nodes' memory."""
 
+import json
 import os
 import time
 from pathlib import Path
 
-import swiftclient
 from harness import (
     HTTP,
-    KEY,
     MIB,
     THIRD,
     client,
@@ -18,6 +17,7 @@ from harness import (
     read,
     refused,
     send,
+    swift,
     wait_until,
 )
 
@@ -64,14 +64,31 @@ def test_a_cloned_snapshot_is_a_bucket(s3, bucket):
 
 
 def test_swift_and_s3_share_their_objects(s3, bucket):
-    url = os.environ["SWIFT_URL"] + "/auth/v1.0"
-    swift = swiftclient.Connection(url, KEY["id"], KEY["secret"], retries=0)
     data = noise(MIB + 1)
     s3.put_object(Bucket=bucket, Key="from s3/ü", Body=data, Metadata={"colour": "green"})
-    headers, body = swift.get_object(bucket, "from s3/ü")
+    headers, body = swift().get_object(bucket, "from s3/ü")
     assert (body == data, headers["x-object-meta-colour"]) == (True, "green")
-    swift.put_object(bucket, "from swift", b"hello")
+    swift().put_object(bucket, "from swift", b"hello")
     assert read(s3, bucket, "from swift") == b"hello"
+
+
+def test_a_large_object_of_swift_has_its_size_and_bytes(s3, bucket):
+    other, segments, data = swift(), f"{bucket}-segments", noise(3000)
+    other.put_container(segments)
+    for number in range(3):
+        other.put_object(segments, f"part/{number}", data[number * 1000 :][:1000])
+    manifest = json.dumps([{"path": f"/{segments}/part/{number}"} for number in range(3)])
+    other.put_object(bucket, "static", manifest, query_string="multipart-manifest=put")
+    other.put_object(bucket, "dynamic", b"", headers={"X-Object-Manifest": f"{segments}/part/"})
+    for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]:
+        key = entry["Key"]
+        assert entry["Size"] == s3.head_object(Bucket=bucket, Key=key)["ContentLength"] == 3000
+        assert read(s3, bucket, key, Range="bytes=990-2009", IfMatch=entry["ETag"]) == data[990:2010]
+        s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/{key}")
+        assert read(s3, bucket, "copy") == data
+        # Its ACL does not open the segments.
+        s3.put_object_acl(Bucket=bucket, Key=key, ACL="public-read")
+        assert send("GET", f"{HTTP}/{bucket}/{key}").status == 403
 
 
 def test_a_lifecycle_rule_expires_what_it_names(s3, bucket):

@@ -83,4 +83,4 @@ def test_what_is_not_supported_says_so(s3, bucket):
     with refused("NotImplemented"):
         s3.put_bucket_website(Bucket=bucket, WebsiteConfiguration=website)
     with refused("NotImplemented"):
-        s3.put_object(Bucket=bucket, Key="k", Body=b"x", ServerSideEncryption="aws:kms")
+        s3.put_object(Bucket=bucket, Key="k", Body=b"x", ServerSideEncryption="aws:kms:dsse")

@@ -194,6 +194,26 @@ def test_a_storage_policy_is_a_class_and_a_quota_holds(both):
     second.put_object("limited", "a", bytes(10))
 
 
+def test_versions_outlive_overwrites_and_deletes(both):
+    first, second = both
+    first.put_container("versioned", {"X-Versions-Enabled": "true"})
+    assert second.head_container("versioned")["x-versions-enabled"] == "True"
+    for text in ["one", "two"]:
+        first.put_object("versioned", "a", text)
+    second.delete_object("versioned", "a")
+    assert status_of(first.head_object, "versioned", "a") == 404
+    versions = second.get_container("versioned", query_string="versions")[1]
+    assert [(it["bytes"], it["is_latest"]) for it in versions] == [(0, True), (3, False), (3, False)]
+    marker, _, oldest = (f"version-id={it['version_id']}" for it in versions)
+    assert first.get_object("versioned", "a", query_string=oldest)[1] == b"one"
+    first.delete_object("versioned", "a", query_string=marker)
+    assert second.get_object("versioned", "a")[1] == b"two"
+
+    first.post_container("versioned", {"X-Container-Read": ".r:*"})
+    url = f"{URLS[0]}/v1/AUTH_acme/versioned/a"
+    assert [requests.get(it, timeout=30).status_code for it in [url, f"{url}?{oldest}"]] == [200, 401]
+
+
 def test_keystone_gives_each_project_its_tenant(both, keystone):
     def user(project, role, account=None, **keywords):
         token = keystone.issue(project, role, **keywords)

@@ -15,6 +15,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::json;
 
 use super::site::{Site, TIMEOUT};
+use super::upload::Upload;
 use crate::e2e::load::{Load, REGION_BYTES};
 use crate::e2e::qemu;
 use crate::run::{collected, expected, limited};
@@ -30,6 +31,8 @@ pub(super) struct Clients {
     /// By protocol, with qemu's name of the disk or file.
     loads: Vec<(&'static str, String, Load)>,
     objects: Arc<Progress>,
+    /// The URL of an object, and the key for it.
+    object: (String, String),
     object_load: Option<JoinHandle<anyhow::Result<()>>>,
 }
 
@@ -96,6 +99,7 @@ impl Clients {
             folder: folder.to_owned(),
             loads,
             objects,
+            object: (url.clone(), user.clone()),
             object_load: Some(std::thread::spawn(move || count(&url, &user, &progress))),
         })
     }
@@ -122,6 +126,11 @@ impl Clients {
         let longest = Duration::from_millis(self.objects.longest_ms.swap(0, Relaxed));
         pauses.push(format!("S3 {:.2} s", longest.as_secs_f64()));
         Ok(pauses.join(", "))
+    }
+
+    pub(super) fn begin_upload(&self) -> anyhow::Result<Upload> {
+        let (url, user) = &self.object;
+        Upload::begin(curl(&format!("{url}-slow"), user))
     }
 
     fn stop_objects(&mut self) -> anyhow::Result<()> {
@@ -153,31 +162,32 @@ impl Drop for Clients {
     }
 }
 
+fn curl(url: &str, user: &str) -> Command {
+    let mut curl = Command::new("curl");
+    curl.args(["-q", "-gsS", "--fail-with-body", "--noproxy", "*"]);
+    curl.args(["-u", user, "--aws-sigv4", "aws:amz:us-east-1:s3"]);
+    curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", url]);
+    curl
+}
+
 /// Overwrites one object with 0, 1, 2 and so on, and reads each number back.
 fn count(url: &str, user: &str, progress: &Progress) -> anyhow::Result<()> {
     let request = |arguments: &[&str]| {
         let began = Instant::now();
         loop {
-            let mut curl = Command::new("curl");
-            curl.args([
-                "-q",
-                "-gsS",
-                "--fail-with-body",
-                "--noproxy",
-                "*",
-                "-u",
-                user,
-            ]);
-            curl.args(["--max-time", "5", "--aws-sigv4", "aws:amz:us-east-1:s3"]);
-            curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", url]);
-            let ended = collected(curl.args(arguments))?;
+            let ended = collected(curl(url, user).args(["--max-time", "5"]).args(arguments))?;
             if ended.status.success() {
                 let took_ms = u64::try_from(began.elapsed().as_millis())?;
                 progress.longest_ms.fetch_max(took_ms, Relaxed);
                 return Ok(ended.text);
             }
             let is_broken = ended.status.code().is_some_and(|it| BROKEN.contains(&it));
-            ensure!(is_broken && began.elapsed() < TIMEOUT, "S3: {}", ended.text);
+            let is_refused = ended.text.contains("hands its clients over");
+            ensure!(
+                (is_broken || is_refused) && began.elapsed() < TIMEOUT,
+                "S3: {}",
+                ended.text
+            );
             std::thread::sleep(PAUSE);
         }
     };

@@ -5,6 +5,7 @@
 
 mod clients;
 mod site;
+mod upload;
 
 use std::net::{IpAddr, TcpStream};
 use std::path::Path;
@@ -113,9 +114,11 @@ impl Lab<'_> {
     fn fail_over(&mut self) -> anyhow::Result<()> {
         self.site.settled()?;
         let before = self.site.ask("proxy list")?["pairs"][0]["epoch"].as_u64();
+        let upload = self.clients.begin_upload()?;
+        let upload = std::thread::spawn(|| upload.finish());
         let after = self.site.ask("proxy failover front")?["pair"]["epoch"].as_u64();
         ensure!(after > before, "from epoch {before:?} to {after:?}");
-        Ok(())
+        upload.join().map_err(|_| anyhow!("the upload panicked"))?
     }
 
     fn kill(&mut self) -> anyhow::Result<()> {

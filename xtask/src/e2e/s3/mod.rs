@@ -1,4 +1,4 @@
-//! S3 with real clients on three nodes: boto3 (the tests in `tests/s3`), aws-cli and rclone.
+//! S3 with real clients on three nodes: boto3 and s3cmd (in `tests/s3`), aws-cli and rclone.
 
 mod dev;
 pub(super) mod failover;

@@ -37,6 +37,8 @@ impl Site {
         let (rpc, s3, swift) = (&addresses[..3], &addresses[3..6], &addresses[6]);
         let apis = addresses[7..].to_vec();
         make_certificate(folder)?;
+        let keys = folder.join("master.keys");
+        expected(Command::new(program()).args(["kms", "keygen"]).arg(&keys))?;
         let more = [
             format!("[swift]\nlisten = {swift:?}\n"),
             "certificate = \"s3.crt\"\nkey = \"s3.key\"\n".into(),
@@ -49,6 +51,7 @@ impl Site {
                 "[s3]\nlisten = {listen:?}\ndomains = [{DOMAIN:?}]\n{more}"
             ))?;
             node.append(&format!("[api]\nlisten = {:?}\n", apis[index]))?;
+            node.append(&format!("[kms]\nfile = {keys:?}\n"))?;
             node.start()?;
             nodes.push(node);
         }

@@ -1,0 +1,90 @@
+"""Server-side encryption of single objects, through every way in and out of a bucket."""
+
+import hashlib
+import io
+import json
+from pathlib import Path
+
+import pytest
+import swiftclient
+from boto3.s3.transfer import TransferConfig
+from harness import MIB, THIRD, client, hedgerow, noise, read, refused, swift
+
+OWN = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
+OTHER = OWN | {"SSECustomerKey": "x" * 32}
+MODES = {
+    "s3": {"ServerSideEncryption": "AES256"},
+    "kms": {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "alias/app"},
+    "customer": OWN,
+}
+IN_PARTS = TransferConfig(multipart_threshold=5 * MIB, multipart_chunksize=5 * MIB)
+
+
+def is_in_files(folder, text):
+    return any(text in path.read_bytes() for path in Path(folder).rglob("*") if path.is_file())
+
+
+def set_default(s3, bucket):
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+    s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration={"Rules": [rule]})
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_parts_ranges_and_copies(s3, bucket, mode):
+    data, write = noise(6 * MIB + 7), MODES[mode]
+    key = OWN if mode == "customer" else {}
+    s3.upload_fileobj(io.BytesIO(data), bucket, "large", dict(write), Config=IN_PARTS)
+    head = s3.head_object(Bucket=bucket, Key="large", **key)
+    assert all(head[name] == value for name, value in write.items() if name != "SSECustomerKey")
+    assert read(client(THIRD), bucket, "large", **key) == data
+    for start, end in [(1, 18), (5 * MIB - 3, 5 * MIB + 20), (6 * MIB, 6 * MIB + 7)]:
+        assert read(s3, bucket, "large", Range=f"bytes={start}-{end - 1}", **key) == data[start:end]
+
+    source = {"CopySource" + name: value for name, value in key.items()}
+    s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/large", **source, **OTHER)
+    assert read(s3, bucket, "copy", **OTHER) == data
+    s3.copy_object(Bucket=bucket, Key="large", CopySource=f"{bucket}/large", **source, **OTHER)
+    assert read(s3, bucket, "large", **OTHER) == data
+
+
+def test_only_the_clients_key_opens_its_object(s3, bucket):
+    etag = s3.put_object(Bucket=bucket, Key="k", Body=b"guess", **OWN)["ETag"]
+    assert hashlib.md5(b"guess").hexdigest() not in etag
+    for key in [{}, OTHER]:
+        with refused("InvalidRequest"):
+            read(s3, bucket, "k", **key)
+    with pytest.raises(swiftclient.ClientException, match="400"):
+        swift().get_object(bucket, "k")
+
+
+def test_a_policy_that_demands_the_header_admits_parts(s3, bucket):
+    deny = {
+        "Effect": "Deny",
+        "Principal": "*",
+        "Action": "s3:PutObject",
+        "Resource": f"arn:aws:s3:::{bucket}/*",
+        "Condition": {"StringNotEquals": {"s3:x-amz-server-side-encryption": "AES256"}},
+    }
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [deny]}))
+    s3.upload_fileobj(io.BytesIO(bytes(6 * MIB)), bucket, "k", dict(MODES["s3"]), Config=IN_PARTS)
+    with refused("AccessDenied"):
+        s3.create_multipart_upload(Bucket=bucket, Key="clear")
+
+
+def test_a_default_covers_both_protocols_and_its_key_follows_the_data(s3, bucket, tmp_path):
+    texts = {key: noise(4096 + size) for size, key in enumerate(["before", "by-s3", "by-swift"])}
+    s3.put_object(Bucket=bucket, Key="before", Body=texts["before"])
+    set_default(s3, bucket)
+    s3.put_object(Bucket=bucket, Key="by-s3", Body=texts["by-s3"])
+    swift().put_object(bucket, "by-swift", texts["by-swift"])
+    assert swift().get_object(bucket, "by-s3")[1] == texts["by-s3"]
+
+    hedgerow("snapshot", "create", bucket, "monday")
+    hedgerow("backup", "create", bucket, str(tmp_path))
+    assert [key for key, text in texts.items() if is_in_files(tmp_path, text[:64])] == ["before"]
+    hedgerow("kms", "rotate")
+    hedgerow("disk", "clone", f"{bucket}@monday", "encrypted-clone")
+    hedgerow("backup", "restore", str(tmp_path), bucket, "encrypted-restore")
+    for name in [bucket, "encrypted-clone", "encrypted-restore"]:
+        assert {key: read(client(THIRD), name, key) for key in texts} == texts, name
+        assert s3.put_object(Bucket=name, Key="new")["ServerSideEncryption"] == "AES256"
