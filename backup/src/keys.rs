@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
 use hedgerow_env::BoxFuture;
-use hedgerow_protocol::{BackupKey, Encryption, WrappedBackupKey};
+use hedgerow_protocol::{BackupKey, Encryption, LEVEL_SSE, WrappedBackupKey};
 
 use crate::catalog::Item;
 use crate::cipher::Cipher;
+use crate::manifest::BUCKET_KEY_VERSION;
 use crate::manifest::{Manifest, SourceDisk};
 use crate::{BackupError, Progress, Repository, Result};
 
@@ -65,6 +66,20 @@ async fn unwrap(client: &AdminClient, id: &str, wrapped: &WrappedBackupKey) -> R
         AdminError::new(error.code, text)
     };
     Ok((client.open_backup_key(id, wrapped.clone()).await).map_err(named)?)
+}
+
+/// Refuses a cluster in which some node could serve the backup's objects as ciphertext.
+pub(crate) async fn check_level(client: &AdminClient, manifest: &Manifest) -> Result<()> {
+    if manifest.version >= BUCKET_KEY_VERSION
+        && client.feature_levels().await?.feature_level < LEVEL_SSE
+    {
+        let text = format!(
+            "{} has encrypted objects, which need feature level {LEVEL_SSE}",
+            manifest.id
+        );
+        return Err(AdminError::new(ErrorCode::NeedsUpgrade, text).into());
+    }
+    Ok(())
 }
 
 /// The cipher of `manifest`, which is authentic. The cluster can also unwrap its bucket's key.

@@ -23,7 +23,7 @@ pub(crate) const EXTENDED_VERSION: u32 = 2;
 pub(crate) const SHARE_VERSION: u32 = 3;
 /// The version of a manifest with `lost_bytes`, or with `encryption` although its disk has none.
 pub(crate) const OPTIONS_VERSION: u32 = 4;
-/// Of a bucket that has a key for single objects, which an earlier release would serve as ciphertext.
+/// Of a bucket with encrypted objects or a key for them, which an earlier release would serve as ciphertext.
 pub(crate) const BUCKET_KEY_VERSION: u32 = 5;
 /// A leaf page lists the chunks of this many bytes: at most 1,024 lines.
 pub(crate) const LEAF_BYTES: u64 = CHUNK_BYTES << 10;
@@ -282,9 +282,9 @@ impl Manifest {
         })
     }
 
-    pub(crate) fn set_bucket_key(&mut self, key: WrappedBackupKey) {
+    pub(crate) fn set_bucket_key(&mut self, key: Option<WrappedBackupKey>) {
         self.version = BUCKET_KEY_VERSION;
-        self.bucket_key = Some(BucketKey {
+        self.bucket_key = key.map(|key| BucketKey {
             master_key: key.master,
             wrapped_key: hex::encode(key.wrapped),
         });
@@ -385,7 +385,7 @@ mod tests {
     #[test]
     fn a_wrong_manifest_is_refused_even_with_a_right_checksum() {
         for (from, to, cause) in [
-            ("\"version\":1", "\"version\":5", "unknown version 5"),
+            ("\"version\":1", "\"version\":6", "unknown version 6"),
             ("\"version\":1", "\"version\":3", "kind of disk"),
             ("\"none\"", "\"aes-256-gcm\"", "does not go with"),
             ("db_1970", "db_1971", "another backup"),

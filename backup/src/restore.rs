@@ -244,6 +244,7 @@ impl Repository {
                 let manifest = if skips { readable } else { item.good() };
                 let refused = || not_restored(&item.id, problem, readable.is_some());
                 let manifest = manifest.ok_or_else(refused)?;
+                keys::check_level(client, manifest).await?;
                 let reader = Reader {
                     repository: self,
                     manifest,

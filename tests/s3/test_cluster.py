@@ -83,7 +83,8 @@ def test_a_large_object_of_swift_has_its_size_and_bytes(s3, bucket):
     for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]:
         key = entry["Key"]
         assert entry["Size"] == s3.head_object(Bucket=bucket, Key=key)["ContentLength"] == 3000
-        assert read(s3, bucket, key, Range="bytes=990-2009", IfMatch=entry["ETag"]) == data[990:2010]
+        part = read(s3, bucket, key, Range="bytes=990-2009", IfMatch=entry["ETag"])
+        assert part == data[990:2010]
         s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/{key}")
         assert read(s3, bucket, "copy") == data
         # Its ACL does not open the segments.

@@ -1,5 +1,6 @@
 """Clients that are given only an endpoint and a key, and what they expect of Amazon's S3."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -49,10 +50,25 @@ def test_the_links_and_forms_of_boto3(bucket):
     assert send("PUT", put, b"signed").status == 200
     assert send("PUT", put + "&acl", headers={"x-amz-acl": "public-read"}).status == 403
     get = s3.generate_presigned_url("get_object", at | {"ResponseContentType": "text/x y"})
-    assert (send("GET", get).data, send("DELETE", get).status) == (b"signed", 403)
+    assert (send("GET", get).data, send("DELETE", put).status) == (b"signed", 403)
     assert send("GET", s3.generate_presigned_url("get_object", at, ExpiresIn=-9)).status == 403
+    of_version = at | {"ResponseContentType": "a", "VersionId": "null"}
+    link = s3.generate_presigned_url("get_object", of_version)
+    names = re.findall(r"(?:response-content-type|versionId)=\w+&", link)
+    link = re.sub("|".join(names), "", link) + "&response-content-type%3Da%26versionId=null"
+    assert (len(names), send("GET", link).status) == (2, 400)
+    of_empty = at | {"ContentMD5": "1B2M2Y8AsgTpgAmY7PhCfg=="}
+    assert send("PUT", s3.generate_presigned_url("put_object", of_empty), b"other").status == 400
     form = s3.generate_presigned_post(bucket, "form")
     assert requests.post(form["url"], data=form["fields"], files={"file": b"x"}).status_code == 204
+
+
+def test_a_key_learns_who_it_is():
+    found = boto3.client("sts", endpoint_url=HTTP).get_caller_identity()
+    assert (found["UserId"], found["Arn"]) == (KEY["id"], "arn:aws:iam:::user/test")
+    wrong = {"aws_access_key_id": KEY["id"], "aws_secret_access_key": "wrong"}
+    with refused("SignatureDoesNotMatch"):
+        boto3.client("sts", endpoint_url=HTTP, **wrong).get_caller_identity()
 
 
 @pytest.mark.parametrize("region", ["eu-west-3", "RegionOne"])

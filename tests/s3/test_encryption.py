@@ -1,5 +1,6 @@
 """Server-side encryption of single objects, through every way in and out of a bucket."""
 
+import gzip
 import hashlib
 import io
 import json
@@ -21,7 +22,8 @@ IN_PARTS = TransferConfig(multipart_threshold=5 * MIB, multipart_chunksize=5 * M
 
 
 def is_in_files(folder, text):
-    return any(text in path.read_bytes() for path in Path(folder).rglob("*") if path.is_file())
+    files = (path.read_bytes() for path in Path(folder).rglob("*") if path.is_file())
+    return any(text in (gzip.decompress(it) if it[:2] == b"\x1f\x8b" else it) for it in files)
 
 
 def set_default(s3, bucket):
@@ -55,6 +57,22 @@ def test_only_the_clients_key_opens_its_object(s3, bucket):
             read(s3, bucket, "k", **key)
     with pytest.raises(swiftclient.ClientException, match="400"):
         swift().get_object(bucket, "k")
+
+
+def test_no_copy_that_cannot_ask_for_encryption_loses_it(s3, bucket):
+    at = {"Bucket": bucket, "Key": "k"}
+    s3.put_object(**at, Body=b"x", **MODES["kms"])
+    s3.copy_object(**at, CopySource=at, MetadataDirective="REPLACE", ContentType="text/x")
+    swift().copy_object(bucket, "k", f"/{bucket}/by-swift")
+    assert s3.head_object(Bucket=bucket, Key="by-swift")["SSEKMSKeyId"] == "alias/app"
+
+
+def test_no_earlier_release_restores_objects_under_a_clients_key(s3, bucket, tmp_path):
+    s3.put_object(Bucket=bucket, Key="k", Body=b"x", **OWN)
+    hedgerow("backup", "create", bucket, str(tmp_path))
+    assert is_in_files(tmp_path, b'{"version":5,')
+    hedgerow("backup", "restore", str(tmp_path), bucket, "customers-restore")
+    assert read(s3, "customers-restore", "k", **OWN) == b"x"
 
 
 def test_a_policy_that_demands_the_header_admits_parts(s3, bucket):

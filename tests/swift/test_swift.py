@@ -203,7 +203,8 @@ def test_versions_outlive_overwrites_and_deletes(both):
     second.delete_object("versioned", "a")
     assert status_of(first.head_object, "versioned", "a") == 404
     versions = second.get_container("versioned", query_string="versions")[1]
-    assert [(it["bytes"], it["is_latest"]) for it in versions] == [(0, True), (3, False), (3, False)]
+    shown = [(it["bytes"], it["is_latest"]) for it in versions]
+    assert shown == [(0, True), (3, False), (3, False)]
     marker, _, oldest = (f"version-id={it['version_id']}" for it in versions)
     assert first.get_object("versioned", "a", query_string=oldest)[1] == b"one"
     first.delete_object("versioned", "a", query_string=marker)
@@ -211,7 +212,8 @@ def test_versions_outlive_overwrites_and_deletes(both):
 
     first.post_container("versioned", {"X-Container-Read": ".r:*"})
     url = f"{URLS[0]}/v1/AUTH_acme/versioned/a"
-    assert [requests.get(it, timeout=30).status_code for it in [url, f"{url}?{oldest}"]] == [200, 401]
+    answers = [requests.get(it, timeout=30) for it in [url, f"{url}?{oldest}"]]
+    assert [answer.status_code for answer in answers] == [200, 401]
 
 
 def test_keystone_gives_each_project_its_tenant(both, keystone):

@@ -34,7 +34,7 @@ pub(crate) struct Error {
     pub(crate) message: String,
     /// The change may have been made, so no response may be sent.
     pub(crate) is_unknown: bool,
-    status: StatusCode,
+    pub(crate) status: StatusCode,
     headers: Vec<(&'static str, String)>,
 }
 

@@ -140,6 +140,10 @@ impl Gateway {
             labels.cors = cors::preflight(&self, &request).await?;
             return Ok(response::ok());
         }
+        if crate::sts::is_meant(&request) {
+            labels.operation = crate::sts::OPERATION;
+            return Ok(Box::pin(crate::sts::serve(&self.store, request, &parts.uri, body)).await);
+        }
         labels.cors = cors::headers(&self, &request).await;
         let operation = Operation::of(&request)?;
         labels.operation = operation.name();

@@ -18,6 +18,7 @@ mod request;
 mod response;
 mod routes;
 mod signature;
+mod sts;
 #[cfg(test)]
 mod tests;
 mod text;

@@ -6,11 +6,29 @@
 use bytes::Bytes;
 use hedgerow_protocol::{BucketConfig, WrappedBackupKey, encode};
 
-use super::KEY;
+use super::{KEY, Note};
 use crate::format::keys::Table;
-use crate::format::records::read;
+use crate::format::records::{UploadRecord, Version, read};
 
 const EXPORTED_PREFIX: &str = "backup ";
+
+/// Whether a bucket's row is that of a version or an upload whose bytes need a key of their own.
+#[must_use]
+pub fn is_encrypted_row(key: &Bytes, value: &Bytes) -> bool {
+    let is_of = |table: Table| key.first() == Some(&(table as u8));
+    let attributes = if is_of(Table::Version) {
+        read::<Version>(value)
+            .ok()
+            .map(|version| version.attributes)
+    } else if is_of(Table::Upload) {
+        read::<UploadRecord>(value)
+            .ok()
+            .map(|upload| upload.attributes)
+    } else {
+        None
+    };
+    attributes.is_some_and(|it| matches!(Note::of(&it), Ok(Some(Note { key: Some(_), .. }))))
+}
 
 /// The row with the configuration of a bucket that has a key.
 pub struct ConfigRow(BucketConfig);

@@ -35,6 +35,17 @@ impl Bucket {
         (note.key.is_some() || self.is_encrypted()).then_some(note.sse)
     }
 
+    /// `request`, or the encryption of `source` if its copy would otherwise be in the clear.
+    #[must_use]
+    pub fn sse_of_copy(&self, source: &Attributes, request: SseRequest) -> SseRequest {
+        let has_default = Sse::default_of(self.config()).is_some();
+        match (request, self.sse_of(source).filter(|_| !has_default)) {
+            (SseRequest::BucketDefault, Some(Sse::S3)) => SseRequest::S3,
+            (SseRequest::BucketDefault, Some(Sse::Kms(id))) => SseRequest::Kms(id),
+            (request, _) => request,
+        }
+    }
+
     /// Refuses unless `given` is the client's key of that object or upload, or there is neither.
     pub fn check_customer_key(
         &self,

@@ -13,7 +13,7 @@ mod keys;
 use hedgerow_env::Secret;
 use hedgerow_protocol::{Attributes, BucketConfig, ObjectError};
 
-pub use self::backup::ConfigRow;
+pub use self::backup::{ConfigRow, is_encrypted_row};
 pub use self::cipher::part_size_note;
 pub(crate) use self::cipher::{Decryptor, Encryptor};
 

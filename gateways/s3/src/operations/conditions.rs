@@ -67,7 +67,7 @@ pub(super) async fn for_holder(
     mut wanted: Precondition,
 ) -> Result<Precondition> {
     let mut tags = wanted.etag_in.iter().flatten().chain(&wanted.etag_not_in);
-    if !tags.any(|tag| tag.ends_with(LARGE_SUFFIX)) {
+    if wanted.size.is_none() && !tags.any(|tag| tag.ends_with(LARGE_SUFFIX)) {
         return Ok(wanted);
     }
     let mut head = match access.bucket.head(key, version).await {
@@ -78,6 +78,9 @@ pub(super) async fn for_holder(
         }
         found => found?,
     };
+    if !hedgerow_swift::LargeObjects::is_manifest(&head.attributes) {
+        return Ok(wanted);
+    }
     let (stored_tag, stored_size) = (head.etag.clone(), head.size);
     content::resolve(access, &mut head).await?;
     let tags = wanted

@@ -6,13 +6,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use hedgerow_namespace::sse::CustomerKey;
 use hedgerow_namespace::{Bucket, Download};
 use hedgerow_protocol::{ObjectError, ObjectHead, ObjectRange};
 use hedgerow_swift::{LargeObjects, LargeReader, SegmentGuard};
 
 use crate::access::{Access, Action, Subject};
+use crate::body::checksum;
 use crate::error::Result;
 use crate::gateway::Call;
 
@@ -57,6 +58,7 @@ impl Content {
         let (large, guard) = (&access.call.gateway.large_objects, Guard::of(access));
         let reader = Box::pin(large.open(&access.bucket, &head, range, guard)).await?;
         (head.size, head.etag) = (reader.size(), format!("{}{LARGE_SUFFIX}", reader.tag()));
+        head.attributes.notes.remove(checksum::NOTE);
         let (range, source) = (reader.range(), Source::Segments(reader.into()));
         Ok(Self {
             head,
@@ -89,26 +91,24 @@ pub(super) async fn resolve(
         let (large, guard) = (&access.call.gateway.large_objects, Guard::of(access));
         let (size, tag) = Box::pin(large.describe(&access.bucket, head, guard)).await?;
         (head.size, head.etag) = (size, tag + LARGE_SUFFIX);
+        head.attributes.notes.remove(checksum::NOTE);
     }
     Ok(())
 }
 
-/// As [`resolve`]. One whose segments the caller cannot list stays as it is stored.
-pub(super) async fn resolve_all(access: &Access<'_>, heads: &mut [ObjectHead]) -> Result {
+/// As [`resolve`]. One whose segments cannot be listed stays as it is stored.
+pub(super) async fn resolve_all(access: &Access<'_>, heads: &mut [ObjectHead]) {
     let mut resolving = Vec::new();
     for head in heads
         .iter_mut()
         .filter(|head| LargeObjects::is_manifest(&head.attributes))
     {
-        resolving.push(async move {
-            match resolve(access, head).await {
-                Err(ObjectError::Denied(_) | ObjectError::Invalid(_)) => Ok(()),
-                resolved => resolved,
-            }
-        });
+        resolving.push(resolve(access, head));
     }
-    let resolving = stream::iter(resolving).buffer_unordered(LISTINGS_AT_ONCE);
-    Ok(resolving.try_collect::<()>().await?)
+    stream::iter(resolving)
+        .buffer_unordered(LISTINGS_AT_ONCE)
+        .count()
+        .await;
 }
 
 /// The request, for as long as its response is sent.

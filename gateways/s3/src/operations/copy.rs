@@ -122,6 +122,10 @@ pub(super) async fn object(access: &Access<'_>) -> Result<Response> {
     }
     let mut new = attributes::protect(access, new).await?;
     let algorithm = algorithm.or(Checksum::of_object(old).map(|checksum| checksum.algorithm));
+    let sse = match is_itself {
+        true => access.bucket.sse_of_copy(old, sse),
+        false => sse,
+    };
     let staging = access.bucket.stage_object(&request.key, size, sse).await?;
     let (staged, checksum) = stage(staging, source.content, algorithm).await?;
     if let Some(checksum) = &checksum {
@@ -148,7 +152,7 @@ pub(super) async fn object(access: &Access<'_>) -> Result<Response> {
 
 pub(super) async fn part(access: &Access<'_>) -> Result<Response> {
     let request = access.request;
-    let (number, upload) = (multipart::part_number(request)?, access.upload().await?);
+    let (upload, number) = (access.upload().await?, multipart::part_number(request)?);
     let range = match request.header("x-amz-copy-source-range").map(Range::parse) {
         None => ObjectRange::All,
         Some(Ok(Range::Int {

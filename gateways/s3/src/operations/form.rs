@@ -91,7 +91,8 @@ async fn authenticate(call: &Call, fields: &Fields) -> Result<Signed> {
         refuse!(InvalidArgument, "x-amz-algorithm must be {ALGORITHM}");
     }
     let (policy, signature) = (field("policy")?, field("x-amz-signature")?.clone());
-    let (key, scope) = signature::look_up(&call.gateway.store, field("x-amz-credential")?).await?;
+    let (key, scope) =
+        signature::look_up("s3", &call.gateway.store, field("x-amz-credential")?).await?;
     SigningKey::new(&key.secret, scope).verify(policy, &signature, "the policy")?;
     let scope = scope.into();
     Ok(Signed {

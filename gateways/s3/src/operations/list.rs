@@ -133,7 +133,7 @@ pub(super) async fn objects(access: &Access<'_>) -> Result<Response> {
         .transpose()?;
     let query = Query::new(access, "max-keys", resumed.as_deref().or(start))?;
     let mut page = access.bucket.list(query.range.clone()).await?;
-    content::resolve_all(access, &mut page.entries).await?;
+    content::resolve_all(access, &mut page.entries).await;
     let next = next(&page, |head| (&head.key, head.stamp)).map(|(key, _)| key);
     let mut xml = Xml::new("ListBucketResult");
     xml.text("Name", access.name());
@@ -171,7 +171,7 @@ pub(super) async fn versions(access: &Access<'_>) -> Result<Response> {
         query.range.after_version = Some(text::parse_version(Some(marker))?);
     }
     let mut page = access.bucket.versions(query.range.clone()).await?;
-    content::resolve_all(access, &mut page.entries).await?;
+    content::resolve_all(access, &mut page.entries).await;
     // Also a null version is named by its stamp, which keeps its place when the version is deleted.
     let (next_key, next_version) = next(&page, |head| (&head.key, head.stamp)).unzip();
     let mut xml = Xml::new("ListVersionsResult");

@@ -108,8 +108,8 @@ pub(super) async fn create(access: &Access<'_>) -> Result<Response> {
 
 pub(super) async fn put_part(access: &Access<'_>, mut body: Payload) -> Result<Response> {
     let request = access.request;
+    let (upload, number) = (access.upload().await?, part_number(request)?);
     write::check_length(request)?;
-    let (number, upload) = (part_number(request)?, access.upload().await?);
     body.compute(Plan::of(&upload).map(|plan| plan.algorithm));
     let key = encryption::of_part(access, &upload)?;
     let staging = access

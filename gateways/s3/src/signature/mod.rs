@@ -12,7 +12,7 @@ use hedgerow_protocol::AccessKeyRecord;
 use hyper::Uri;
 use subtle::ConstantTimeEq as _;
 
-pub(crate) use self::v4::{ALGORITHM, SigningKey, look_up};
+pub(crate) use self::v4::{ALGORITHM, SigningKey, authenticate_for, look_up};
 use crate::error::Result;
 use crate::gateway::Gateway;
 use crate::request::Request;
@@ -52,9 +52,10 @@ pub(crate) async fn authenticate(
     let signed = if is_v2 {
         // Version 2 signs them as headers, and version 4 as parameters.
         request.adopt_header_parameters()?;
+        v2::adopt_parameters(request);
         v2::authenticate(gateway, request, uri).await?
     } else {
-        let signed = v4::authenticate(&gateway.store, request, uri).await?;
+        let signed = authenticate_for("s3", &gateway.store, request, uri).await?;
         request.adopt_header_parameters()?;
         signed
     };

@@ -24,6 +24,15 @@ pub(crate) const PARAMETERS: [&str; 5] = [
     "content-type",
 ];
 
+/// Gives effect to the two headers that a link repeats, since its signature covers them.
+pub(super) fn adopt_parameters(request: &mut Request) {
+    for name in ["content-md5", "content-type"] {
+        if let Some(value) = request.query.get(name) {
+            request.headers.entry(name.into()).or_insert(value.clone());
+        }
+    }
+}
+
 pub(super) async fn authenticate(
     gateway: &Gateway,
     request: &Request,
@@ -35,7 +44,7 @@ pub(super) async fn authenticate(
         Some(header) => header_claim(request, header, now)?,
         None => presigned_claim(request, now)?,
     };
-    let header = |name| (request.header(name).or(request.parameter(name))).unwrap_or_default();
+    let header = |name| request.header(name).unwrap_or_default();
     let (md5, content_type) = (header("content-md5"), header("content-type"));
     check_unambiguous(request)?;
     let headers = (request.headers.iter()).filter(|(name, _)| name.starts_with("x-amz-"));
@@ -65,7 +74,9 @@ fn check_unambiguous(request: &Request) -> Result {
         let is_header =
             name.to_ascii_lowercase().starts_with("x-amz-") || PARAMETERS.contains(&&**name);
         is_header && (name.contains([':', '\n']) || value.contains('\n'))
+            || name.contains(['&', '='])
             || value.contains("&versionId=")
+            || value.contains("&response-")
     };
     if request.query.iter().any(swallows) {
         refuse!(

@@ -31,7 +31,8 @@ struct Claim<'a> {
     expires_seconds: Option<u32>,
 }
 
-pub(super) async fn authenticate(
+pub(crate) async fn authenticate_for(
+    service: &str,
     store: &ObjectStore,
     request: &Request,
     uri: &Uri,
@@ -41,7 +42,7 @@ pub(super) async fn authenticate(
         None => presigned_claim(request)?,
     };
     check_coverage(request, claim.headers)?;
-    let (key, scope) = look_up(store, claim.credential).await?;
+    let (key, scope) = look_up(service, store, claim.credential).await?;
     check_time(&claim, scope, now(store))?;
     let (signing, rest) = (
         SigningKey::new(&key.secret, scope),
@@ -180,16 +181,17 @@ fn check_coverage(request: &Request, list: &str) -> Result {
     }
 }
 
-/// The key and the scope of `ID/DATE/REGION/s3/aws4_request`.
+/// The key and the scope of `ID/DATE/REGION/SERVICE/aws4_request`.
 pub(crate) async fn look_up<'a>(
+    service: &str,
     store: &ObjectStore,
     credential: &'a str,
 ) -> Result<(Arc<AccessKeyRecord>, &'a str)> {
     let (id, scope) = credential.split_once('/').unwrap_or_default();
-    if !scope.split('/').skip(2).eq(["s3", "aws4_request"]) {
+    if !scope.split('/').skip(2).eq([service, "aws4_request"]) {
         refuse!(
             AuthorizationHeaderMalformed,
-            "the credential must be KEY/DATE/REGION/s3/aws4_request"
+            "the credential must be KEY/DATE/REGION/{service}/aws4_request"
         );
     }
     Ok((access_key(store, id).await?, scope))

@@ -77,7 +77,9 @@ async fn transfer(session: &Session, from: Place<'_>, to: Place<'_>) -> Result<R
                 return Err(Error::new(StatusCode::RANGE_NOT_SATISFIABLE, reason));
             }
         };
-        let mut staging = writer.stage(Some(range.end - range.start)).await?;
+        let mut staging = writer
+            .stage_copy(Some(range.end - range.start), &source.head.attributes)
+            .await?;
         let mut reader = Reader::new(Origin::of(session, from.tenant), vec![source.piece(range)]);
         while let Some(data) = reader.next().await? {
             staging.write(&data).await?;

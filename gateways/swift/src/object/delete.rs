@@ -95,6 +95,16 @@ pub(super) async fn with_segments(session: &Session, place: Place<'_>) -> Result
     let format = Format::accepted(&session.request)?;
     let bucket = place.open(session, Access::Write).await?;
     let version = versions::requested(session, place.tenant, Level::Full)?;
+    // Another version's segments are named, not versioned, so the current one may use them too.
+    if version != VersionChoice::Current
+        && let Ok(current) = bucket.head(place.key, VersionChoice::Current).await
+        && Summary::of(&current).is_some()
+        && bucket.head(place.key, version).await?.stamp != current.stamp
+    {
+        return Err(Error::conflict(
+            "the current version may share these segments: delete only the manifest",
+        ));
+    }
     let mut report = Report::default();
     match collect(session, place, version).await {
         Ok(mut rounds) => {

@@ -106,11 +106,18 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) async fn stage(&self, size: Option<u64>) -> Result<Staging> {
+        self.stage_copy(size, &Attributes::default()).await
+    }
+
+    /// Swift cannot ask for encryption, so a copy keeps that of its `source`.
+    pub(super) async fn stage_copy(
+        &self,
+        size: Option<u64>,
+        source: &Attributes,
+    ) -> Result<Staging> {
         check_size(size.unwrap_or(0))?;
-        Ok((self
-            .bucket
-            .stage_object(self.place.key, size, SseRequest::BucketDefault))
-        .await?)
+        let sse = self.bucket.sse_of_copy(source, SseRequest::BucketDefault);
+        Ok(self.bucket.stage_object(self.place.key, size, sse).await?)
     }
 
     pub(super) async fn put(self, body: Staged) -> Result<Response> {

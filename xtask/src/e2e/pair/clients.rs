@@ -130,7 +130,7 @@ impl Clients {
 
     pub(super) fn begin_upload(&self) -> anyhow::Result<Upload> {
         let (url, user) = &self.object;
-        Upload::begin(curl(&format!("{url}-slow"), user))
+        Upload::begin(&curl(&format!("{url}-slow"), user))
     }
 
     fn stop_objects(&mut self) -> anyhow::Result<()> {
