@@ -118,7 +118,7 @@ podman_on() {
 # podman_run HOST VOLUME SCRIPT [OPTIONS]: a container with the volume at /data.
 podman_run() {
     podman_on "$1" run --rm --network none --cgroups disabled -v "$2:/data" "${@:4}" \
-        --rootfs /tmp/image /bin/busybox sh -c "$3"
+        localhost/test /bin/busybox sh -c "$3"
 }
 
 # podman_plugin HOST: starts its plugin.
@@ -142,6 +142,8 @@ podman_set_up() {
         printf '%s\n' '[engine]' 'cgroup_manager = "cgroupfs"' 'events_logger = "none"' \
             'lock_type = "file"' 'volume_plugin_timeout = 300' '[engine.volume_plugins]' \
             "hedgerow = \"/tmp/$host.sock\"" > "/tmp/$host.conf"
+        # podman 4.3 never unmounts the volumes of a container that has --rootfs.
+        tar -C /tmp/image -c . | podman_on $host import --quiet - localhost/test > /dev/null
         podman_plugin $host
     done
 }
@@ -232,13 +234,11 @@ podman_references_outlive_the_plugin() {
 podman_released_host_is_fenced() {
     podman_call a Mount db one
     sync
+    # I/O would wait 10 minutes for its session.
+    echo 1 | tee /sys/class/iscsi_session/*/recovery_tmo > /dev/null
     hedgerow-docker --api $VOLUMES_API --token-file /job/token --release db
     podman_call b Mount db one
     same kept "$(< /var/lib/b/mounts/docker-db/file)"
-    # As if the 10 minutes had passed for which I/O waits for a session.
-    for session in /sys/class/iscsi_session/*; do
-        [[ $(< "$session/initiatorname") != *:a ]] || echo 1 > "$session/recovery_tmo"
-    done
     refused 'has lost db' podman_call a Mount db two
     same '["iqn.2026-11.io.hedgerow.host:b"]' "$(volumes_api /disks/docker-db | jq -c '[.clients[].name]')"
     podman_call a Unmount db one
