@@ -1,11 +1,15 @@
 //! The commands `hedgerow alert ...`.
 
-use clap::Subcommand;
+use std::path::PathBuf;
+
+use anyhow::anyhow;
+use clap::{Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{Alert, Webhook};
+use hedgerow_admin::{Alert, Mail, MailSettings, Webhook};
 use serde_json::json;
 
 use crate::client::Session;
+use crate::config_file::read_password;
 use crate::out::say;
 use crate::render::{self, Column::Left, word};
 
@@ -21,6 +25,77 @@ pub(crate) enum AlertCommand {
         #[arg(long, conflicts_with = "url")]
         remove: bool,
     },
+    /// Show, set or remove the recipients that alerts are mailed to
+    Mail(MailOptions),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct MailOptions {
+    /// The recipients. They are sent the present alerts within seconds, and then each change
+    #[arg(value_name = "ADDRESS", value_delimiter = ',', requires_all = ["server", "from"])]
+    to: Vec<String>,
+    /// The SMTP server
+    #[arg(long, value_name = "HOST[:PORT]", requires = "to")]
+    server: Option<String>,
+    /// The sender's address
+    #[arg(long, value_name = "ADDRESS", requires = "to")]
+    from: Option<String>,
+    /// How the connection is secured. The port is 587, 465 or 25 by default
+    #[arg(long, value_parser = ["starttls", "tls", "none"], default_value = "starttls")]
+    security: String,
+    /// The account at the server
+    #[arg(long, requires_all = ["to", "password_file"])]
+    user: Option<String>,
+    /// A file with its password; /dev/stdin reads it from standard input
+    #[arg(long, value_name = "FILE", requires = "user")]
+    password_file: Option<PathBuf>,
+    /// Stop mailing alerts
+    #[arg(long, conflicts_with = "to")]
+    remove: bool,
+}
+
+async fn mail(session: &Session, options: MailOptions) -> anyhow::Result<Mail> {
+    let client = &session.client;
+    if options.to.is_empty() && !options.remove {
+        return Ok(session.wait("reading the settings", client.mail()).await?);
+    }
+    let mut settings = MailSettings::default();
+    settings.security = serde_json::from_value(options.security.into())?;
+    settings.server = options.server.unwrap_or_default();
+    settings.from = options.from.unwrap_or_default();
+    settings.to = options
+        .to
+        .iter()
+        .map(|address| address.trim().into())
+        .collect();
+    settings.user = options.user;
+    if let Some(path) = options.password_file {
+        let read = read_password(&path).map_err(|problem| anyhow!("{}: {problem}", path.display()));
+        settings.password = Some(read?);
+    }
+    let setting = client.set_mail((!options.remove).then_some(settings));
+    Ok(session.wait("changing the settings", setting).await?)
+}
+
+fn mail_text(mail: Mail) -> String {
+    let Some(settings) = mail.settings else {
+        return "no alerts are mailed".into();
+    };
+    let mut fields = vec![
+        ("to", settings.to.join(", ")),
+        ("from", settings.from),
+        (
+            "server",
+            format!("{} ({})", settings.server, word(settings.security)),
+        ),
+    ];
+    fields.extend(settings.user.map(|user| ("user", user)));
+    fields.push((
+        "last delivered",
+        mail.delivered_at.unwrap_or_else(|| "not yet".into()),
+    ));
+    fields.extend(mail.error.map(|error| ("failing", error)));
+    render::fields(fields)
 }
 
 #[inline(never)]
@@ -38,6 +113,17 @@ pub(crate) fn run(
                     false if alerts.is_empty() => say!("no alerts"),
                     false => say!("{}", table(&alerts)),
                 }
+            }
+            AlertCommand::Mail(options) => {
+                let mail = mail(session, options).await?;
+                say!(
+                    "{}",
+                    if in_json {
+                        render::json(&mail)
+                    } else {
+                        mail_text(mail)
+                    }
+                );
             }
             AlertCommand::Webhook { url, remove } => {
                 let webhook = match remove || url.is_some() {

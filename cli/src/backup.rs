@@ -360,10 +360,11 @@ impl Runner {
         Ok(())
     }
 
-    /// If a cluster is named, makes ages go by the earlier of its time and this machine's. Returns a
+    /// If a cluster is named or is this server's, makes ages go by the earlier of its time and this machine's. Returns a
     /// warning if it does not answer.
     async fn consult_cluster_clock(&self) -> Option<String> {
-        self.options.connect.as_ref()?;
+        let is_local = crate::local_node::is_meant(&self.options).unwrap_or(false);
+        (is_local || self.options.connect.is_some()).then_some(())?;
         let reading = async { anyhow::Ok(self.client()?.read_clock().await?) };
         let line = || String::from("reading the cluster's time");
         match progress::shown(&self.env, line, Box::pin(reading)).await {
@@ -375,7 +376,8 @@ impl Runner {
                 self.env.set_clock_readings(None);
                 Some(format!(
                     "no backup counts as old, since the cluster's time is unknown: {error:#}. To go \
-                     by this machine's clock, leave out --connect and HEDGEROW_CONNECT"
+                     by this machine's clock, leave out --connect and HEDGEROW_CONNECT, and on a server \
+                     set HEDGEROW_CONFIG=none"
                 ))
             }
         }

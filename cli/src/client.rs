@@ -6,18 +6,19 @@ use clap::Args;
 use hedgerow_admin::AdminClient;
 use hedgerow_env::Env;
 
-use crate::{dev, progress, tls};
+use crate::{dev, local_node, progress, tls};
 
 /// Where to connect, and the output format.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ClientOptions {
-    /// RPC address of any node, HOST:PORT [default: the cluster of `hedgerow dev`]
+    /// RPC addresses of any nodes, HOST:PORT, separated by commas [default: those of `hedgerow dev`,
+    /// or the node in /etc/hedgerow/node.toml]
     #[arg(
         long,
         global = true,
         value_name = "ADDR",
         env = "HEDGEROW_CONNECT",
-        value_parser = node_address
+        value_parser = node_addresses
     )]
     pub(crate) connect: Option<String>,
     /// Connect to the `hedgerow dev` cluster in this directory
@@ -32,28 +33,56 @@ pub(crate) struct ClientOptions {
     pub(crate) json: bool,
 }
 
-fn node_address(text: &str) -> Result<String, String> {
-    hedgerow_node::check_address(text, false).map(|()| text.to_owned())
+fn node_addresses(text: &str) -> Result<String, String> {
+    let addresses = Vec::from_iter(text.split(',').map(str::trim));
+    (addresses.iter()).try_for_each(|address| hedgerow_node::check_address(address, false))?;
+    Ok(addresses.join(","))
 }
 
 /// One command's connection to a cluster.
 pub(crate) struct Session {
     pub(crate) env: Env,
     pub(crate) client: AdminClient,
+    /// Those that `client` asks.
+    pub(crate) addresses: Vec<String>,
+    /// The first of them is that of this server's node.
+    pub(crate) is_local: bool,
     pub(crate) options: ClientOptions,
 }
 
 impl Session {
-    /// For the node that `options` name, or for the nodes of the development cluster.
+    /// For the nodes that `options` name, or else for this machine's, or the development cluster's.
     pub(crate) fn open(env: Env, options: ClientOptions) -> anyhow::Result<Self> {
-        let addresses = match &options.connect {
-            Some(address) => vec![address.clone()],
+        let mut found = options.clone();
+        let is_local = local_node::is_meant(&options)?;
+        if is_local {
+            found.connect = Some(local_node::addresses()?);
+        }
+        let addresses: Vec<String> = match &found.connect {
+            Some(addresses) => addresses.split(',').map(str::to_owned).collect(),
             None => dev::addresses(options.dir.as_deref())?,
         };
-        let env = tls::session_env(env, &options)?;
+        let env = tls::session_env(env, &found)?;
         Ok(Self {
-            client: AdminClient::new(env.clone(), addresses)?,
+            client: AdminClient::new(env.clone(), addresses.clone())?,
+            addresses,
+            is_local,
             env,
+            options,
+        })
+    }
+
+    /// As [`Self::open`], but without any node if this server's configuration cannot be read.
+    pub(crate) fn open_to_diagnose(env: Env, options: ClientOptions) -> anyhow::Result<Self> {
+        if !local_node::is_meant(&options)? || local_node::addresses().is_ok() {
+            return Self::open(env, options);
+        }
+        let client = AdminClient::new(env.clone(), Vec::new())?;
+        Ok(Self {
+            env,
+            client,
+            addresses: Vec::new(),
+            is_local: true,
             options,
         })
     }

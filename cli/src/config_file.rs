@@ -11,6 +11,7 @@ mod kms;
 mod listener;
 mod location;
 mod nfs;
+mod oidc;
 mod pair;
 mod pools;
 mod tls;
@@ -32,6 +33,7 @@ use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
+pub(crate) use self::keystone::read_password;
 use self::location::LocationTable;
 use self::tls::TlsTable;
 pub(crate) use self::tuning::performance_within;
@@ -204,11 +206,20 @@ impl Places<'_> {
 
 /// Reads and checks the file at `path`.
 pub(crate) fn read(path: &Path) -> anyhow::Result<NodeFile> {
+    read_as(path, |_| {})
+}
+
+/// As [`read`], but it runs no program that the file names, so its location may be wrong.
+pub(crate) fn read_without_snitch(path: &Path) -> anyhow::Result<NodeFile> {
+    read_as(path, |file| file.location.forget_command())
+}
+
+fn read_as(path: &Path, edit: fn(&mut File)) -> anyhow::Result<NodeFile> {
     let text = std::fs::read_to_string(path)
         .with_context(|| format!("{}: cannot be read", path.display()))?;
     let absolute = std::path::absolute(path)?;
     let directory = absolute.parent().unwrap_or(&absolute);
-    parse_in(&text, directory).with_context(|| format!("{}", path.display()))
+    parse_as(&text, directory, edit).with_context(|| format!("{}", path.display()))
 }
 
 #[cfg(test)]
@@ -218,7 +229,12 @@ fn parse(text: &str) -> anyhow::Result<NodeFile> {
 
 /// `directory` holds the file: the paths of snitches are relative to it.
 pub(crate) fn parse_in(text: &str, directory: &Path) -> anyhow::Result<NodeFile> {
-    let file: File = toml::from_str(text)?;
+    parse_as(text, directory, |_| {})
+}
+
+fn parse_as(text: &str, directory: &Path, edit: fn(&mut File)) -> anyhow::Result<NodeFile> {
+    let mut file: File = toml::from_str(text)?;
+    edit(&mut file);
     let mut places = Places {
         text,
         spans: BTreeMap::new(),

@@ -547,6 +547,7 @@ async fn make_ready(
 ) -> anyhow::Result<(Endpoints, Credentials)> {
     for (number, node) in nodes.iter().enumerate() {
         crate::api::start_background_work(node, &node_name(number));
+        crate::doctor::install_inspector(node, &node_name(number), None);
     }
     let first = &nodes[0];
     let forming = || {

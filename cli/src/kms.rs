@@ -3,6 +3,7 @@
 //! Invariant: no key material is printed.
 
 use std::cell::Cell;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
@@ -97,10 +98,24 @@ pub(crate) fn file_failure(error: KeyError) -> anyhow::Error {
     }
 }
 
+/// A file that root makes in a node's directory, such as /etc/hedgerow, must belong to the node's user.
+fn give_to_node(path: &Path) {
+    let directory = std::path::absolute(path)
+        .ok()
+        .and_then(|path| path.parent()?.metadata().ok());
+    if let Some(owner) = directory {
+        // Only root can give a file away, and only root needs to.
+        std::os::unix::fs::lchown(path, Some(owner.uid()), None).ok();
+    }
+}
+
 fn keygen(env: &Env, path: &Path, in_json: bool) -> anyhow::Result<()> {
     let file = KeyFile::new(path);
     let (key, is_new) = match file.create(env).map_err(file_failure)? {
-        Some(key) => (key, true),
+        Some(key) => {
+            give_to_node(path);
+            (key, true)
+        }
         None => (file.append(env).map_err(file_failure)?, false),
     };
     let path = path.to_string_lossy();

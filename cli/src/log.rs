@@ -2,9 +2,10 @@
 //!
 //! Invariant: one event is one line, whatever users' text it quotes.
 
+use std::collections::VecDeque;
 use std::fmt::Arguments;
 use std::io::Write as _;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 
 use clap::ValueEnum;
 use hedgerow_env::{Escaped, Events, Field, Level, WallTime};
@@ -31,6 +32,34 @@ pub(crate) fn is_json() -> bool {
     FORMAT.get() == Some(&LogFormat::Json)
 }
 
+/// The newest events from the level info up, as text and by node, for a support bundle.
+static RECENT: Mutex<VecDeque<(String, String)>> = Mutex::new(VecDeque::new());
+const RECENT_LINES_MAX: usize = 2000;
+const RECENT_LINE_CHARACTERS_MAX: usize = 500;
+
+/// The lines of the node called `name` that this process remembers.
+pub(crate) fn recent(name: &str) -> Vec<String> {
+    let lines = RECENT.lock().expect("no panic under this lock");
+    lines
+        .iter()
+        .filter(|(node, _)| node == name)
+        .map(|(_, line)| line.clone())
+        .collect()
+}
+
+fn remember(event: &Event<'_>) {
+    let line = event
+        .text()
+        .chars()
+        .take(RECENT_LINE_CHARACTERS_MAX)
+        .collect();
+    let mut lines = RECENT.lock().expect("no panic under this lock");
+    if lines.len() == RECENT_LINES_MAX {
+        lines.pop_front();
+    }
+    lines.push_back((event.node.to_owned(), line));
+}
+
 /// The events of the node called `name`, from `level` up.
 pub(crate) struct Stderr {
     pub(crate) name: String,
@@ -39,7 +68,7 @@ pub(crate) struct Stderr {
 
 impl Events for Stderr {
     fn enabled(&self, level: Level) -> bool {
-        level >= self.level
+        level >= self.level.min(Level::Info)
     }
 
     fn emit(&self, level: Level, component: &'static str, message: Arguments<'_>) {
@@ -61,11 +90,16 @@ impl Events for Stderr {
             message: message.to_string(),
             fields,
         };
-        write(if is_json() {
-            event.json()
-        } else {
-            event.text()
-        });
+        if level >= Level::Info {
+            remember(&event);
+        }
+        if level >= self.level {
+            write(if is_json() {
+                event.json()
+            } else {
+                event.text()
+            });
+        }
     }
 }
 

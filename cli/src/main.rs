@@ -20,6 +20,7 @@ mod config_file;
 mod confirm;
 mod dev;
 mod disk;
+mod doctor;
 mod duration;
 mod failure;
 mod gateway;
@@ -28,6 +29,7 @@ mod key;
 mod kms;
 mod lifecycle;
 mod limit;
+mod local_node;
 mod log;
 mod node_command;
 mod out;
@@ -188,8 +190,24 @@ enum Command {
     Status {
         #[command(flatten)]
         options: ClientOptions,
+        /// Keep trying for up to two minutes while the cluster does not answer
+        #[arg(long)]
+        wait: bool,
     },
-    /// List alerts, and set the webhook that receives them
+    /// Check clocks, reachability, seeds, certificates, keys, file systems, exports and backups, and
+    /// say how to cure each finding. Fails only if something is broken
+    Doctor {
+        #[command(flatten)]
+        options: ClientOptions,
+    },
+    /// Write a .tar.gz of status, configuration, metrics and recent logs, without secrets or users' data
+    SupportBundle {
+        #[command(flatten)]
+        options: ClientOptions,
+        /// The archive to create
+        file: PathBuf,
+    },
+    /// List alerts, and have them posted to a webhook or mailed
     Alert {
         #[command(flatten)]
         options: ClientOptions,
@@ -318,7 +336,9 @@ impl Command {
             | Self::Tenant { options, .. }
             | Self::Class { options, .. }
             | Self::Proxy { options, .. }
-            | Self::Status { options }
+            | Self::Status { options, .. }
+            | Self::Doctor { options }
+            | Self::SupportBundle { options, .. }
             | Self::Alert { options, .. }
             | Self::Top { options, .. }
             | Self::Why { options, .. }
@@ -403,6 +423,7 @@ fn main() -> ExitCode {
 
 async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
     let open = |options| Session::open(client_env(logging), options);
+    let diagnose = |options| Session::open_to_diagnose(client_env(logging), options);
     if matches!(command, Command::Dev(_) | Command::Node { .. }) {
         process::prepare();
     }
@@ -427,7 +448,9 @@ async fn run(command: Command, logging: Logging) -> anyhow::Result<()> {
         Command::Kms { options, command } => kms::run(client_env(logging), options, command).await,
         Command::Tenant { options, command } => tenant::run(&open(options)?, command).await,
         Command::Class { options, command } => class::run(&open(options)?, command).await,
-        Command::Status { options } => status::run(&open(options)?).await,
+        Command::Status { options, wait } => status::run(&open(options)?, wait).await,
+        Command::Doctor { options } => doctor::run(&diagnose(options)?).await,
+        Command::SupportBundle { options, file } => doctor::bundle(&diagnose(options)?, file).await,
         Command::Alert { options, command } => alert::run(&open(options)?, command).await,
         Command::Completions { shell } => {
             let mut script = Vec::new();

@@ -68,6 +68,7 @@ pub(crate) fn run(
         };
         tls::report(&node, tls.as_ref());
         node.set_disk_metrics(file.disk_metrics);
+        crate::doctor::install_inspector(&node, &name, Some(path));
         if recovery {
             return wait_in_recovery_mode(&node, &name, in_json).await;
         }

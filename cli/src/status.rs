@@ -2,22 +2,43 @@
 //!
 //! Invariant: a total that lacks some node or shard names it.
 
+use std::time::Duration;
+
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{ClusterStatus, Health, NamedDiskHealth, Node, Pool, PoolState, Progress};
+use hedgerow_admin::{
+    ClusterStatus, ErrorCode, Health, NamedDiskHealth, Node, Pool, PoolState, Progress,
+};
 use hedgerow_env::ByteCount;
 
 use crate::client::Session;
-use crate::disk::services::savings_text;
 use crate::out::say;
 use crate::render::Column::{Left, Right};
 use crate::render::{self, printable, size, word};
 use crate::shard::split_text;
 
+/// Of `--wait`.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+const WAIT_PAUSE: Duration = Duration::from_millis(250);
+
 /// Runs `hedgerow status`.
 #[inline(never)]
-pub(crate) fn run(session: &Session) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+pub(crate) fn run(session: &Session, wait: bool) -> LocalBoxFuture<'_, anyhow::Result<()>> {
     Box::pin(async move {
-        let status = session.client.status_with_savings();
+        let (env, began) = (&session.env, session.env.now());
+        let status = async {
+            loop {
+                match session.client.status_with_savings().await {
+                    Err(error)
+                        if matches!(
+                            error.code,
+                            ErrorCode::Unreachable | ErrorCode::Unavailable
+                        ) && wait
+                            && env.now().since(began) < WAIT_MAX => {}
+                    result => return result,
+                }
+                env.sleep(WAIT_PAUSE).await;
+            }
+        };
         let status = session.wait("reading the status", status).await?;
         if session.options.json {
             say!("{}", render::json(&status));
@@ -74,8 +95,14 @@ fn totals(status: &ClusterStatus) -> String {
     if let Some(share) = status.used_percent {
         used.push_str(&format!(" ({share}%)"));
     }
-    let saved = status.savings.as_ref().map(savings_text);
-    let mut text = render::fields([
+    let saved = status.savings.map(|it| {
+        let (shared, packed) = (
+            ByteCount(it.deduplication_bytes),
+            ByteCount(it.compression_bytes),
+        );
+        format!("{shared} by deduplication, {packed} by compression")
+    });
+    let fields = [
         ("cluster", status.cluster.clone()),
         ("disks", status.disks.to_string()),
         (
@@ -93,7 +120,8 @@ fn totals(status: &ClusterStatus) -> String {
             size(status.savings.and_then(|savings| savings.snapshot_bytes)),
         ),
         ("saved (one copy)", saved.unwrap_or("unknown".into())),
-    ]);
+    ];
+    let mut text = render::fields(fields.into_iter().chain(outlook(status)));
     if !status.silent_groups.is_empty() {
         text.push_str(&format!(
             "\nno leader answered for shards {:?}: the bytes above lack theirs",
@@ -107,6 +135,67 @@ fn totals(status: &ClusterStatus) -> String {
         ));
     }
     text
+}
+
+/// How much room is left, and for how long.
+fn outlook(status: &ClusterStatus) -> [(&'static str, String); 4] {
+    let (outlook, unknown) = (&status.outlook, || "unknown".to_owned());
+    let usable = status.usable_bytes.map(|left| {
+        let (all, copies) = (size(outlook.usable_capacity_bytes), outlook.copies);
+        format!("{} left of {all}, with {copies} copies", ByteCount(left))
+    });
+    let provisioned = status.savings.map(|it| {
+        let note = outlook.overcommit_percent.map(|percent| match percent {
+            0..=100 => format!(" ({percent}% of the usable capacity)"),
+            _ => format!(
+                " (overcommitted: {:.2} times the usable capacity)",
+                percent as f64 / 100.0
+            ),
+        });
+        format!(
+            "{}{}",
+            ByteCount(it.provisioned_bytes),
+            note.unwrap_or_default()
+        )
+    });
+    let rebuild = outlook
+        .can_rebuild
+        .map(|_| match &outlook.rebuild_obstacle {
+            Some(obstacle) => format!("could not be rebuilt: {obstacle}"),
+            None => "could be rebuilt".into(),
+        });
+    let trend = outlook
+        .growth_bytes_per_day
+        .zip(outlook.trend_seconds)
+        .map(|(growth, seconds)| {
+            let (sign, rate) = (
+                if growth < 0 { '-' } else { '+' },
+                ByteCount(growth.unsigned_abs()),
+            );
+            let end = outlook
+                .seconds_until_full
+                .map(|left| format!("; full in {}", roughly(left)));
+            format!(
+                "{sign}{rate} a day over the last {}{}",
+                roughly(seconds),
+                end.unwrap_or_default()
+            )
+        });
+    [
+        ("usable", usable.unwrap_or_else(unknown)),
+        ("provisioned", provisioned.unwrap_or_else(unknown)),
+        ("a lost node", rebuild.unwrap_or_else(unknown)),
+        ("trend", trend.unwrap_or_else(|| "no history yet".into())),
+    ]
+}
+
+fn roughly(seconds: u64) -> String {
+    match seconds / 86_400 {
+        0..2 if seconds < 7200 => render::count(seconds / 60, "minute"),
+        0..2 => render::count(seconds / 3600, "hour"),
+        days @ 2..3650 => render::count(days, "day"),
+        _ => "over ten years".into(),
+    }
 }
 
 fn nodes(nodes: &[Node]) -> String {

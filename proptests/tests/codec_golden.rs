@@ -62,6 +62,8 @@ macro_rules! for_each_kind {
             hedgerow_protocol::DumpPage, hedgerow_protocol::BackupScheduleRecord,
             hedgerow_protocol::BackupJobRecord, hedgerow_protocol::BackupHealth,
             hedgerow_protocol::ShareForward, hedgerow_protocol::ShareForwardReply,
+            hedgerow_protocol::HistorySample, hedgerow_protocol::SpaceTrend,
+            hedgerow_protocol::HostReport,
             ObjectRequest, ObjectResponse)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {

@@ -1,4 +1,4 @@
-//! What is posted to the webhook, and when.
+//! What is posted to the webhook or mailed, and when.
 
 use hedgerow_admin::{Alert, SCHEMA_VERSION, Severity};
 use hedgerow_env::WallTime;
@@ -93,6 +93,45 @@ impl<'a> Message<'a> {
             started: started.map(|alert| alert.id.as_str()).collect(),
             resolved,
         }
+    }
+
+    /// Its subject and its body as a mail.
+    pub(super) fn to_mail(&self) -> (String, String) {
+        let is_critical = |alert: &&Alert| alert.severity == Severity::Critical;
+        let state = match (
+            self.firing.len(),
+            self.firing.iter().filter(is_critical).count(),
+        ) {
+            (0, _) => "no alerts".to_owned(),
+            (all, 0) => format!("{all} firing"),
+            (all, critical) => format!("{all} firing, {critical} critical"),
+        };
+        let (cluster, node, time) = (self.cluster, self.node, &self.time);
+        let mut lines = vec![format!(
+            "Cluster {cluster}, as {node} saw it at {time}: {state}.\n"
+        )];
+        for alert in self.firing {
+            let age = if self.started.contains(&&*alert.id) {
+                "new"
+            } else {
+                "still"
+            };
+            let level = if is_critical(&alert) {
+                "critical"
+            } else {
+                "warning"
+            };
+            lines.push(format!(
+                "{age}, {level}: {} ({})",
+                alert.message,
+                alert.kind.name()
+            ));
+        }
+        lines.extend(self.resolved.iter().map(|id| format!("resolved: {id}")));
+        (
+            format!("Hedgerow cluster {cluster:.8}: {state}"),
+            lines.join("\n"),
+        )
     }
 }
 

@@ -1,10 +1,11 @@
-//! Posts changes of the cluster's alerts to its webhook.
+//! Posts changes of the cluster's alerts to its webhook, and mails them.
 //!
 //! The root's leader posts, and records in the root what it has delivered, so that its successor
 //! continues from there. If the root has no leader, each of its replicas says so by itself.
 //!
 //! Invariant: a change is posted until it is accepted, so a receiver may get one twice.
 
+mod mail;
 mod message;
 mod post;
 
@@ -22,20 +23,37 @@ use crate::{Host, RootRole};
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
 /// A root without a leader for this long is worth an alert; an election takes a second or two.
 const QUORUM_PATIENCE: Duration = Duration::from_secs(20);
+/// A mail server locks an account that keeps failing, or blocks its address.
+const MAIL_RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// Each has a notifier of its own, so that neither waits for the other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Receiver {
+    Webhook,
+    Mail,
+}
 
 /// Runs for ever in the process of the node called `name`.
 pub async fn notify(env: Env, name: String, host: Arc<dyn Host>) {
-    notify_boxed(env, name, host).await
+    let run = |receiver| notify_boxed(env.clone(), name.clone(), Arc::clone(&host), receiver);
+    futures_util::future::join(run(Receiver::Webhook), run(Receiver::Mail)).await;
 }
 
 #[inline(never)]
-fn notify_boxed(env: Env, name: String, host: Arc<dyn Host>) -> BoxFuture<'static, ()> {
+fn notify_boxed(
+    env: Env,
+    name: String,
+    host: Arc<dyn Host>,
+    receiver: Receiver,
+) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut notifier = Notifier {
             client: AdminClient::local(env.clone(), host.clone(), Principal::local()),
             answered_at: env.now(),
             env,
             name,
+            receiver,
+            failed: None,
             url: None,
             cluster: String::new(),
             previous: Vec::new(),
@@ -55,6 +73,9 @@ struct Notifier {
     env: Env,
     name: String,
     client: AdminClient,
+    receiver: Receiver,
+    /// The last attempt to mail, if it failed: where to, when and why.
+    failed: Option<(WebhookUrl, Instant, String)>,
     /// The webhook and the cluster's id as last read, for when the root cannot be asked.
     url: Option<WebhookUrl>,
     cluster: String,
@@ -68,7 +89,11 @@ struct Notifier {
 
 impl Notifier {
     async fn look(&mut self, role: RootRole) {
-        let record = match self.client.webhook_record().await {
+        let record = match self.receiver {
+            Receiver::Webhook => self.client.webhook_record().await,
+            Receiver::Mail => self.client.mail_record().await,
+        };
+        let record = match record {
             Ok(record) => record,
             Err(_) => return self.report_outage().await,
         };
@@ -88,8 +113,8 @@ impl Notifier {
         let status = self.client.status().await?;
         self.cluster = status.cluster;
         let alerts = bounded(status.alerts);
-        if let Some(outage) = &self.outage {
-            let delivered = [outage.clone(), keys(&alerts)].concat();
+        if let Some(outage) = self.outage.clone() {
+            let delivered = [outage, keys(&alerts)].concat();
             if self.post(&record.url, &delivered, &alerts).await.is_ok() {
                 self.outage = None;
             }
@@ -121,16 +146,15 @@ impl Notifier {
                 WebhookDelivery { error, ..delivery }
             }
         };
-        self.client.note_delivery(url, after).await
+        match self.receiver {
+            Receiver::Webhook => self.client.note_delivery(url, after).await,
+            Receiver::Mail => self.client.note_mail(url, after).await,
+        }
     }
 
     async fn report_outage(&mut self) {
         let is_due = self.env.now().since(self.answered_at) >= QUORUM_PATIENCE;
-        let Some(url) = self
-            .url
-            .as_ref()
-            .filter(|_| is_due && self.outage.is_none())
-        else {
+        let Some(url) = self.url.clone().filter(|_| is_due && self.outage.is_none()) else {
             return;
         };
         let text = format!(
@@ -143,13 +167,13 @@ impl Notifier {
             &self.name,
             text,
         )];
-        if self.post(url, &[], &alerts).await.is_ok() {
+        if self.post(&url, &[], &alerts).await.is_ok() {
             self.outage = Some(keys(&alerts));
         }
     }
 
     async fn post(
-        &self,
+        &mut self,
         url: &WebhookUrl,
         delivered: &[String],
         alerts: &[Alert],
@@ -161,7 +185,21 @@ impl Notifier {
             delivered,
             alerts,
         );
-        let body = serde_json::to_vec(&message).expect("a message has only string keys");
-        post::post(&self.env, url, body).await
+        if self.receiver == Receiver::Webhook {
+            let body = serde_json::to_vec(&message).expect("a message has only string keys");
+            return post::post(&self.env, url, body).await;
+        }
+        if let Some((failed, time, error)) = &self.failed
+            && failed == url
+            && self.env.now().since(*time) < MAIL_RETRY_PAUSE
+        {
+            return Err(error.clone());
+        }
+        let sent = mail::send(&self.env, url, &message).await;
+        self.failed = sent
+            .clone()
+            .err()
+            .map(|error| (url.clone(), self.env.now(), error));
+        sent
     }
 }

@@ -2,20 +2,24 @@
 //!
 //! Invariant: without `force`, no request deletes a bucket that has objects or snapshots.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use hedgerow_admin::{
     AccessKey, Bucket, BucketChange, BucketDetails, BucketFilter, BucketSpec, CreatedAccessKey,
-    ErrorCode, NewAccessKey,
+    ErrorCode, Health, NewAccessKey,
 };
-use serde::Deserialize;
-use utoipa::IntoParams;
+use hedgerow_protocol::DISK_PAGE_MAX;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::extract::{Body, Empty, Path, Query};
 use super::idempotency::{IdempotencyKey, Keyed};
+use super::order::{HealthFilter, Sort, all_disks};
 use super::page::{Page, Paging, list_of};
 use super::reply::{Located, with_warnings};
 use crate::Caller;
@@ -37,7 +41,17 @@ pub(super) struct BucketPath {
     pub(super) name: String,
 }
 
-list_of!(BucketList, Bucket);
+/// A bucket in a list.
+#[derive(Serialize, ToSchema)]
+struct ListedBucket {
+    #[serde(flatten)]
+    bucket: Bucket,
+    /// Only in a list with `health` or `sort`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    health: Option<Health>,
+}
+
+list_of!(BucketList, ListedBucket);
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -49,15 +63,44 @@ struct BucketQuery {
     cursor: Option<String>,
     /// Only the buckets of this tenant.
     tenant: Option<String>,
+    /// Only this health.
+    #[param(inline)]
+    health: Option<HealthFilter>,
+    /// The order.
+    #[param(inline)]
+    sort: Option<Sort>,
+}
+
+/// Every bucket that passes `filter`, with its health.
+async fn all_buckets(
+    caller: &Caller,
+    mut filter: BucketFilter,
+) -> Result<Vec<ListedBucket>, Problem> {
+    let disks = all_disks(&caller.client, None, filter.tenant.clone()).await?;
+    let health = BTreeMap::from_iter(disks.iter().map(|it| (it.disk.id, it.health)));
+    let listed = |bucket: Bucket| ListedBucket {
+        health: health.get(&bucket.id).copied().flatten(),
+        bucket,
+    };
+    let mut buckets = Vec::new();
+    loop {
+        let page = caller.client.page_buckets(filter.clone()).await?;
+        buckets.extend(page.buckets.into_iter().map(listed));
+        filter.after = page.next;
+        if filter.after.is_none() {
+            return Ok(buckets);
+        }
+    }
 }
 
 /// List buckets
 ///
-/// By name, with totals that may be a few seconds old. A tenant sees only its own.
+/// By name, with totals that may be a few seconds old. A tenant sees only its own. With `health` or
+/// `sort`, each page reads all disks; without them `total` is null.
 #[utoipa::path(
     get, path = "/buckets", tag = "buckets", params(Paging, BucketQuery),
     responses(
-        (status = 200, description = "A page of buckets; `total` is null.", body = BucketList),
+        (status = 200, description = "A page of buckets.", body = BucketList),
     )
 )]
 async fn list_buckets(
@@ -71,9 +114,25 @@ async fn list_buckets(
         limit: Some(paging.limit()?),
         tenant: query.tenant,
     };
+    if query.health.is_some() || query.sort.is_some() {
+        let filter = BucketFilter {
+            after: None,
+            limit: Some(DISK_PAGE_MAX),
+            ..filter
+        };
+        let mut buckets = all_buckets(&caller, filter).await?;
+        buckets.retain(|it| query.health.is_none_or(|health| health.admits(it.health)));
+        let sort = query.sort.unwrap_or_default();
+        let key = |it: &ListedBucket| sort.key(&it.bucket.name, it.health, it.bucket.totals.bytes);
+        return Ok(BucketList::of(paging.cut(buckets, key)?));
+    }
     let page = caller.client.page_buckets(filter).await?;
+    let listed = |bucket| ListedBucket {
+        bucket,
+        health: None,
+    };
     Ok(BucketList::of(Page {
-        items: page.buckets,
+        items: page.buckets.into_iter().map(listed).collect(),
         next: page.next,
         total: None,
     }))

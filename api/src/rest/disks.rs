@@ -11,8 +11,8 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hedgerow_admin::{
-    AdminError, Diagnosis, Disk, DiskChange, DiskCopies, DiskDetails, DiskFilter, DiskSpec,
-    ErrorCode, Rates, RatesQuery, Savings, Task, TaskKind,
+    AdminError, Diagnosis, Disk, DiskChange, DiskCopies, DiskDetails, DiskFilter, DiskKind,
+    DiskSpec, ErrorCode, Rates, RatesQuery, Savings, Task, TaskKind,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -23,6 +23,7 @@ use utoipa_axum::routes;
 use super::extract::{Body, Path, Query};
 use super::idempotency::{IdempotencyKey, Keyed};
 use super::monitoring::RateWindow;
+use super::order::{HealthFilter, Sort, all_disks};
 use super::page::{Page, Paging, list_of};
 use super::reply::Located;
 use super::reservation::Condition;
@@ -68,11 +69,20 @@ struct DiskQuery {
     search: Option<String>,
     /// Only the disks of this tenant.
     tenant: Option<String>,
+    /// Only this kind.
+    #[param(inline)]
+    kind: Option<DiskKind>,
+    /// Only this health.
+    #[param(inline)]
+    health: Option<HealthFilter>,
+    /// The order.
+    #[param(inline)]
+    sort: Option<Sort>,
 }
 
 /// List disks
 ///
-/// By name. A tenant sees only its own.
+/// By name. A tenant sees only its own. With `kind`, `health` or `sort`, each page reads all disks.
 #[utoipa::path(
     get, path = "/disks", tag = "disks", params(Paging, DiskQuery),
     responses((status = 200, description = "A page of disks.", body = DiskList))
@@ -86,9 +96,26 @@ async fn list_disks(
         cursor,
         search,
         tenant,
+        kind,
+        health,
+        sort,
     } = query;
     let paging = Paging { limit, cursor };
     let (after, limit) = (paging.after()?, Some(paging.limit()?));
+    if kind.is_some() || health.is_some() || sort.is_some() {
+        let mut disks = all_disks(&caller.client, search, tenant).await?;
+        disks.retain(|it| kind.is_none_or(|kind| kind == it.kind));
+        disks.retain(|it| health.is_none_or(|health| health.admits(it.health)));
+        let key = |it: &DiskDetails| {
+            let used = it
+                .share
+                .as_ref()
+                .and_then(|share| share.used_bytes)
+                .or(it.used_bytes);
+            (sort.unwrap_or_default()).key(&it.disk.name, it.health, used.unwrap_or(0))
+        };
+        return Ok(DiskList::of(paging.cut(disks, key)?));
+    }
     let page = caller
         .client
         .page_disks(DiskFilter {

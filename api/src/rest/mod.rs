@@ -9,6 +9,7 @@ mod backup_schedules;
 mod buckets;
 mod clones;
 mod cluster;
+mod damage;
 mod disks;
 mod document;
 mod extract;
@@ -18,6 +19,7 @@ mod kms;
 mod monitoring;
 mod nodes;
 mod objects;
+mod order;
 mod page;
 mod pairs;
 mod paths;
@@ -50,6 +52,7 @@ fn routes() -> OpenApiRouter {
     let routes = (monitoring::routes())
         .merge(disks::routes())
         .merge(paths::routes())
+        .merge(damage::routes())
         .merge(snapshots::routes())
         .merge(clones::routes())
         .merge(images::routes())

@@ -1,8 +1,10 @@
-//! `/status`, `/alerts` and `/rates`.
+//! `/status`, `/alerts`, `/rates` and `/history`.
 
 use axum::Json;
 use axum::http::StatusCode;
-use hedgerow_admin::{Alert, ClusterStatus, Rates, RatesQuery, Webhook};
+use hedgerow_admin::{
+    Alert, ClusterStatus, History, Mail, MailSettings, Period, Rates, RatesQuery, Webhook,
+};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -18,7 +20,9 @@ pub(super) fn routes() -> OpenApiRouter {
         .routes(routes!(get_status))
         .routes(routes!(list_alerts))
         .routes(routes!(get_webhook, set_webhook, delete_webhook))
+        .routes(routes!(get_mail, set_mail, delete_mail))
         .routes(routes!(get_rates))
+        .routes(routes!(get_history))
 }
 
 /// Show the cluster's health, nodes and space
@@ -96,6 +100,68 @@ async fn set_webhook(
 async fn delete_webhook(caller: Caller, _: Query<Empty>) -> Result<StatusCode, Problem> {
     caller.client.set_webhook(None).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Show where alerts are mailed
+#[utoipa::path(
+    get, path = "/alerts/mail", tag = "monitoring",
+    responses((status = 200, description = "`settings` is null if none are mailed.", body = Mail))
+)]
+async fn get_mail(caller: Caller) -> Result<Json<Mail>, Problem> {
+    Ok(Json(caller.client.mail().await?))
+}
+
+/// Mail alerts
+///
+/// The recipients are sent the present alerts within seconds.
+#[utoipa::path(
+    put, path = "/alerts/mail", tag = "monitoring", request_body = MailSettings,
+    responses((status = 200, description = "The settings, without the password.", body = Mail))
+)]
+async fn set_mail(
+    caller: Caller,
+    Body(settings): Body<MailSettings>,
+) -> Result<Json<Mail>, Problem> {
+    Ok(Json(caller.client.set_mail(Some(settings)).await?))
+}
+
+/// Stop mailing alerts
+#[utoipa::path(
+    delete, path = "/alerts/mail", tag = "monitoring",
+    responses((status = 204, description = "No alerts are mailed."))
+)]
+async fn delete_mail(caller: Caller, _: Query<Empty>) -> Result<StatusCode, Problem> {
+    caller.client.set_mail(None).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct HistoryQuery {
+    /// How far back; an hour by default.
+    #[param(inline)]
+    period: Option<Period>,
+    /// Count only the disk of this name. It has figures where it was among the 32 busiest.
+    disk: Option<String>,
+}
+
+/// Show load and space over the last hour, day or month
+///
+/// A tenant gets the total of its own disks.
+#[utoipa::path(
+    get, path = "/history", tag = "monitoring", params(HistoryQuery),
+    responses(
+        (status = 200, description = "The history.", body = History),
+        (status = 404, description = "There is no such disk."),
+    )
+)]
+async fn get_history(
+    caller: Caller,
+    Query(query): Query<HistoryQuery>,
+) -> Result<Json<History>, Problem> {
+    let period = query.period.unwrap_or(Period::Hour);
+    Ok(Json(caller.client.history(period, query.disk).await?))
 }
 
 /// The time that rates cover.

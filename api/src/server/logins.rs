@@ -16,18 +16,18 @@ const SOURCES_MAX: usize = 4096;
 
 /// For each source, when its window began and its failures since.
 #[derive(Default)]
-pub(super) struct FailedLogins(BTreeMap<IpAddr, (Instant, u32)>);
+pub(crate) struct FailedLogins(BTreeMap<IpAddr, (Instant, u32)>);
 
 impl FailedLogins {
     /// How long `source` must wait before it may try an unknown token.
-    pub(super) fn wait(&self, source: IpAddr, now: Instant) -> Option<Duration> {
+    pub(crate) fn wait(&self, source: IpAddr, now: Instant) -> Option<Duration> {
         let &(began, failures) = self.0.get(&source)?;
         let left = WINDOW.saturating_sub(now.since(began));
         (failures >= FAILURES_MAX && !left.is_zero()).then_some(left)
     }
 
     /// Counts a failure. Returns whether it is the one that reaches the limit.
-    pub(super) fn fail(&mut self, source: IpAddr, now: Instant) -> bool {
+    pub(crate) fn fail(&mut self, source: IpAddr, now: Instant) -> bool {
         self.0.retain(|_, (began, _)| now.since(*began) < WINDOW);
         if self.0.len() >= SOURCES_MAX && !self.0.contains_key(&source) {
             let oldest = self.0.iter().min_by_key(|(_, (began, _))| *began);

@@ -37,6 +37,7 @@ use tokio_rustls::TlsAcceptor;
 
 pub(crate) use self::authentication::Caller;
 pub(crate) use self::deadline::ConnectionDeadline;
+pub(crate) use self::logins::FailedLogins;
 use crate::Host;
 use crate::problem::Problem;
 
@@ -70,6 +71,8 @@ pub struct ServerConfig {
     pub tls: Option<Arc<rustls::ServerConfig>>,
     /// The operator's style sheet for the web UI.
     pub theme: Bytes,
+    /// Login by OpenID Connect.
+    pub oidc: Option<crate::OidcConfig>,
 }
 
 impl ServerConfig {
@@ -80,6 +83,7 @@ impl ServerConfig {
             listen,
             tls: None,
             theme: Bytes::new(),
+            oidc: None,
         }
     }
 }
@@ -119,7 +123,7 @@ impl Server {
             let acceptor = Arc::new(Acceptor {
                 env: env.clone(),
                 tls: config.tls.map(TlsAcceptor::from),
-                router: routes::router(&env, host, config.theme),
+                router: routes::router(&env, host, config.theme, config.oidc),
             });
             Ok(Self {
                 address,

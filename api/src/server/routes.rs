@@ -1,4 +1,4 @@
-//! What is served at which path. Only the UI's files, the API's description and the two probes are
+//! What is served at which path. Only the UI's files, the API's description, the login and the two probes are
 //! open without a token, and none of them tells anything about the cluster.
 
 use std::sync::{Arc, LazyLock};
@@ -18,7 +18,7 @@ use hyper_util::service::TowerToHyperService;
 use super::authentication::{Authenticator, Rejection, authenticate};
 use super::{Source, assets, guard};
 use crate::problem::Problem;
-use crate::{Host, rest};
+use crate::{Host, OidcConfig, oidc, rest};
 
 /// Built when it is first asked for, which on most nodes is never.
 static OPENAPI: LazyLock<String> = LazyLock::new(rest::openapi);
@@ -29,12 +29,21 @@ struct Routes {
     rest: TowerToHyperService<Router>,
 }
 
-pub(super) fn router(env: &Env, host: Arc<dyn Host>, theme: Bytes) -> Router {
+pub(super) fn router(
+    env: &Env,
+    host: Arc<dyn Host>,
+    theme: Bytes,
+    oidc: Option<OidcConfig>,
+) -> Router {
     let authenticator = Arc::new(Authenticator::new(env.clone(), Arc::clone(&host)));
     let rest = rest::router()
         .layer(from_fn_with_state(env.clone(), guard::read_body))
         .layer(from_fn_with_state(env.clone(), super::memory::reserve))
         .layer(from_fn_with_state(Arc::clone(&authenticator), authenticate));
+    let [login, mut logout] = oidc::routers(env, &host, oidc);
+    if logout.has_routes() {
+        logout = logout.route_layer(from_fn_with_state(Arc::clone(&authenticator), authenticate));
+    }
     let page = |path| get(async move |headers: HeaderMap| assets::serve(path, &headers));
     let theme = ([(header::CONTENT_TYPE, "text/css; charset=utf-8")], theme);
     let openapi = async || {
@@ -62,12 +71,14 @@ pub(super) fn router(env: &Env, host: Arc<dyn Host>, theme: Bytes) -> Router {
             )
         })
         .fallback(api)
-        .layer(from_fn(guard::guard))
         .with_state(Arc::new(Routes {
             host,
             authenticator,
             rest: TowerToHyperService::new(rest),
         }))
+        .merge(login)
+        .merge(logout)
+        .layer(from_fn(guard::guard))
 }
 
 async fn framed_page(headers: HeaderMap) -> Response {

@@ -17,8 +17,11 @@ import { appearance } from "../lib/theme.js";
  * @property {(value: Figure) => string} format
  * @property {number} floor the lowest top of the axis, so that noise does not look like load
  * @property {boolean} [binary] whether the axis is divided in powers of two
+ * @property {string} [caption] what the legend shows while the pointer is elsewhere
  */
 
+const DAY = 86_400;
+const TIME_STEPS = [60, 120, 300, 900, 1800, 10_800, 21_600, 43_200, 3 * DAY, 7 * DAY, 14 * DAY];
 const POWERS_OF_TWO = Array.from({ length: 50 }, (_, exponent) => 2 ** exponent);
 
 /**
@@ -48,6 +51,11 @@ function clock(seconds) {
   return new Date(seconds * 1000).toTimeString().slice(0, 8);
 }
 
+/** @param {number} seconds */
+function day(seconds) {
+  return new Date(seconds * 1000).toLocaleDateString("en", { month: "short", day: "numeric" });
+}
+
 /**
  * @param {HTMLElement} element
  * @param {ChartProps} props
@@ -70,8 +78,9 @@ function optionsFor(element, { series, format, floor, binary }) {
   const timeAxis = {
     grid: { show: false },
     size: 22,
-    incrs: [60, 120, 300],
-    values: (_, ticks) => ticks.map((tick) => clock(tick).slice(0, 5)),
+    incrs: TIME_STEPS,
+    values: (_, ticks, __, ___, step) =>
+      ticks.map((tick) => (step < DAY ? clock(tick).slice(0, 5) : day(tick))),
   };
   /** @type {uPlot.Axis} */
   const valueAxis = {
@@ -97,7 +106,9 @@ function optionsFor(element, { series, format, floor, binary }) {
 
 /** @param {ChartProps} props */
 export function Chart(props) {
-  const { title, times, series, format } = props;
+  const { title, times, series, format, caption } = props;
+  const moment = (/** @type {number} */ time) =>
+    caption ? `${day(time)}, ${clock(time).slice(0, 5)}` : clock(time);
   const element = useRef(/** @type {HTMLElement | null} */ (null));
   const plot = useRef(/** @type {uPlot | null} */ (null));
   const [pointed, setPointed] = useState(/** @type {number | null} */ (null));
@@ -122,7 +133,9 @@ export function Chart(props) {
   return html`<section class="card chart" aria-label=${title}>
     <div class="spread">
       <h2>${title}</h2>
-      <span class="muted small">${pointed === null ? "Live" : clock(times[pointed])}</span>
+      <span class="muted small">
+        ${pointed === null ? (caption ?? "Live") : moment(times[pointed])}
+      </span>
     </div>
     <dl class="chart-legend">
       ${series.map(

@@ -24,10 +24,11 @@ const TYPES = Object.entries({ block: "Block (iSCSI, NBD)", nfs: "File share (NF
 /** A fractional size of a new share is rounded up to this, which every block size divides. */
 const SHARE_UNIT_BYTES = 65_536;
 
-export function CreateDisk() {
+/** @param {{ type: string }} props the type that is chosen at first */
+export function CreateDisk({ type }) {
   const form = useForm({
     name: "",
-    type: "block",
+    type,
     size: quantity(DEFAULT_SIZE_BYTES, SIZE_UNITS),
     ...diskValues(),
     clustered: false,
@@ -45,7 +46,7 @@ export function CreateDisk() {
     const { clustered, csv, rdm } = values;
     const ofType = isShare ? { type: "nfs", block_size: undefined } : { clustered, csv, rdm };
     await send("POST", "/disks", { ...spec, ...ofType });
-    navigate(link("disks", values.name));
+    navigate(link(isShare ? "shares" : "disks", values.name));
     return `Created ${values.name}.`;
   };
   const raw = size * Number(values.copies);
@@ -153,7 +154,7 @@ export function DeleteDisk({ disk }) {
       setAttached(true);
       throw new Error("A host has connected to the disk meanwhile.", { cause: error });
     }
-    navigate(link("disks"));
+    navigate(link(disk.kind === "share" ? "shares" : "disks"));
     return `Deleted ${disk.name}.`;
   };
   if (disk.protected) {

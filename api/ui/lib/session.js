@@ -3,6 +3,7 @@
 // Invariant: a token from a login link leaves the address and the history before any request.
 
 import { get, rejection, token } from "./api.js";
+import { failureText, logOut } from "./oidc.js";
 import { load, save } from "./storage.js";
 import { Store } from "./store.js";
 
@@ -31,6 +32,8 @@ export function may(right) {
 
 /** @param {string} [error] shown on the login page */
 export function signOut(error) {
+  const isLogin = session.value.identity?.name.startsWith("oidc.");
+  if (isLogin && !error && token.value) void logOut(token.value);
   save("sessionStorage", "token", null);
   if (load("localStorage", "token") === token.value) save("localStorage", "token", null);
   token.set(null);
@@ -57,12 +60,13 @@ export async function signIn(secret, remember = false) {
   }
 }
 
-/** Signs in with the token of a `#token=SECRET` link; returns whether there was one. */
+/** Follows a `#token=SECRET` link, or that of a failed login; returns whether there was one. */
 function followLoginLink() {
-  const secret = /^#token=(.*)$/.exec(location.hash)?.[1];
-  if (secret === undefined) return false;
+  const [, key, value] = /^#(token|login-error)=(.*)$/.exec(location.hash) ?? [];
+  if (key === undefined) return false;
   history.replaceState(null, "", `${location.pathname}#/`);
-  void signIn(secret);
+  if (key === "token") void signIn(value);
+  else session.set({ error: failureText(value) });
   return true;
 }
 

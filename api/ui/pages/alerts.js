@@ -1,4 +1,4 @@
-// The active alerts, and the webhook that is told of them.
+// The active alerts, and who is told of them.
 
 import { FormDialog, confirmAction, openDialog } from "../components/dialog.js";
 import { TextField, useForm } from "../components/fields.js";
@@ -11,6 +11,7 @@ import { capitalise, words } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
 import { may } from "../lib/session.js";
+import { AlertMail } from "./alert-mail.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Resource } from "../lib/resource.js" */
@@ -59,7 +60,7 @@ function removeWebhook() {
   confirmAction({
     title: "Remove the webhook?",
     action: "Remove",
-    text: "Alerts will no longer be sent anywhere.",
+    text: "Alerts will no longer be posted.",
     onSubmit: () => send("DELETE", WEBHOOK).then(() => "Removed the webhook."),
   });
 }
@@ -91,5 +92,6 @@ export function Alerts() {
       actions=${may("administer") && actions}>
       <${Loaded} resource=${webhook}>${webhookState}<//>
     <//>
+    <${AlertMail} />
   <//>`;
 }

@@ -2,7 +2,8 @@
 
 import { openDialog } from "../components/dialog.js";
 import { Select } from "../components/fields.js";
-import { Ago, Badge, Button, Card, Page } from "../components/layout.js";
+import { Ago, Badge, Button, Card, Page, statusBadge } from "../components/layout.js";
+import { useOrder } from "../components/order.js";
 import { useList, usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
@@ -10,7 +11,7 @@ import { CreateBucket } from "../dialogs/bucket.js";
 import { useFilter } from "../lib/filter.js";
 import { UNKNOWN, bytes, count } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { copiesSummary } from "../lib/labels.js";
+import { HEALTH, copiesSummary } from "../lib/labels.js";
 import { link } from "../lib/router.js";
 import { may } from "../lib/session.js";
 
@@ -18,11 +19,11 @@ import { may } from "../lib/session.js";
 /** @import { Pages } from "../components/pager.js" */
 
 /**
- * @param {Api.Bucket[]} buckets
+ * @param {Api.ListedBucket[]} buckets
  * @param {boolean} hasTenants
  */
 function bucketTable(buckets, hasTenants) {
-  const name = (/** @type {Api.Bucket} */ bucket) =>
+  const name = (/** @type {Api.ListedBucket} */ bucket) =>
     twoLines(
       html`<div class="row">
         <a href=${link("buckets", bucket.name)}>${bucket.name}</a>
@@ -32,6 +33,7 @@ function bucketTable(buckets, hasTenants) {
     );
   return table("Buckets", buckets, ({ id }) => id, [
     { title: "Name", cell: name },
+    { title: "Health", cell: ({ health }) => (health ? statusBadge(HEALTH[health]) : UNKNOWN) },
     { title: "Objects", cell: (bucket) => count(bucket.objects) },
     { title: "Size", cell: (bucket) => bytes(bucket.bytes) },
     {
@@ -45,9 +47,11 @@ function bucketTable(buckets, hasTenants) {
 }
 
 export function Buckets() {
-  const tenant = useFilter("tenant");
-  /** @type {Pages<Api.Bucket>} */
-  const buckets = usePages("/buckets", { tenant: tenant.applied });
+  const [tenant, { query, controls }] = [useFilter("tenant"), useOrder()];
+  // Only a sorted list has the buckets' health.
+  const filter = { tenant: tenant.applied, ...query, sort: query.sort || "name" };
+  /** @type {Pages<Api.ListedBucket>} */
+  const buckets = usePages("/buckets", filter);
   /** @type {Api.Tenant[]} */
   const tenants = useList(may("view") && "/tenants").data?.items ?? [];
   const add =
@@ -55,19 +59,23 @@ export function Buckets() {
     html`<${Button} kind="primary" icon="plus" onClick=${() => openDialog(CreateBucket, {})}>
       Add bucket
     <//>`;
-  const empty = html`<${Empty} icon="bucket" title="No buckets yet" action=${add}>
-    A bucket holds objects, and has a policy, snapshots and clones like a disk.
-  <//>`;
+  const empty =
+    filter.tenant || filter.health
+      ? html`<${Empty} icon="search" title="No bucket matches" />`
+      : html`<${Empty} icon="bucket" title="No buckets yet" action=${add}>
+          A bucket holds objects, and has a policy, snapshots and clones like a disk.
+        <//>`;
   const { items = [] } = buckets.data ?? {};
   return html`<${Page} title="Buckets" summary="Objects, served over S3 and Swift." actions=${add}>
     <${Card}>
-      ${
-        tenants.length > 0 &&
-        html`<div class="toolbar">
-          <${Select} aria-label="Tenant" ...${tenant.field}
-            options=${[["", "All tenants"], ...tenants.map(({ name }) => [name, name])]} />
-        </div>`
-      }
+      <div class="toolbar">
+        ${
+          tenants.length > 0 &&
+          html`<${Select} aria-label="Tenant" ...${tenant.field}
+            options=${[["", "All tenants"], ...tenants.map(({ name }) => [name, name])]} />`
+        }
+        ${controls}
+      </div>
       <${Loaded} resource=${buckets}>
         ${() => (items.length > 0 ? bucketTable(items, tenants.length > 0) : empty)}
       <//>

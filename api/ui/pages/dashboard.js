@@ -3,6 +3,7 @@
 import { activity } from "../components/activities.js";
 import { Icon } from "../components/icon.js";
 import { Ago, Card, Meter, Page, Stat } from "../components/layout.js";
+import { outlookFigures } from "../components/outlook.js";
 import { withCommands } from "../components/prose.js";
 import { RateCharts, useRates } from "../components/rates.js";
 import { savingsFigures } from "../components/savings.js";
@@ -155,8 +156,8 @@ function ClusterDashboard() {
   ];
   const overview = (/** @type {Api.ClusterStatus} */ data) => [
     health(data),
+    outlookFigures(data),
     figures(data),
-    savingsFigures(data.savings),
   ];
   if (!status.data) {
     return html`<${Page} title="Dashboard" actions=${addDiskButton()}>
@@ -168,6 +169,7 @@ function ClusterDashboard() {
   return html`<${Page} title="Dashboard" actions=${addDiskButton()}>
     <${Loaded} resource=${status}>${overview}<//>
     <${RateCharts} rates=${rates} />
+    ${savingsFigures(status.data.savings)}
     <div class="columns charts">
       <${Card} title="Busiest disks" actions=${more("disks", "All disks")}>
         <${Loaded} resource=${rates}>${busiestDisks}<//>

@@ -46,7 +46,6 @@ import { Why } from "./disk-why.js";
 /** @import * as Api from "hedgerow-api" */
 /** @import { Resource } from "../lib/resource.js" */
 
-const PARENT = { href: link("disks"), label: "Disks" };
 const TABS = [
   { id: "", label: "Overview", content: Overview },
   { id: "snapshots", label: "Snapshots", content: Snapshots },
@@ -58,13 +57,15 @@ const TABS = [
 export function Disk({ item: name }) {
   /** @type {Resource<Api.DiskDetails>} */
   const resource = useResource(path`/disks/${name}`);
+  const { section } = useStore(route);
+  const parent = { href: link(section), label: capitalise(section) };
   const isGone = hasCode(resource.error, "not_found");
   const hint = [".", ".."].includes(name)
     ? "A browser cannot put this name in a URL. Manage the disk with the CLI."
     : "It may have been deleted.";
   const disk = resource.data;
   if (isGone || !disk) {
-    return html`<${Page} title=${name} parent=${PARENT}>
+    return html`<${Page} title=${name} parent=${parent}>
       <${Card}>
         ${
           isGone
@@ -101,7 +102,7 @@ export function Disk({ item: name }) {
       <//>`
     }
   `;
-  return html`<${Page} title=${name} parent=${PARENT} summary=${disk.description} badges=${badges}
+  return html`<${Page} title=${name} parent=${parent} summary=${disk.description} badges=${badges}
     actions=${may("provision") && actions}>
     <${Loaded} resource=${resource}>${() => html`<${Tabs} disk=${disk} />`}<//>
   <//>`;
@@ -109,11 +110,12 @@ export function Disk({ item: name }) {
 
 /** @param {{ disk: Api.DiskDetails }} props */
 function Tabs({ disk }) {
-  const chosen = useStore(route).query.get("tab");
+  const { section, query } = useStore(route);
+  const chosen = query.get("tab");
   const tabs = TABS.filter(({ id }) => id !== "paths" || disk.kind === "block");
   const open = tabs.find(({ id }) => id === chosen) ?? tabs[0];
   const tab = (/** @type {typeof open} */ { id, label }) =>
-    html`<a href=${link("disks", disk.name) + (id && `?tab=${id}`)}
+    html`<a href=${link(section, disk.name) + (id && `?tab=${id}`)}
       aria-current=${id === open.id ? "page" : undefined}>
       ${label}
       ${id === "snapshots" && !!disk.snapshots && html`<${Badge}>${count(disk.snapshots)}<//>`}
@@ -144,9 +146,9 @@ function Overview({ disk }) {
     ${disk.access_notice && accessNotice(disk.access_notice, disk.closed)}
     ${disk.refused_clients.map((client) => refusedClient(disk, client))}
     ${figures(disk)}
-    ${savingsFigures(savings.data, disk.kind === "bucket")}
+    ${savingsFigures(savings.data)}
     ${disk.parent && html`<${Parent} key=${disk.flattening} disk=${disk} parent=${disk.parent} />`}
-    <${RateCharts} rates=${rates} />
+    <${RateCharts} rates=${rates} disk=${disk.name} />
     <div class="columns">
       <div class="stack">
         ${disk.kind === "block" && html`<${Connect} disk=${disk} />`}

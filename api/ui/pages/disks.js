@@ -1,8 +1,9 @@
-// The list of disks, with its search and its pages.
+// The lists of disks and of shares, with their filters and their pages.
 
 import { openDialog } from "../components/dialog.js";
 import { SearchBox, Select } from "../components/fields.js";
 import { Badge, Button, Card, Meter, Page, statusBadge } from "../components/layout.js";
+import { useOrder } from "../components/order.js";
 import { useList, usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
@@ -18,11 +19,13 @@ import { may } from "../lib/session.js";
 /** @import * as Api from "hedgerow-api" */
 /** @import { Pages } from "../components/pager.js" */
 
-export function addDiskButton() {
+/** @param {boolean} [isShare] */
+export function addDiskButton(isShare) {
+  const open = () => openDialog(CreateDisk, { type: isShare ? "nfs" : "block" });
   return (
     may("provision") &&
-    html`<${Button} kind="primary" icon="plus" onClick=${() => openDialog(CreateDisk, {})}>
-      Add disk
+    html`<${Button} kind="primary" icon="plus" onClick=${open}>
+      ${isShare ? "Add share" : "Add disk"}
     <//>`
   );
 }
@@ -45,13 +48,14 @@ function hosts({ clients, attached_to: attached }) {
 
 /**
  * @param {Api.DiskDetails[]} disks
+ * @param {string} title
  * @param {boolean} hasTenants
  */
-function diskTable(disks, hasTenants) {
+function diskTable(disks, title, hasTenants) {
   const name = (/** @type {Api.DiskDetails} */ disk) =>
     twoLines(
       html`<div class="row">
-        <a href=${link("disks", disk.name)}>${disk.name}</a>
+        <a href=${link(disk.kind === "share" ? "shares" : "disks", disk.name)}>${disk.name}</a>
         ${disk.kind === "bucket" && html`<${Badge} icon="bucket">Bucket<//>`}
         ${disk.kind === "share" && html`<${Badge} icon="folder">NFS<//>`}
         ${disk.read_only && html`<${Badge} icon="lock">Read-only<//>`}
@@ -59,7 +63,7 @@ function diskTable(disks, hasTenants) {
       </div>`,
       disk.description,
     );
-  return table("Disks", disks, (disk) => disk.id, [
+  return table(title, disks, (disk) => disk.id, [
     { title: "Name", cell: name },
     { title: "Health", cell: (disk) => statusBadge(diskStatus(disk)) },
     { title: "Used", kind: "double", cell: usage },
@@ -74,25 +78,42 @@ function diskTable(disks, hasTenants) {
   ]);
 }
 
-export function Disks() {
-  const [search, tenant] = [useFilter("search"), useFilter("tenant")];
+const DISKS = {
+  noun: "disk",
+  title: "Disks",
+  icon: "disk",
+  summary: "Thin, replicated block devices for iSCSI and NBD. Shares and buckets are disks too.",
+  hint: "A virtual disk is ready at once, and takes space only where it is written.",
+};
+const SHARES = {
+  noun: "share",
+  title: "Shares",
+  icon: "folder",
+  summary: "File systems, served over NFS.",
+  hint: "Any number of hosts can mount a share at once, through any node.",
+};
+
+/** @param {typeof DISKS} words */
+function useListPage({ noun, title, icon, summary, hint }) {
+  const isShare = noun === "share";
+  const [search, tenant, order] = [useFilter("search"), useFilter("tenant"), useOrder()];
+  const filter = { search: search.applied, tenant: tenant.applied, ...order.query };
   /** @type {Pages<Api.DiskDetails>} */
-  const disks = usePages("/disks", { search: search.applied, tenant: tenant.applied });
+  const disks = usePages("/disks", { ...filter, kind: isShare ? "share" : null });
   /** @type {Api.Tenant[]} */
   const tenants = useList(may("view") && "/tenants").data?.items ?? [];
-  const isFiltered = Boolean(search.applied || tenant.applied);
-  const empty = isFiltered
-    ? html`<${Empty} icon="search" title="No disk matches"
-        action=${html`<a class="button" href=${link("disks")}>Show all disks</a>`} />`
-    : html`<${Empty} icon="disk" title="No disks yet" action=${addDiskButton()}>
-        A virtual disk is ready at once, and takes space only where it is written.
-      <//>`;
+  const add = addDiskButton(isShare);
+  const empty =
+    filter.search || filter.tenant || filter.health
+      ? html`<${Empty} icon="search" title="No ${noun} matches"
+          action=${html`<a class="button" href=${link(`${noun}s`)}>Show all ${noun}s</a>`} />`
+      : html`<${Empty} icon=${icon} title="No ${noun}s yet" action=${add}>${hint}<//>`;
   const { items = [], total } = disks.data ?? {};
   const importButton =
     may("provision") &&
+    !isShare &&
     html`<${Button} icon="upload" onClick=${() => openDialog(ImportImage, {})}>Import<//>`;
-  return html`<${Page} title="Disks" actions=${[importButton, addDiskButton()]}
-    summary="Thin, replicated block devices for iSCSI and NBD, and file shares for NFS.">
+  return html`<${Page} title=${title} actions=${[importButton, add]} summary=${summary}>
     <${Card}>
       <div class="toolbar">
         <${SearchBox} label="Search by name" ...${search.field} />
@@ -101,14 +122,16 @@ export function Disks() {
           html`<${Select} aria-label="Tenant" ...${tenant.field}
           options=${[["", "All tenants"], ...tenants.map(({ name }) => [name, name])]} />`
         }
-        <span class="muted small total" role="status">
-          ${total != null && plural(total, "disk")}
-        </span>
+        ${order.controls}
+        <span class="muted small total" role="status">${total != null && plural(total, noun)}</span>
       </div>
       <${Loaded} resource=${disks}>
-        ${() => (items.length > 0 ? diskTable(items, tenants.length > 0) : empty)}
+        ${() => (items.length > 0 ? diskTable(items, title, tenants.length > 0) : empty)}
       <//>
       ${disks.pager}
     <//>
   <//>`;
 }
+
+export const Disks = () => useListPage(DISKS);
+export const Shares = () => useListPage(SHARES);

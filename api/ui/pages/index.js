@@ -7,17 +7,19 @@ import { Backups } from "./backups.js";
 import { Bucket } from "./bucket.js";
 import { Buckets } from "./buckets.js";
 import { Classes } from "./classes.js";
+import { Damage } from "./damage.js";
 import { Dashboard } from "./dashboard.js";
 import { Disk } from "./disk.js";
-import { Disks } from "./disks.js";
+import { Disks, Shares } from "./disks.js";
 import { Keys } from "./keys.js";
+import { KeyService } from "./kms.js";
 import { Node } from "./node.js";
 import { Nodes } from "./nodes.js";
 import { Proxies } from "./proxies.js";
 import { Settings } from "./settings.js";
 import { Tasks } from "./tasks.js";
 import { Tenants } from "./tenants.js";
-import { Tokens } from "./tokens.js";
+import { Credentials, Tokens } from "./tokens.js";
 
 /** @import { View } from "../lib/html.js" */
 
@@ -36,6 +38,7 @@ export const NAVIGATION = {
   "": [{ id: "", label: "Dashboard", icon: "dashboard", page: Dashboard }],
   Storage: [
     { id: "disks", label: "Disks", icon: "disk", page: Disks, detail: Disk },
+    { id: "shares", label: "Shares", icon: "folder", page: Shares, detail: Disk },
     { id: "buckets", label: "Buckets", icon: "bucket", page: Buckets, detail: Bucket },
     { id: "keys", label: "Access keys", icon: "lock", page: Keys },
     {
@@ -53,10 +56,19 @@ export const NAVIGATION = {
     { id: "proxies", label: "Proxies", icon: "proxy", page: Proxies, needs: "view" },
     { id: "tasks", label: "Tasks", icon: "task", page: Tasks },
     { id: "alerts", label: "Alerts", icon: "bell", page: Alerts, needs: "view" },
+    { id: "damage", label: "Damage", icon: "warn", page: Damage, needs: "view" },
   ],
   Administration: [
     { id: "tenants", label: "Tenants", icon: "tenant", page: Tenants, needs: "view" },
     { id: "tokens", label: "Tokens", icon: "key", page: Tokens, needs: "administer" },
+    {
+      id: "credentials",
+      label: "Credentials",
+      icon: "file",
+      page: Credentials,
+      needs: "administer",
+    },
+    { id: "kms", label: "Key service", icon: "lock", page: KeyService, needs: "administer" },
     { id: "audit", label: "Audit log", icon: "audit", page: Audit },
     { id: "settings", label: "Settings", icon: "settings", page: Settings, needs: "view" },
   ],

@@ -1,15 +1,19 @@
 // The login page.
 
-import { useEffect } from "../vendor/preact-hooks.js";
+import { useEffect, useState } from "../vendor/preact-hooks.js";
 import { Copyable } from "../components/copy.js";
 import { Checkbox, TextField, useForm } from "../components/fields.js";
 import { Button, Notice } from "../components/layout.js";
 import { html } from "../lib/html.js";
+import { loginUrl } from "../lib/oidc.js";
 import { signIn } from "../lib/session.js";
+import { isPlugIn } from "../lib/vsphere.js";
 
 /** @param {{ checking?: boolean, error?: string }} props */
 export function Login({ checking, error }) {
   const { values, bind } = useForm({ secret: "", remember: false });
+  const [provider, setProvider] = useState(/** @type {string | null} */ (null));
+  useEffect(() => void (isPlugIn || loginUrl().then(setProvider)), []);
   useEffect(() => {
     document.title = "Sign in · Hedgerow";
     document.querySelector("input")?.focus();
@@ -27,10 +31,13 @@ export function Login({ checking, error }) {
     <form class="card" onSubmit=${onSubmit}>
       <h1>Sign in</h1>
       ${error && html`<${Notice} tone="bad">${error}<//>`}
+      ${provider && html`<a class="button primary" href=${provider}>Use single sign-on</a>`}
       <${TextField} label="Access token" type="password" required maxlength="512"
         autocomplete="current-password" ...${bind("secret")} />
       <${Checkbox} label="Stay signed in on this browser" ...${bind("remember")} />
-      <${Button} type="submit" kind="primary" aria-busy=${checking}>Sign in<//>
+      <${Button} type="submit" kind=${provider ? "" : "primary"} aria-busy=${checking}>
+        Sign in
+      <//>
     </form>
     <div class="stack tight">
       <p class="muted small">No token yet? An administrator can create one:</p>

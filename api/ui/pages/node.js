@@ -9,6 +9,7 @@ import {
   Meter,
   Notice,
   Page,
+  Stat,
   statusBadge,
 } from "../components/layout.js";
 import { Menu } from "../components/menu.js";
@@ -18,7 +19,7 @@ import { report } from "../components/toasts.js";
 import { DrainNode, RemoveNode, StartMaintenance } from "../dialogs/node.js";
 import { AddPool, DrainPool, RemovePool, ReopenPool } from "../dialogs/pool.js";
 import { hasCode, path, send } from "../lib/api.js";
-import { UNKNOWN, bytes, capitalise, count, words } from "../lib/format.js";
+import { UNKNOWN, bytes, capitalise, count, duration, plural, words } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { RESIDENCES, nodeStatus } from "../lib/labels.js";
 import { useResource } from "../lib/resource.js";
@@ -99,6 +100,19 @@ function poolActions(node, { directory, state, draining, system, containers }) {
   return entries.length > 0 && html`<${Menu} label="Actions on ${directory}">${entries}<//>`;
 }
 
+/** @param {Api.NodeHost} host */
+function hostFigures({ version, feature_level: level, load_percent: load, ...host }) {
+  return html`<div class="columns stats">
+    <${Stat} label="Version" value=${version} detail="Knows feature level ${level}" />
+    <${Stat} label="Load" value=${load == null ? UNKNOWN : `${load} %`}
+      detail="Of ${plural(host.processors, "processor")}, over a minute">
+      <${Meter} label="Load" percent=${load ?? 0} />
+    <//>
+    <${Stat} label="Memory" value=${bytes(host.resident_bytes)} detail="Resident" />
+    <${Stat} label="Running for" value=${duration(host.uptime_seconds)} />
+  </div>`;
+}
+
 /** @param {Api.NodeDetails} node */
 function details(node) {
   const isUp = node.state === "up";
@@ -113,7 +127,9 @@ function details(node) {
   const reason = node.suspect ?? (node.state !== "up" && node.reason);
   return html`
     ${reason && html`<${Notice} tone=${tone}>${capitalise(reason)}<//>`}
-    <${Card} title="Storage pools" actions=${isUp && may("administer") && add}>
+    ${node.host && hostFigures(node.host)}
+    <${Card} title="Storage pools" summary="One for each drive."
+      actions=${isUp && may("administer") && add}>
       ${
         node.pools.length === 0
           ? html`<${Empty} icon="disk" title="This node has no pools" />`

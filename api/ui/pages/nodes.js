@@ -1,11 +1,13 @@
 // The nodes, drawn by data centre and rack.
 
 import { openDialog } from "../components/dialog.js";
+import { Select } from "../components/fields.js";
 import { Button, Meter, Page, statusBadge } from "../components/layout.js";
 import { Menu } from "../components/menu.js";
-import { Loaded } from "../components/states.js";
+import { Empty, Loaded } from "../components/states.js";
 import { Topology } from "../components/topology.js";
 import { AddServer } from "../dialogs/join.js";
+import { useFilter } from "../lib/filter.js";
 import { bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { nodeStatus } from "../lib/labels.js";
@@ -32,7 +34,9 @@ function server(node, pools) {
     <div class="spread">
       <a href=${link("nodes", node.id)}>${node.name}</a>${statusBadge(status)}
     </div>
-    <span class="muted small">${node.address}</span>
+    <span class="muted small">
+      ${node.address}${node.host?.load_percent != null && ` · load ${node.host.load_percent} %`}
+    </span>
     ${failed > 0 && html`<span class="toned bad small">${plural(failed, "failed pool")}</span>`}
     <${Meter} label="Space used on ${node.name}" percent=${(used / total) * 100} />
     <div class="server-footer">
@@ -44,18 +48,28 @@ function server(node, pools) {
   </div>`;
 }
 
-/** @param {Api.ClusterStatus} status */
-function drawing({ nodes, pools }) {
+/**
+ * @param {Api.ClusterStatus} status
+ * @param {string} health "ok", "unhealthy", or empty for all
+ */
+function drawing({ nodes, pools }, health) {
   // Pools name their node, and a replaced node shares its name with its successor.
   const poolsOf = Map.groupBy(pools, (pool) => pool.node);
   const tile = (/** @type {Api.Node} */ node) =>
     server(node, (!node.replaced_by && poolsOf.get(node.name)) || []);
-  return html`<${Topology} nodes=${nodes} tile=${tile} />`;
+  const isSound = (/** @type {Api.Pool} */ pool) => pool.state === "ok" && !pool.suspect;
+  const isWell = (/** @type {Api.Node} */ node) =>
+    nodeStatus(node).tone === "ok" && poolsOf.get(node.name)?.every(isSound) !== false;
+  const shown = nodes.filter((node) => !health || isWell(node) === (health === "ok"));
+  if (shown.length === 0) return html`<${Empty} icon="search" title="No node matches" />`;
+  return html`<${Topology} nodes=${shown} tile=${tile} />`;
 }
 
 export function Nodes() {
   /** @type {Resource<Api.ClusterStatus>} */
   const status = useResource("/status");
+  const health = useFilter("health");
+  const options = Object.entries({ "": "Any health", unhealthy: "Not healthy", ok: "Healthy" });
   const nodes = status.data?.nodes.filter((node) => !node.replaced_by) ?? [];
   const sites = new Set(nodes.map((node) => node.data_centre)).size;
   const add = html`<${Button} kind="primary" icon="plus" onClick=${() => openDialog(AddServer, {})}>
@@ -63,6 +77,11 @@ export function Nodes() {
   <//>`;
   return html`<${Page} title="Nodes" actions=${may("administer") && add}
     summary=${sites > 0 && `${plural(nodes.length, "node")} in ${plural(sites, "data centre")}.`}>
-    <${Loaded} resource=${status}>${drawing}<//>
+    <div class="toolbar">
+      <${Select} aria-label="Health" options=${options} ...${health.field} />
+    </div>
+    <${Loaded} resource=${status}>
+      ${(/** @type {Api.ClusterStatus} */ data) => drawing(data, health.applied)}
+    <//>
   <//>`;
 }

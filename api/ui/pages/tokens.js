@@ -5,6 +5,7 @@ import { Ago, Badge, Button, Card, Page, statusBadge } from "../components/layou
 import { usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
+import { CreateCredential } from "../dialogs/credential.js";
 import { CreateToken } from "../dialogs/token.js";
 import { path, send } from "../lib/api.js";
 import { capitalise } from "../lib/format.js";
@@ -86,10 +87,6 @@ function joinTable(tokens) {
 
 export function Tokens() {
   const tokens = usePages("/tokens", {}, SLOW_POLL_MS);
-  /** @type {Pages<Api.Credential>} */
-  const credentials = usePages("/credentials", {}, SLOW_POLL_MS);
-  /** @type {Pages<Api.JoinToken>} */
-  const joins = usePages("/join-tokens", {}, SLOW_POLL_MS);
   const add = html`<${Button} kind="primary" icon="plus"
     onClick=${() => openDialog(CreateToken, {})}>
     Create token
@@ -97,12 +94,27 @@ export function Tokens() {
   return html`<${Page} title="Tokens" summary="Access to this console and to the REST API."
     actions=${add}>
     <${Card}><${Loaded} resource=${tokens}>${tokenTable}<//>${tokens.pager}<//>
-    ${
-      !!credentials.data?.items.length &&
-      html`<${Card} title="CLI credentials" summary="The client certificates of the command line.">
-      ${credentialTable(credentials.data.items)}${credentials.pager}
-    <//>`
-    }
+  <//>`;
+}
+
+export function Credentials() {
+  /** @type {Pages<Api.Credential>} */
+  const credentials = usePages("/credentials", {}, SLOW_POLL_MS);
+  /** @type {Pages<Api.JoinToken>} */
+  const joins = usePages("/join-tokens", {}, SLOW_POLL_MS);
+  const add = html`<${Button} kind="primary" icon="plus"
+    onClick=${() => openDialog(CreateCredential, {})}>
+    Create credential
+  <//>`;
+  const list = (/** @type {List<Api.Credential>} */ { items }) =>
+    items.length > 0
+      ? credentialTable(items)
+      : html`<${Empty} icon="key" title="No credentials">
+          They need a cluster with TLS: see <code>hedgerow cluster secure --help</code>.
+        <//>`;
+  return html`<${Page} title="Credentials" summary="The client certificates of the command line."
+    actions=${add}>
+    <${Card}><${Loaded} resource=${credentials}>${list}<//>${credentials.pager}<//>
     ${
       !!joins.data?.items.length &&
       html`<${Card} title="Join tokens" summary="Each lets one server join the cluster.">

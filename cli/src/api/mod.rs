@@ -26,6 +26,7 @@ pub(crate) struct ApiOptions {
     pub(crate) listen: String,
     pub(crate) https: Https,
     pub(crate) theme: Bytes,
+    pub(crate) oidc: Option<hedgerow_api::OidcConfig>,
 }
 
 /// Whether a server speaks HTTPS, and with which certificate.
@@ -84,7 +85,7 @@ impl Host for NodeHost {
     }
 }
 
-/// Starts posting alerts and running scheduled backups. Every node does, with or without `[api]`.
+/// Starts sending alerts, recording history and running scheduled backups. Every node does, with or without `[api]`.
 pub(crate) fn start_background_work(node: &Node, name: &str) {
     let (env, host) = (node.env(), Arc::new(NodeHost(node.clone())));
     let client = hedgerow_admin::AdminClient::local(env.clone(), host.clone(), Principal::local());
@@ -92,6 +93,7 @@ pub(crate) fn start_background_work(node: &Node, name: &str) {
         "backups",
         hedgerow_backup::run_scheduled(env.clone(), client),
     );
+    env.spawn("history", hedgerow_api::sample(env.clone(), host.clone()));
     env.spawn(
         "alerts",
         hedgerow_api::notify(env.clone(), name.into(), host),
@@ -107,6 +109,7 @@ pub(crate) async fn serve(
     let env = node.env();
     let mut config = ServerConfig::new(options.listen);
     config.theme = options.theme;
+    config.oidc = options.oidc;
     let reporting = node.clone();
     let report =
         move |time| reporting.update_security(|own| own.api_certificate_expires = Some(time));

@@ -28,6 +28,7 @@ pub(super) struct ApiTable {
     key: Option<Spanned<String>>,
     https: Option<Spanned<bool>>,
     theme: Option<Spanned<String>>,
+    oidc: Option<super::oidc::OidcTable>,
 }
 
 /// Checks the section and the files that it names, whose paths are relative to `directory`.
@@ -50,6 +51,10 @@ pub(super) fn resolve(
         listen,
         https,
         theme: theme.unwrap_or_default(),
+        oidc: table
+            .oidc
+            .map(|it| it.resolve(places, directory))
+            .transpose()?,
     })
 }
 
@@ -88,6 +93,16 @@ mod tests {
             (
                 "listen = \"a:2\"\ncertificate = \"none.pem\"",
                 "line 10: api.certificate: /none.pem",
+            ),
+            (
+                "listen = \"a:2\"\n[api.oidc]\nissuer = \"http://id.example\"\nclient_id = \"c\"\n\
+                 public_url = \"https://a\"\nroles = {}",
+                "line 11: api.oidc.issuer: it must be a plain URL with https://",
+            ),
+            (
+                "listen = \"a:2\"\n[api.oidc]\nissuer = \"https://id.example\"\nclient_id = \"c\"\n\
+                 public_url = \"https://a\"\nroles = { ops = \"root\" }",
+                "line 14: api.oidc.roles: a role is",
             ),
             (
                 "listen = \"a:2\"\ntheme = \"/dev/zero\"",

@@ -79,7 +79,7 @@ impl KeystoneTable {
 
 /// The file's one line, without a byte order mark or its line ending.
 #[expect(clippy::disallowed_methods, reason = "read before there is a node")]
-fn read_password(path: &Path) -> Result<String, String> {
+pub(crate) fn read_password(path: &Path) -> Result<String, String> {
     let mut text = String::new();
     let file = std::fs::File::open(path);
     file.and_then(|file| file.take(PASSWORD_BYTES_MAX + 1).read_to_string(&mut text))

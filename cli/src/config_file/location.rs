@@ -29,6 +29,12 @@ pub(super) struct LocationTable {
     snitch_command: Option<Spanned<Vec<String>>>,
 }
 
+impl LocationTable {
+    pub(super) fn forget_command(&mut self) {
+        self.snitch_command = None;
+    }
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RangeEntry {

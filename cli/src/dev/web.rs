@@ -22,6 +22,7 @@ pub(super) async fn serve(node: &Node, asked: Option<&str>) -> anyhow::Result<Se
             listen: listen.to_owned(),
             https: Https::Off,
             theme: bytes::Bytes::new(),
+            oidc: None,
         };
         api::serve(node, options, None)
     };

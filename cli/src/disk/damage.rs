@@ -6,7 +6,6 @@ use std::sync::Mutex;
 use clap::Args;
 use hedgerow_admin::{AdminError, DiskFilter, DiskKind, ErrorCode};
 use hedgerow_env::ByteCount;
-use hedgerow_namespace::NameSearch;
 use hedgerow_protocol::DamagedBytes;
 use serde::Serialize;
 use serde_json::json;
@@ -166,7 +165,7 @@ async fn damage_of(
     }
     let names = match kind {
         DiskKind::Block => None,
-        _ => Some(names_in(session, &name, &ranges).await),
+        _ => Some(hedgerow_api::damaged_names(&session.client, &name, &ranges).await),
     };
     let sum = |is_lost| {
         ranges
@@ -186,22 +185,6 @@ async fn damage_of(
         names: names.and_then(Result::ok),
         ranges,
     }))
-}
-
-async fn names_in(
-    session: &Session,
-    source: &str,
-    ranges: &[DamagedBytes],
-) -> anyhow::Result<Vec<String>> {
-    let client = &session.client;
-    let (_, partitions) = client.rows_of(source, (0, bytes::Bytes::new())).await?;
-    let ranges = ranges.iter().map(|it| it.offset..it.offset + it.length);
-    let mut search = NameSearch::new(ranges.collect(), partitions);
-    while let Some(wanted) = search.wanted() {
-        let (page, _) = client.rows_of(source, wanted).await?;
-        search.take(&page).map_err(anyhow::Error::msg)?;
-    }
-    Ok(search.names())
 }
 
 fn text(found: &[Damage], lines_max: usize) -> String {

@@ -80,7 +80,8 @@ pub(super) async fn run(
     logging: Logging,
 ) -> anyhow::Result<Outcome> {
     let mut ticket = token.ticket()?;
-    ticket.addresses.splice(0..0, connect.map(str::to_owned));
+    let named = connect.into_iter().flat_map(|all| all.split(','));
+    ticket.addresses.splice(0..0, named.map(str::to_owned));
     if config.exists() {
         ensure!(
             *layout == Layout::default(),

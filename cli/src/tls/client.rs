@@ -11,10 +11,7 @@ use hedgerow_net::tls::{Plaintext, Tls};
 
 use crate::client::ClientOptions;
 use crate::production::{Logging, client_env};
-use crate::{dev, secret_file};
-
-/// The credential for all users of a host, if they can read it.
-const SYSTEM_CREDENTIAL: &str = "/etc/hedgerow/credential.pem";
+use crate::{dev, local_node, secret_file};
 
 /// Where this user's default credential belongs.
 fn default_credential_path() -> Option<PathBuf> {
@@ -36,11 +33,14 @@ pub(crate) fn session_env(env: Env, options: &ClientOptions) -> anyhow::Result<E
         return named(&env, path);
     }
     let places = default_credential_path().into_iter();
-    let mut places = places.chain([SYSTEM_CREDENTIAL.into()]);
+    // The second is for all users of a host, if they can read it.
+    let mut places = places.chain([local_node::config_path().with_file_name("credential.pem")]);
     let Some(path) = places.find(|path| path.exists()) else {
         return Ok(env);
     };
-    if dev::addresses(None).is_ok_and(|nodes| nodes.contains(address)) {
+    if dev::addresses(None)
+        .is_ok_and(|nodes| address.split(',').all(|one| nodes.contains(&one.into())))
+    {
         return Ok(env);
     }
     Ok(

@@ -1,6 +1,8 @@
 //! What thin provisioning, deduplication and compression each save.
 
-use hedgerow_protocol::{AdminReply, AdminRequest, SavingsReport};
+use hedgerow_protocol::{
+    AdminReply, AdminRequest, MonitoringReply, MonitoringRequest, SavingsReport,
+};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -47,7 +49,7 @@ impl Savings {
 }
 
 impl AdminClient {
-    /// As [`AdminClient::status`], with the savings if the node knows them.
+    /// As [`AdminClient::status`], with the savings, the overcommit and the trend if the node knows them.
     ///
     /// # Errors
     /// As [`AdminClient::status`].
@@ -59,6 +61,15 @@ impl AdminClient {
         if let Ok(AdminReply::Savings(report)) = reply {
             status.savings = Savings::of(&report);
         }
+        let request = AdminRequest::Monitoring(MonitoringRequest::Trend.into());
+        let mut trend = None;
+        if let Ok(AdminReply::Monitoring(reply)) =
+            self.call_or(request, [AdminRequest::ShowSplit]).await
+            && let MonitoringReply::Trend(found) = *reply
+        {
+            trend = found;
+        }
+        status.look_ahead(trend);
         Ok(status)
     }
 

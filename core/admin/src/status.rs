@@ -70,6 +70,8 @@ pub struct Node {
     /// Its client cache; left out if it has none and needs none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_cache: Option<crate::ClientCache>,
+    /// Its version and load; `null` if it did not report them.
+    pub host: Option<crate::NodeHost>,
 }
 
 impl From<&NodeRecord> for Node {
@@ -97,6 +99,7 @@ impl From<&NodeRecord> for Node {
             api_certificate_expires: None,
             security: None,
             client_cache: None,
+            host: None,
         }
     }
 }
@@ -267,7 +270,7 @@ fn used_percent(used: Option<u64>, available: Option<u64>) -> Option<u8> {
     u8::try_from(percent).ok()
 }
 
-/// The state of a cluster. Its space is raw: every copy counts.
+/// The state of a cluster. Its space is raw, so that every copy counts, unless it is called usable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ClusterStatus {
     /// The cluster's id, in hexadecimal.
@@ -288,6 +291,10 @@ pub struct ClusterStatus {
     pub available_bytes: Option<u64>,
     /// `used / (used + available)`, rounded down.
     pub used_percent: Option<u8>,
+    /// How much more data fits at the default policy, in bytes of one copy.
+    pub usable_bytes: Option<u64>,
+    /// The usable capacity, the overcommit, whether a lost node could be rebuilt, and the trend.
+    pub outlook: crate::Outlook,
     /// What is saved of one copy; `None` until the node has measured it.
     pub savings: Option<crate::Savings>,
     /// The nodes.
@@ -346,6 +353,7 @@ impl From<ClusterReport> for ClusterStatus {
     fn from(report: ClusterReport) -> Self {
         let nodes = report.status.view.nodes.iter().map(Into::into).collect();
         let mut status = Self::unjudged(&report, nodes);
+        status.look_out(&report.replication_factors);
         (status.health, status.warnings) = health::assess(&report, None, &status);
         status
     }
@@ -394,6 +402,7 @@ impl From<HealthReport> for ClusterStatus {
             status.misplaced_bytes = Some(disks.iter().map(|one| one.copies.misplaced_bytes).sum());
             status.disk_health = Some(disks);
         }
+        status.look_out(&report.cluster.replication_factors);
         crate::conditions::apply(&report.conditions(), &mut status);
         (status.health, status.warnings) = health::assess(&report.cluster, Some(&report), &status);
         status
@@ -416,6 +425,8 @@ impl ClusterStatus {
             }
             let cache = own.and_then(|(_, pools)| ClientCacheReport::attached_to(pools));
             node.client_cache = cache.map(Into::into);
+            let host = own.and_then(|(_, pools)| hedgerow_protocol::HostReport::attached_to(pools));
+            node.host = host.map(Into::into);
         }
         let pools = pools(report, &nodes);
         let used_bytes = total(&pools, |pool| pool.used_bytes);
@@ -438,6 +449,8 @@ impl ClusterStatus {
             used_bytes,
             available_bytes,
             used_percent: used_percent(used_bytes, available_bytes),
+            usable_bytes: None,
+            outlook: crate::Outlook::default(),
             savings: None,
             catching_up: Vec::new(),
             backups: crate::BackupSummary::default(),

@@ -16,6 +16,7 @@ mod drives;
 mod error;
 mod forwarding;
 mod gateways;
+mod inspector;
 mod metrics;
 mod node;
 mod objects;
@@ -53,6 +54,7 @@ pub use config::{
 pub use error::NodeError;
 pub use hedgerow_pages::placement::location_of_name;
 pub use hedgerow_proxy::{ClientCacheConfig, OperationTag, VirtualDisk};
+pub use inspector::Inspector;
 pub use node::Node;
 
 #[expect(deprecated, reason = "former names stay exported")]

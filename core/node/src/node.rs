@@ -212,6 +212,7 @@ impl Node {
             running: Arc::clone(&inner.running),
             claimed: Arc::clone(&inner.claimed),
             security: Arc::clone(&inner.security),
+            inspector: Arc::clone(&inner.admin_state.inspector),
             recovery: inner.admin_state.recovery.clone(),
             dumps: Dumps::default(),
         });
@@ -558,6 +559,11 @@ impl Node {
                 None => false,
             }
         })
+    }
+
+    /// From here on it answers inspections, and reports its program and load. The first call counts.
+    pub fn install_inspector(&self, inspector: Arc<dyn crate::Inspector>) {
+        self.0.admin_state.inspector.get_or_init(|| inspector);
     }
 
     /// Changes what it reports of its TLS and its certificates. Until the first call it reports

@@ -36,6 +36,7 @@ pub(crate) struct NodeService {
     pub(crate) claimed: Arc<Notify>,
     /// `None` until the process that runs the node sets it.
     pub(crate) security: Arc<Mutex<Option<SecurityReport>>>,
+    pub(crate) inspector: crate::inspector::InspectorSlot,
     /// Set on a node that was started with `--recovery`.
     pub(crate) recovery: Option<Arc<RecoveryMode>>,
     pub(crate) dumps: Dumps,
@@ -201,6 +202,9 @@ impl NodeService {
         }
         if let Some(cache) = self.running.proxy().and_then(|one| one.cache_report()) {
             cache.attach_to(&mut pools);
+        }
+        if let Some(inspector) = self.inspector.get() {
+            inspector.host().attach_to(&mut pools);
         }
         ClockReport::new(self.env.wall(), self.env.cluster_time()).attach_to(&mut pools);
         NodeReply::Pools(pools)

@@ -15,6 +15,7 @@ mod cluster;
 mod clustered;
 mod conditions;
 mod encryption;
+mod history;
 mod holders;
 mod lifecycle;
 mod logins;

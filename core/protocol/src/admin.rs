@@ -244,6 +244,8 @@ pub enum AdminRequest {
     Damage(Box<crate::DamageRequest>),
     /// Scheduled backups. Since protocol version 16.
     BackupSchedules(Box<crate::BackupScheduleRequest>),
+    /// History, inspection and mail. Since protocol version 18.
+    Monitoring(Box<crate::MonitoringRequest>),
 }
 
 impl AdminRequest {
@@ -279,6 +281,7 @@ impl AdminRequest {
             Self::ReportSavings { .. } => 10,
             Self::ChangePool { .. } => 15,
             Self::Recovery(_) | Self::Damage(_) | Self::BackupSchedules(_) => 16,
+            Self::Monitoring(_) => 18,
             Self::ReportSettings
             | Self::SetSettings { .. }
             | Self::ReportNode { .. }
@@ -309,6 +312,7 @@ impl AdminRequest {
             Self::Buckets(request) => return request.is_read_only(),
             Self::Kms(request) => return request.is_read_only(),
             Self::Paths(request) => return request.is_read_only(),
+            Self::Monitoring(request) => return request.is_read_only(),
             Self::BackupSchedules(request) => {
                 return matches!(**request, crate::BackupScheduleRequest::List(_));
             }
@@ -526,6 +530,8 @@ pub enum AdminReply {
     Damage(Box<crate::DamageReply>),
     /// To `BackupSchedules`.
     BackupSchedules(Box<crate::BackupScheduleReply>),
+    /// To `Monitoring`.
+    Monitoring(Box<crate::MonitoringReply>),
 }
 
 envelope! { AdminRequest = 60 v 1, AdminReply = 61 v 1 }

@@ -14,7 +14,7 @@ use crate::codec::envelope;
 /// Longest URL of a webhook, in bytes.
 pub const WEBHOOK_URL_BYTES_MAX: usize = 2048;
 
-/// An `http` or `https` URL. `Debug` shows only its scheme and host.
+/// An `http` or `https` URL, or the `smtp` one of alerts by mail. `Debug` shows no secret of it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebhookUrl(pub String);
 
@@ -51,10 +51,38 @@ impl WebhookUrl {
         Err(format!("the webhook's URL {problem}"))
     }
 
-    /// The scheme and host, followed by `/...` if there is more.
+    /// Checks that it is `SCHEME://[USER:PASSWORD@]HOST[:PORT]?from=ADDRESS&to=ADDRESS...`.
+    ///
+    /// # Errors
+    /// What is wrong, without quoting the URL.
+    pub fn check_mail(&self) -> Result<(), String> {
+        let (scheme, authority, rest) = self.parts().unwrap_or_default();
+        let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let is_whole = rest.starts_with("?from=") && rest.contains("&to=");
+        Err(match scheme {
+            _ if self.0.len() > WEBHOOK_URL_BYTES_MAX => {
+                format!("the settings of mail take more than {WEBHOOK_URL_BYTES_MAX} bytes")
+            }
+            _ if !is_host(host) || !is_whole || !self.0.bytes().all(|it| it.is_ascii_graphic()) => {
+                "the mail server must be HOST or HOST:PORT".into()
+            }
+            "smtp" if !login.is_empty() => "a password is sent only with TLS or STARTTLS".into(),
+            "smtp" | "smtps" | "smtp+starttls" => return Ok(()),
+            _ => "the scheme must be smtp, smtps or smtp+starttls".into(),
+        })
+    }
+
+    /// The scheme and host, followed by `/...` if there is more. For mail, all but the password.
     #[must_use]
     pub fn redacted(&self) -> String {
         match self.parts() {
+            Some((scheme, authority, rest)) if self.check_mail().is_ok() => {
+                let Some((login, host)) = authority.rsplit_once('@') else {
+                    return self.0.clone();
+                };
+                let user = login.split(':').next().unwrap_or_default();
+                format!("{scheme}://{user}:@{host}{rest}")
+            }
             Some((scheme, host, rest)) if self.check().is_ok() => {
                 let more = if matches!(rest, "" | "/") { "" } else { "/..." };
                 format!("{scheme}://{host}{more}")
@@ -168,6 +196,11 @@ mod tests {
             ("http://[::1]:9000?key=1", "http://[::1]:9000/..."),
             ("http://10.0.0.1:80/", "http://10.0.0.1:80"),
             ("http://user:key@example.org/", "(not a URL)"),
+            (
+                "smtps://ann:key@mail:465?from=a&to=b",
+                "smtps://ann:@mail:465?from=a&to=b",
+            ),
+            ("smtp://ann:key@mail?from=a&to=b", "(not a URL)"),
         ] {
             assert_eq!(format!("{:?}", WebhookUrl(url.into())), shown);
         }

@@ -57,6 +57,9 @@ pub const LEVEL_FORWARDING: u16 = 15;
 /// The feature level that brought the encryption of single objects.
 pub const LEVEL_SSE: u16 = 16;
 
+/// The feature level that brought the history of load and space, and alerts by mail.
+pub const LEVEL_MONITORING: u16 = 16;
+
 /// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
 pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
     equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \

@@ -34,7 +34,7 @@ impl RecordTable {
     pub const PKI: Self = Self(5);
     /// Join tokens.
     pub const JOIN_TOKENS: Self = Self(6);
-    /// The webhook for alerts.
+    /// The webhook and the mail server for alerts.
     pub const ALERTS: Self = Self(7);
     /// Named backup targets. Level 5.
     pub const BACKUP_TARGETS: Self = Self(8);
@@ -48,6 +48,8 @@ impl RecordTable {
     pub const BACKUP_SCHEDULES: Self = Self(12);
     /// What has become of each scheduled backup. Level 14.
     pub const BACKUP_JOBS: Self = Self(13);
+    /// The history of load and space. Level 16.
+    pub const HISTORY: Self = Self(14);
 }
 
 /// Writes or deletes one record, if it is still as the requester saw it.

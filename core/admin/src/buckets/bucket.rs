@@ -18,7 +18,7 @@ use crate::{
 const PAGE_BUCKETS_DEFAULT: u32 = 50;
 
 /// What a virtual disk holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum DiskKind {

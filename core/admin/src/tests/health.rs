@@ -104,7 +104,7 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "failed": false, "replaced_by": null, "maintenance": false, "suspect": null,
         "drained": false, "containers": null, "metadata_replicas": null,
         "tls": null, "exposed": null, "certificate_expires": null, "authority_expires": null,
-        "api_certificate_expires": null,
+        "api_certificate_expires": null, "host": null,
     });
     assert_eq!(status["nodes"].take()[0], node);
     let pool = json!({
@@ -115,19 +115,66 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "system": true, "containers": null,
     });
     assert_eq!(status["pools"].take()[0], pool);
+    assert_eq!(status["outlook"].take()["usable_capacity_bytes"], 800);
     let members = ["n1", "n2", "0000000000000009"];
     let rest = json!({
         "cluster": "c1", "disks": 1, "under_replicated_bytes": 0, "damaged": 0, "feature_level": hedgerow_protocol::FEATURE_LEVEL,
         "silent_nodes": [], "silent_groups": [], "split": null, "nodes": null, "pools": null,
         "shards": [{"shard": 3, "leader": "n2", "members": members, "containers": 4}],
         "health": "ok", "warnings": [], "capacity_bytes": 3000, "used_bytes": 300,
-        "savings": null,
+        "savings": null, "usable_bytes": 700, "outlook": null,
         "available_bytes": 2100, "used_percent": 12,
         "misplaced_bytes": null, "disk_health": null, "activities": [], "alerts": [],
         "catching_up": [], "held": false,
         "backups": { "ok": 0, "pending": 0, "failed": 0, "overdue": 0, "oldest_age_seconds": null },
     });
     assert_eq!(status, rest);
+}
+
+#[test]
+fn the_outlook_tells_what_fits_and_for_how_long() {
+    const GIB: u64 = 1 << 30;
+    let of = |nodes: u64, used_gib: u64| {
+        status(|report| {
+            report.status.view.nodes = (1..=nodes).map(node).collect();
+            let pool = |number| PoolReport {
+                used_bytes: Some(used_gib * GIB),
+                available_bytes: Some((120 - used_gib) * GIB),
+                ..pool(number)
+            };
+            report.pools = (1..=nodes).map(|n| (NodeId(n), vec![pool(n)])).collect();
+        })
+    };
+    let facts = |it: ClusterStatus| {
+        (
+            it.usable_bytes.unwrap() / GIB,
+            it.outlook.can_rebuild.unwrap(),
+        )
+    };
+    assert_eq!(
+        [of(1, 0), of(2, 0), of(3, 30)].map(facts),
+        [(0, false), (120, false), (90, false)]
+    );
+    assert_eq!([of(4, 90), of(4, 93)].map(facts), [(40, true), (36, false)]);
+
+    let mut status = of(3, 30);
+    let at = |day: u64, used_gib: u64| {
+        let space = hedgerow_protocol::SpaceSample {
+            used_bytes: used_gib * GIB,
+            available_bytes: 0,
+        };
+        (WallTime(day * 86_400_000), space)
+    };
+    let (first, last, extensions) = (at(1, 30), at(3, 90), Default::default());
+    status.look_ahead(Some(hedgerow_protocol::SpaceTrend {
+        first,
+        last,
+        extensions,
+    }));
+    let outlook = status.outlook;
+    assert_eq!(outlook.usable_capacity_bytes, Some(120 * GIB));
+    assert_eq!(outlook.growth_bytes_per_day, Some(10 << 30));
+    assert_eq!(outlook.seconds_until_full, Some(9 * 86_400));
 }
 
 #[test]

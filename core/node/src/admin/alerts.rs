@@ -1,6 +1,6 @@
-//! The webhook for alerts.
+//! The webhook and the mail server for alerts.
 //!
-//! Invariant: its whole URL is given only to the node's own notifier.
+//! Invariant: a whole URL is given only to the node's own notifier.
 
 use hedgerow_protocol::{
     AlertsReply, AlertsRequest, Extensions, Principal, RecordTable, RefusalKind, WebhookDelivery,
@@ -10,19 +10,37 @@ use hedgerow_protocol::{
 use super::{AdminError, AdminService};
 
 const TABLE: RecordTable = RecordTable::ALERTS;
-const KEY: &[u8] = b"webhook";
+
+pub(super) enum Receiver {
+    Webhook,
+    Mail,
+}
 
 impl AdminService {
-    pub(super) async fn answer_alerts(
+    pub(super) async fn answer_webhook(
         &self,
         principal: &Principal,
         request: AlertsRequest,
     ) -> Result<AlertsReply, AdminError> {
+        self.answer_alerts(principal, Receiver::Webhook, request)
+            .await
+    }
+
+    pub(super) async fn answer_alerts(
+        &self,
+        principal: &Principal,
+        receiver: Receiver,
+        request: AlertsRequest,
+    ) -> Result<AlertsReply, AdminError> {
         let is_notifier = *principal == Principal::local();
+        let (key, check): (&[u8], fn(&WebhookUrl) -> _) = match receiver {
+            Receiver::Webhook => (b"webhook", WebhookUrl::check),
+            Receiver::Mail => (b"mail", WebhookUrl::check_mail),
+        };
         let mut record = match request {
-            AlertsRequest::ShowWebhook => self.record(TABLE, KEY).await?.0,
+            AlertsRequest::ShowWebhook => self.record(TABLE, key).await?.0,
             AlertsRequest::SetWebhook(url) => {
-                let checked = url.as_ref().map_or(Ok(()), WebhookUrl::check);
+                let checked = url.as_ref().map_or(Ok(()), check);
                 checked.map_err(AdminError::invalid)?;
                 let mut wanted = url.map(|url| WebhookRecord {
                     url,
@@ -32,7 +50,7 @@ impl AdminService {
                 if let Some(wanted) = &mut wanted {
                     self.wrap_given(wanted).await?;
                 }
-                self.update_record(TABLE, KEY, |_| Ok(wanted.clone()))
+                self.update_record(TABLE, key, |_| Ok(wanted.clone()))
                     .await?
             }
             AlertsRequest::NoteDelivery { .. } if !is_notifier => {
@@ -51,7 +69,7 @@ impl AdminService {
                     }
                     Ok(record)
                 };
-                self.update_record(TABLE, KEY, note).await?
+                self.update_record(TABLE, key, note).await?
             }
         };
         if let Some(record) = &mut record {

@@ -103,19 +103,19 @@ impl AdminService {
 
             // Nested request types.
             R::Access(it) => Ok(Reply::Access(self.answer_access(caller, it).await?.into())),
-            R::Alerts(it) => Ok(Reply::Alerts(self.answer_alerts(caller, it).await?.into())),
+            R::Alerts(it) => Ok(Reply::Alerts(self.answer_webhook(caller, it).await?.into())),
             R::Backup(it) => Ok(Reply::Backup(self.answer_backup(caller, it).await?.into())),
             R::BackupSchedules(it) => self.reply_on_backup_schedules(caller, *it).await,
             R::Buckets(it) => Ok(Reply::Buckets(self.answer_buckets(caller, it).await?.into())),
             R::Damage(it) => Ok(Reply::Damage(self.answer_damage(*it).await?.into())),
             R::Kms(it) => Ok(Reply::Kms(self.answer_kms(it).await?.into())),
             R::Metrics(it) => Ok(Reply::Metrics(self.answer_metrics(caller, it).await?.into())),
+            R::Monitoring(it) => Ok(Reply::Monitoring(self.monitoring(caller, *it).await?.into())),
             R::Pairs(it) => Ok(Reply::Pairs(self.answer_pairs(it).await?)),
             R::Paths(it) => Ok(Reply::Paths(self.answer_paths(owner, it).await?.into())),
             R::Pki(it) => Ok(Reply::Pki(self.answer_pki(caller, it).await?.into())),
             R::Recovery(it) => Ok(Reply::Recovery(self.answer_recovery(*it).await?.into())),
-            R::Snapshots(it) =>
-                Ok(Reply::Snapshots(self.answer_snapshots(caller, it).await?.into())),
+            R::Snapshots(r) => Ok(Reply::Snapshots(self.answer_snapshots(caller, r).await?.into())),
             R::Tenancy(it) => Ok(Reply::Tenancy(self.answer_tenancy(owner, it).await?.into())),
             R::WithErrorCodes { .. } => Err(AdminError::invalid("WithErrorCodes cannot be nested")),
         })

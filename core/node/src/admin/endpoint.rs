@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 use crate::admin::AdminService;
 use crate::admin::pki::SignerSlot;
 use crate::control::{ControlPlane, ControlSlot};
+use crate::inspector::{self, InspectorSlot};
 use crate::recovery::mode::RecoveryMode;
 use crate::recovery::quorum;
 
@@ -41,6 +42,7 @@ pub(crate) struct AdminState {
     name: String,
     state: Mutex<State>,
     pub(crate) signer: SignerSlot,
+    pub(crate) inspector: InspectorSlot,
     groups: GroupClient,
     /// Set for good on a node that was started with `--recovery`.
     pub(crate) recovery: Option<Arc<RecoveryMode>>,
@@ -62,6 +64,7 @@ impl AdminState {
             name,
             state: Mutex::new(state),
             signer: SignerSlot::default(),
+            inspector: InspectorSlot::default(),
             groups,
             recovery: None,
         }
@@ -122,6 +125,9 @@ impl AdminState {
         request: AdminRequest,
     ) -> BoxFuture<'a, AdminReply> {
         Box::pin(async move {
+            if let Some(reply) = inspector::answer(&self.inspector, principal, &request).await {
+                return reply;
+            }
             if let Some(mode) = &self.recovery {
                 return self.reply_in_recovery_mode(mode, principal, request).await;
             }

@@ -36,11 +36,7 @@ impl AdminService {
         match request {
             MetricsRequest::Rates { disk, span } => {
                 span.check().map_err(AdminError::invalid)?;
-                let disks = match (disk, tenant) {
-                    (Some(name), _) => Some(vec![self.measured_disk(&name, tenant).await?]),
-                    (None, Some(tenant)) => Some(self.disk_ids_of(tenant).await?),
-                    (None, None) => None,
-                };
+                let disks = self.measured_disks(disk, tenant).await?;
                 let mut report = self
                     .gather(MetricsQuery::Rates { disks, span }, tenant)
                     .await;
@@ -55,6 +51,19 @@ impl AdminService {
                 Ok(MetricsReply::SlowRequests(report))
             }
         }
+    }
+
+    /// The disks that a figure is to cover; `None` for all.
+    pub(super) async fn measured_disks(
+        &self,
+        disk: Option<String>,
+        tenant: Option<TenantId>,
+    ) -> Result<Option<Vec<VirtualDiskId>>, AdminError> {
+        Ok(match (disk, tenant) {
+            (Some(name), _) => Some(vec![self.measured_disk(&name, tenant).await?]),
+            (None, Some(tenant)) => Some(self.disk_ids_of(tenant).await?),
+            (None, None) => None,
+        })
     }
 
     /// The id of a disk that the caller may see. While the root is silent, which is when people ask
@@ -88,7 +97,11 @@ impl AdminService {
         Ok(disks.iter().map(|record| record.disk).collect())
     }
 
-    async fn gather(&self, query: MetricsQuery, tenant: Option<TenantId>) -> MetricsReport {
+    pub(super) async fn gather(
+        &self,
+        query: MetricsQuery,
+        tenant: Option<TenantId>,
+    ) -> MetricsReport {
         let (topology, view) = (self.known_topology().await, self.groups.directory().view());
         let is_current = |node: &&NodeRecord| {
             let status = view.state.node(node.node);

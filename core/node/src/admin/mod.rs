@@ -21,6 +21,7 @@ mod keys;
 pub(crate) mod kms;
 mod lifecycle;
 mod metrics;
+mod monitoring;
 mod naming;
 mod objects;
 mod pairs;

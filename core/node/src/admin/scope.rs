@@ -12,8 +12,8 @@ use futures_util::FutureExt as _;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEntry, DiskRecord, DiskReport, Principal, RefusalKind,
-    RootRefusal, SetPolicy, SnapshotReply, TenancyReply, TenancyRequest,
+    AdminReply, AdminRequest, DiskEntry, DiskRecord, DiskReport, MonitoringRequest, Principal,
+    RefusalKind, RootRefusal, SetPolicy, SnapshotReply, TenancyReply, TenancyRequest,
 };
 
 use super::disks::no_such_disk;
@@ -154,6 +154,7 @@ impl AdminService {
             | R::Paths(_)
             | R::Snapshots(_)
             | R::ReportSavings { disk: Some(_) } => Ok(()),
+            R::Monitoring(it) if matches!(**it, MonitoringRequest::History { .. }) => Ok(()),
             R::Tenancy(request) => check_tenancy_scope(request),
             R::ResizeSeenDisk { disk, .. } => self.entry_for(owner, *disk).await.map(drop),
             R::SetDiskOptions { disk, revision, .. }
@@ -193,6 +194,7 @@ impl AdminService {
             | R::Damage(_)
             | R::Recovery(_)
             | R::Kms(_)
+            | R::Monitoring(_)
             | R::Pairs(_)
             | R::Pki(_)
             | R::WithErrorCodes { .. } => Err(forbidden()),

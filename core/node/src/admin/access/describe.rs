@@ -213,6 +213,8 @@ pub(super) fn describe(request: &AdminRequest) -> Option<Description> {
         R::BackupSchedules(request) => return describe_backup_schedules(request),
         R::Damage(request) => return describe_damage(request),
         R::Recovery(request) => return describe_recovery(request),
+        R::Monitoring(request) =>
+            return request.describe().map(|(action, url)| Description::named(action, url)),
         R::Alerts(request) =>
             return request.describe().map(|(action, url)| Description::named(action, url)),
         R::ListDisks | R::ShowDisk { .. } | R::ReportDisk { .. } | R::ReportDisks

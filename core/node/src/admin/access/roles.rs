@@ -114,6 +114,7 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Metrics(MetricsRequest::Rates { .. } | MetricsRequest::SlowRequests { .. }) => {
             Allowed::Everyone
         }
+        R::Monitoring(request) => allowed_monitoring(request),
         R::Backup(request) => allowed_backup(request),
         R::BackupSchedules(request) => allowed_backup_schedules(request),
         R::Damage(request) => allowed_damage(request),
@@ -130,6 +131,17 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Alerts(AlertsRequest::SetWebhook(_) | AlertsRequest::NoteDelivery { .. }) => {
             Allowed::Admins
         }
+    }
+}
+
+fn allowed_monitoring(request: &hedgerow_protocol::MonitoringRequest) -> Allowed {
+    use hedgerow_protocol::MonitoringRequest as R;
+    match request {
+        R::History { .. } => Allowed::Everyone,
+        R::Trend | R::Inspect { with_files: false } | R::Mail(AlertsRequest::ShowWebhook) => {
+            Allowed::Viewers
+        }
+        R::Inspect { with_files: true } | R::Sample(_) | R::Mail(_) => Allowed::Admins,
     }
 }
 

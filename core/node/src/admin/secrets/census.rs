@@ -101,8 +101,13 @@ impl AdminService {
                 census.count(&mut account, &format!("temp URL key of tenant {owner}"));
             }
         }
-        for (_, mut webhook) in (self.records::<WebhookRecord>(RecordTable::ALERTS, &[])).await? {
-            census.count(&mut webhook, "the webhook");
+        for (key, mut record) in (self.records::<WebhookRecord>(RecordTable::ALERTS, &[])).await? {
+            let name = if key == b"mail" {
+                "alerts by mail"
+            } else {
+                "the webhook"
+            };
+            census.count(&mut record, name);
         }
         for entry in self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries {
             let mut rules = entry.access_rules().map_err(AdminError::invalid)?;

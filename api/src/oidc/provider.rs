@@ -1,0 +1,202 @@
+//! [`Provider`]: the authorization code flow with PKCE (OpenID Connect Core 3.1), by `openidconnect`.
+//!
+//! Invariant: no claim is used before the ID token's signature, issuer, audience, expiry and nonce
+//! are checked.
+//! Does not: keep anything of a login between requests, so any node can finish a login.
+
+use std::net::IpAddr;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use hedgerow_env::{BoxFuture, Env, Instant};
+use hedgerow_http::client::{HttpClient, Transport};
+use http_body_util::Full;
+use hyper::header;
+use openidconnect::core::{
+    CoreAuthenticationFlow, CoreClient, CoreGenderClaim, CoreProviderMetadata,
+};
+use openidconnect::{
+    AdditionalClaims, AsyncHttpClient, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
+    EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl, Nonce,
+    OAuth2TokenResponse as _, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
+    TokenResponse as _,
+};
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::OidcConfig;
+
+/// Of a discovery document, a set of keys or a token with many groups.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// Anybody can begin a login, so that step reuses a discovery for this long.
+const DISCOVERY_AGE_MAX: Duration = Duration::from_secs(60);
+
+pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
+pub(super) type Client = CoreClient<
+    EndpointSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointMaybeSet,
+    EndpointMaybeSet,
+>;
+
+/// The secrets of one login, which the browser keeps meanwhile.
+pub(super) struct Attempt {
+    pub(super) state: String,
+    pub(super) nonce: String,
+    pub(super) verifier: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct OtherClaims {
+    #[serde(flatten)]
+    all: Map<String, Value>,
+}
+
+impl AdditionalClaims for OtherClaims {}
+
+pub(super) struct Provider {
+    pub(super) env: Env,
+    pub(super) config: OidcConfig,
+    /// The last discovery, with its time.
+    pub(super) discovered: Mutex<Option<(Instant, Client)>>,
+}
+
+impl Provider {
+    /// Discovers the provider anew, so that its rotated keys are known at once.
+    async fn client(&self) -> Result<Client, Error> {
+        let config = &self.config;
+        let issuer = IssuerUrl::new(config.issuer.clone())?;
+        let metadata = CoreProviderMetadata::discover_async(issuer, self).await?;
+        let secret = config.client_secret.clone().map(ClientSecret::new);
+        let id = ClientId::new(config.client_id.clone());
+        let back = RedirectUrl::new(format!("{}/oidc/callback", config.public_url))?;
+        Ok(CoreClient::from_provider_metadata(metadata, id, secret).set_redirect_uri(back))
+    }
+
+    /// Where the browser is to log in.
+    pub(super) async fn login_url(&self, attempt: &Attempt) -> Result<String, Error> {
+        let (now, kept) = (self.env.now(), || {
+            self.discovered.lock().expect("no panic under this lock")
+        });
+        let recent = kept()
+            .clone()
+            .filter(|(time, _)| now.since(*time) < DISCOVERY_AGE_MAX);
+        let (time, client) = match recent {
+            Some(recent) => recent,
+            None => (now, self.client().await?),
+        };
+        *kept() = Some((time, client.clone()));
+        let (state, nonce) = (
+            CsrfToken::new(attempt.state.clone()),
+            Nonce::new(attempt.nonce.clone()),
+        );
+        let verifier = PkceCodeVerifier::new(attempt.verifier.clone());
+        let request = client
+            .authorize_url(
+                CoreAuthenticationFlow::AuthorizationCode,
+                || state,
+                || nonce,
+            )
+            .add_scopes(self.config.scopes.iter().cloned().map(Scope::new))
+            .set_pkce_challenge(PkceCodeChallenge::from_code_verifier_sha256(&verifier));
+        Ok(request.url().0.into())
+    }
+
+    /// The claims of the user to whom `code` was issued.
+    pub(super) async fn claims(&self, attempt: Attempt, code: String) -> Result<Value, Error> {
+        let client = self.client().await?;
+        let exchange = client.exchange_code(AuthorizationCode::new(code))?;
+        let exchange = exchange.set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier));
+        let tokens = exchange.request_async(self).await?;
+        let token = tokens.id_token().ok_or("the provider sent no ID token")?;
+        let subject = token
+            .claims(&client.id_token_verifier(), &Nonce::new(attempt.nonce))?
+            .subject()
+            .clone();
+        let text = token.to_string();
+        let payload = URL_SAFE_NO_PAD.decode(text.split('.').nth(1).unwrap_or_default())?;
+        let claims: Value = serde_json::from_slice(&payload)?;
+        if self.config.groups(&claims).is_some() || client.user_info_url().is_none() {
+            return Ok(claims);
+        }
+        // Core 5.4 lets a provider keep what scopes ask for out of the ID token.
+        let request = client.user_info(tokens.access_token().clone(), Some(subject))?;
+        let info = request
+            .request_async::<OtherClaims, _, CoreGenderClaim>(self)
+            .await?;
+        Ok(serde_json::to_value(info)?)
+    }
+
+    fn transport(&self, uri: &hyper::Uri) -> Result<Transport, Error> {
+        match (uri.scheme_str(), &self.config.ca_pem) {
+            (Some("https"), None) => Ok(Transport::Tls),
+            (Some("https"), Some(pem)) => {
+                let mut roots = RootCertStore::empty();
+                roots.add_parsable_certificates(
+                    CertificateDer::pem_slice_iter(pem.as_bytes()).flatten(),
+                );
+                Ok(Transport::TlsWithRoots(roots))
+            }
+            _ if is_secure_url(&uri.to_string()) => Ok(Transport::Plain),
+            _ => Err("the provider names an endpoint without HTTPS".into()),
+        }
+    }
+
+    async fn fetch(&self, request: HttpRequest) -> Result<HttpResponse, Error> {
+        let (mut head, body) = request.into_parts();
+        let authority = head.uri.authority().ok_or("a URL has no host")?.clone();
+        let transport = self.transport(&head.uri)?;
+        head.headers
+            .insert(header::HOST, authority.as_str().parse()?);
+        head.uri = head
+            .uri
+            .path_and_query()
+            .map_or("/", |it| it.as_str())
+            .parse()?;
+        let client = HttpClient::new(
+            self.env.clone(),
+            authority.host(),
+            authority.port_u16(),
+            transport,
+        );
+        let request = hyper::Request::from_parts(head, Full::new(Bytes::from(body)));
+        let response = client
+            .connect()
+            .await?
+            .send(request, RESPONSE_BYTES_MAX)
+            .await?;
+        if response.body().len() > RESPONSE_BYTES_MAX {
+            return Err("the provider's answer is larger than 1 MiB".into());
+        }
+        Ok(response.map(Vec::from))
+    }
+}
+
+/// Whether `url` is one of HTTPS, or of HTTP on this machine.
+#[must_use]
+pub fn is_secure_url(url: &str) -> bool {
+    let Ok(uri) = url.parse::<hyper::Uri>() else {
+        return false;
+    };
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
+    uri.scheme_str()
+        .is_some_and(|scheme| scheme == "https" || (scheme == "http" && is_local))
+}
+
+impl<'c> AsyncHttpClient<'c> for Provider {
+    type Error = std::io::Error;
+    type Future = BoxFuture<'c, Result<HttpResponse, Self::Error>>;
+
+    fn call(&'c self, request: HttpRequest) -> Self::Future {
+        Box::pin(async move { self.fetch(request).await.map_err(std::io::Error::other) })
+    }
+}

@@ -1,0 +1,161 @@
+//! `/disks/{name}/damage` and `/damage`: data without a copy that can be read.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::http::StatusCode;
+use hedgerow_admin::DiskKind;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::disks::DiskPath;
+use super::extract::{Body, Path, Query};
+use crate::problem::Problem;
+use crate::{Caller, damaged_names};
+
+/// Of the ranges, and of the names, in one answer.
+const LISTED_MAX: usize = 1000;
+/// Finding the names reads all of them.
+const NAMES_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) fn routes() -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(get_damage))
+        .routes(routes!(accept_loss))
+}
+
+/// What a disk, share or bucket lacks.
+#[derive(Serialize, ToSchema)]
+struct Damage {
+    /// Marked as lost.
+    lost_bytes: u64,
+    /// Only on nodes and pools that are away.
+    unavailable_bytes: u64,
+    /// The first 1,000 ranges.
+    ranges: Vec<DamagedRange>,
+    /// The first 1,000 files or objects; `null` for a block disk, and with an `error`.
+    names: Option<Vec<String>>,
+    /// Whether there are more ranges or names. `hedgerow disk damage` lists all.
+    truncated: bool,
+    /// Why the names are not known.
+    error: Option<String>,
+}
+
+/// Bytes that cannot be read.
+#[derive(Serialize, ToSchema)]
+struct DamagedRange {
+    /// Where they begin.
+    offset: u64,
+    /// How many.
+    length: u64,
+    /// They are marked as lost. Else their copies are away.
+    is_lost: bool,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct DamageQuery {
+    /// Look at the snapshot of this name instead.
+    snapshot: Option<String>,
+}
+
+/// List the ranges, files or objects that have no copy
+///
+/// Not for tenants. The names of files and objects need the role operator.
+#[utoipa::path(
+    get, path = "/disks/{name}/damage", tag = "disks", params(DiskPath, DamageQuery),
+    responses((status = 200, description = "The damage; empty if there is none.", body = Damage))
+)]
+async fn get_damage(
+    caller: Caller,
+    Path(path): Path<DiskPath>,
+    Query(query): Query<DamageQuery>,
+) -> Result<Json<Damage>, Problem> {
+    let kind = caller.client.show_disk(&path.name).await?.kind;
+    let source = match query.snapshot {
+        Some(snapshot) => format!("{}@{snapshot}", path.name),
+        None => path.name,
+    };
+    let ranges = caller.client.damaged_ranges(&source).await?;
+    let (mut names, error) = match kind {
+        DiskKind::Block => (None, None),
+        _ if ranges.is_empty() => (Some(Vec::new()), None),
+        _ => {
+            let finding = Box::pin(damaged_names(&caller.client, &source, &ranges));
+            match caller.env.timeout(NAMES_TIMEOUT, finding).await {
+                Ok(Ok(names)) => (Some(names), None),
+                Ok(Err(error)) => (None, Some(error.to_string())),
+                Err(_) => (
+                    None,
+                    Some("that takes long: run `hedgerow disk damage`".into()),
+                ),
+            }
+        }
+    };
+    let truncated = ranges.len().max(names.as_ref().map_or(0, Vec::len)) > LISTED_MAX;
+    names
+        .iter_mut()
+        .for_each(|names| names.truncate(LISTED_MAX));
+    let sum = |is_lost| {
+        ranges
+            .iter()
+            .filter(|it| it.is_lost == is_lost)
+            .map(|it| it.length)
+            .sum()
+    };
+    let shown = ranges.iter().take(LISTED_MAX);
+    let shown = shown.map(|it| DamagedRange {
+        offset: it.offset,
+        length: it.length,
+        is_lost: it.is_lost,
+    });
+    Ok(Json(Damage {
+        lost_bytes: sum(true),
+        unavailable_bytes: sum(false),
+        ranges: shown.collect(),
+        names,
+        truncated,
+        error,
+    }))
+}
+
+/// Whose data is given up.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct AcceptedLoss {
+    /// Dead nodes that count as lost, beside failed and removed pools.
+    #[serde(default)]
+    #[schema(max_items = 1024)]
+    nodes: Vec<String>,
+    /// Confirms that it cannot be undone.
+    #[serde(default)]
+    force: bool,
+}
+
+/// Mark as lost what only dead nodes and failed pools held
+///
+/// For admins. Reads of it then fail at once, and it can be overwritten. It does not come back with
+/// its node or its drive. A request that is cut off may be repeated.
+#[utoipa::path(
+    post, path = "/damage/accept", tag = "cluster", request_body = AcceptedLoss,
+    responses(
+        (status = 204, description = "It is marked."),
+        (status = 404, description = "There is no such node."),
+        (status = 409, description = "`force_required`."),
+    )
+)]
+async fn accept_loss(
+    caller: Caller,
+    Body(loss): Body<AcceptedLoss>,
+) -> Result<StatusCode, Problem> {
+    if !loss.force {
+        return Err(Problem::force_required(
+            "this cannot be undone: confirm with \"force\": true",
+        ));
+    }
+    caller.client.accept_loss(&loss.nodes, drop).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,50 @@
+// How much room is left, and for how long.
+
+import { UNKNOWN, bytes, capitalise, plural } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { Meter, Stat } from "./layout.js";
+
+/** @import * as Api from "hedgerow-api" */
+
+const DAY = 86_400;
+
+/** @param {number} seconds */
+function roughly(seconds) {
+  if (seconds >= 3650 * DAY) return "over ten years";
+  if (seconds >= 2 * DAY) return plural(Math.floor(seconds / DAY), "day");
+  if (seconds >= 7200) return plural(Math.floor(seconds / 3600), "hour");
+  return plural(Math.floor(seconds / 60), "minute");
+}
+
+/** @param {Api.Outlook} outlook */
+function trend({ growth_bytes_per_day: growth, trend_seconds: span, seconds_until_full: left }) {
+  if (growth == null || span == null) {
+    return html`<${Stat} label="Trend" value=${UNKNOWN} detail="No history yet" />`;
+  }
+  const pace = `${growth < 0 ? "−" : "+"}${bytes(Math.abs(growth))} a day`;
+  return html`<${Stat} label=${left == null ? "Trend" : "Full in"}
+    value=${left == null ? "No growth" : capitalise(roughly(left))}
+    detail="${pace} over the last ${roughly(span)}" />`;
+}
+
+/** @param {Api.ClusterStatus} status */
+export function outlookFigures({ usable_bytes: left, outlook, savings }) {
+  const { usable_capacity_bytes: all, overcommit_percent: promised, can_rebuild: can } = outlook;
+  const isOver = promised != null && promised > 100;
+  const ratio = promised == null ? UNKNOWN : `${(promised / 100).toFixed(2)} ×`;
+  const verdict = can ? "Can be rebuilt" : html`<span class="toned warn">Cannot be rebuilt</span>`;
+  const reason = outlook.rebuild_obstacle ?? (can && "the other nodes have room for its copies");
+  return html`<section class="columns stats" aria-label="Room left">
+    <${Stat} label="Usable space"
+      value=${html`${bytes(left)} <span class="muted nowrap">left</span>`}
+      detail=${all != null && `Of ${bytes(all)}, with ${outlook.copies} copies`}>
+      <${Meter} label="Usable space taken" percent=${all ? (1 - (left ?? 0) / all) * 100 : 0} />
+    <//>
+    ${trend(outlook)}
+    <${Stat} label=${isOver ? "Overcommitted" : "Provisioned"}
+      value=${html`<span class=${isOver ? "toned warn" : undefined}>${ratio}</span>`}
+      detail=${savings && `${bytes(savings.provisioned_bytes)} of disks on ${bytes(all)}`} />
+    <${Stat} label="A lost node" value=${can == null ? UNKNOWN : verdict}
+      detail=${reason && capitalise(reason)} />
+  </section>`;
+}

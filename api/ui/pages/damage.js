@@ -1,0 +1,117 @@
+// Data without a copy that can be read: where it is, and the decision to give it up.
+
+import { Dialog, FormDialog, closeDialog, openDialog } from "../components/dialog.js";
+import { Checkboxes, TextField, useForm } from "../components/fields.js";
+import { Button, Card, Notice, Page, Stat } from "../components/layout.js";
+import { withCommands } from "../components/prose.js";
+import { Empty, Loaded } from "../components/states.js";
+import { table } from "../components/table.js";
+import { report } from "../components/toasts.js";
+import { path, send } from "../lib/api.js";
+import { bytes, count, printable } from "../lib/format.js";
+import { html } from "../lib/html.js";
+import { SPACE_POLL_MS, useResource } from "../lib/resource.js";
+import { link } from "../lib/router.js";
+import { may } from "../lib/session.js";
+
+/** @import * as Api from "hedgerow-api" */
+/** @import { Resource } from "../lib/resource.js" */
+
+const CONFIRMATION = "accept";
+
+/** @param {Api.Damage} damage */
+function damageList({ ranges, names, truncated, error }) {
+  const range = (/** @type {Api.DamagedRange} */ { offset, length, is_lost: isLost }) =>
+    `${bytes(length)} from byte ${count(offset)}: ${isLost ? "lost" : "unavailable"}`;
+  const lines = names?.length ? names.map(printable) : ranges.map(range);
+  return html`
+    ${error && html`<${Notice} tone="warn">Its names are unknown: ${withCommands(error)}<//>`}
+    ${lines.length === 0 && html`<p>The disk itself is whole. The fault is in a snapshot.</p>`}
+    <ul class="list">${lines.map((line) => html`<li class="user-text">${line}</li>`)}</ul>
+    ${truncated && html`<p class="muted"><code>hedgerow disk damage</code> lists the rest.</p>`}
+  `;
+}
+
+/** @param {{ name: string }} props */
+function Details({ name }) {
+  const damage = useResource(path`/disks/${name}/damage`, SPACE_POLL_MS);
+  return html`<${Dialog} title="Damage of ${name}" wide>
+    <div class="dialog-body"><${Loaded} resource=${damage}>${damageList}<//></div>
+    <footer><${Button} onClick=${closeDialog}>Close<//></footer>
+  <//>`;
+}
+
+/** @param {{ down: string[] }} props the nodes that are down */
+function AcceptLoss({ down }) {
+  const { values, bind } = useForm({ nodes: /** @type {string[]} */ ([]), typed: "" });
+  const accept = async () => {
+    await send("POST", "/damage/accept", { nodes: values.nodes, force: true });
+    return "The data is marked as lost.";
+  };
+  return html`<${FormDialog} title="Accept the loss?" action="Accept the loss" danger
+    disabled=${values.typed !== CONFIRMATION} onSubmit=${accept}>
+    <p>
+      What only failed pools and the nodes chosen here hold is given up, also in snapshots and
+      ${" "}clones. It can then be overwritten, and does not come back with its node or its drive.
+    </p>
+    ${
+      down.length > 0 &&
+      html`<${Checkboxes} label="Lost nodes" options=${down} ...${bind("nodes")} />`
+    }
+    <${TextField} label="Type ${CONFIRMATION} to confirm" ...${bind("typed")} />
+  <//>`;
+}
+
+/** @param {Api.NamedDiskHealth[]} disks */
+function diskTable(disks) {
+  // A disk that is kept only for its clones has no page, and a remark after its name.
+  const exists = (/** @type {string} */ name) => !name.includes(" ");
+  const open = (/** @type {Api.NamedDiskHealth} */ { name }) =>
+    exists(name) &&
+    html`<${Button} kind="small" label="Damage of ${name}"
+      onClick=${() => openDialog(Details, { name })}>Details<//>`;
+  return table("Damaged disks", disks, ({ id }) => id, [
+    {
+      title: "Disk",
+      cell: ({ name }) => (exists(name) ? html`<a href=${link("disks", name)}>${name}</a>` : name),
+    },
+    { title: "Unavailable", cell: (disk) => bytes(disk.unavailable_bytes) },
+    { title: "Lost", cell: (disk) => bytes(disk.lost_bytes) },
+    { title: "Actions", kind: "actions", cell: open },
+  ]);
+}
+
+/** @param {Api.ClusterStatus} status */
+function overview({ disk_health: all, damaged, under_replicated_bytes: missing, nodes }) {
+  const disks = all?.filter((disk) => disk.unavailable_bytes + disk.lost_bytes > 0);
+  const down = nodes.filter((node) => node.state === "down").map(({ name }) => name);
+  const accept =
+    may("administer") &&
+    disks?.some((disk) => disk.unavailable_bytes > 0) &&
+    html`<${Button} kind="danger" onClick=${() => openDialog(AcceptLoss, { down })}>
+      Accept the loss
+    <//>`;
+  const none = disks
+    ? html`<${Empty} icon="ok" tone="ok" title="All data can be read" />`
+    : html`<${Notice} tone="warn">This is not known while a metadata shard does not answer.<//>`;
+  return html`
+    <div class="columns stats">
+      <${Stat} label="Damaged copies" value=${count(damaged)} detail="Repaired from the others" />
+      <${Stat} label="Missing copies" value=${bytes(missing)} detail="Rebuilt from the others" />
+    </div>
+    <${Card} title="Data without a copy" actions=${accept}
+      summary="Unavailable data returns with its node. Lost data needs a backup.">
+      ${disks?.length ? diskTable(disks) : none}
+    <//>
+  `;
+}
+
+export function Damage() {
+  /** @type {Resource<Api.ClusterStatus>} */
+  const status = useResource("/status");
+  const scrub = () => report(send("POST", "/scrub", {}), "Started a scrub. Tasks shows it.");
+  return html`<${Page} title="Damage" summary="What cannot be read, and what is being repaired."
+    actions=${may("operate") && html`<${Button} icon="search" onClick=${scrub}>Scrub now<//>`}>
+    <${Loaded} resource=${status}>${overview}<//>
+  <//>`;
+}

@@ -1,0 +1,260 @@
+//! The findings that come from comparing nodes, and from the cluster's status. Pure.
+
+use hedgerow_admin::{
+    Alert, AlertKind, ClusterStatus, DiskDetails, ErrorCode, KmsNodeState, KmsStatus, Severity,
+};
+use hedgerow_protocol::{CLOCK_SKEW_MS_MAX, InspectionFinding as Finding};
+
+use super::survey::{Inspected, Survey};
+use super::{broken, warning};
+use crate::render;
+
+/// Clocks that are synchronised at all are much closer.
+const SKEW_WARNING_MS: u64 = 5000;
+/// Of the names in one finding.
+const NAMES_MAX: usize = 5;
+
+fn some_of(names: &[&str]) -> String {
+    let shown = names[..names.len().min(NAMES_MAX)].join(", ");
+    match names.len().saturating_sub(NAMES_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+pub(super) fn reachability(survey: &Survey) -> Vec<Finding> {
+    const CHECK: &str = "reachability";
+    let (mut findings, views) = (Vec::new(), survey.nodes.iter().map(|it| &it.inspection));
+    for (address, error) in &survey.silent {
+        let seen = views
+            .clone()
+            .flat_map(|it| &it.peers)
+            .filter(|it| it.address == *address);
+        let peer = seen.max_by_key(|it| it.is_reachable);
+        let who = peer.map_or(address.clone(), |it| format!("{} at {address}", it.name));
+        let message = format!("{who} does not answer: {error}");
+        findings.push(match (error.code, peer) {
+            (ErrorCode::NeedsUpgrade, _) => warning(
+                CHECK,
+                format!("{who} is too old to check itself"),
+                "upgrade it",
+            ),
+            (ErrorCode::Unauthenticated | ErrorCode::Forbidden, _) => broken(
+                CHECK,
+                message,
+                "give a credential of this cluster with --credential",
+            ),
+            (_, Some(peer)) if peer.may_be_down => warning(
+                CHECK,
+                message,
+                "it is drained or in maintenance: finish that work",
+            ),
+            (ErrorCode::Unreachable, Some(peer))
+                if peer.is_reachable == Some(true) && survey.is_up(&peer.name) =>
+            {
+                warning(
+                    CHECK,
+                    message,
+                    "the other nodes reach it: run this on one of them",
+                )
+            }
+            (_, None) if survey.status.is_some() => warning(
+                CHECK,
+                message,
+                "it is no node of the cluster: take it out of `seeds` or --connect",
+            ),
+            _ => broken(
+                CHECK,
+                message,
+                "start it (`systemctl start hedgerow`), read its log, and open its RPC port",
+            ),
+        });
+    }
+    for view in views {
+        let cut = view
+            .peers
+            .iter()
+            .filter(|it| it.is_reachable == Some(false) && survey.has(&it.name));
+        let cut = Vec::from_iter(cut.map(|peer| &*peer.name));
+        if !cut.is_empty() {
+            let message = format!("{} cannot connect to {}", view.name, some_of(&cut));
+            findings.push(broken(
+                CHECK,
+                message,
+                "open the RPC port between them, and check their `advertise`",
+            ));
+        }
+    }
+    findings
+}
+
+impl Survey {
+    fn is_up(&self, name: &str) -> bool {
+        self.status
+            .as_ref()
+            .is_some_and(|it| it.silent_nodes.iter().all(|silent| silent != name))
+    }
+}
+
+/// This machine's clock breaks a tie.
+pub(super) fn clocks(nodes: &[Inspected]) -> Vec<Finding> {
+    let mut offsets = Vec::from_iter(nodes.iter().map(|node| node.offset_ms));
+    offsets.extend(offsets.len().is_multiple_of(2).then_some(0));
+    offsets.sort_unstable();
+    let median = offsets[offsets.len() / 2];
+    let finding = |node: &Inspected| {
+        let skew_ms = Some(node.offset_ms.abs_diff(median)).filter(|ms| *ms > SKEW_WARNING_MS)?;
+        let side = if node.offset_ms > median {
+            "ahead of"
+        } else {
+            "behind"
+        };
+        let (name, seconds) = (&node.inspection.name, skew_ms / 1000);
+        let message = format!("the clock of {name} is {seconds} s {side} the others");
+        let cure = "synchronise it with NTP (`timedatectl set-ntp true`)";
+        Some(Finding {
+            is_broken: skew_ms > CLOCK_SKEW_MS_MAX,
+            ..warning("clocks", message, cure)
+        })
+    };
+    nodes.iter().filter_map(finding).collect()
+}
+
+fn cure(kind: AlertKind) -> &'static str {
+    use AlertKind as K;
+    match kind {
+        K::NoQuorum | K::NodeDown => "start the nodes that are down, or replace them",
+        K::ReplicaLagging => "check the network to that node, its load and its first pool",
+        K::ClockSkew => "synchronise the nodes' clocks with NTP",
+        K::CertificateExpiring => "the node's log says why renewal fails; replace one of your own",
+        K::KeyUnavailable => "bring the key service or file back; see `hedgerow kms status`",
+        K::PoolFailed => "check the drive, and reopen or replace the pool: `hedgerow pool --help`",
+        K::NearlyFull => "delete or trim disks and snapshots, or add a pool or a node",
+        K::BackupFailed => "mend what the message names; the backup is retried",
+        K::BackupOverdue => {
+            "mend what `hedgerow backup schedule list` names, or back up less often"
+        }
+        K::SnapshotsRefused => "delete snapshots, or raise the tenant's quota",
+        K::DataUnavailable => "start the nodes that hold it; `hedgerow disk damage` lists it",
+        K::DataLost => "restore or delete what `hedgerow disk damage --snapshots` lists",
+        K::UnderReplicated => "wait if `hedgerow status` shows a rebuild; else start or add a node",
+        K::Damaged => "repair is automatic; check the drive, and run `hedgerow scrub`",
+        _ => "`hedgerow disk show DISK` names the cause",
+    }
+}
+
+fn of_alert(alert: &Alert) -> Finding {
+    use AlertKind as K;
+    let (check, is_broken) = match alert.kind {
+        K::NoQuorum | K::NodeDown => ("reachability", true),
+        K::ReplicaLagging => ("reachability", false),
+        K::ClockSkew => ("clocks", true),
+        K::CertificateExpiring => ("certificates", false),
+        K::KeyUnavailable => ("keys", true),
+        K::PoolFailed => ("file_systems", true),
+        K::NearlyFull => ("file_systems", false),
+        K::BackupOverdue => ("backups", true),
+        K::BackupFailed | K::SnapshotsRefused => ("backups", false),
+        K::DataLost => ("data", true),
+        _ => ("data", false),
+    };
+    Finding {
+        is_broken: is_broken || alert.severity == Severity::Critical,
+        ..warning(check, &alert.message, cure(alert.kind))
+    }
+}
+
+pub(super) fn of_status(status: &ClusterStatus, disks: &[DiskDetails]) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(status.alerts.iter().map(of_alert));
+    let open = disks
+        .iter()
+        .filter(|it| it.access_notice.is_some() && !it.closed);
+    let open = Vec::from_iter(open.map(|it| &*it.disk.name));
+    if !open.is_empty() {
+        let message = format!(
+            "every host that reaches a gateway may write {}",
+            some_of(&open)
+        );
+        let cure = "name the hosts with `hedgerow disk set NAME --allow-ip RANGE`, or --export for a share";
+        findings.push(warning("exports", message, cure));
+    }
+    let backups = &status.backups;
+    if !disks.is_empty() && backups.ok + backups.pending + backups.failed + backups.overdue == 0 {
+        let cure = "add a target and a schedule: `hedgerow backup schedule --help`";
+        findings.push(warning("backups", "no backup is scheduled", cure));
+    }
+    if let Some(obstacle) = &status.outlook.rebuild_obstacle {
+        let message = format!("a lost node could not be rebuilt: {obstacle}");
+        findings.push(warning(
+            "data",
+            message,
+            "add a node or capacity, and keep two or more copies",
+        ));
+    }
+    findings
+}
+
+pub(super) fn keys(kms: &KmsStatus) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for node in &kms.nodes {
+        if let Some(problem) = &node.problem {
+            let cure =
+                "bring its key service back, or restore the key file. A new key opens nothing";
+            findings.push(broken("keys", format!("{}: {problem}", node.name), cure));
+        } else if node.state == KmsNodeState::NotConfigured && kms.master_key.is_some() {
+            let message = format!(
+                "{} has no key service, and serves no encrypted disk",
+                node.name
+            );
+            findings.push(warning("keys", message, "add [kms] to its configuration"));
+        }
+    }
+    if let Some(key) = &kms.rotating_to {
+        findings.push(warning(
+            "keys",
+            format!("the rotation to {key} is not finished"),
+            "run `hedgerow kms rotate`",
+        ));
+    }
+    if let Some(secrets) = kms.secrets.as_ref().filter(|it| it.clear > 0) {
+        let message = format!(
+            "the drives hold {} in the clear",
+            render::count(secrets.clear, "secret")
+        );
+        findings.push(warning(
+            "keys",
+            message,
+            "run `hedgerow kms keygen FILE`, and name it in [kms] on each proxy node",
+        ));
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_clock_that_differs_from_most_is_named() {
+        let found = |offsets: &[i64]| {
+            let node = |(number, offset_ms): (usize, &i64)| Inspected {
+                inspection: hedgerow_protocol::Inspection {
+                    name: format!("n{number}"),
+                    ..Default::default()
+                },
+                offset_ms: *offset_ms,
+            };
+            let findings = clocks(&Vec::from_iter(offsets.iter().enumerate().map(node)));
+            Vec::from_iter(findings.into_iter().map(|it| (it.is_broken, it.message)))
+        };
+        assert_eq!(found(&[900_000, 900_300, 899_000]), []);
+        assert_eq!(
+            found(&[0, 9000]),
+            [(false, "the clock of n1 is 9 s ahead of the others".into())]
+        );
+        assert_eq!(
+            found(&[-90_000, 5, 0]),
+            [(true, "the clock of n0 is 90 s behind the others".into())]
+        );
+    }
+}

@@ -1,0 +1,160 @@
+//! A node's answers to `doctor` and `support-bundle`, and its report of its machine.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use hedgerow_env::{BoxFuture, Instant, StreamKind};
+use hedgerow_node::{Inspector, Node};
+use hedgerow_protocol::{FEATURE_LEVEL, HostReport, InspectedPeer, Inspection, NodeRecord};
+
+use super::{redact, server, warning};
+use crate::{log, process_metrics};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The peers that one node tries to reach.
+const TRIED_MAX: usize = 64;
+const FILES_TIMEOUT: Duration = Duration::from_secs(5);
+/// With thousands of disks the page of metrics would not fit a message.
+const METRICS_BYTES_MAX: usize = 4 << 20;
+
+struct Process {
+    node: Node,
+    name: String,
+    config: Option<PathBuf>,
+    started: Instant,
+    processors: u32,
+}
+
+/// A node of `hedgerow dev` has no `config`.
+pub(crate) fn install(node: &Node, name: &str, config: Option<&Path>) {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    node.install_inspector(Arc::new(Process {
+        node: node.clone(),
+        name: name.into(),
+        config: config.map(Path::to_owned),
+        started: node.env().now(),
+        processors: processors.try_into().unwrap_or(u32::MAX),
+    }));
+}
+
+impl Process {
+    /// Tries those after this node first, so that in a large cluster each is tried by some.
+    async fn peers(&self) -> Vec<InspectedPeer> {
+        let (env, view) = (self.node.env(), self.node.groups().directory().view());
+        let status = |node: &NodeRecord| view.state.node(node.node).cloned().unwrap_or_default();
+        let mut nodes = Vec::from_iter(
+            view.topology
+                .nodes
+                .iter()
+                .filter(|it| status(it).replaced_by.is_none()),
+        );
+        let own = nodes.iter().position(|node| node.name == self.name);
+        nodes.rotate_left(own.unwrap_or(0));
+        let mut looks = Vec::new();
+        for (index, node) in nodes.into_iter().enumerate() {
+            let status = status(node);
+            looks.push(async move {
+                let mut is_reachable = None;
+                if index <= TRIED_MAX && node.name != self.name {
+                    let connecting = env.network().connect(&node.address, StreamKind::Client);
+                    is_reachable = Some(matches!(
+                        env.timeout(CONNECT_TIMEOUT, connecting).await,
+                        Ok(Ok(_))
+                    ));
+                }
+                InspectedPeer {
+                    name: node.name.clone(),
+                    address: node.address.clone(),
+                    may_be_down: status.drained || status.maintenance.is_some(),
+                    is_reachable,
+                }
+            });
+        }
+        join_all(looks).await
+    }
+
+    async fn files(&self) -> Vec<(String, String)> {
+        let env = self.node.env();
+        let metrics = env
+            .timeout(FILES_TIMEOUT, Box::pin(self.node.metrics_text()))
+            .await;
+        let mut metrics = process_metrics::text() + &metrics.unwrap_or_default();
+        metrics.truncate(metrics.floor_char_boundary(METRICS_BYTES_MAX));
+        let log = redact::log(log::recent(&self.name).iter().map(String::as_str));
+        let mut files = vec![("metrics.txt".into(), metrics), ("log.txt".into(), log)];
+        if let Some(path) = self.config.clone() {
+            let reading = env.blocking("doctor", move || redact::config(&path));
+            files.extend(
+                env.timeout(FILES_TIMEOUT, reading)
+                    .await
+                    .map(|text| ("config.json".into(), text)),
+            );
+        }
+        files
+    }
+}
+
+impl Inspector for Process {
+    fn host(&self) -> HostReport {
+        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+        let load = read("/proc/loadavg")
+            .split(' ')
+            .next()
+            .and_then(|it| it.replace('.', "").parse::<u32>().ok());
+        let status = read("/proc/self/status");
+        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let resident_kib =
+            resident.and_then(|it| it.split_whitespace().next()?.parse::<u64>().ok());
+        HostReport {
+            version: env!("CARGO_PKG_VERSION").into(),
+            feature_level: FEATURE_LEVEL,
+            uptime_seconds: self.node.env().now().since(self.started).as_secs(),
+            // The kernel prints two decimals, so the digits are the percentage.
+            load_percent: load.map(|percent| percent / self.processors),
+            processors: self.processors,
+            resident_bytes: resident_kib.map(|kib| kib << 10),
+            ..HostReport::default()
+        }
+    }
+
+    fn inspect(&self, with_files: bool) -> BoxFuture<'_, Inspection> {
+        Box::pin(async move {
+            let (env, name) = (self.node.env(), self.name.clone());
+            let checks = async {
+                let peers = self.peers().await;
+                let members = peers.iter().map(|peer| peer.address.clone()).collect();
+                let findings = match self.config.clone() {
+                    Some(config) => server::check(env, config, members).await,
+                    None => Vec::new(),
+                };
+                (peers, findings)
+            };
+            let files = async {
+                if with_files {
+                    self.files().await
+                } else {
+                    Vec::new()
+                }
+            };
+            let ((peers, mut findings), files) = join(checks, files).await;
+            if let Some(reason) = self.node.waits_for() {
+                let message = format!("{name} does not serve yet: {reason}");
+                findings.push(warning(
+                    "reachability",
+                    message,
+                    "start the nodes that it waits for; new seeds must list the same `seeds`",
+                ));
+            }
+            Inspection {
+                name,
+                wall: env.wall(),
+                peers,
+                findings,
+                files,
+                ..Inspection::default()
+            }
+        })
+    }
+}

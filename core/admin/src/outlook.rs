@@ -1,0 +1,171 @@
+//! [`Outlook`]: how much room is left, and for how long.
+//!
+//! Invariant: each copy of a byte is on another node, so a large node's space counts only as far as
+//! the others can match it.
+//! Does not: know racks and data centres, or any policy but the number of copies.
+
+use std::collections::BTreeMap;
+
+use hedgerow_env::ByteCount;
+use hedgerow_protocol::{Policy, SpaceTrend};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::{ClusterStatus, Pool};
+
+const DAY_MS: i128 = 86_400_000;
+
+/// The cluster's space in bytes of one copy, at the default policy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct Outlook {
+    /// The copies that these figures assume: the default policy's, or fewer on fewer nodes.
+    pub copies: u8,
+    /// What the pools that have reported could hold if they were empty.
+    pub usable_capacity_bytes: Option<u64>,
+    /// The sizes of all block disks, in percent of that. Above 100 they cannot all be filled.
+    pub overcommit_percent: Option<u64>,
+    /// Whether the others could take the copies of any one node that is lost.
+    pub can_rebuild: Option<bool>,
+    /// Why not.
+    pub rebuild_obstacle: Option<String>,
+    /// How fast the data has grown; negative if it has shrunk.
+    pub growth_bytes_per_day: Option<i64>,
+    /// The time over which that was measured: a week, or what history there is.
+    pub trend_seconds: Option<u64>,
+    /// Until `usable_bytes` are gone at that rate; `null` without growth.
+    pub seconds_until_full: Option<u64>,
+}
+
+/// How many bytes fit `copies` times into nodes with so much `room`, which descends.
+fn fitting(room: &[u64], copies: usize) -> u64 {
+    // The largest nodes take one copy each, and the others share the rest.
+    let shared = |largest: usize| {
+        let rest: u128 = room
+            .iter()
+            .skip(largest)
+            .map(|bytes| u128::from(*bytes))
+            .sum();
+        u64::try_from(rest / (copies - largest) as u128).unwrap_or(u64::MAX)
+    };
+    (0..copies).map(shared).min().unwrap_or(0)
+}
+
+fn live_bytes(pool: &Pool) -> Option<u64> {
+    pool.space
+        .as_ref()
+        .map(|space| space.live_bytes)
+        .or(pool.used_bytes)
+}
+
+/// The sums of `figure` for the nodes that can take data, the largest first.
+fn by_node(status: &ClusterStatus, figure: impl Fn(&Pool) -> Option<u64>) -> Vec<u64> {
+    let mut sums = BTreeMap::<&str, u64>::new();
+    for pool in status
+        .pools
+        .iter()
+        .filter(|pool| pool.holds_data && !pool.draining)
+    {
+        if let Some(bytes) = figure(pool) {
+            let sum = sums.entry(&pool.node).or_default();
+            *sum = sum.saturating_add(bytes);
+        }
+    }
+    let mut sums = Vec::from_iter(sums.into_values());
+    sums.sort_unstable_by(|one, other| other.cmp(one));
+    sums
+}
+
+/// `sizes` are those of the nodes, and `factors` the disks' replication factors, ascending.
+fn rebuild_obstacle(status: &ClusterStatus, sizes: &[u64], factors: &[u8]) -> Option<String> {
+    let most = factors
+        .last()
+        .copied()
+        .unwrap_or(Policy::default().replication_factor);
+    if factors.first() == Some(&1) {
+        return Some("some disk has only one copy".into());
+    }
+    if sizes.len() <= most.into() {
+        return Some(format!(
+            "{most} copies need {} data nodes to have one to spare",
+            most + 1
+        ));
+    }
+    let live = status
+        .pools
+        .iter()
+        .filter(|pool| pool.holds_data)
+        .filter_map(live_bytes);
+    let needed = live.fold(status.under_replicated_bytes, u64::saturating_add);
+    let room = fitting(&sizes[1..], most.into()).saturating_mul(most.into());
+    let lacking = needed.checked_sub(room).filter(|bytes| *bytes > 0)?;
+    Some(format!(
+        "without the largest node {} of raw space would be lacking",
+        ByteCount(lacking)
+    ))
+}
+
+impl ClusterStatus {
+    /// Fills in what follows from the pools.
+    pub(crate) fn look_out(&mut self, replication_factors: &[u8]) {
+        let free = by_node(self, |pool| pool.available_bytes);
+        if free.is_empty() {
+            return;
+        }
+        let sizes = by_node(self, |pool| {
+            Some(pool.available_bytes?.saturating_add(live_bytes(pool)?))
+        });
+        let policy = Policy::default();
+        let nodes = u8::try_from(free.len()).unwrap_or(u8::MAX);
+        let copies = nodes.clamp(policy.write_quorum(), policy.replication_factor);
+        let obstacle = rebuild_obstacle(self, &sizes, replication_factors);
+        self.usable_bytes = Some(fitting(&free, copies.into()));
+        self.outlook = Outlook {
+            copies,
+            usable_capacity_bytes: Some(fitting(&sizes, copies.into())),
+            can_rebuild: Some(obstacle.is_none()),
+            rebuild_obstacle: obstacle,
+            ..Outlook::default()
+        };
+    }
+
+    /// Fills in what follows from the savings and from `trend`.
+    pub(crate) fn look_ahead(&mut self, trend: Option<SpaceTrend>) {
+        // Not `outlook.copies`, which drops while a node is away.
+        let nodes = by_node(self, |_| Some(0)).len();
+        let copies = nodes.min(Policy::default().replication_factor.into()) as i128;
+        let outlook = &mut self.outlook;
+        let ratio = |part: u64, scale: u128, whole: u64| {
+            u64::try_from((u128::from(part) * scale).checked_div(whole.into())?).ok()
+        };
+        let sizes = self.savings.zip(outlook.usable_capacity_bytes);
+        outlook.overcommit_percent =
+            sizes.and_then(|(it, all)| ratio(it.provisioned_bytes, 100, all));
+        let Some(SpaceTrend { first, last, .. }) = trend else {
+            return;
+        };
+        let ms = last.0.0.saturating_sub(first.0.0);
+        let grown = i128::from(last.1.used_bytes) - i128::from(first.1.used_bytes);
+        let growth = (grown * DAY_MS).checked_div(i128::from(ms) * copies);
+        outlook.growth_bytes_per_day = growth.and_then(|bytes| bytes.try_into().ok());
+        outlook.trend_seconds = outlook.growth_bytes_per_day.map(|_| ms / 1000);
+        let pace = growth
+            .and_then(|bytes| u64::try_from(bytes).ok())
+            .zip(self.usable_bytes);
+        outlook.seconds_until_full = pace.and_then(|(growth, left)| ratio(left, 86_400, growth));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_node_counts_only_as_far_as_the_others_match_it() {
+        assert_eq!(fitting(&[90, 90, 90], 3), 90);
+        assert_eq!(fitting(&[900, 90, 30], 3), 30);
+        assert_eq!(fitting(&[900, 30, 30, 30], 3), 45);
+        assert_eq!(fitting(&[30, 30, 30, 30], 3), 40);
+        assert_eq!(fitting(&[900], 2), 0);
+    }
+}
