@@ -7,12 +7,13 @@ const TIMEOUT_MS = 60_000;
 
 /**
  * `problems` collects console errors, uncaught exceptions and requests to other origins.
- * @param {string} origin
+ * @param {string[]} origins
  */
-export async function openBrowser(origin) {
+export async function openBrowser(...origins) {
   const executablePath = process.env.CHROMIUM ?? "/usr/bin/chromium";
   const browser = await chromium.launch({ executablePath });
-  const context = await browser.newContext({ viewport: { width: 1280, height: 800 } });
+  const viewport = { width: 1280, height: 800 };
+  const context = await browser.newContext({ viewport, ignoreHTTPSErrors: true });
   context.setDefaultTimeout(TIMEOUT_MS);
   const page = await context.newPage();
   /** @type {string[]} */
@@ -22,7 +23,8 @@ export async function openBrowser(origin) {
   });
   page.on("pageerror", (error) => problems.push(String(error.stack)));
   page.on("request", (request) => {
-    if (new URL(request.url()).origin !== origin) problems.push(`request to ${request.url()}`);
+    const url = request.url();
+    if (!origins.includes(new URL(url).origin)) problems.push(`request to ${url}`);
   });
   return { browser, page, problems };
 }

@@ -24,7 +24,9 @@ const PAGES = [
   [`disks/${DISK}`, DISK],
   [`disks/${DISK}?tab=snapshots`, DISK],
   [`disks/${DISK}?tab=clones`, DISK],
-  [`disks/${SHARE}`, SHARE],
+  ["shares", "Shares"],
+  [`shares/${SHARE}`, SHARE],
+  ["?period=month", "Dashboard"],
   ["buckets", "Buckets"],
   [`buckets/${BUCKET}?prefix=${encodeURIComponent(FOLDER)}`, BUCKET],
   ["keys", "Access keys"],
@@ -34,8 +36,11 @@ const PAGES = [
   ["proxies", "Proxies"],
   ["tasks", "Tasks"],
   ["alerts", "Alerts"],
+  ["damage", "Damage"],
   ["tenants", "Tenants"],
   ["tokens", "Tokens"],
+  ["credentials", "Credentials"],
+  ["kms", "Key service"],
   ["audit", "Audit log"],
   ["settings", "Settings"],
 ];
@@ -192,10 +197,9 @@ step("a clone of a snapshot shows in the tree, also below a deleted parent", asy
 });
 
 step("a share is created with an export, which is edited, and has its mount command", async () => {
-  await visit("disks", "Disks");
-  await button("Add disk").click();
+  await visit("shares", "Shares");
+  await button("Add share").first().click();
   await dialog.getByLabel("Name", { exact: true }).fill(SHARE);
-  await dialog.getByRole("radio", { name: "File share" }).check();
   await dialog.getByText("Exports", { exact: true }).click();
   await button("Add export").click();
   await dialog.getByLabel("Clients").fill("10.0.0.0/24");
@@ -242,6 +246,7 @@ step("a file is uploaded to a folder, stays text, and is downloaded and deleted"
 
 step("a pool is drained and takes data again, and a mistyped drive is refused", async () => {
   await visit("nodes/node-2", "node-2");
+  await page.getByText(/^Knows feature level \d+$/).waitFor();
   const pools = page.getByRole("table", { name: "Storage pools" });
   const choose = async (/** @type {string} */ entry) => {
     await pools.getByRole("button", { name: /^Actions on/ }).click();
@@ -275,6 +280,27 @@ step("a backup schedule is set, and says why its backup has failed", async () =>
   assert.deepEqual([schedule.every_seconds, schedule.at_seconds], [86_400, 9000]);
   await visit(`disks/${SHARE}`, SHARE);
   await page.getByText("Last good: None").waitFor();
+});
+
+step("the dashboard tells of an overcommit, and the history has the writes", async () => {
+  await api("POST", "/disks", { name: "vast", size_bytes: 2 ** 50 });
+  await visit("", "Dashboard");
+  const room = page.getByRole("region", { name: "Room left" });
+  await room.getByText("Cannot be rebuilt").waitFor();
+  await room.getByText("Overcommitted").waitFor({ timeout: 150_000 });
+  await visit(`disks/${DISK}`, DISK);
+  await page.getByRole("radio", { name: "Hour" }).check();
+  const chart = page.getByRole("region", { name: "IOPS" }).filter({ hasText: "Peak" });
+  await chart.getByRole("definition").last().getByText(/[1-9]/).waitFor({ timeout: 150_000 });
+});
+
+step("the master key is rotated", async () => {
+  const before = (await (await api("GET", "/kms")).json()).master_key;
+  await visit("kms", "Key service");
+  await button("Rotate master key").click();
+  await button("Rotate").click();
+  await page.getByText(/Back it up now/).waitFor();
+  assert.notEqual((await (await api("GET", "/kms")).json()).master_key, before);
 });
 
 step("no page or dialog is wider than a phone", async () => {

@@ -13,6 +13,7 @@ mod checks;
 pub(crate) mod cluster;
 mod counter;
 mod dev;
+mod doctor;
 pub(crate) mod drivers;
 mod guards;
 pub(crate) mod image;
@@ -210,6 +211,16 @@ const SCENARIOS: &[Scenario] = &[
         name: "ui",
         claim: "a disk is created, watched under load and deleted in the web UI",
         tell: ui::tell,
+    },
+    Scenario {
+        name: "ui-secured",
+        claim: "users log in by OpenID Connect; alerts are mailed; a loss is accepted in the web UI",
+        tell: ui::tell_secured,
+    },
+    Scenario {
+        name: "doctor",
+        claim: "`doctor` and `support-bundle` work with every node, without a quorum, and with none",
+        tell: doctor::tell,
     },
     Scenario {
         name: "paths",

@@ -1,4 +1,4 @@
-//! The web UI of `hedgerow dev`, in Chromium. The tests themselves are in `tests/ui`.
+//! The web UI of `hedgerow dev` and of a secured cluster, in Chromium. The tests themselves are in `tests/ui`.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
+use super::cluster::program;
 use super::{api, step};
 use crate::ci::packages::installing;
 use crate::repository;
@@ -19,9 +20,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("install playwright-core", install)?;
     let (mut dev, url, token) = step("start hedgerow dev", || api::start(folder))?;
     let run = |file| {
-        let mut command = limited(TEST_TIMEOUT, "node");
-        command.current_dir(repository::root().join("tests/ui"));
-        command.args(["--test-reporter=tap", file]);
+        let mut command = node(file);
         command.env("HEDGEROW_API", &url);
         expected(command.env("HEDGEROW_TOKEN", &token))
     };
@@ -33,6 +32,28 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     })?;
     let status = dev.stop("INT", STOP_TIMEOUT)?;
     ensure!(status.success(), "after Ctrl-C: {status}{}", dev.tail());
+    passed(&report)
+}
+
+pub(super) fn tell_secured(folder: &Path) -> anyhow::Result<String> {
+    step("install playwright-core", install)?;
+    let mut command = node("operations.test.js");
+    command
+        .env("HEDGEROW", program())
+        .env("HEDGEROW_FOLDER", folder);
+    passed(&step("log in, set up mail and lose a node", || {
+        expected(&mut command)
+    })?)
+}
+
+fn node(file: &str) -> Command {
+    let mut command = limited(TEST_TIMEOUT, "node");
+    command.current_dir(repository::root().join("tests/ui"));
+    command.args(["--test-reporter=tap", file]);
+    command
+}
+
+fn passed(report: &str) -> anyhow::Result<String> {
     let passed = report.lines().find_map(|line| line.strip_prefix("# pass "));
     let passed = passed.with_context(|| format!("no summary in:\n{report}"))?;
     Ok(format!("{passed} steps"))

@@ -92,7 +92,8 @@ impl Servers {
             .args(["-ec", &script])
             .current_dir(&home)
             .env_clear()
-            .env("HOME", &home);
+            .env("HOME", &home)
+            .env("HEDGEROW_CONFIG", home.join("etc/node.toml"));
         command.env(
             "PATH",
             format!("{}:{path}", program().with_file_name("").display()),
@@ -167,6 +168,11 @@ impl Servers {
     fn follow_line(&mut self, server: usize, line: &str) -> anyhow::Result<String> {
         if line.starts_with("sudo systemctl stop ") {
             return self.stop(server).map(|()| String::new());
+        }
+        // As with systemd, the first node's next command runs before it listens.
+        if line.starts_with("sudo systemctl enable ") && server == 1 {
+            self.nodes[0] = Some(self.spawn(1)?);
+            return Ok(String::new());
         }
         if line.starts_with("sudo systemctl ") {
             return self.restart(server).map(|()| String::new());

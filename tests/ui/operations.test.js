@@ -1,0 +1,123 @@
+// Drives the web UI of a secured cluster: single sign-on, credentials, mail, and a lost node.
+// The steps build on each other. HEDGEROW is the program, and HEDGEROW_FOLDER an empty folder.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { chmodSync } from "node:fs";
+import { after, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { loaded, openBrowser, overflow } from "./browser.js";
+import * as servers from "./servers.js";
+
+const { file, hedgerow, host, origin } = servers;
+const [inbox, nodes] = [[], []];
+process.on("exit", () => nodes.forEach((node) => node.kill("SIGKILL")));
+const issuer = await servers.startProvider();
+const mailServer = await servers.startMailServer(inbox);
+servers.startCluster(issuer, nodes);
+const { browser, page, problems } = await openBrowser(origin, issuer);
+const dialog = page.getByRole("dialog");
+const button = (name) => page.getByRole("button", { name, exact: true });
+const ask = (line) => JSON.parse(hedgerow(`${line} --json`));
+after(async () => {
+  await browser.close();
+  nodes.forEach((node) => node.kill("SIGKILL"));
+});
+
+async function until(condition) {
+  for (let tries = 0; !condition(); tries += 1) {
+    assert.ok(tries < 240, `not so: ${condition}`);
+    await sleep(500);
+  }
+}
+
+async function visit(route, heading) {
+  await page.goto(`${origin}/#/${route}`);
+  await loaded(page, heading);
+}
+
+async function logIn(user) {
+  await page.context().clearCookies();
+  await page.getByRole("link", { name: "Use single sign-on" }).click();
+  await page.locator("[name=login]").fill(user);
+  await page.locator("[name=password]").fill("any");
+  await button("Sign-in").click();
+  await button("Continue").click();
+}
+
+test("a login gets the highest role of its groups, and signing out revokes it", async () => {
+  const sessions = () => ask("token list").tokens.map(({ name, role }) => [name.slice(0, 8), role]);
+  await page.goto(`${origin}/oidc/callback?code=stolen&state=other`);
+  await page.getByText("began in another browser").waitFor();
+  await logIn("eve");
+  await page.getByText("None of your groups has a role here").waitFor();
+  await logIn("bob");
+  await loaded(page, "Dashboard");
+  assert.deepEqual(sessions(), [["oidc.bob", "viewer"]]);
+  await button("Sign out").click();
+  await until(() => sessions().length === 0);
+  await logIn("ann");
+  await loaded(page, "Dashboard");
+  assert.deepEqual(sessions(), [["oidc.ann", "admin"]]);
+});
+
+test("the command line takes a credential that the browser has made", async () => {
+  await visit("credentials", "Credentials");
+  await button("Create credential").click();
+  await dialog.getByLabel("Name", { exact: true }).fill("laptop");
+  const download = page.waitForEvent("download");
+  await button("Create and save").click();
+  await (await download).saveAs(file("laptop.pem"));
+  chmodSync(file("laptop.pem"), 0o600);
+  assert.equal(ask("status --credential laptop.pem").disks, 0);
+  assert.throws(() => ask("disk create no 1GiB --credential laptop.pem"), /has the role viewer/);
+});
+
+test("mail says why it fails, and arrives with the right password", async () => {
+  await visit("alerts", "Alerts");
+  await button("Set up mail").click();
+  await dialog.getByLabel("Recipients").fill("ops@example.org, on+call@example.org");
+  await dialog.getByLabel("Sender").fill("cluster@example.org");
+  await dialog.getByLabel("SMTP server").fill(mailServer);
+  await dialog.getByLabel("User").fill("cluster");
+  await dialog.getByLabel("Password").fill("wrong");
+  await button("Save").click();
+  await page.getByText(/The last delivery failed.*Not you/).waitFor();
+  await button("Change mail").click();
+  await dialog.getByLabel("Password").fill(servers.MAIL_PASSWORD);
+  await button("Save").click();
+  await until(() => inbox.length > 0);
+  assert.deepEqual(inbox[0].to, ["ops@example.org", "on+call@example.org"]);
+  const shown = hedgerow("alert mail --json") + hedgerow("audit --json");
+  assert.doesNotMatch(shown, /wrong|p%40ss|p@ss/);
+});
+
+test("a lost node is mailed, its disk is listed first, and its loss is accepted", async () => {
+  await until(() => ask("status").nodes.filter(({ state }) => state === "up").length === 2);
+  hedgerow("disk create empty 1GiB --replication-factor 1");
+  hedgerow("disk create single 16GiB --replication-factor 1");
+  const writes = Array.from({ length: 16 }, (_, gib) => ["-c", `write ${gib}G 4k`]).flat();
+  const url = `iscsi://${host(1)}/iqn.2026-11.io.hedgerow:single/0`;
+  execFileSync("qemu-io", ["-f", "raw", ...writes, url]);
+  nodes[1].kill("SIGKILL");
+  await until(() => inbox.some(({ text }) => text.includes("node node-2 is down")));
+  const listed = page.getByRole("table").getByRole("link");
+  await visit("disks?sort=health", "Disks");
+  assert.deepEqual(await listed.allInnerTexts(), ["single", "empty"]);
+  await page.getByLabel("Health", { exact: true }).selectOption("critical");
+  await listed.getByText("empty").waitFor({ state: "detached" });
+
+  await page.setViewportSize({ width: 360, height: 740 });
+  await visit("damage", "Damage");
+  await button("Damage of single").click();
+  await dialog.getByText(/^4 KiB from byte .*: unavailable$/).first().waitFor();
+  assert.equal(await overflow(page), 0);
+  await page.keyboard.press("Escape");
+  await button("Accept the loss").click();
+  await dialog.getByLabel("node-2").check();
+  await dialog.getByLabel("Type accept to confirm").fill("accept");
+  await dialog.getByRole("button", { name: "Accept the loss" }).click();
+  await page.getByText("The data is marked as lost.").waitFor();
+  assert.ok(ask("disk damage").damage[0].lost_bytes > 0);
+  assert.deepEqual(problems, []);
+});

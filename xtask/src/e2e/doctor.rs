@@ -1,0 +1,158 @@
+//! `hedgerow doctor` and `support-bundle` on a configured server, with and without a quorum.
+
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+
+use super::cluster::{Node, READY_TIMEOUT, free_ports, program, wait_until, whole};
+use super::step;
+use crate::run::{collected, expected, is_root};
+
+const SECRET: &str = "not-for-the-bundle";
+
+/// A shell on the first server.
+struct Server<'a>(&'a Path);
+
+impl Server<'_> {
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(program());
+        command
+            .args(line.split(' '))
+            .current_dir(self.0)
+            .env_clear();
+        command
+            .env("HOME", self.0)
+            .env("HEDGEROW_CONFIG", "node-1.toml");
+        command
+    }
+
+    fn ask(&self, line: &str) -> anyhow::Result<Value> {
+        let text = expected(&mut self.command(&format!("{line} --json")))?;
+        serde_json::from_str(&text).context(text)
+    }
+
+    /// `doctor` ends with `code`, and prints each of `lines`.
+    fn diagnose(&self, code: i32, lines: &[&str]) -> anyhow::Result<()> {
+        let ended = collected(&mut self.command("doctor"))?;
+        let is_right =
+            ended.status.code() == Some(code) && lines.iter().all(|it| ended.text.contains(it));
+        ensure!(
+            is_right,
+            "expected {code} and {lines:?}: {}: {}",
+            ended.status,
+            ended.text
+        );
+        Ok(())
+    }
+
+    /// A new bundle has each of `parts` in a name or a file, and none of `secrets`.
+    fn bundle(&self, file: &str, parts: &[&str], secrets: &[&str]) -> anyhow::Result<()> {
+        self.ask(&format!("support-bundle {file}"))?;
+        let text = expected(Command::new("tar").arg("-xvzOf").arg(self.0.join(file)))?;
+        let lacking = parts.iter().find(|part| !text.contains(**part));
+        ensure!(lacking.is_none(), "{file} lacks {lacking:?}");
+        ensure!(
+            !secrets.iter().any(|secret| text.contains(secret)),
+            "{file} has a secret"
+        );
+        Ok(())
+    }
+}
+
+pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
+    let (server, keys) = (Server(folder), folder.join("master.keys"));
+    let mut nodes = step("start three nodes", || start(&server))?;
+    let key = server.ask("key create app")?;
+    let secrets = [SECRET, key["secret"].as_str().context("no secret")?];
+    server.ask(&format!("disk create open 1GiB --description {SECRET}"))?;
+    step("risks have a cure, and are no failure", || {
+        let open = "may write open\n           cure: name the hosts";
+        server.diagnose(0, &["ok       clocks", open, "no backup is scheduled"])
+    })?;
+    step("a bundle has every node's files", || {
+        let parts = [
+            "nodes/node-3/config.json",
+            "hedgerow_pool",
+            "\"usable_bytes\"",
+            "info  node-2",
+        ];
+        server.bundle("all.tar.gz", &parts, &secrets)
+    })?;
+    step("a key file that the node refuses is a fault", || {
+        std::fs::set_permissions(&keys, std::fs::Permissions::from_mode(0o644))?;
+        server.diagnose(1, &["broken   keys", "chmod 600"])?;
+        Ok(std::fs::set_permissions(
+            &keys,
+            std::fs::Permissions::from_mode(0o600),
+        )?)
+    })?;
+    step(
+        "commands find another node, and both work without a quorum",
+        || {
+            nodes[0].kill()?;
+            server.ask("status --wait")?;
+            server.ask(&format!(
+                "status --connect {},{}",
+                nodes[0].address, nodes[2].address
+            ))?;
+            nodes[1].kill()?;
+            server.diagnose(
+                1,
+                &["node-2 at 127.0.0.1", "gives no status", "unknown  backups"],
+            )?;
+            server.bundle(
+                "one.tar.gz",
+                &["nodes/node-3/metrics.txt", "this-server/config.json"],
+                &secrets,
+            )
+        },
+    )?;
+    step("and without any node", || {
+        nodes[2].kill()?;
+        std::fs::rename(folder.join("node-1/pool-0"), folder.join("unmounted"))?;
+        server.diagnose(1, &["pool-0 is missing"])?;
+        std::fs::write(
+            folder.join("node-1.toml"),
+            format!("chap_secret = {SECRET}"),
+        )?;
+        server.diagnose(1, &["broken   configuration", "at line 1"])?;
+        server.bundle("none.tar.gz", &["doctor.json"], &secrets)
+    })?;
+    if is_root()? {
+        step("root's key file belongs to the directory's user", || {
+            chown(folder.join("unmounted"), Some(4321), None)?;
+            server.ask("kms keygen unmounted/keys")?;
+            ensure!(folder.join("unmounted/keys").metadata()?.uid() == 4321);
+            Ok(())
+        })?;
+    }
+    Ok("5 diagnoses and 3 bundles".into())
+}
+
+fn start(server: &Server<'_>) -> anyhow::Result<Vec<Node>> {
+    let addresses = Vec::from_iter(
+        free_ports(6)?
+            .iter()
+            .map(|port| format!("127.0.0.1:{port}")),
+    );
+    server.ask("kms keygen master.keys")?;
+    let mut nodes = Vec::new();
+    for number in 1..=3 {
+        let portal = Some(&*addresses[number + 2]);
+        let mut node = Node::configure(server.0, number, &addresses[..3], portal)?;
+        node.append(&format!(
+            "chap_user = \"host\"\nchap_secret = \"{SECRET}\"\n[kms]\nfile = \"master.keys\"\n"
+        ))?;
+        node.start()?;
+        nodes.push(node);
+    }
+    wait_until(
+        READY_TIMEOUT,
+        || server.ask("status --wait"),
+        |status| whole(status, 3),
+    )?;
+    Ok(nodes)
+}
