@@ -38,7 +38,7 @@ struct Disaster {
     has_dump: bool,
     /// The victims keep their disks, and are started again.
     victims_return: bool,
-    /// There is one shard, and that is the group. No seed draws this.
+    /// There is one shard, that is the group, and its dump lacks writes. No seed draws this.
     strikes_all_maps: bool,
 }
 
@@ -170,6 +170,9 @@ impl Site {
         self.settle().await?;
         let dump = self.until("dumping", || self.dump()).await?;
         history.work(self, &self.members, random).await;
+        if self.disaster.strikes_all_maps {
+            history.extend_log(self, random).await;
+        }
         self.settle().await?;
         self.env.sleep(5 * SECOND).await;
         let (victims, loses_root) = self.choose_victims(random);

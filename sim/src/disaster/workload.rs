@@ -364,6 +364,15 @@ impl History {
         self.volumes[at].write(site, node, first, tags).await
     }
 
+    /// Writes some new blocks of [`LOG`], which [`Self::work`] may happen to leave alone.
+    pub(super) async fn extend_log(&mut self, site: &Site, random: &mut Random) {
+        let at = self.volumes.iter().position(|it| it.name == LOG);
+        for _ in 0..RUN {
+            let at = at.expect("it was created");
+            drop(self.change(site, site.members[0], at, random).await);
+        }
+    }
+
     /// Some dozens of operations through `nodes`.
     pub(super) async fn work(&mut self, site: &Site, nodes: &[NodeIndex], random: &mut Random) {
         let (client, give_up) = (site.client(nodes), site.env.now() + 90 * SECOND);
@@ -398,7 +407,7 @@ impl History {
                         drop(client.delete_snapshot(&found, false).await);
                     }
                 }
-                4 => drop(client.start_split(1).await),
+                4 if !site.disaster.strikes_all_maps => drop(client.start_split(1).await),
                 5 if random.chance(1, 3) => {
                     if let Ok(clone) = client.find_disk("clone").await {
                         drop(client.flatten_disk(&clone).await);
