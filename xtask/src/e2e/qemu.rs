@@ -84,7 +84,9 @@ pub(crate) fn same(left: &Path, right: &Path) -> anyhow::Result<()> {
             return Ok(());
         }
         right.read_exact(&mut b[..count]).context("it ends early")?;
-        if let Some(index) = a[..count].iter().zip(&b[..count]).position(|(a, b)| a != b) {
+        // Slices are compared by the C library; a loop over bytes is slow in this unoptimised crate.
+        if a[..count] != b[..count] {
+            let index = a.iter().zip(&b).take_while(|(a, b)| a == b).count();
             let at = offset + index;
             bail!(
                 "byte {at} differs: {:#04x} was written, {:#04x} read",

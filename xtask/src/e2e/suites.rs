@@ -1,5 +1,5 @@
-//! libiscsi's `iscsi-test-cu` against a disk of `hedgerow dev`, and against a clustered disk at two
-//! portals, as `tests/iscsi-suites.toml` says.
+//! libiscsi's `iscsi-test-cu` against a disk at one portal, and against a clustered disk at
+//! two, as `tests/iscsi-suites.toml` says.
 //!
 //! The kit counts skipped tests as passed. Here they are four things apart, and each is expected:
 //! passed, skipped for a reason in the file, not run for a reason in the file, failed.
@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use toml::{Table, Value};
 
-use super::cluster::{DevStart, Node, ask_node, free_ports, program, url_of, wait_until, whole};
+use super::cluster::{Node, ask_node, free_ports, program, url_of, wait_until, whole};
 use super::step;
 use crate::repository;
 use crate::run::{collected, limited};
@@ -27,42 +27,52 @@ const DISK: &str = "conformance";
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(repository::root().join(TABLE)).context(TABLE)?;
     let plan = Plan::parse(&text).context(TABLE)?;
-    let data = folder.join("data");
-    let mut dev = DevStart::new(&data, free_ports(1)?[0]).start()?;
-    dev.ask(&["disk", "create", DISK, "1GiB", "--block-size", "512"])?;
-    let list = || dev.ask(&["disk", "list"]);
-    let url = wait_until(EXPORT_TIMEOUT, list, |list| url_of(list, DISK))?;
     let count = plan.suites.len();
-    let (mut nodes, paths) = step("start two portals", || start_portals(folder))?;
+    // One node: the kit sends many commands one by one, and replicas only slow them.
+    let (single, url) = step("start one portal", || start_portals(folder, 1))?;
+    let (multipath, paths) = step("start two portals", || start_portals(folder, 2))?;
     let report = step(&format!("run {count} suites"), || {
-        run_all(&plan, &[url], &paths, folder)
+        run_all(&plan, &url, &paths, folder)
     })?;
-    dev.interrupt()?;
-    nodes.iter_mut().try_for_each(Node::terminate)?;
+    for mut node in single.into_iter().chain(multipath) {
+        node.terminate()?;
+    }
     report.judge(&plan)
 }
 
-/// A cluster of two nodes, and the URLs of a clustered disk at each.
-fn start_portals(folder: &Path) -> anyhow::Result<(Vec<Node>, Vec<String>)> {
-    let ports = free_ports(4)?.into_iter();
+/// A cluster of `count` nodes, and the URLs of a disk at each. With several it is clustered.
+fn start_portals(folder: &Path, count: usize) -> anyhow::Result<(Vec<Node>, Vec<String>)> {
+    let folder = folder.join(format!("cluster-of-{count}"));
+    std::fs::create_dir(&folder)?;
+    let ports = free_ports(2 * count)?.into_iter();
     let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
-    let (rpc, portals) = addresses.split_at(2);
+    let (rpc, portals) = addresses.split_at(count);
     let mut nodes = Vec::new();
     for (number, portal) in (1..).zip(portals) {
-        let mut node = Node::configure(folder, number, rpc, Some(portal))?;
+        let mut node = Node::configure(&folder, number, rpc, Some(portal))?;
         node.start_program(&program(), CLUSTER_TIMEOUT)?;
         nodes.push(node);
     }
     let ask = |line: &str| ask_node(&rpc[0], &Vec::from_iter(line.split(' ')));
-    wait_until(CLUSTER_TIMEOUT, || ask("status"), |status| whole(status, 2))?;
-    let options = "--block-size 512 --replication-factor 2 --clustered";
-    ask(&format!("disk create {DISK} 1GiB {options}"))?;
-    let has_both =
-        |shown: &serde_json::Value| (shown["paths"].as_array()?.len() == 2).then_some(());
+    wait_until(
+        CLUSTER_TIMEOUT,
+        || ask("status"),
+        |status| whole(status, count),
+    )?;
+    let options = format!("--block-size 512 --replication-factor {count}");
+    if count == 1 {
+        ask(&format!("disk create {DISK} 1GiB {options}"))?;
+        let list = || ask("disk list");
+        let url = wait_until(EXPORT_TIMEOUT, list, |list| url_of(list, DISK))?;
+        return Ok((nodes, vec![url]));
+    }
+    ask(&format!("disk create {DISK} 1GiB {options} --clustered"))?;
+    let has_all =
+        |shown: &serde_json::Value| (shown["paths"].as_array()?.len() == count).then_some(());
     wait_until(
         EXPORT_TIMEOUT,
         || ask(&format!("disk paths {DISK}")),
-        has_both,
+        has_all,
     )?;
     let url = |portal| format!("iscsi://{portal}/iqn.2026-11.io.hedgerow:{DISK}/0");
     Ok((nodes, portals.iter().map(url).collect()))
