@@ -302,11 +302,11 @@ nfs_check_load() {
 
 # nfs_write_image FOLDER
 nfs_write_image() {
-    qemu-img convert -t none -f raw -O qcow2 /job/image "$1/vm.qcow2"
+    qemu-img convert -t none -f raw -O qcow2 /job/vm.img "$1/vm.qcow2"
 }
 
 # nfs_compare_image FOLDER
 nfs_compare_image() {
     qemu-img check -q "$1/vm.qcow2"
-    qemu-img compare -f raw -F qcow2 /job/image "$1/vm.qcow2"
+    qemu-img compare -f raw -F qcow2 /job/vm.img "$1/vm.qcow2"
 }

@@ -64,6 +64,11 @@ impl Lab {
                 node.start_program(&program(), READY_TIMEOUT)?;
                 lab.nodes.push(node);
             }
+            // A member is up a moment before it serves.
+            for address in &addresses {
+                let list = || ask_node(address, &["disk", "list"]);
+                wait_until(READY_TIMEOUT, list, |_| Some(()))?;
+            }
             let status = || ask_node(&addresses[0], &["status"]);
             wait_until(READY_TIMEOUT, status, |status| whole(status, HOSTS.len()))
         })?;

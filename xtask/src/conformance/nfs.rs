@@ -184,7 +184,7 @@ pub(super) fn restart(lab: &mut Lab, version: Version) -> anyhow::Result<()> {
 /// and a clone have them too.
 pub(super) fn loss(lab: &mut Lab, version: Version) -> anyhow::Result<()> {
     give_tree(lab)?;
-    lab.give(&image::make_small(&lab.folder, IMAGE_BYTES)?, "image")?;
+    lab.give(&image::make_small(&lab.folder, IMAGE_BYTES)?, "vm.img")?;
     let mut guest = mounted(lab, version)?;
     guest.run("nfs_unpack /mnt")?;
     guest.run("nfs_write_image /mnt")?;
