@@ -190,7 +190,7 @@ enum Command {
     Status {
         #[command(flatten)]
         options: ClientOptions,
-        /// Keep trying for up to two minutes while the cluster does not answer
+        /// Keep trying for up to two minutes, until the cluster answers and every shard reports
         #[arg(long)]
         wait: bool,
     },

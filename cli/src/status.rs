@@ -27,14 +27,15 @@ pub(crate) fn run(session: &Session, wait: bool) -> LocalBoxFuture<'_, anyhow::R
         let (env, began) = (&session.env, session.env.now());
         let status = async {
             loop {
-                match session.client.status_with_savings().await {
-                    Err(error)
-                        if matches!(
-                            error.code,
-                            ErrorCode::Unreachable | ErrorCode::Unavailable
-                        ) && wait
-                            && env.now().since(began) < WAIT_MAX => {}
-                    result => return result,
+                let result = session.client.status_with_savings().await;
+                let is_early = match &result {
+                    Ok(status) => !all_shards_report(status),
+                    Err(error) => {
+                        matches!(error.code, ErrorCode::Unreachable | ErrorCode::Unavailable)
+                    }
+                };
+                if !(wait && is_early && env.now().since(began) < WAIT_MAX) {
+                    return result;
                 }
                 env.sleep(WAIT_PAUSE).await;
             }
@@ -47,6 +48,11 @@ pub(crate) fn run(session: &Session, wait: bool) -> LocalBoxFuture<'_, anyhow::R
         }
         Ok(())
     })
+}
+
+/// A new cluster answers a moment before it has shards, and those a moment before they report.
+fn all_shards_report(status: &ClusterStatus) -> bool {
+    !status.shards.is_empty() && status.silent_groups.is_empty() && status.disk_health.is_some()
 }
 
 /// Most disks in the table of those that need attention.

@@ -149,9 +149,14 @@ fn start(server: &Server<'_>) -> anyhow::Result<Vec<Node>> {
         node.start()?;
         nodes.push(node);
     }
+    let first = server.ask("status --wait")?;
+    ensure!(
+        first["shards"][0].is_object() && first["disk_health"].is_array(),
+        "too early: {first}"
+    );
     wait_until(
         READY_TIMEOUT,
-        || server.ask("status --wait"),
+        || server.ask("status"),
         |status| whole(status, 3),
     )?;
     Ok(nodes)
