@@ -5,6 +5,8 @@
 //! deletes it first, and its owner looks for it before each step that needs it.
 
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -13,7 +15,8 @@ use hedgerow_env::{BoxFuture, WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::object::is_hex;
-use crate::repository::SMALL_FILE_BYTES_MAX;
+use crate::repository::{MARKER, SMALL_FILE_BYTES_MAX};
+use crate::store::Store;
 use crate::{BackupError, Progress, Repository, Result};
 
 pub(crate) const LOCKS: &str = "locks";
@@ -31,6 +34,8 @@ const SHARED_WAIT_MAX: Duration = Duration::from_secs(20 * 60);
 const WAIT_MAX: Duration = Duration::from_secs(3);
 /// The longest pause between two attempts.
 const PAUSE_MAX_MS: u64 = 1000;
+/// The pause between attempts to delete a lock that its job could not release.
+const RELEASE_RETRY: Duration = Duration::from_secs(2);
 
 /// What a job needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,6 +131,35 @@ pub(crate) struct Lock<'a> {
     repository: &'a Repository,
     key: String,
     file: LockFile,
+    is_released: AtomicBool,
+}
+
+/// Whether the lock `key` is known to be gone. A file system that is not mounted has no files, and
+/// may bring the lock back.
+async fn remove(store: &dyn Store, key: &str) -> bool {
+    store.delete(key).await.is_ok() && store.exists(MARKER).await == Ok(true)
+}
+
+/// A node outlives its jobs, so what an outage or a cancelled job leaves would stop other jobs until
+/// it is stale.
+impl Drop for Lock<'_> {
+    fn drop(&mut self) {
+        if *self.is_released.get_mut() {
+            return;
+        }
+        let (env, store) = (&self.repository.env, Arc::clone(&self.repository.store));
+        let (clock, key) = (env.clone(), std::mem::take(&mut self.key));
+        let stale_at = env.now() + Duration::from_millis(STALE_AFTER_MS);
+        env.spawn("backup-unlock", async move {
+            while clock.now() < stale_at {
+                // First, since a write of the lock may still be under way.
+                clock.sleep(RELEASE_RETRY).await;
+                if remove(&*store, &key).await {
+                    break;
+                }
+            }
+        });
+    }
 }
 
 impl Repository {
@@ -149,6 +183,7 @@ impl Repository {
                 repository: self,
                 key: format!("{LOCKS}/{:016x}", random.bits()),
                 file: file.clone(),
+                is_released: false.into(),
             };
             match lock.write().await {
                 // Nothing could ever be deleted from a full file system otherwise.
@@ -287,8 +322,8 @@ impl Lock<'_> {
     }
 
     async fn release(&self) {
-        // One that stays behind becomes stale.
-        self.repository.store.delete(&self.key).await.ok();
+        let is_gone = remove(&*self.repository.store, &self.key).await;
+        self.is_released.store(is_gone, Ordering::Relaxed);
     }
 
     /// Runs `work`, and releases the lock. If the lock is lost first, `work` is dropped.

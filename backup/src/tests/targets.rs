@@ -1,12 +1,14 @@
-//! Targets that are full or read-only.
+//! Targets that are full, read-only or away for a while.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::BoxFuture;
 
 use super::{M, Rig};
+use crate::lock::Mode;
 use crate::store::{Listed, Store};
 use crate::{BackupError, ExpiryRule, Progress, Result};
 
@@ -103,4 +105,23 @@ async fn backups_that_keep_failing_leave_one_snapshot_beside_their_base() {
         rig.client.list_snapshots("db", false).await.unwrap().len(),
         2
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_loses_its_target_or_is_cancelled_leaves_no_lock() {
+    for is_cancelled in [false, true] {
+        let rig = Rig::new(M);
+        rig.back_up().await;
+        let (aside, progress) = (rig.root.with_extension("aside"), Progress::default());
+        let lock = rig.repository.lock(Mode::Exclusive, "a test", &progress);
+        let lock = lock.await.unwrap();
+        std::fs::rename(&rig.root, &aside).unwrap();
+        if !is_cancelled {
+            lock.during(Box::pin(async { Ok(()) })).await.unwrap();
+        }
+        drop(lock);
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        std::fs::rename(&aside, &rig.root).unwrap();
+        assert_eq!(rig.expire(1).await.unwrap().deleted.len(), 0);
+    }
 }
