@@ -24,9 +24,9 @@ pub(super) fn run(scenarios: Vec<&Scenario>, jobs: NonZeroUsize) -> Tally {
     let next = || queue.lock().expect("no panic under this lock").next();
     let work = || {
         while let Some(scenario) = next() {
-            if !passes(scenario, isolate) {
+            if let Some(report) = failure_of(scenario, isolate) {
                 let mut failed = failed.lock().expect("no panic under this lock");
-                failed.push(scenario.name);
+                failed.push((scenario.name, report));
             }
         }
     };
@@ -37,7 +37,10 @@ pub(super) fn run(scenarios: Vec<&Scenario>, jobs: NonZeroUsize) -> Tally {
     });
     let failed = failed.into_inner().expect("no panic under this lock");
     if !failed.is_empty() {
-        eprintln!("-- to repeat: cargo xtask e2e {}", failed.join(" "));
+        // Again, since a log of CI may keep only its end.
+        let (names, reports): (Vec<_>, Vec<_>) = failed.iter().cloned().unzip();
+        eprintln!("{}", reports.join("\n"));
+        eprintln!("-- to repeat: cargo xtask e2e {}", names.join(" "));
     }
     Tally {
         passed: total - failed.len(),
@@ -45,7 +48,8 @@ pub(super) fn run(scenarios: Vec<&Scenario>, jobs: NonZeroUsize) -> Tally {
     }
 }
 
-fn passes(scenario: &Scenario, isolate: bool) -> bool {
+/// Runs `scenario`, and returns the report of its failure.
+fn failure_of(scenario: &Scenario, isolate: bool) -> Option<String> {
     let (name, began) = (scenario.name, Instant::now());
     eprintln!("-- {name}: {}", scenario.claim);
     // `step` prints the thread's name.
@@ -55,11 +59,12 @@ fn passes(scenario: &Scenario, isolate: bool) -> bool {
         thread.join().map_err(|_| anyhow!("it panicked"))?
     });
     let seconds = began.elapsed().as_secs_f64();
-    match &result {
-        Ok(figures) => eprintln!("-- {name}: pass in {seconds:.1} s: {figures}"),
-        Err(error) => eprintln!("-- {name}: FAIL after {seconds:.1} s: {error:#}"),
-    }
-    result.is_ok()
+    let report = match &result {
+        Ok(figures) => format!("-- {name}: pass in {seconds:.1} s: {figures}"),
+        Err(error) => format!("-- {name}: FAIL after {seconds:.1} s: {error:#}"),
+    };
+    eprintln!("{report}");
+    result.is_err().then_some(report)
 }
 
 fn run_in_folder(scenario: &Scenario, isolate: bool) -> anyhow::Result<String> {

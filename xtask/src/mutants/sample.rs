@@ -3,7 +3,9 @@
 //! Invariant: no seed is pinned. A sampled mutant may die on any of [`SEEDS`], all of which the
 //! `seeds` step has seen pass without it, so a change of traces needs no change of the table.
 
+use std::iter::from_fn;
 use std::ops::Range;
+use std::sync::Mutex;
 
 use anyhow::Context as _;
 
@@ -43,9 +45,24 @@ fn kill_all(table: &Table) -> anyhow::Result<Tally> {
         count(name, by_seeds(oracle, &sweep).context(name.clone())?);
     }
     let programs = UnitTests::list()?;
-    for (name, test) in &table.tests {
-        count(name, by_test(test, programs.run_with_mutant(test, name)?));
-    }
+    let queue = Mutex::new(table.tests.iter());
+    let next = || queue.lock().expect("no panic under this lock").next();
+    let jobs = std::thread::available_parallelism()?.get();
+    std::thread::scope(|scope| {
+        let (sender, results) = std::sync::mpsc::channel();
+        for sender in vec![sender; jobs] {
+            let programs = &programs;
+            let run = |(name, test): (&String, &String)| {
+                let tally = programs.run_with_mutant(test, name);
+                (name.clone(), tally.map(|tally| by_test(test, tally)))
+            };
+            scope.spawn(move || from_fn(next).map(run).try_for_each(|it| sender.send(it)));
+        }
+        for (name, verdict) in results {
+            count(&name, verdict?);
+        }
+        anyhow::Ok(())
+    })?;
     Ok(tally)
 }
 
