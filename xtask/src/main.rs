@@ -15,6 +15,7 @@ mod kubernetes;
 mod mutants;
 mod namespace;
 mod nfs;
+mod parallel;
 mod repository;
 mod run;
 mod seaweedfs;

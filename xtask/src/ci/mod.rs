@@ -41,6 +41,11 @@ impl Tally {
     pub(crate) fn passed(passed: usize) -> Tally {
         Tally { passed, failed: 0 }
     }
+
+    pub(crate) fn count(&mut self, has_passed: bool) {
+        self.passed += usize::from(has_passed);
+        self.failed += usize::from(!has_passed);
+    }
 }
 
 /// Returns what was counted; an error ends the run and counts as one failure.
@@ -106,7 +111,7 @@ const STEPS: &[Step] = &[
 /// `cargo xtask ci`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// About 5 minutes on a warm build: lints, tests, 20 seeds and the tapes
+    /// About 15 minutes on two cores and a warm build: lints, tests, 20 seeds and the tapes
     #[arg(long)]
     quick: bool,
     /// Also seeds 20 to 99, the long end-to-end tests, and the mutants that seeds and tapes kill

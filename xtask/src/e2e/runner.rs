@@ -4,14 +4,13 @@
 //! the right to create namespaces, scenarios run one at a time.
 
 use std::num::NonZeroUsize;
-use std::sync::Mutex;
 use std::time::Instant;
 
 use anyhow::{Context as _, anyhow};
 
 use super::{Scenario, empty_folder};
 use crate::ci::Tally;
-use crate::namespace;
+use crate::{namespace, parallel};
 
 /// Scenarios at a time. More would starve each other's leases on two cores.
 pub(super) const JOBS: NonZeroUsize = NonZeroUsize::new(2).expect("2 is not zero");
@@ -20,22 +19,10 @@ pub(super) const JOBS: NonZeroUsize = NonZeroUsize::new(2).expect("2 is not zero
 pub(super) fn run(scenarios: Vec<&Scenario>, jobs: NonZeroUsize) -> Tally {
     let isolate = namespace::isolated(|| Ok(())).is_ok();
     let total = scenarios.len();
-    let (queue, failed) = (Mutex::new(scenarios.into_iter()), Mutex::new(Vec::new()));
-    let next = || queue.lock().expect("no panic under this lock").next();
-    let work = || {
-        while let Some(scenario) = next() {
-            if let Some(report) = failure_of(scenario, isolate) {
-                let mut failed = failed.lock().expect("no panic under this lock");
-                failed.push((scenario.name, report));
-            }
-        }
-    };
-    std::thread::scope(|scope| {
-        for _ in 0..if isolate { jobs.get().min(total) } else { 1 } {
-            scope.spawn(work);
-        }
-    });
-    let failed = failed.into_inner().expect("no panic under this lock");
+    let jobs = if isolate { jobs.get().min(total) } else { 1 };
+    let run = |scenario: &Scenario| Some((scenario.name, failure_of(scenario, isolate)?));
+    let results = parallel::map(scenarios.into_iter(), jobs, run);
+    let failed = Vec::from_iter(results.into_iter().flatten());
     if !failed.is_empty() {
         // Again, since a log of CI may keep only its end.
         let (names, reports): (Vec<_>, Vec<_>) = failed.iter().cloned().unzip();

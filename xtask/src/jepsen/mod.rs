@@ -12,8 +12,8 @@ use std::time::Instant;
 use anyhow::{Context as _, bail};
 
 use crate::ci::{self, PROFILE, Tally};
-use crate::repository;
-use crate::run::shown;
+use crate::run::{expected, shown};
+use crate::{namespace, parallel, repository};
 
 struct Test {
     name: &'static str,
@@ -213,7 +213,7 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
         let only: Vec<&str> = only.iter().map(String::as_str).collect();
         return campaign::run(&program(), &only);
     }
-    let tally = run(|test| test.quick || !options.quick)?;
+    let tally = run(|test| test.quick || !options.quick, 1);
     println!("{} passed, {} failed", tally.passed, tally.failed);
     if tally.failed > 0 {
         bail!("jepsen: {} tests failed", tally.failed);
@@ -221,10 +221,11 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The part of CI.
+/// The part of CI. Its tests are small and paced, so two fit on two cores.
 pub(crate) fn quick_part() -> anyhow::Result<Tally> {
     keep_program()?;
-    run(|test| test.quick)
+    let may_isolate = namespace::isolated(|| Ok(())).is_ok();
+    Ok(run(|test| test.quick, if may_isolate { 2 } else { 1 }))
 }
 
 /// Where the program under test is kept, so that a build meanwhile does not change it.
@@ -240,26 +241,28 @@ fn keep_program() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn run(wanted: impl Fn(&Test) -> bool) -> anyhow::Result<Tally> {
-    let mut tally = Tally::default();
+/// With several `jobs`, each test has a network namespace, and its output is shown when it ends.
+fn run(wanted: impl Fn(&Test) -> bool + Sync, jobs: usize) -> Tally {
     let store = repository::target().join("jepsen").join("store");
-    for test in TESTS.iter().filter(|test| wanted(test)) {
+    let passes = |test: &Test| {
         eprintln!("\n-- {}", test.name);
-        let began = Instant::now();
-        let verdict = shown(&mut hedgerow(test, &store));
+        let (began, mut command) = (Instant::now(), hedgerow(test, &store));
+        let verdict = match jobs {
+            1 => shown(&mut command),
+            _ => namespace::isolated(|| expected(&mut command)).map(|text| eprint!("{text}")),
+        };
         let seconds = began.elapsed().as_secs();
-        match verdict {
-            Ok(()) => {
-                tally.passed += 1;
-                eprintln!("-- {}: valid after {seconds} s", test.name);
-            }
-            Err(error) => {
-                tally.failed += 1;
-                eprintln!("-- {}: FAIL after {seconds} s: {error:#}", test.name);
-            }
+        match &verdict {
+            Ok(()) => eprintln!("-- {}: valid after {seconds} s", test.name),
+            Err(error) => eprintln!("-- {}: FAIL after {seconds} s: {error:#}", test.name),
         }
+        verdict.is_ok()
+    };
+    let mut tally = Tally::default();
+    for has_passed in parallel::map(TESTS.iter().filter(|test| wanted(test)), jobs, passes) {
+        tally.count(has_passed);
     }
-    Ok(tally)
+    tally
 }
 
 fn hedgerow(test: &Test, store: &Path) -> Command {

@@ -3,15 +3,14 @@
 //! Invariant: no seed is pinned. A sampled mutant may die on any of [`SEEDS`], all of which the
 //! `seeds` step has seen pass without it, so a change of traces needs no change of the table.
 
-use std::iter::from_fn;
 use std::ops::Range;
-use std::sync::Mutex;
 
 use anyhow::Context as _;
 
 use super::table::Table;
 use crate::ci::seeds::{self, SEEDS};
 use crate::ci::{Tally, UnitTests};
+use crate::parallel;
 
 /// How a mutant was killed, or why it was not.
 type Verdict = Result<String, String>;
@@ -33,36 +32,28 @@ pub(crate) fn kill_by_tests() -> anyhow::Result<Tally> {
 
 fn kill_all(table: &Table) -> anyhow::Result<Tally> {
     let mut tally = Tally::default();
-    let mut count = |name: &str, verdict: Verdict| {
-        tally.passed += usize::from(verdict.is_ok());
-        tally.failed += usize::from(verdict.is_err());
-        let text = verdict.unwrap_or_else(|text| format!("FAIL: {text}"));
-        eprintln!("{name}: {text}");
+    let is_killed = |name: &str, verdict: Verdict| {
+        match &verdict {
+            Ok(text) => eprintln!("{name}: {text}"),
+            Err(text) => eprintln!("{name}: FAIL: {text}"),
+        }
+        verdict.is_ok()
     };
     for (name, oracle) in &table.sample {
         let options = ["--no-html", "--mutant", name, "--stop-after", "1"];
         let sweep = |range| Ok(seeds::run("ci-mutant", range, &options)?.failures);
-        count(name, by_seeds(oracle, &sweep).context(name.clone())?);
+        let verdict = by_seeds(oracle, &sweep).context(name.clone())?;
+        tally.count(is_killed(name, verdict));
     }
     let programs = UnitTests::list()?;
-    let queue = Mutex::new(table.tests.iter());
-    let next = || queue.lock().expect("no panic under this lock").next();
     let jobs = std::thread::available_parallelism()?.get();
-    std::thread::scope(|scope| {
-        let (sender, results) = std::sync::mpsc::channel();
-        for sender in vec![sender; jobs] {
-            let programs = &programs;
-            let run = |(name, test): (&String, &String)| {
-                let tally = programs.run_with_mutant(test, name);
-                (name.clone(), tally.map(|tally| by_test(test, tally)))
-            };
-            scope.spawn(move || from_fn(next).map(run).try_for_each(|it| sender.send(it)));
-        }
-        for (name, verdict) in results {
-            count(&name, verdict?);
-        }
-        anyhow::Ok(())
-    })?;
+    let run = |(name, test): (&String, &String)| {
+        let verdict = by_test(test, programs.run_with_mutant(test, name)?);
+        anyhow::Ok(is_killed(name, verdict))
+    };
+    for result in parallel::map(table.tests.iter(), jobs, run) {
+        tally.count(result?);
+    }
     Ok(tally)
 }
 
