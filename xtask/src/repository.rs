@@ -22,7 +22,7 @@ pub(crate) fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root());
     if std::env::var_os("RUSTC_WRAPPER").is_none() {
-        command.env("RUSTC_WRAPPER", root().join("xtask/unoptimised-tests.sh"));
+        command.env("RUSTC_WRAPPER", root().join("xtask/rustc-wrapper.sh"));
     }
     command
 }
