@@ -1,7 +1,7 @@
 //! The catalogue of mutants, and what `sim/mutants.toml` says about some of them.
 //!
-//! Invariant: every name in the table is in the catalogue. A mutant needs no row.
-//! Does not: run anything.
+//! Invariant: every name in the table is in the catalogue.
+//! Does not: run anything, or require that a mutant has a check (`tidy` does).
 
 use std::collections::BTreeMap;
 
@@ -23,6 +23,8 @@ pub(crate) struct Table {
     pub(crate) names: Vec<String>,
     /// The sample of `cargo xtask jepsen --mutants`.
     pub(crate) processes: Vec<String>,
+    /// The mutants that `tidy` allows to have no check.
+    unchecked: Vec<String>,
     /// The oracle that must kill the mutant within CI's seeds, or `any`.
     pub(super) sample: BTreeMap<String, String>,
     /// The unit test that must fail with the mutant.
@@ -45,7 +47,7 @@ impl Table {
         };
         let maps = [&table.sample, &table.tests, &table.explained];
         let keys = maps.into_iter().flat_map(BTreeMap::keys);
-        table.check_names(keys.chain(&table.processes))?;
+        table.check_names(keys.chain(&table.processes).chain(&table.unchecked))?;
         Ok(table)
     }
 
@@ -91,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mutant_needs_no_row() {
+    fn the_names_come_from_the_catalogue() {
         assert_eq!(parse("").unwrap().names, ["a", "b-2"]);
     }
 
@@ -103,6 +105,7 @@ mod tests {
             assert!(error.contains("no mutant \"c\""), "{error}");
         }
         assert!(parse("processes = [\"c\"]").is_err());
+        assert!(parse("unchecked = [\"c\"]").is_err());
         let error = parse("[[mutant]]\nname = \"a\"").unwrap_err();
         assert!(error.contains("unknown field `mutant`"), "{error}");
     }

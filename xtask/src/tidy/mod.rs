@@ -3,9 +3,11 @@
 //! Each rule is a pure function from the [`Tree`] to its [`Finding`]s, so that its test is a small
 //! tree that breaks it. Rules read text and manifests; they never change a file.
 
+mod attachment;
 mod code;
 mod documents;
 mod manifests;
+mod mutants;
 mod sources;
 
 use std::collections::BTreeMap;
@@ -129,6 +131,14 @@ const RULES: &[Rule] = &[
     Rule {
         holds: "no Rust file is longer than 800 lines",
         check: sources::length,
+    },
+    Rule {
+        holds: "no further file extends the proxy's Attachment",
+        check: attachment::extensions,
+    },
+    Rule {
+        holds: "every new mutant has a check that kills it",
+        check: mutants::checked,
     },
     Rule {
         holds: "relative links in documents lead somewhere",
