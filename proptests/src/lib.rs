@@ -3,7 +3,7 @@
 //! Invariants: a run is a function of the source, `HEDGEROW_PROPTEST_SEED` and
 //! `HEDGEROW_PROPTEST_FACTOR`; nothing is written to disk, so a failure is kept by turning its
 //! shrunken case into a test of its own.
-//! Does not: hold properties (they stand in `tests/`, one file a subject).
+//! Does not: hold properties (they are in `tests/properties`, one module a subject).
 
 pub mod values;
 

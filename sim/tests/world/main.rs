@@ -1,5 +1,5 @@
 //! Tests of the simulated world: each rule that it keeps and each fault that it deals, on small
-//! scenarios written against the seams alone.
+//! scenarios written against the seams alone. `tapes` and `output` test the simulator around it.
 
 mod clock;
 mod determinism;
@@ -9,6 +9,7 @@ mod medium;
 mod network;
 mod nodes;
 mod output;
+mod tapes;
 
 use hedgerow_sim::world::{NodeIndex, NodeSpec, World, WorldConfig, run_in_world};
 

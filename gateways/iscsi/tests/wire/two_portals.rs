@@ -10,8 +10,7 @@ use hedgerow_iscsi::initiator::{
 use hedgerow_iscsi::memory::{MemoryCatalog, MemoryDisk, MemoryPorts};
 use hedgerow_iscsi::{Geometry, IscsiServer};
 
-#[path = "../examples/host/mod.rs"]
-mod host;
+use crate::host;
 
 const TARGET: &str = "iqn.2026-11.io.hedgerow:disk";
 

@@ -26,11 +26,11 @@ use hedgerow_protocol::{
     StoreRecord, decode, encode,
 };
 
-const GOLDEN: &str = include_str!("../golden/pages-state.txt");
+const GOLDEN: &str = include_str!("../../golden/pages-state.txt");
 
 const HEAD: &str = "\
 # Golden vectors of Pages' state (docs/format/pages-state.md): table, key, value. Made by
-# tests/pages_state.rs with HEDGEROW_GOLDEN=write. Lines are added, never changed.
+# pages_state.rs with HEDGEROW_GOLDEN=write. Lines are added, never changed.
 ";
 
 fn hexadecimal(bytes: &[u8]) -> String {

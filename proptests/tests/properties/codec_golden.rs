@@ -216,28 +216,28 @@ fn claimed_lengths_beyond_the_limit_are_refused() {
 
 /// The vectors of released feature levels.
 const RELEASED: &[&str] = &[
-    include_str!("../golden/envelopes.txt"),
-    include_str!("../golden/envelopes-2.txt"),
-    include_str!("../golden/envelopes-3.txt"),
-    include_str!("../golden/envelopes-4.txt"),
-    include_str!("../golden/envelopes-5.txt"),
-    include_str!("../golden/envelopes-6.txt"),
-    include_str!("../golden/envelopes-7.txt"),
-    include_str!("../golden/envelopes-8.txt"),
-    include_str!("../golden/envelopes-9.txt"),
-    include_str!("../golden/envelopes-10.txt"),
-    include_str!("../golden/envelopes-11.txt"),
-    include_str!("../golden/envelopes-12.txt"),
-    include_str!("../golden/envelopes-13.txt"),
-    include_str!("../golden/envelopes-14.txt"),
-    include_str!("../golden/envelopes-15.txt"),
+    include_str!("../../golden/envelopes.txt"),
+    include_str!("../../golden/envelopes-2.txt"),
+    include_str!("../../golden/envelopes-3.txt"),
+    include_str!("../../golden/envelopes-4.txt"),
+    include_str!("../../golden/envelopes-5.txt"),
+    include_str!("../../golden/envelopes-6.txt"),
+    include_str!("../../golden/envelopes-7.txt"),
+    include_str!("../../golden/envelopes-8.txt"),
+    include_str!("../../golden/envelopes-9.txt"),
+    include_str!("../../golden/envelopes-10.txt"),
+    include_str!("../../golden/envelopes-11.txt"),
+    include_str!("../../golden/envelopes-12.txt"),
+    include_str!("../../golden/envelopes-13.txt"),
+    include_str!("../../golden/envelopes-14.txt"),
+    include_str!("../../golden/envelopes-15.txt"),
 ];
 /// Those of the newest level.
-const GOLDEN: &str = include_str!("../golden/envelopes-16.txt");
+const GOLDEN: &str = include_str!("../../golden/envelopes-16.txt");
 
 const HEAD: &str = "\
 # Golden vectors of the codec (docs/format/envelope.md). A value as Rust prints it, then its bytes.
-# Made by tests/codec_golden.rs with HEDGEROW_GOLDEN=write. Frozen once its feature level is released.
+# Made by codec_golden.rs with HEDGEROW_GOLDEN=write. Frozen once its feature level is released.
 ";
 
 /// Leaves out what a released level already has.
@@ -323,7 +323,7 @@ fn write_file(path: &str, text: &str) {
 /// The page that describes the envelope lists every kind with its version, and no other.
 #[test]
 fn the_format_page_names_every_kind() {
-    const PAGE: &str = include_str!("../../docs/format/envelope.md");
+    const PAGE: &str = include_str!("../../../docs/format/envelope.md");
     fn row<T: Envelope>(rows: &mut Vec<String>) {
         rows.push(format!(
             "| {} | {} | `{}` |",

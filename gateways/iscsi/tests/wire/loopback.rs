@@ -12,8 +12,7 @@ use hedgerow_iscsi::initiator::{
 use hedgerow_iscsi::memory::{MemoryCatalog, MemoryDisk};
 use hedgerow_iscsi::{ChapAccount, ChapCredentials, Geometry, IscsiServer};
 
-#[path = "../examples/host/mod.rs"]
-mod host;
+use crate::host;
 
 const TARGET: &str = "iqn.2026-11.io.hedgerow:disk";
 const INITIATOR: &str = "iqn.2026-11.io.hedgerow.test:initiator";

@@ -3,11 +3,11 @@
 use hedgerow_jepsen::check::{Model, Objects};
 use hedgerow_jepsen::command::{Asked, check, check_as};
 
-const ETCD_VALID: &[u8] = include_bytes!("histories/etcd-valid.log");
-const ETCD_STALE: &[u8] = include_bytes!("histories/etcd-stale.log");
-const CAS_VALID: &[u8] = include_bytes!("histories/cas-register-valid.edn");
-const CAS_INVALID: &[u8] = include_bytes!("histories/cas-register-invalid.edn");
-const G_SINGLE: &[u8] = include_bytes!("histories/append-g-single.edn");
+const ETCD_VALID: &[u8] = include_bytes!("../histories/etcd-valid.log");
+const ETCD_STALE: &[u8] = include_bytes!("../histories/etcd-stale.log");
+const CAS_VALID: &[u8] = include_bytes!("../histories/cas-register-valid.edn");
+const CAS_INVALID: &[u8] = include_bytes!("../histories/cas-register-invalid.edn");
+const G_SINGLE: &[u8] = include_bytes!("../histories/append-g-single.edn");
 
 /// Judges a history and compares the whole output.
 fn expect(model: &str, initial: Option<&str>, history: &[u8], code: i32, output: &str) {

@@ -1,0 +1,7 @@
+//! Tests of the crate's public interface: history formats, checkers and the `check` command.
+
+mod block_history;
+mod check_command;
+mod foreign_histories;
+mod history_forms;
+mod workloads;
