@@ -42,6 +42,8 @@ pub(crate) enum Again<'a> {
         path: &'a Path,
         /// The mutant, if not the tape's own.
         mutant: Option<&'a str>,
+        /// Whether production's optimisations replace the recorded ones.
+        production_tuning: bool,
     },
 }
 
@@ -62,13 +64,17 @@ impl Again<'_> {
         }
     }
 
-    /// The name as part of a file's: other classes and another mutant make another run.
+    fn has_production_tuning(&self) -> bool {
+        matches!(self, Self::Tape { production_tuning, .. } if *production_tuning)
+    }
+
+    /// The name as part of a file's: other classes, mutants or tuning make another run.
     pub(crate) fn file_name(&self) -> String {
         let (with, mutant) = self.extras();
         let classes = with.iter().map(|class| class.name());
         let parts = classes.chain(mutant.filter(|name| *name != "none"));
         let mut name = self.name();
-        for part in parts {
+        for part in parts.chain(self.has_production_tuning().then_some("production-tuning")) {
             name.push('-');
             name.push_str(part);
         }
@@ -95,6 +101,9 @@ impl Again<'_> {
         }
         if let Some(name) = mutant {
             arguments.extend(["--mutant".to_owned(), name.to_owned()]);
+        }
+        if self.has_production_tuning() {
+            arguments.push("--production-tuning".to_owned());
         }
         arguments
     }
@@ -155,6 +164,7 @@ mod tests {
         let tape = |path| Again::Tape {
             path: Path::new(path),
             mutant,
+            production_tuning: false,
         };
         check(tape("a.json"), "replay a.json --mutant none");
         check(tape("a b.json"), "replay 'a b.json' --mutant none");
@@ -170,11 +180,13 @@ mod tests {
         assert_eq!(name(&[], None), "seed-7");
         let both = name(&[Class::Outage], Some("sense-lost"));
         assert_eq!(both, "seed-7-outage-sense-lost");
-        let tape = Again::Tape {
+        let tape = |production_tuning| Again::Tape {
             path: Path::new("b/a.json"),
             mutant: Some("none"),
+            production_tuning,
         };
-        assert_eq!(tape.file_name(), "tape-b-a-json");
+        assert_eq!(tape(false).file_name(), "tape-b-a-json");
+        assert_eq!(tape(true).file_name(), "tape-b-a-json-production-tuning");
     }
 
     #[test]

@@ -4,6 +4,10 @@
 //! way with the bug planted. What a tape leaves open comes from its seed, and other code makes
 //! something else of that: a few other seeds, always the same, are tried before the tape has lost
 //! its power and is to be shrunk anew.
+//!
+//! A tape runs with the optimisations that it recorded, or with production's under
+//! `--production-tuning`. Mutants are planted only in the first case, because each tape was shrunk
+//! to show its mutant under the recorded optimisations.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
@@ -65,6 +69,9 @@ pub(crate) struct Regressions {
     /// Other seeds to try when a tape's own seed no longer shows its mutant
     #[arg(long, value_name = "N", default_value_t = OTHER_SEEDS, conflicts_with = "no_mutants")]
     other_seeds: u64,
+    /// Turn on the optimisations that production uses in every tape; implies --no-mutants
+    #[arg(long, conflicts_with = "other_seeds")]
+    production_tuning: bool,
 }
 
 /// What replaying one tape came to.
@@ -106,7 +113,7 @@ impl Regressions {
                         let mut result = check(tape, self);
                         say!("{}", result.line());
                         if !self.no_html && result.can_be_shown() {
-                            result.page = html::write_apart(&sound(&result.sound), None);
+                            result.page = html::write_apart(&self.sound(&result.sound), None);
                         }
                         results
                             .lock()
@@ -127,6 +134,15 @@ impl Regressions {
             file.replace(&junit::document("hedgerow-sim regressions", &cases))
         });
         saved.and(told).err().unwrap_or(code)
+    }
+
+    /// The replay of a tape without its mutant.
+    fn sound<'a>(&self, path: &'a Path) -> Again<'a> {
+        Again::Tape {
+            path,
+            mutant: Some("none"),
+            production_tuning: self.production_tuning,
+        }
     }
 
     fn list(&self) -> std::result::Result<Vec<PathBuf>, String> {
@@ -264,16 +280,12 @@ impl Result {
     }
 }
 
-/// A tape without its mutant.
-fn sound(path: &Path) -> Again<'_> {
-    planted(path, "none")
-}
-
 /// A tape with this bug planted.
 fn planted<'a>(path: &'a Path, mutant: &'a str) -> Again<'a> {
     Again::Tape {
         path,
         mutant: Some(mutant),
+        production_tuning: false,
     }
 }
 
@@ -294,8 +306,12 @@ fn check(path: &Path, options: &Regressions) -> Result {
 }
 
 fn unreadable(path: &Path, text: String) -> Wrong {
-    let mutant = None;
-    Wrong::new(UNREADABLE, "tape", text, &Again::Tape { path, mutant })
+    let again = Again::Tape {
+        path,
+        mutant: None,
+        production_tuning: false,
+    };
+    Wrong::new(UNREADABLE, "tape", text, &again)
 }
 
 fn judge(
@@ -303,18 +319,18 @@ fn judge(
     options: &Regressions,
     result: &mut Result,
 ) -> std::result::Result<(), Wrong> {
-    must_pass(result)?;
+    must_pass(options, result)?;
     let Some(mutant) = &tape.mutant else {
         return Ok(());
     };
     parse_mutant(mutant)
         .map_err(|error| unreadable(&result.tape, format!("mutant: {mutant:?}: {error}")))?;
-    if options.no_mutants {
+    if options.no_mutants || options.production_tuning {
         return Ok(());
     }
     let others = options.other_seeds;
-    let shown = replay(&result.tape, mutant, &mut result.seconds)?;
-    if is_expected(tape, shown.as_ref()) || shows_under_another_seed(tape, mutant, others, result)?
+    let shown = replay(&planted(&result.tape, mutant), &mut result.seconds)?;
+    if is_expected(tape, shown.as_ref()) || shows_under_another_seed(tape, mutant, options, result)?
     {
         return Ok(());
     }
@@ -338,11 +354,12 @@ fn is_expected(tape: &Tape, shown: Option<&Verdict>) -> bool {
 }
 
 /// The code as it stands has to pass.
-fn must_pass(result: &mut Result) -> std::result::Result<(), Wrong> {
-    let Some(failure) = replay(&result.sound, "none", &mut result.seconds)? else {
+fn must_pass(options: &Regressions, result: &mut Result) -> std::result::Result<(), Wrong> {
+    let again = options.sound(&result.sound);
+    let Some(failure) = replay(&again, &mut result.seconds)? else {
         return Ok(());
     };
-    let (code, again) = (failure.kind.exit_code(), sound(&result.sound));
+    let code = failure.kind.exit_code();
     Err(Wrong::new(code, &failure.oracle, failure.text, &again))
 }
 
@@ -351,25 +368,25 @@ fn must_pass(result: &mut Result) -> std::result::Result<(), Wrong> {
 fn shows_under_another_seed(
     tape: &Tape,
     mutant: &str,
-    others: u64,
+    options: &Regressions,
     result: &mut Result,
 ) -> std::result::Result<bool, Wrong> {
     let name = result.tape.file_stem().unwrap_or_default().to_owned();
     let (name, process) = (name.to_string_lossy(), std::process::id());
-    for number in 1..=others {
+    for number in 1..=options.other_seeds {
         let seed = other_seed(tape.script.plan.seed, number);
         let file = format!("hedgerow-sim-{process}-{name}-{seed}.json");
         let file = std::env::temp_dir().join(file);
         let written = ResultFile::write(&file, &tape.with_seed(seed).text());
         written.map_err(|error| unreadable(&file, error.to_string()))?;
         // What breaks off before it can tell shows nothing.
-        let shown = replay(&file, mutant, &mut result.seconds).unwrap_or_default();
+        let shown = replay(&planted(&file, mutant), &mut result.seconds).unwrap_or_default();
         let is_shown = is_expected(tape, shown.as_ref());
         if is_shown {
             result.seed = Some(seed);
             result.sound.clone_from(&file);
             // If it fails the file stays: whoever looks for the cause needs it.
-            must_pass(result)?;
+            must_pass(options, result)?;
         }
         drop(std::fs::remove_file(file));
         if is_shown {
@@ -379,27 +396,22 @@ fn shows_under_another_seed(
     Ok(false)
 }
 
-/// Replays a tape in a process of its own.
-fn replay(
-    path: &Path,
-    mutant: &str,
-    seconds: &mut f64,
-) -> std::result::Result<Option<Verdict>, Wrong> {
+/// Replays a tape in a process of its own, with the arguments that a failure prints.
+fn replay(again: &Again<'_>, seconds: &mut f64) -> std::result::Result<Option<Verdict>, Wrong> {
     let process = |text: String| {
         let text = text.trim_end().to_owned();
-        Wrong::new(12, "process", text, &planted(path, mutant))
+        Wrong::new(12, "process", text, again)
     };
     let own = own_program().map_err(|error| process(error.to_string()))?;
     let output = Command::new(own)
-        .arg("replay")
-        .arg(path)
-        .args(["--json", "--mutant", mutant, "--cpu-limit", CPU_LIMIT_S])
+        .args(again.arguments())
+        .args(["--json", "--cpu-limit", CPU_LIMIT_S])
         .stdin(Stdio::null())
         .output()
         .map_err(|error| process(error.to_string()))?;
     if output.status.signal() == Some(libc::SIGXCPU) {
         let text = format!("no end in {CPU_LIMIT_S} s of processor time");
-        return Err(Wrong::new(11, "hang", text, &planted(path, mutant)));
+        return Err(Wrong::new(11, "hang", text, again));
     }
     let outcome: Outcome = serde_json::from_slice(&output.stdout).map_err(|_| {
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -411,7 +423,24 @@ fn replay(
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
+
+    fn options(flags: &[&str]) -> Regressions {
+        let words = ["hedgerow-sim", "regressions"].iter().chain(flags);
+        match crate::CommandLine::parse_from(words).command {
+            crate::Command::Regressions(options) => options,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn production_tuning_is_passed_to_each_replay() {
+        let options = options(&["--no-mutants", "--production-tuning"]);
+        let arguments = options.sound(Path::new("a.json")).arguments().join(" ");
+        assert_eq!(arguments, "replay a.json --mutant none --production-tuning");
+    }
 
     #[test]
     fn what_is_wrong_says_how_to_repeat_it() {
@@ -426,7 +455,7 @@ mod tests {
         };
         assert_eq!(result.line(), "a.json: ok (1.5 CPU s)");
         assert_eq!(result.row()["exit_code"], 0);
-        let wrong = Wrong::new(10, "copies", "lost".into(), &sound(tape));
+        let wrong = Wrong::new(10, "copies", "lost".into(), &options(&[]).sound(tape));
         result.wrong = Some(wrong);
         let line = result.line();
         assert!(

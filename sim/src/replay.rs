@@ -22,6 +22,9 @@ pub(crate) struct Replay {
     /// Plant this bug instead of the tape's own; `none` plants none
     #[arg(long, value_parser = crate::parse_mutant_or_none)]
     mutant: Option<String>,
+    /// Turn on the optimisations that production uses, whatever the tape recorded
+    #[arg(long)]
+    production_tuning: bool,
     /// Print every log line of every node
     #[arg(long)]
     verbose: bool,
@@ -40,7 +43,7 @@ pub(crate) struct Replay {
 
 impl Replay {
     pub(crate) fn run(&self) -> ExitCode {
-        let tape = match read(&self.tape) {
+        let tape = match self.load() {
             Ok(tape) => tape,
             Err(error) => {
                 eprintln!("hedgerow-sim: {}: {error}", self.tape.display());
@@ -58,6 +61,7 @@ impl Replay {
         let again = Again::Tape {
             path: &self.tape,
             mutant: self.mutant.as_deref(),
+            production_tuning: self.production_tuning,
         };
         if let Some(seconds) = self.cpu_limit {
             // Whoever reads JSON sees the signal.
@@ -79,7 +83,7 @@ impl Replay {
             say!("{text}");
             return code.map_or(ExitCode::SUCCESS, |kind| ExitCode::from(kind.exit_code()));
         }
-        if report.trace_hash != tape.trace {
+        if report.trace_hash != tape.trace && !self.production_tuning {
             say!(
                 "the trace differs from the recorded one ({:016x}, commit {}): other code, another \
                  mutant, or an edited tape",
@@ -99,6 +103,15 @@ impl Replay {
             );
         }
         finish(&again, &report, taken)
+    }
+
+    /// Reads the tape, and applies `--production-tuning` to its plan.
+    fn load(&self) -> Result<Tape, TapeError> {
+        let mut tape = read(&self.tape)?;
+        if self.production_tuning {
+            tape.script.plan.use_production_tuning();
+        }
+        Ok(tape)
     }
 }
 
@@ -121,9 +134,33 @@ pub(crate) fn read(path: &Path) -> Result<Tape, TapeError> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+    use hedgerow_env::Tuning;
     use hedgerow_sim::scenario::{Plan, Script};
 
     use super::*;
+    use crate::{Command, CommandLine};
+
+    #[test]
+    fn the_printed_command_replays_with_the_same_tuning() {
+        let regressions = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
+        let path = regressions.join("acknowledge-before-sync.json");
+        let tuning = |production_tuning| {
+            let again = Again::Tape {
+                path: &path,
+                mutant: None,
+                production_tuning,
+            };
+            let words = [vec!["hedgerow-sim".to_owned()], again.arguments()].concat();
+            let Command::Replay(replay) = CommandLine::parse_from(words).command else {
+                panic!("a tape is replayed");
+            };
+            replay.load().unwrap().script.plan.tuning
+        };
+        assert_eq!(tuning(false), Tape::read(&path).unwrap().script.plan.tuning);
+        let is_on = |tuning: Tuning| tuning.batch_writes && tuning.parallel_commits;
+        assert!(tuning(true).is_some_and(is_on));
+    }
 
     #[test]
     fn a_recorded_failure_is_missed_where_none_like_it_appears() {

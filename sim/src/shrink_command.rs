@@ -236,6 +236,7 @@ impl Shrink {
         let again = Again::Tape {
             path: &path,
             mutant: None,
+            production_tuning: false,
         };
         say!("again: {}", again.command());
         say!("shrunk: {figures}");

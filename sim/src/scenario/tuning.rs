@@ -1,4 +1,4 @@
-//! Which optimisations of the data path a seed's nodes use, and at which thresholds.
+//! Which optimisations of the data path the nodes of a seed or tape use, and at which thresholds.
 //!
 //! Invariant: most seeds have each optimisation on, as production has, with thresholds that small writes reach.
 
@@ -25,6 +25,25 @@ pub(super) fn draw(random: &mut Random, plan: &Plan) -> Tuning {
     tuning.direct_blob_bytes =
         [None, Some(8 << 10), Some(16 << 10), Some(256 << 10)][random.index(4)];
     tuning.index_entries = [None, Some(8), Some(32), Some(256)][random.index(4)];
+    within_journal_limits(tuning, plan)
+}
+
+impl Plan {
+    /// Turns on every optimisation that production uses, unless it would build blobs that are too
+    /// large for this plan's journals. The plan keeps its own thresholds and memory limit.
+    pub fn use_production_tuning(&mut self) {
+        let mut tuning = Tuning::default();
+        if let Some(recorded) = self.tuning {
+            tuning.memory_bytes = recorded.memory_bytes;
+            tuning.index_entries = recorded.index_entries;
+            tuning.direct_blob_bytes = recorded.direct_blob_bytes.or(tuning.direct_blob_bytes);
+        }
+        self.tuning = Some(within_journal_limits(tuning, self));
+    }
+}
+
+/// Turns off merging and batching where their blobs could exceed [`SMALL_BLOB_BYTES_MAX`].
+fn within_journal_limits(mut tuning: Tuning, plan: &Plan) -> Tuning {
     let block_bytes = u64::from(plan.policy.block_size);
     if !plan.large_io && !plan.has_rows() && plan.hot_blocks * block_bytes > SMALL_BLOB_BYTES_MAX {
         // A merged blob may hold every block in use, and a batch a few from each client.
@@ -32,4 +51,45 @@ pub(super) fn draw(random: &mut Random, plan: &Plan) -> Tuning {
         tuning.batch_writes &= block_bytes <= 4096;
     }
     tuning
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn production(mut plan: Plan) -> Tuning {
+        plan.use_production_tuning();
+        plan.tuning.unwrap()
+    }
+
+    #[test]
+    fn production_tuning_turns_every_switch_on_and_keeps_recorded_thresholds() {
+        assert_eq!(production(Plan::plain()), Tuning::default());
+        let (mut recorded, mut expected) = (Tuning::PLAIN, Tuning::default());
+        for tuning in [&mut recorded, &mut expected] {
+            tuning.memory_bytes = Tuning::MEMORY_MIN;
+            tuning.index_entries = Some(8);
+            tuning.direct_blob_bytes = Some(8 << 10);
+        }
+        let plan = Plan {
+            tuning: Some(recorded),
+            ..Plan::plain()
+        };
+        assert_eq!(production(plan), expected);
+    }
+
+    #[test]
+    fn production_tuning_builds_no_blob_that_is_too_large_for_the_journal() {
+        let switches = |block_size, large_io| {
+            let mut plan = Plan::plain();
+            (plan.policy.block_size, plan.hot_blocks) = (block_size, 64);
+            plan.large_io = large_io;
+            let tuning = production(plan);
+            (tuning.batch_writes, tuning.merge_blobs)
+        };
+        assert_eq!(switches(512, false), (true, true));
+        assert_eq!(switches(4096, false), (true, false));
+        assert_eq!(switches(65_536, false), (false, false));
+        assert_eq!(switches(65_536, true), (true, true));
+    }
 }

@@ -1,5 +1,6 @@
 //! The steps of a run, on small clusters: none of them may blame the product for what the simulator did.
 
+mod production_tuning;
 mod staging;
 
 use bytes::Bytes;
