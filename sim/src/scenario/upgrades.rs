@@ -12,7 +12,7 @@
 
 use hedgerow_env::Random;
 use hedgerow_net::VersionRange;
-use hedgerow_protocol::{FEATURE_LEVEL, LEVEL_CLUSTERED, protocol_version_of};
+use hedgerow_protocol::{FEATURE_LEVEL, protocol_version_of};
 use serde::{Deserialize, Serialize};
 
 use crate::world::{Crash, FaultAction, NodeIndex, World};
@@ -28,6 +28,11 @@ use super::run::on_node;
 const ONE_UPGRADES_OF: u64 = 3;
 /// Of so many of those one begins at feature level 1, and so without the newer features.
 const ONE_IS_FIRST_OF: u64 = 4;
+/// The feature levels of the releases after the first, ascending: commits 0377011 and 8905c1a4.
+/// No cluster runs the levels in between. An entry is drawn once [`FEATURE_LEVEL`] is above it.
+const RELEASED_LEVELS: [u16; 2] = [10, 16];
+/// Most clusters upgrade from the previous release. One upgrade in this many skips a release.
+const ONE_SKIPS_OF: u64 = 6;
 
 /// A release of the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -88,8 +93,7 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     if !Class::RollingUpgrade.is_due(random, ONE_UPGRADES_OF, wanted) {
         return;
     }
-    let older = random.below((FEATURE_LEVEL - LEVEL_CLUSTERED).into());
-    let level = LEVEL_CLUSTERED + u16::try_from(older).expect("few levels");
+    let level = draw_level(random, FEATURE_LEVEL);
     let wants_features = needs_features.iter().any(|class| wanted.contains(class));
     plan.release = match random.chance(1, ONE_IS_FIRST_OF) && !wants_features {
         true => Release::Earlier,
@@ -127,6 +131,16 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
         }
     }
     plan.operators.sort_by_key(|action| action.at_ns);
+}
+
+/// Draws one of [`RELEASED_LEVELS`] below `current`, most often the highest.
+fn draw_level(random: &mut Random, current: u16) -> u16 {
+    let below = &RELEASED_LEVELS[..RELEASED_LEVELS.partition_point(|level| *level < current)];
+    let (previous, older) = below.split_last().expect("level 10 was released");
+    match random.chance(1, ONE_SKIPS_OF) && !older.is_empty() {
+        true => older[random.index(older.len())],
+        false => *previous,
+    }
 }
 
 /// Has the plan's upgrade end with every node at the newest release; drops one that cannot.
@@ -186,6 +200,26 @@ pub(super) async fn restart(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn upgrades_start_only_from_released_levels() {
+        let older = RELEASED_LEVELS.into_iter().filter(|it| *it < FEATURE_LEVEL);
+        let released = Vec::from_iter(older.map(Release::Level).chain([Release::Earlier]));
+        let draw = |seed| Plan::draw_with(seed, &[Class::RollingUpgrade]).release;
+        let drawn = Vec::from_iter((0..200).map(draw));
+        assert!(drawn.iter().all(|it| released.contains(it)), "{drawn:?}");
+        assert!(released.iter().all(|it| drawn.contains(it)), "{drawn:?}");
+    }
+
+    #[test]
+    fn most_upgrades_start_from_the_previous_release() {
+        let mut random = Random::from_seed(0);
+        assert!((0..600).all(|_| draw_level(&mut random, 16) == 10));
+        let drawn = Vec::from_iter((0..600).map(|_| draw_level(&mut random, 17)));
+        let count = |level| drawn.iter().filter(|it| **it == level).count();
+        assert_eq!(count(10) + count(16), drawn.len());
+        assert!((50..150).contains(&count(10)), "{}", count(10));
+    }
 
     #[test]
     fn upgrades_end_in_every_mix_of_releases() {
