@@ -11,6 +11,20 @@ from pathlib import Path
 import boto3
 
 CONTENT_TYPE = "application/x-fixture"
+CUSTOMER_KEY = {
+    "SSECustomerAlgorithm": "AES256",
+    "SSECustomerKey": "the key of the fixture, 32 bytes",
+}
+# The server-side encryption of an object, by the first component of its key.
+ENCRYPTION = {
+    "sse-s3": {"ServerSideEncryption": "AES256"},
+    "sse-kms": {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "fixture"},
+    "sse-c": CUSTOMER_KEY,
+}
+
+
+def encryption(key: str) -> dict[str, str]:
+    return ENCRYPTION.get(key.partition("/")[0], {})
 
 
 def enable(s3, bucket):
@@ -24,7 +38,7 @@ def metadata(body):
 def put(s3, bucket, key, path):
     body = Path(path).read_bytes()
     attributes = {"ContentType": CONTENT_TYPE, "Metadata": metadata(body)}
-    s3.put_object(Bucket=bucket, Key=key, Body=body, **attributes)
+    s3.put_object(Bucket=bucket, Key=key, Body=body, **attributes, **encryption(key))
 
 
 def delete(s3, bucket, key):
@@ -33,9 +47,15 @@ def delete(s3, bucket, key):
 
 def read(s3, bucket, version):
     """Returns a version's bytes, and checks the attributes that its row holds."""
-    reply = s3.get_object(Bucket=bucket, Key=version["Key"], VersionId=version["VersionId"])
+    key = version["Key"]
+    customer_key = CUSTOMER_KEY if encryption(key) == CUSTOMER_KEY else {}
+    reply = s3.get_object(Bucket=bucket, Key=key, VersionId=version["VersionId"], **customer_key)
     body = reply["Body"].read()
-    assert reply["ETag"] == version["ETag"] == f'"{hashlib.md5(body).hexdigest()}"', reply
+    assert reply["ETag"] == version["ETag"], reply
+    # With SSE-C the ETag is not the MD5 of the plaintext.
+    assert customer_key or reply["ETag"] == f'"{hashlib.md5(body).hexdigest()}"', reply
+    for name, value in encryption(key).items():
+        assert name == "SSECustomerKey" or reply[name] == value, reply
     assert (reply["ContentType"], reply["Metadata"]) == (CONTENT_TYPE, metadata(body)), reply
     return list(body)
 

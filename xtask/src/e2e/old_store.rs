@@ -11,6 +11,7 @@ use super::step;
 use crate::upgrade::dev_cluster::DevCluster;
 use crate::upgrade::fixture::{self, Identities};
 use crate::upgrade::identity;
+use crate::upgrade::metadata_backup;
 use crate::upgrade::model::Model;
 use crate::upgrade::release::{RELEASES, Release};
 use crate::upgrade::script::Action;
@@ -21,6 +22,12 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         let folder = folder.join(release.name());
         std::fs::create_dir(&folder)?;
         summaries.push(take_over(release, &folder).context(release.name())?);
+        let mut written = release.script.written.iter();
+        if written.any(|action| matches!(action, Action::BackupMetadata)) {
+            step("plan a recovery from its metadata backup", || {
+                recover(release, &folder.join("recovery"))
+            })?;
+        }
     }
     Ok(summaries.join("; "))
 }
@@ -31,7 +38,9 @@ fn take_over(release: &'static Release, folder: &Path) -> anyhow::Result<String>
         fixture::unpack(release, folder)
     })?;
     let start = || DevCluster::start(release, &program(), folder);
-    let mut cluster = step("open it", start)?;
+    let mut cluster = step("open it, check its states", || {
+        fixture::open(release, &program(), folder)
+    })?;
     step("read everything, check the SCSI identities", || {
         verify(&cluster, &model, &identities)
     })?;
@@ -69,6 +78,14 @@ fn take_over(release: &'static Release, folder: &Path) -> anyhow::Result<String>
     Ok(format!(
         "the store of {name} intact at feature level {level}"
     ))
+}
+
+/// Works on a second copy of the store, in which the release's backup is the only one.
+fn recover(release: &'static Release, folder: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir(folder)?;
+    fixture::unpack(release, folder)?;
+    let cluster = DevCluster::start(release, &program(), folder)?;
+    metadata_backup::plan_recovery(release, cluster, folder)
 }
 
 fn verify(cluster: &DevCluster, model: &Model, identities: &Identities) -> anyhow::Result<()> {

@@ -5,6 +5,8 @@ use crate::mutants::{CATALOGUE, catalogue};
 
 /// Larger files belong into no history that everyone copies.
 const LARGEST_FILE_BYTES: usize = 256 << 10;
+/// The packed stores of releases are written once, and each has the files of three nodes.
+const LARGEST_STORE_BYTES: usize = 1 << 20;
 
 /// The folder of the machines that this was written on. In two parts, so that this file passes.
 const MACHINE_PATH: &str = concat!("/wo", "rk/");
@@ -62,16 +64,17 @@ fn leads_somewhere(tree: &Tree, document: &str, target: &str) -> bool {
 }
 
 pub(super) fn sizes(tree: &Tree) -> Vec<Finding> {
-    let large = tree
-        .files
-        .iter()
-        .filter(|(_, bytes)| bytes.len() > LARGEST_FILE_BYTES);
-    large
-        .map(|(path, bytes)| {
-            let text = format!("{} bytes, {LARGEST_FILE_BYTES} at most", bytes.len());
-            Finding::new(path, 1, text)
-        })
-        .collect()
+    let too_large = |(path, bytes): (&String, &Vec<u8>)| {
+        let is_store = path.starts_with("tests/fixtures/store-");
+        let limit = if is_store {
+            LARGEST_STORE_BYTES
+        } else {
+            LARGEST_FILE_BYTES
+        };
+        let text = format!("{} bytes, {limit} at most", bytes.len());
+        (bytes.len() > limit).then(|| Finding::new(path, 1, text))
+    };
+    tree.files.iter().filter_map(too_large).collect()
 }
 
 pub(super) fn machine_paths(tree: &Tree) -> Vec<Finding> {
@@ -151,6 +154,19 @@ mod tests {
         assert_eq!(
             found(sizes, &files),
             ["large:1: 262145 bytes, 262144 at most"]
+        );
+    }
+
+    #[test]
+    fn a_packed_store_may_be_larger() {
+        let (just, large) = ("x".repeat(1 << 20), "x".repeat((1 << 20) + 1));
+        let files = [
+            ("tests/fixtures/store-a", just.as_str()),
+            ("tests/fixtures/store-b", large.as_str()),
+        ];
+        assert_eq!(
+            found(sizes, &files),
+            ["tests/fixtures/store-b:1: 1048577 bytes, 1048576 at most"]
         );
     }
 

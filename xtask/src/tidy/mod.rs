@@ -149,7 +149,7 @@ const RULES: &[Rule] = &[
         check: documents::examples,
     },
     Rule {
-        holds: "no file is larger than 256 KiB",
+        holds: "no file is larger than 256 KiB, and no packed store larger than 1 MiB",
         check: documents::sizes,
     },
     Rule {

@@ -1,4 +1,5 @@
-//! The clients of a fixture's shares and buckets: libnfs, and boto3 in `tests/s3/versions.py`.
+//! The clients of a fixture's shares and buckets: libnfs, [`Session`] for extended attributes, and
+//! boto3 in `tests/s3/versions.py`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::model::{Files, Objects};
+use super::xattrs::{Session, Xattrs};
 use crate::ci::packages::object_clients;
 use crate::repository;
 use crate::run::{expected, limited};
@@ -33,18 +35,28 @@ impl Clients {
         self.nfs_copy(TRANSFER, &self.nfs_url(&format!("{share}/{name}")))
     }
 
+    /// An NFSv4.2 session for the extended attributes of the files in the share's root.
+    pub(super) fn xattrs(&self, share: &str) -> anyhow::Result<Session> {
+        Session::open(self.nfs_port, share)
+    }
+
     /// Lists and reads the files in the share's root.
-    pub(super) fn files(&self, share: &str) -> anyhow::Result<Files> {
+    pub(super) fn files(&self, share: &str, with_xattrs: bool) -> anyhow::Result<Files> {
         let listing = expected(limited(TIMEOUT, "nfs-ls").arg(self.nfs_url(share)))?;
         let names = listing.lines().filter_map(|line| line.rsplit(' ').next());
         let (mut files, copy) = (Files::new(), self.folder.join(TRANSFER));
+        let mut session = with_xattrs.then(|| self.xattrs(share)).transpose()?;
         for name in names.filter(|name| !matches!(*name, "." | "..")) {
             // nfs-cp does not overwrite.
             if copy.exists() {
                 std::fs::remove_file(&copy)?;
             }
             self.nfs_copy(&self.nfs_url(&format!("{share}/{name}")), TRANSFER)?;
-            files.insert(name.into(), std::fs::read(&copy)?);
+            let xattrs = match &mut session {
+                Some(session) => session.read_all(name)?,
+                None => Xattrs::new(),
+            };
+            files.insert(name.into(), (std::fs::read(&copy)?, xattrs));
         }
         Ok(files)
     }

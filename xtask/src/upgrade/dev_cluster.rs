@@ -9,18 +9,23 @@ use anyhow::{Context as _, ensure};
 
 use super::cli::Cli;
 use super::clients::Clients;
+use super::metadata_backup;
 use super::model::{Contents, Model};
 use super::release::Release;
 use super::script::Action::{
-    self, AwaitFlush, Backup, CloneOf, Create, CreateBucket, CreateShare, Delete, DeleteObject,
-    Discard, Duplicate, PutFile, PutObject, Resize, Restart, Restore, Snapshot, SplitShard, Write,
+    self, AddPools, Await, AwaitFlush, Backup, BackupMetadata, CloneOf, Create, CreateBucket,
+    CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites, PutFile, PutObject,
+    Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
 };
+use super::script::{COMPRESSIBLE, STAGED_WRITE_BYTES};
 use crate::e2e::cluster::{Dev, DevStart, free_ports, wait_until};
 use crate::e2e::qemu;
-use crate::run::{collected, expected, limited};
+use crate::run::{Background, collected, expected, limited};
 
 /// From this feature level on, `dev` has both `--nfs` and `--s3`.
 const LEVEL_SHARES: u64 = 9;
+/// From this feature level on, files have extended attributes.
+const LEVEL_XATTRS: u64 = 15;
 /// The release moves blobs from its journal to extent segments every 10 s.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 /// A portal refreshes its list of disks every few seconds.
@@ -131,36 +136,111 @@ impl DevCluster {
                 ask(&[&["disk", "create", name, "1GiB"], &share[..], options].concat())
             }
             PutFile(share, name, length) => self.clients.put_file(share, name, &model.body(length)),
+            SetXattr(share, file, name, length) => {
+                self.clients
+                    .xattrs(share)?
+                    .set(file, name, &model.body(length))
+            }
             CreateBucket(name, options) => self.create_bucket(name, options),
-            PutObject(name, key, length) => self.clients.put_object(name, key, &model.body(length)),
+            PutObject(name, key, length) => self.put_object(name, key, length, model),
             DeleteObject(bucket, key) => self.clients.s3(&["delete", bucket, key]),
             Snapshot(snapshot) => ask(&["snapshot", "create", snapshot]),
             CloneOf(snapshot, new) => ask(&["disk", "clone", snapshot, new]),
-            Backup(name) => {
-                let created = self.cli().ask(&["backup", "create", name, &backups])?;
-                let id = created["backup"]["id"].as_str().context("no backup.id")?;
-                self.backup_ids.insert(name, id.into());
-                Ok(())
-            }
+            Backup(name) => self.back_up(name, &backups),
             Restore(name, new) => {
                 let backup = self.backup_ids.get(name).map_or(name, String::as_str);
                 ask(&["backup", "restore", &backups, backup, new])
             }
+            BackupMetadata => self.back_up_metadata(),
             SplitShard => ask(&["shard", "split", "1"]),
+            AddPools => self.add_pools(),
             Restart => {
                 self.dev.interrupt()?;
                 *self = Self::start(self.release, &self.program, &self.folder)?;
                 Ok(())
             }
-            AwaitFlush => {
-                let end = Instant::now() + FLUSH_TIMEOUT;
-                while !self.all_hold("extents", &model.label())? {
-                    ensure!(Instant::now() < end, "the write is in no extent segment");
-                    std::thread::sleep(Duration::from_millis(200));
-                }
-                Ok(())
+            AwaitFlush => self.await_flush(&model.label()),
+            Await(state) => state.wait(self),
+            KillDuringWrites(disk, offset, count) => {
+                self.kill_during_writes(disk, offset, count, &model.pattern(COMPRESSIBLE))
             }
         }
+    }
+
+    fn back_up(&mut self, name: &'static str, repository: &str) -> anyhow::Result<()> {
+        let created = self.cli().ask(&["backup", "create", name, repository])?;
+        let id = created["backup"]["id"].as_str().context("no backup.id")?;
+        self.backup_ids.insert(name, id.into());
+        Ok(())
+    }
+
+    /// Adds a metadata backup, and verifies all in the repository.
+    fn back_up_metadata(&self) -> anyhow::Result<()> {
+        let repository = self.dev.directory.join(metadata_backup::REPOSITORY);
+        for command in ["create", "verify"] {
+            self.cli()
+                .ask(&["backup", "metadata", command, &repository.to_string_lossy()])?;
+        }
+        Ok(())
+    }
+
+    fn add_pools(&self) -> anyhow::Result<()> {
+        for node in ["node-1", "node-2", "node-3"] {
+            std::fs::create_dir(self.dev.directory.join(node).join("pool-1"))?;
+            let options = ["--capacity=1GiB", "--residence=flash"];
+            self.cli()
+                .ask(&[&["pool", "add", node, "pool-1"], &options[..]].concat())?;
+        }
+        Ok(())
+    }
+
+    fn await_flush(&self, label: &str) -> anyhow::Result<()> {
+        let end = Instant::now() + FLUSH_TIMEOUT;
+        while !self.all_hold("extents", label)? {
+            ensure!(Instant::now() < end, "the write is in no extent segment");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        Ok(())
+    }
+
+    fn kill_during_writes(
+        &mut self,
+        disk: &str,
+        offset: u64,
+        count: u64,
+        pattern: &[u8],
+    ) -> anyhow::Result<()> {
+        std::fs::write(self.folder.join("pattern"), pattern)?;
+        // Line buffering shows each acknowledgement at once.
+        let mut qemu = Command::new("stdbuf");
+        qemu.args(["-oL", "qemu-io", "-f", "raw", "-t", "unsafe"]);
+        let offsets = (0..count).map(|index| offset + index * STAGED_WRITE_BYTES);
+        for at in offsets.clone() {
+            qemu.args(["-c", &format!("write -s pattern {at} {STAGED_WRITE_BYTES}")]);
+        }
+        qemu.arg(self.url(disk)?).current_dir(&self.folder);
+        let mut qemu = Background::start("qemu-io", &mut qemu)?;
+        for at in offsets {
+            let acknowledged = format!("/{STAGED_WRITE_BYTES} bytes at offset {at}");
+            qemu.wait_line(&acknowledged, qemu::COPY_TIMEOUT)?;
+        }
+        self.dev.process.kill()
+    }
+
+    /// If the object gets server-side encryption, this checks that no file has its plaintext.
+    fn put_object(
+        &self,
+        bucket: &str,
+        key: &str,
+        length: usize,
+        model: &Model,
+    ) -> anyhow::Result<()> {
+        self.clients.put_object(bucket, key, &model.body(length))?;
+        if key.starts_with("sse-") {
+            let is_readable = holds(&self.dev.directory, &model.label())?;
+            ensure!(!is_readable, "{key} is stored in plaintext");
+        }
+        Ok(())
     }
 
     fn write(&self, disk: &str, offset: u64, length: u64, pattern: &[u8]) -> anyhow::Result<()> {
@@ -208,9 +288,7 @@ impl DevCluster {
                 .dev
                 .directory
                 .join(format!("node-{node}/pool-0/{kind}"));
-            let mut grep = Command::new("grep");
-            grep.env("LC_ALL", "C").args(["-rqF", text]).arg(files);
-            if !collected(&mut grep)?.status.success() {
+            if !holds(&files, text)? {
                 return Ok(false);
             }
         }
@@ -237,7 +315,9 @@ impl DevCluster {
                     expected(qemu.arg(model.image(name)).arg(self.url(name)?))?;
                 }
                 Contents::Share(files) => {
-                    let found = self.clients.files(name)?;
+                    let found = self
+                        .clients
+                        .files(name, self.release.level >= LEVEL_XATTRS)?;
                     ensure!(found == *files, "{name} differs; it has {:?}", found.keys());
                 }
                 Contents::Bucket(objects) => {
@@ -254,4 +334,11 @@ impl DevCluster {
         ensure!(surplus.is_empty(), "{surplus:?} should not exist");
         Ok(())
     }
+}
+
+/// Whether a file below `folder` contains `text`.
+pub(super) fn holds(folder: &Path, text: &str) -> anyhow::Result<bool> {
+    let mut grep = Command::new("grep");
+    grep.env("LC_ALL", "C").args(["-rqF", text]).arg(folder);
+    Ok(collected(&mut grep)?.status.success())
 }

@@ -6,17 +6,22 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
-use super::dev_cluster::DevCluster;
+use super::dev_cluster::{DevCluster, holds};
 use super::identity;
 use super::model::Model;
 use super::release::Release;
-use super::script::Action::{CloneOf, Create, Delete};
+use super::script::Action::{CloneOf, Create, Delete, KillDuringWrites};
+use crate::e2e::cluster::wait_until;
 use crate::e2e::step;
 use crate::repository;
 use crate::run::expected;
+
+/// A staged range is recovered once the lease of its killed writer has ended.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Each disk's SCSI identity, by name.
 pub(crate) type Identities = BTreeMap<String, Vec<String>>;
@@ -52,18 +57,29 @@ pub(super) fn write(
             _ => None,
         };
     }
-    cluster.dev.process.kill()?;
+    let ends_staged = matches!(release.script.written.last(), Some(KillDuringWrites(..)));
+    if !ends_staged {
+        cluster.dev.process.kill()?;
+    }
     ensure!(
         cluster.all_hold("journal", &model.label())?
             && !cluster.all_hold("extents", &model.label())?,
         "the last write was flushed before the kill; run this again"
     );
-    std::fs::create_dir_all(
-        path(release, "json")
-            .parent()
-            .context("it is in a folder")?,
-    )?;
-    step("pack the store", || pack(release, folder))?;
+    ensure!(
+        !holds(&cluster.dev.directory, &folder.to_string_lossy())?,
+        "the store contains the path of its folder"
+    );
+    let packed = step("pack the store", || pack(folder))?;
+    // The archive is complete, so the release may now change the store.
+    step("check the states of the store", || {
+        let cluster = open(release, old, folder)?;
+        if ends_staged {
+            await_staged_recovery(&cluster)?;
+        }
+        cluster.compare(&model)
+    })?;
+    std::fs::copy(packed, path(release, "tar.xz"))?;
     std::fs::write(
         path(release, "json"),
         format!("{:#}\n", serde_json::to_value(identities)?),
@@ -76,7 +92,42 @@ pub(super) fn write(
     ))
 }
 
-fn pack(release: &Release, folder: &Path) -> anyhow::Result<()> {
+/// Starts `program` on the store in `folder`, and checks that it has the states of its script.
+pub(crate) fn open(
+    release: &'static Release,
+    program: &Path,
+    folder: &Path,
+) -> anyhow::Result<DevCluster> {
+    let states = release.script.states.iter();
+    for state in states.clone().filter(|state| state.is_in_files()) {
+        state.check_files(&folder.join("data"))?;
+    }
+    let cluster = DevCluster::start(release, program, folder)?;
+    for state in states.filter(|state| !state.is_in_files()) {
+        state.wait(&cluster)?;
+    }
+    Ok(cluster)
+}
+
+/// Fails unless the log shows that the store had acknowledged writes that were not committed.
+fn await_staged_recovery(cluster: &DevCluster) -> anyhow::Result<()> {
+    let log = || Ok(cluster.dev.process.tail().into());
+    let count = wait_until(RECOVERY_TIMEOUT, log, |log| {
+        let (before, _) = log.as_str()?.split_once(" staged writes of ")?;
+        before.rsplit_once(": recovered ")?.1.parse::<u32>().ok()
+    });
+    let count = count.context("no staged range was open at the kill; run this again")?;
+    ensure!(
+        count > 0,
+        "every write was committed before the kill; run this again"
+    );
+    eprintln!("   the release recovered {count} staged writes");
+    Ok(())
+}
+
+/// Returns the path of the archive.
+fn pack(folder: &Path) -> anyhow::Result<PathBuf> {
+    let archive = folder.join("store.tar.xz");
     // Journals and segments are preallocated; tar skips their zeros only where they are holes.
     let mut copy = Command::new("cp");
     expected(
@@ -91,10 +142,10 @@ fn pack(release: &Release, folder: &Path) -> anyhow::Result<()> {
         "--numeric-owner",
         "--exclude=dev*.toml",
     ]);
-    tar.arg("--file").arg(path(release, "tar.xz")).arg(".");
+    tar.arg("--file").arg(&archive).arg(".");
     // A window that spans the three replicas.
     expected(tar.env("XZ_OPT", "-9e").current_dir(folder.join("sparse")))?;
-    Ok(())
+    Ok(archive)
 }
 
 /// Unpacks the store for a [`DevCluster`] in `folder`; returns what its disks hold, and who they

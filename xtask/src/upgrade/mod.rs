@@ -1,4 +1,4 @@
-//! `cargo xtask upgrade`: a rolling upgrade from each earlier release to this build, under load.
+//! `cargo xtask upgrade`: a rolling upgrade from an earlier release to this build, under load.
 //!
 //! Run it whenever a stored format or a message changes. It also writes the fixtures of the
 //! end-to-end test `old-store`, which is the part of this that CI runs.
@@ -6,12 +6,16 @@
 pub(crate) mod cli;
 mod clients;
 pub(crate) mod dev_cluster;
+mod extents;
 pub(crate) mod fixture;
 pub(crate) mod identity;
+pub(crate) mod metadata_backup;
 pub(crate) mod model;
 pub(crate) mod release;
 mod rolling;
 pub(crate) mod script;
+mod states;
+mod xattrs;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -25,7 +29,7 @@ use crate::e2e::empty_folder;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// The release to start from [default: each in turn; with --write-fixture, the oldest]
+    /// The release to start from [default: the latest]
     #[arg(long, value_name = "COMMIT")]
     #[arg(value_parser = PossibleValuesParser::new(RELEASES.iter().map(Release::name)))]
     from: Option<String>,
@@ -42,13 +46,8 @@ pub(crate) struct Options {
 
 pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     let is_chosen = |release: &&Release| options.from.as_deref() == Some(release.name());
-    match RELEASES.iter().find(is_chosen) {
-        Some(release) => run(options, release),
-        None if options.old.is_some() || options.write_fixture => run(options, &RELEASES[0]),
-        None => RELEASES
-            .iter()
-            .try_for_each(|release| run(options, release)),
-    }
+    let release = RELEASES.iter().find(is_chosen).or(RELEASES.last());
+    run(options, release.expect("there is a release"))
 }
 
 fn run(options: &Options, release: &'static Release) -> anyhow::Result<()> {

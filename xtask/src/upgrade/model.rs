@@ -8,10 +8,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 
 use super::script::Action::{
-    AwaitFlush, Backup, CloneOf, Create, CreateBucket, CreateShare, Delete, DeleteObject, Discard,
-    Duplicate, PutFile, PutObject, Resize, Restart, Restore, Snapshot, SplitShard, Write,
+    AddPools, Await, AwaitFlush, Backup, BackupMetadata, CloneOf, Create, CreateBucket,
+    CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites, PutFile, PutObject,
+    Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
 };
-use super::script::{Action, COMPRESSIBLE};
+use super::script::{Action, COMPRESSIBLE, STAGED_WRITE_BYTES};
+use super::xattrs::Xattrs;
 use crate::e2e::image::noise;
 
 pub(crate) struct Model {
@@ -29,8 +31,8 @@ pub(super) enum Contents {
     Bucket(Objects),
 }
 
-/// Each file's bytes, by name.
-pub(super) type Files = BTreeMap<String, Vec<u8>>;
+/// Each file's bytes and extended attributes, by name.
+pub(super) type Files = BTreeMap<String, (Vec<u8>, Xattrs)>;
 /// Each key's versions, oldest first; `None` is a delete marker.
 pub(super) type Objects = BTreeMap<String, Vec<Option<Vec<u8>>>>;
 
@@ -79,7 +81,10 @@ impl Model {
     }
 
     pub(super) fn apply(&mut self, action: Action) -> anyhow::Result<()> {
-        if matches!(action, Write(..) | PutFile(..) | PutObject(..)) {
+        if matches!(
+            action,
+            Write(..) | KillDuringWrites(..) | PutFile(..) | SetXattr(..) | PutObject(..)
+        ) {
             self.writes += 1;
         }
         match action {
@@ -90,6 +95,11 @@ impl Model {
             Write(disk, offset, length, period) | Duplicate(disk, offset, length, period) => {
                 let data = self.data(length.try_into()?, period);
                 self.open(disk)?.write_all_at(&data, offset)?;
+            }
+            KillDuringWrites(disk, offset, count) => {
+                let data = self.body(STAGED_WRITE_BYTES.try_into()?);
+                self.open(disk)?
+                    .write_all_at(&data.repeat(count.try_into()?), offset)?;
             }
             Discard(disk, offset, length) => {
                 let zeros = vec![0; length.try_into()?];
@@ -105,10 +115,13 @@ impl Model {
             }
             PutFile(share, name, length) => {
                 let body = self.body(length);
-                let Some(Contents::Share(files)) = self.contents.get_mut(share) else {
-                    bail!("the script has no share {share}");
-                };
-                files.insert(name.into(), body);
+                self.files(share)?
+                    .insert(name.into(), (body, Xattrs::new()));
+            }
+            SetXattr(share, file, name, length) => {
+                let value = self.body(length);
+                let (_, xattrs) = self.files(share)?.get_mut(file).context("no such file")?;
+                xattrs.insert(name.into(), value);
             }
             CreateBucket(name, _) => {
                 self.contents
@@ -123,7 +136,7 @@ impl Model {
             CloneOf(snapshot, new) => self.copy(snapshot, new)?,
             Backup(name) => self.copy(name, &format!("{name}@backup"))?,
             Restore(name, new) => self.copy(&format!("{name}@backup"), new)?,
-            SplitShard | Restart | AwaitFlush => {}
+            BackupMetadata | SplitShard | AddPools | Restart | AwaitFlush | Await(_) => {}
         }
         Ok(())
     }
@@ -132,6 +145,13 @@ impl Model {
         let mut options = File::options();
         options.write(true).create(true).truncate(false);
         options.open(self.image(disk))
+    }
+
+    fn files(&mut self, share: &str) -> anyhow::Result<&mut Files> {
+        match self.contents.get_mut(share) {
+            Some(Contents::Share(files)) => Ok(files),
+            _ => bail!("the script has no share {share}"),
+        }
     }
 
     fn add(&mut self, bucket: &str, key: &str, version: Option<Vec<u8>>) -> anyhow::Result<()> {

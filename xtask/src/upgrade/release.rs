@@ -15,18 +15,28 @@ use crate::run::{collected, expected, shown};
 /// Oldest first.
 pub(crate) const RELEASES: &[Release] = &[
     Release {
+        name: "20944dd",
         commit: "20944dd77766e0dbaed70073b8dfebae4ef4631c",
         level: 1,
         script: script::DISKS,
     },
     Release {
+        name: "0377011",
         commit: "03770113a7f3142175cf6d519a00611046cd07df",
         level: 10,
         script: script::SERVICES,
     },
+    Release {
+        name: "8905c1a4",
+        commit: "8905c1a43a755a2c4a94d20cf9b71209c75ed276",
+        level: 16,
+        script: script::STORAGE_STATES,
+    },
 ];
 
 pub(crate) struct Release {
+    /// An abbreviation of `commit`.
+    name: &'static str,
     commit: &'static str,
     /// The feature level of a cluster that it forms.
     pub(crate) level: u64,
@@ -37,7 +47,7 @@ pub(crate) struct Release {
 impl Release {
     /// Its name in paths and messages.
     pub(crate) fn name(&self) -> &'static str {
-        &self.commit[..7]
+        self.name
     }
 }
 

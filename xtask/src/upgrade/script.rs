@@ -3,6 +3,10 @@
 //! Invariants: whoever changes a script's `written` writes its fixture again, with
 //! `--write-fixture`; no script creates anything that expires.
 
+use super::states::State::{
+    self, Compressed, DeadGrains, Deduplicated, DroppedGrains, Pools, Shards,
+};
+
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 /// The size of a container.
@@ -12,6 +16,9 @@ const GIB: u64 = 1 << 30;
 /// misplaced block reads differently.
 pub(super) const COMPRESSIBLE: usize = 1021;
 const INCOMPRESSIBLE: usize = 66_001;
+
+/// The length of each write of [`Action::KillDuringWrites`].
+pub(super) const STAGED_WRITE_BYTES: u64 = 4 * KIB;
 
 /// One thing that is done to a cluster. Disks are named; offsets and sizes are in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -30,9 +37,12 @@ pub(crate) enum Action {
     CreateShare(&'static str, &'static [&'static str]),
     /// Share, name of a new file, length.
     PutFile(&'static str, &'static str, usize),
+    /// Share, file, name of an extended attribute, length of its value.
+    SetXattr(&'static str, &'static str, &'static str, usize),
     /// Name, options of `bucket create`. Versioning is enabled.
     CreateBucket(&'static str, &'static [&'static str]),
-    /// Bucket, key, length.
+    /// Bucket, key, length. A key that begins with `sse-s3/`, `sse-kms/` or `sse-c/` gets that
+    /// server-side encryption.
     PutObject(&'static str, &'static str, usize),
     /// Bucket, key. It adds a delete marker.
     DeleteObject(&'static str, &'static str),
@@ -43,21 +53,33 @@ pub(crate) enum Action {
     Backup(&'static str),
     /// Name, new name. It restores the newest backup.
     Restore(&'static str, &'static str),
+    /// Backs the cluster's metadata up.
+    BackupMetadata,
     SplitShard,
+    /// Gives each node a second pool, of the residence `flash`.
+    AddPools,
     /// A clean stop and a start.
     Restart,
     /// Waits until the preceding write is in an extent segment of every node.
     AwaitFlush,
+    /// Waits until the cluster shows a state.
+    Await(State),
+    /// Name, offset, number of consecutive writes of [`STAGED_WRITE_BYTES`] each. The cluster is
+    /// killed as soon as it has acknowledged the last one, so that a staged range stays open.
+    KillDuringWrites(&'static str, u64, u64),
 }
 
 use Action::{
-    AwaitFlush, Backup, CloneOf, Create, CreateBucket, CreateShare, Delete, DeleteObject, Discard,
-    Duplicate, PutFile, PutObject, Resize, Restart, Restore, Snapshot, SplitShard, Write,
+    AddPools, Await, AwaitFlush, Backup, BackupMetadata, CloneOf, Create, CreateBucket,
+    CreateShare, Delete, DeleteObject, Discard, Duplicate, KillDuringWrites, PutFile, PutObject,
+    Resize, Restart, Restore, SetXattr, Snapshot, SplitShard, Write,
 };
 
 pub(crate) struct Script {
     /// What the release did before it was killed.
     pub(crate) written: &'static [Action],
+    /// What the store must show, besides its data.
+    pub(crate) states: &'static [State],
     /// What this build does after finalising. Its writes and discards cut into the release's blobs.
     pub(crate) continued: &'static [Action],
 }
@@ -93,6 +115,7 @@ pub(super) const DISKS: Script = Script {
         Write("demo", 300 * KIB, 512, COMPRESSIBLE),
         Write("demo", 900 * KIB, 200 * KIB, INCOMPRESSIBLE),
     ],
+    states: &[],
     continued: &[
         Write("demo", 512 << 10, 96 << 10, INCOMPRESSIBLE),
         Write("packed", (16 << 10) + 512, 8 << 10, COMPRESSIBLE),
@@ -164,6 +187,7 @@ pub(super) const SERVICES: Script = Script {
         Write("aes", 512, KIB, COMPRESSIBLE),
         Write("demo", 4 * KIB, 4 * KIB, COMPRESSIBLE),
     ],
+    states: &[],
     continued: &[
         Write("clone", 12 * KIB, 8 * KIB, COMPRESSIBLE),
         Write("xchacha", 512, 4 * KIB, COMPRESSIBLE),
@@ -187,5 +211,80 @@ pub(super) const SERVICES: Script = Script {
         // An incremental backup on top of the release's.
         Backup("xchacha"),
         Restore("xchacha", "xchacha-latest"),
+    ],
+};
+
+/// The payload of the first blob of `trimmed` after cleaning: 30 live grains, and the checksums of
+/// the two dead grains in their units.
+const CLEANED: State = DroppedGrains(30 * 4096 + 2 * 8);
+
+/// Staged writes, trimmed grains, several pools, extended attributes, server-side encryption and a
+/// metadata backup.
+pub(super) const STORAGE_STATES: Script = Script {
+    written: &[
+        Create("demo", 4 * MIB, &[]),
+        // Most of this blob dies, so the cleaner rewrites it once a restart has closed its segment.
+        Create("trimmed", 4 * MIB, &[]),
+        Write("trimmed", 0, 512 * KIB, COMPRESSIBLE),
+        Discard("trimmed", 60 * KIB, 392 * KIB),
+        Restart,
+        Await(CLEANED),
+        AddPools,
+        Create("flash", 4 * MIB, &["--residence=flash"]),
+        Write("flash", 0, 256 * KIB, COMPRESSIBLE),
+        Write("flash", MIB, 8 * KIB, COMPRESSIBLE),
+        Write("demo", 0, 256 * KIB, COMPRESSIBLE),
+        Snapshot("demo@old"),
+        Create("packed", 4 * MIB, &[COMPRESS]),
+        Write("packed", 0, 256 * KIB, COMPRESSIBLE),
+        Create("original", 4 * MIB, &[DEDUPLICATE]),
+        Create("duplicate", 4 * MIB, &[DEDUPLICATE]),
+        Write("original", 0, 128 * KIB, COMPRESSIBLE),
+        Duplicate("duplicate", MIB, 128 * KIB, COMPRESSIBLE),
+        CreateShare("files", &[]),
+        PutFile("files", "plain", 100),
+        PutFile("files", "tagged", 70_001),
+        SetXattr("files", "tagged", "empty", 0),
+        SetXattr("files", "tagged", "long", 5000),
+        Snapshot("files@old"),
+        SetXattr("files", "tagged", "short", 30),
+        CreateBucket("objects", &[]),
+        PutObject("objects", "plain", 5000),
+        PutObject("objects", "sse-s3/key", 9001),
+        PutObject("objects", "sse-s3/key", 100),
+        PutObject("objects", "sse-kms/key", 5000),
+        PutObject("objects", "sse-c/key", 5000),
+        SplitShard,
+        // Little of this blob dies, so only the dead map of its segment changes.
+        Write("trimmed", MIB, 512 * KIB, COMPRESSIBLE),
+        Discard("trimmed", MIB + 20 * KIB, 128 * KIB),
+        Write("trimmed", MIB + 300 * KIB, 4 * KIB, COMPRESSIBLE),
+        AwaitFlush,
+        Await(DeadGrains),
+        BackupMetadata,
+        KillDuringWrites("demo", 128 * KIB, 64),
+    ],
+    states: &[
+        CLEANED,
+        DeadGrains,
+        Compressed("packed"),
+        Deduplicated("duplicate"),
+        Shards(3),
+        Pools(6),
+    ],
+    continued: &[
+        Write("demo", 130 * KIB, 8 * KIB, COMPRESSIBLE),
+        Write("trimmed", 56 * KIB + 512, 8 * KIB, COMPRESSIBLE),
+        Discard("trimmed", MIB + 256 * KIB, 64 * KIB),
+        Write("flash", 4 * KIB, 8 * KIB, COMPRESSIBLE),
+        Write("packed", 16 * KIB + 512, 8 * KIB, COMPRESSIBLE),
+        Delete("original"),
+        SetXattr("files", "tagged", "long", 100),
+        SetXattr("files", "plain", "new", 100),
+        // It is encrypted with the bucket key that the release has stored.
+        PutObject("objects", "sse-s3/key", 9000),
+        CloneOf("demo@old", "demo-then"),
+        CloneOf("files@old", "files-then"),
+        BackupMetadata,
     ],
 };
