@@ -1,6 +1,6 @@
 //! [`State`]: what a fixture is meant to contain besides its data, and how to see that it does.
 //!
-//! A script only provokes these states; whether they arise depends on the release's background work.
+//! A script only provokes these states. Whether they arise depends on background work.
 //! Without these checks a fixture could lack one, and `old-store` would pass without testing it.
 
 use std::path::Path;
