@@ -7,6 +7,8 @@
 
 mod operator;
 mod oracle;
+#[cfg(test)]
+mod tests;
 mod workload;
 
 use std::time::Duration;
@@ -14,9 +16,9 @@ use std::time::Duration;
 use hedgerow_admin::{AdminClient, AdminError};
 use hedgerow_env::{Env, Random};
 use hedgerow_node::Node;
-use hedgerow_protocol::DumpPage;
+use hedgerow_protocol::{DumpPage, RecoveryReport};
 
-use self::oracle::{Claims, Proof};
+use self::oracle::{Claims, Differences, Proof};
 use self::workload::History;
 use crate::oracles::invariants;
 use crate::scenario::{Cluster, Failure, Plan, Tunables};
@@ -38,8 +40,8 @@ struct Disaster {
     has_dump: bool,
     /// The victims keep their disks, and are started again.
     victims_return: bool,
-    /// There is one shard, that is the group, and its dump lacks writes. No seed draws this.
-    strikes_all_maps: bool,
+    /// The workload may split a shard. Only tests turn this off.
+    may_split: bool,
 }
 
 impl Disaster {
@@ -52,7 +54,7 @@ impl Disaster {
             is_isolated: victims > 1 && random.chance(1, 2),
             has_dump: random.chance(1, 2),
             victims_return: victims > 1 && random.chance(1, 2),
-            strikes_all_maps: false,
+            may_split: true,
         }
     }
 }
@@ -135,27 +137,54 @@ impl Site {
         self.until("settling", look).await
     }
 
-    /// Some replicas' nodes of one group, and that group.
-    fn choose_victims(&self, random: &mut Random) -> (Vec<NodeIndex>, bool) {
+    /// The nodes that have a replica of each group, the root first.
+    fn replica_hosts(&self) -> Vec<Vec<NodeIndex>> {
         let nodes = self.cluster.nodes();
         let table = nodes[0].1.groups().directory().table();
-        let groups = Vec::from_iter([&table.root].into_iter().chain(table.distinct()));
         let hosts = |group: &hedgerow_protocol::GroupRecord| {
             let is_member = |node: &Node| group.members.iter().any(|it| it.node == node.id());
-            Vec::from_iter(
-                nodes
-                    .iter()
-                    .filter(|(_, node)| is_member(node))
-                    .map(|it| it.0),
-            )
+            let hosts = nodes.iter().filter(|(_, node)| is_member(node));
+            hosts.map(|(index, _)| *index).collect()
         };
-        let drawn = random.index(groups.len());
-        let mut victims = hosts(groups[drawn.max(self.disaster.strikes_all_maps.into())]);
+        let groups = [&table.root].into_iter().chain(table.distinct());
+        groups.map(hosts).collect()
+    }
+
+    /// Draws the victims among the hosts of one group, and returns whether the root is lost too.
+    fn choose_victims(&self, random: &mut Random) -> (Vec<NodeIndex>, bool) {
+        let hosts = self.replica_hosts();
+        let mut victims = hosts[random.index(hosts.len())].clone();
         while victims.len() > self.disaster.victims {
             victims.remove(random.index(victims.len()));
         }
-        let loses_root = hosts(&table.root).iter().all(|host| victims.contains(host));
+        let loses_root = hosts[0].iter().all(|host| victims.contains(host));
         (victims, loses_root)
+    }
+
+    /// Waits until every copy is complete and every follower has had time to catch up.
+    async fn catch_up(&self) -> Result<(), Failure> {
+        self.settle().await?;
+        self.env.sleep(5 * SECOND).await;
+        Ok(())
+    }
+
+    /// Cuts the survivors off from the victims and from the operator's machine.
+    fn isolate(&self, victims: &[NodeIndex]) {
+        let survivors = self.members.iter().filter(|node| !victims.contains(node));
+        let sides = vec![
+            survivors.copied().collect(),
+            [victims, &[self.cluster.machine()]].concat(),
+        ];
+        self.world.apply(&FaultAction::Partition(sides));
+    }
+
+    /// Cuts the victims' power, and ends any partition.
+    fn destroy(&mut self, victims: &[NodeIndex]) {
+        self.members.retain(|node| !victims.contains(node));
+        for victim in victims {
+            self.world.crash(*victim, Crash::POWER);
+        }
+        self.world.apply(&FaultAction::HealLinks);
     }
 
     /// Until the victims are dark. Returns them, and the dump.
@@ -170,25 +199,13 @@ impl Site {
         self.settle().await?;
         let dump = self.until("dumping", || self.dump()).await?;
         history.work(self, &self.members, random).await;
-        if self.disaster.strikes_all_maps {
-            history.extend_log(self, random).await;
-        }
-        self.settle().await?;
-        self.env.sleep(5 * SECOND).await;
+        self.catch_up().await?;
         let (victims, loses_root) = self.choose_victims(random);
-        self.members.retain(|node| !victims.contains(node));
         if self.disaster.is_isolated {
-            let sides = vec![
-                self.members.clone(),
-                [&victims[..], &[self.cluster.machine()]].concat(),
-            ];
-            self.world.apply(&FaultAction::Partition(sides));
+            self.isolate(&victims);
             history.work(self, &victims, random).await;
         }
-        for victim in &victims {
-            self.world.crash(*victim, Crash::POWER);
-        }
-        self.world.apply(&FaultAction::HealLinks);
+        self.destroy(&victims);
         Ok((
             victims,
             if self.disaster.has_dump || loses_root {
@@ -199,31 +216,63 @@ impl Site {
         ))
     }
 
+    /// Runs the drawn disaster, and returns a line about it.
     async fn run(mut self, mut random: Random) -> Result<String, Failure> {
         let (mut history, random) = (History::default(), &mut random);
         let (victims, dump) = self.live(&mut history, random).await?;
-        let (claims, kept) = if victims.len() == 1 {
-            (self.accept_loss(&history, victims[0]).await?, None)
+        let differences = if let [victim] = victims[..] {
+            self.survive_loss(&mut history, victim, random).await?
         } else {
-            let (report, kept) = self.recover(&victims, &dump, random).await?;
-            if self.disaster.victims_return {
-                self.bring_back(&victims).await?;
-            }
-            let proof = Proof::of(victims.len() == 3, self.disaster.is_isolated);
-            (Claims::of_report(report, proof), Some(kept))
+            let surviving = self.survive_recovery(&mut history, &victims, &dump, random);
+            surviving.await?.1
         };
-        let differences = oracle::judge(&self, &mut history, &claims).await?;
-        self.grow(victims.len()).await?;
-        history.heal(&self, random).await?;
-        if let Some(kept) = kept {
-            self.finish(&kept).await?;
+        Ok(format!("{:?}: {differences}", self.disaster))
+    }
+
+    /// Accepts the loss of one node, checks the listed damage, and resumes service.
+    async fn survive_loss(
+        &mut self,
+        history: &mut History,
+        victim: NodeIndex,
+        random: &mut Random,
+    ) -> Result<Differences, Failure> {
+        let claims = self.accept_loss(history, victim).await?;
+        let differences = oracle::judge(self, history, &claims).await?;
+        self.grow(1).await?;
+        history.heal(self, random).await?;
+        self.check_stable(history).await?;
+        Ok(differences)
+    }
+
+    /// Recovers from the loss of a majority, checks the report, and resumes service.
+    async fn survive_recovery(
+        &mut self,
+        history: &mut History,
+        victims: &[NodeIndex],
+        dump: &[DumpPage],
+        random: &mut Random,
+    ) -> Result<(RecoveryReport, Differences), Failure> {
+        let (report, kept) = self.recover(victims, dump, random).await?;
+        if self.disaster.victims_return {
+            self.bring_back(victims).await?;
         }
+        let proof = Proof::of(victims.len() == 3, self.disaster.is_isolated);
+        let claims = Claims::of_report(report.clone(), proof);
+        let differences = oracle::judge(self, history, &claims).await?;
+        self.grow(victims.len()).await?;
+        history.heal(self, random).await?;
+        self.finish(&kept).await?;
+        self.check_stable(history).await?;
+        Ok((report, differences))
+    }
+
+    /// Checks that the repaired cluster loses nothing more.
+    async fn check_stable(&self, history: &mut History) -> Result<(), Failure> {
         self.settle().await?;
         // Long enough for sweeps and compaction to delete what they take for garbage.
         self.env.sleep(45 * SECOND).await;
-        oracle::judge(&self, &mut history, &Claims::exact()).await?;
-        invariants::check(&self.world.take_errors(), &self.cluster)?;
-        Ok(format!("{:?}: {differences}", self.disaster))
+        oracle::judge(self, history, &Claims::exact()).await?;
+        invariants::check(&self.world.take_errors(), &self.cluster)
     }
 }
 
@@ -232,34 +281,43 @@ impl Site {
 /// # Errors
 /// What an oracle has found.
 pub fn run(seed: u64, print: bool) -> Result<String, Failure> {
-    run_as(seed, print, |_| {})
-}
-
-/// As [`run`], after `change` to what the seed has drawn.
-fn run_as(seed: u64, print: bool, change: impl FnOnce(&mut Disaster)) -> Result<String, Failure> {
     let mut random = Random::from_seed(seed);
-    let (mut disaster, drawn) = (Disaster::draw(&mut random), Plan::draw(seed));
-    change(&mut disaster);
+    let (disaster, drawn) = (Disaster::draw(&mut random), Plan::draw(seed));
     let plan = Plan {
         seed,
+        pools: drawn.pools.min(2),
+        shards: drawn.shards.min(4),
+        knobs: drawn.knobs,
+        tuning: drawn.tuning,
+        ..Plan::plain()
+    };
+    run_on_site(plan, disaster, print, |site| site.run(random))
+}
+
+/// Starts the nodes of `disaster` as `plan` configures them, and runs `scenario` as the operator.
+fn run_on_site<T, F>(
+    plan: Plan,
+    disaster: Disaster,
+    print: bool,
+    scenario: impl FnOnce(Site) -> F + Send + 'static,
+) -> Result<T, Failure>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, Failure>> + Send + 'static,
+{
+    let plan = Plan {
         nodes: disaster.nodes + SPARES,
         racks: disaster.nodes + SPARES,
-        pools: drawn.pools.min(2),
-        shards: drawn
-            .shards
-            .min(if disaster.strikes_all_maps { 1 } else { 4 }),
         objects: true,
         tunables: Some(Tunables {
             group_replicas: 3,
             ..Tunables::USUAL
         }),
-        knobs: drawn.knobs,
-        tuning: drawn.tuning,
-        ..Plan::plain()
+        ..plan
     };
     let config = WorldConfig {
         print,
-        ..WorldConfig::new(seed)
+        ..WorldConfig::new(plan.seed)
     };
     let ran = run_in_world(config, move |world| async move {
         let cluster = Cluster::start_small(&world, &plan, SPARES);
@@ -273,7 +331,7 @@ fn run_as(seed: u64, print: bool, change: impl FnOnce(&mut Disaster)) -> Result<
         };
         let (answer, result) = tokio::sync::oneshot::channel();
         env.spawn("operator", async move {
-            drop(answer.send(Box::pin(site.run(random)).await))
+            drop(answer.send(Box::pin(scenario(site)).await))
         });
         result.await.expect("nothing ends the operator")
     });
@@ -284,46 +342,4 @@ fn run_as(seed: u64, print: bool, change: impl FnOnce(&mut Disaster)) -> Result<
         text: format!("{}; {disaster:?}", failure.text),
         ..failure
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn survives(seed: u64, (nodes, victims): (u16, usize), is_isolated: bool) {
-        let disaster = Disaster {
-            nodes,
-            victims,
-            is_isolated,
-            has_dump: true,
-            victims_return: victims > 1,
-            strikes_all_maps: victims == 3,
-        };
-        run_as(seed, false, |drawn| *drawn = disaster).unwrap();
-    }
-
-    #[test]
-    fn a_stale_minority_reports_all_that_it_lacks() {
-        survives(2, (3, 2), true);
-    }
-
-    #[test]
-    fn a_survivor_that_was_up_to_date_loses_nothing_that_it_has_a_copy_of() {
-        survives(13, (3, 2), false);
-    }
-
-    #[test]
-    fn a_group_without_a_replica_comes_back_from_a_dump_and_the_blobs() {
-        survives(18, (4, 3), false);
-    }
-
-    #[test]
-    fn the_snapshots_of_a_flattened_clone_are_reported_with_what_they_inherit() {
-        run(116, false).unwrap();
-    }
-
-    #[test]
-    fn an_accepted_loss_takes_only_what_was_listed() {
-        survives(22, (4, 1), false);
-    }
 }

@@ -114,12 +114,30 @@ impl Claims {
     }
 }
 
+/// How the contents after a disaster differ from the acknowledged history.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Differences {
+    /// Blocks and objects that read as lost.
+    pub(super) lost: u32,
+    /// Blocks and objects that show an older value.
+    pub(super) stale: u32,
+    /// Snapshots that no longer exist.
+    gone: u32,
+}
+
+impl std::fmt::Display for Differences {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { lost, stale, gone } = self;
+        write!(out, "{lost} lost, {stale} stale, {gone} snapshots gone")
+    }
+}
+
 /// Reads everything, and makes what it finds the history's truth. Returns how much has differed.
 pub(super) async fn judge(
     site: &Site,
     history: &mut History,
     claims: &Claims,
-) -> Result<String, Failure> {
+) -> Result<Differences, Failure> {
     let (client, node) = (site.client(&site.members), site.members[0]);
     let (mut lost, mut stale, mut gone) = (0, 0, 0);
     for mut volume in std::mem::take(&mut history.volumes) {
@@ -157,5 +175,5 @@ pub(super) async fn judge(
         }
         history.volumes.push(volume);
     }
-    Ok(format!("{lost} lost, {stale} stale, {gone} snapshots gone"))
+    Ok(Differences { lost, stale, gone })
 }

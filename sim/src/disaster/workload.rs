@@ -22,7 +22,7 @@ pub(super) const BLOCK_BYTES: u64 = 4096;
 /// Neighbours within a container.
 const RUN: usize = 8;
 /// The tag of zeros, and of an object that is not there.
-const NOTHING: u64 = 0;
+pub(super) const NOTHING: u64 = 0;
 /// What a read makes of a range that is lost.
 pub(super) const LOST: u64 = u64::MAX;
 /// The bucket's name.
@@ -109,7 +109,7 @@ impl Volume {
     }
 
     /// Gives the cells from `first` on these tags, in one operation.
-    async fn write(
+    pub(super) async fn write(
         &mut self,
         site: &Site,
         node: NodeIndex,
@@ -315,24 +315,34 @@ impl History {
         for _ in 0..12 {
             drop(self.change(site, node, 0, random).await);
         }
-        let (name, nonce) = (String::from("clone"), Some(random.bits()));
+        self.add_clone(site, 0, "clone", random).await
+    }
+
+    /// Clones the volume at index `parent`.
+    pub(super) async fn add_clone(
+        &mut self,
+        site: &Site,
+        parent: usize,
+        name: &str,
+        random: &mut Random,
+    ) -> Result<(), Failure> {
+        let (client, nonce) = (site.client(&site.members), Some(random.bits()));
+        let parent = self.volumes[parent].clone();
         let spec = CloneSpec {
-            name: name.clone(),
+            name: name.into(),
             ..CloneSpec::default()
         };
-        site.until("cloning", || {
-            client.clone_disk("plain", spec.clone(), nonce)
-        })
-        .await?;
+        let clone = || client.clone_disk(&parent.name, spec.clone(), nonce);
+        site.until("cloning", clone).await?;
         self.volumes.push(Volume {
-            name,
-            ..self.volumes[0].clone()
+            name: name.into(),
+            ..parent
         });
         Ok(())
     }
 
     /// A new tag; for the deduplicating disk often one that it has elsewhere.
-    fn tag(&mut self, at: usize, random: &mut Random) -> u64 {
+    pub(super) fn tag(&mut self, at: usize, random: &mut Random) -> u64 {
         self.last_tag += 1;
         match self.volumes[at].name == "shared" && random.chance(1, 2) {
             true => (1 << 32) + random.below(4),
@@ -362,15 +372,6 @@ impl History {
             false => (0..count).map(|_| self.tag(at, random)).collect(),
         };
         self.volumes[at].write(site, node, first, tags).await
-    }
-
-    /// Writes some new blocks of [`LOG`], which [`Self::work`] may happen to leave alone.
-    pub(super) async fn extend_log(&mut self, site: &Site, random: &mut Random) {
-        let at = self.volumes.iter().position(|it| it.name == LOG);
-        for _ in 0..RUN {
-            let at = at.expect("it was created");
-            drop(self.change(site, site.members[0], at, random).await);
-        }
     }
 
     /// Some dozens of operations through `nodes`.
@@ -407,7 +408,7 @@ impl History {
                         drop(client.delete_snapshot(&found, false).await);
                     }
                 }
-                4 if !site.disaster.strikes_all_maps => drop(client.start_split(1).await),
+                4 if site.disaster.may_split => drop(client.start_split(1).await),
                 5 if random.chance(1, 3) => {
                     if let Ok(clone) = client.find_disk("clone").await {
                         drop(client.flatten_disk(&clone).await);
