@@ -80,6 +80,8 @@ mod small_limits;
 mod snapshots;
 mod specialists;
 mod splits;
+#[cfg(test)]
+mod step_coverage;
 mod struck;
 pub mod survival;
 mod tiers;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use crate::scenario::{Class, Plan, run_plan};
-use crate::world::Recording;
+use crate::scenario::{Class, Plan, step_coverage};
 
 #[test]
 fn about_one_seed_in_five_has_shares_and_any_can() {
@@ -23,13 +22,7 @@ fn without_faults_every_kind_of_step_succeeds() {
         files: true,
         ..Plan::plain()
     };
-    let report = run_plan(&plan, Recording::Logs, false);
-    assert_eq!(report.verdict, Ok(()));
-    let mut lines = report.recorded.iter().map(|event| &event.text);
-    let counts = lines.find(|text| text.contains("file workload")).unwrap();
     let steps = "create link remove rename replace chmod shrink grow write-stable commit read \
                  read-tree read-snapshot refused repeat move new-verifier snapshot clone";
-    for step in steps.split(' ') {
-        assert!(counts.contains(&format!("{step:?}")), "{step}: {counts}");
-    }
+    step_coverage::check(plan, "file workload", steps);
 }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use crate::scenario::{Class, Plan, run_plan};
-use crate::world::Recording;
+use crate::scenario::{Class, Plan, step_coverage};
 
 #[test]
 fn about_one_seed_in_seven_has_each_class() {
@@ -28,13 +27,7 @@ fn check(plan: Plan, steps: &str) {
         safety: Duration::from_secs(25),
         ..plan
     };
-    let report = run_plan(&plan, Recording::Logs, false);
-    assert_eq!(report.verdict, Ok(()));
-    let mut lines = report.recorded.iter().map(|event| &event.text);
-    let counts = lines.find(|text| text.contains("host workload")).unwrap();
-    for step in steps.split(' ') {
-        assert!(counts.contains(&format!("{step:?}")), "{step}: {counts}");
-    }
+    step_coverage::check(plan, "host workload", steps);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::scenario::{Class, Plan, run_plan};
+use crate::scenario::{Class, Plan, run_plan, step_coverage};
 use crate::world::Recording;
 
 #[test]
@@ -23,17 +23,11 @@ fn without_faults_every_kind_of_step_succeeds() {
         objects: true,
         ..Plan::plain()
     };
-    let report = run_plan(&plan, Recording::Logs, false);
-    assert_eq!(report.verdict, Ok(()));
-    let mut lines = report.recorded.iter().map(|event| &event.text);
-    let counts = lines.find(|text| text.contains("object workload")).unwrap();
     let steps = "put put-if precondition-failed get get-range slow-read list delete put-expiring \
                  replace-part complete-upload abort-upload abandon-upload get-version \
                  remove-versions list-versions snapshot clone flatten revert delete-snapshot \
                  delete-bucket clock-jump";
-    for step in steps.split(' ') {
-        assert!(counts.contains(&format!("{step:?}")), "{step}: {counts}");
-    }
+    step_coverage::check(plan, "object workload", steps);
 }
 
 #[test]

@@ -5,8 +5,7 @@ use std::time::Duration;
 use hedgerow_protocol::ChangedRange;
 
 use super::{layout, readers};
-use crate::scenario::{Class, Plan, run_plan};
-use crate::world::Recording;
+use crate::scenario::{Class, Plan, step_coverage};
 
 #[test]
 fn about_one_seed_in_three_has_snapshots_and_any_can() {
@@ -26,18 +25,10 @@ fn without_faults_every_kind_of_step_succeeds() {
         snapshots: true,
         ..Plan::plain()
     };
-    let report = run_plan(&plan, Recording::Logs, false);
-    assert_eq!(report.verdict, Ok(()));
-    let mut lines = report.recorded.iter().map(|event| &event.text);
-    let counts = lines
-        .find(|text| text.contains("snapshot workload"))
-        .unwrap();
     let steps = "snapshot snapshot-group snapshot-first-disk clone clone-of-clone write import \
                  read read-snapshot diff flatten revert resize schedule delete-snapshot delete-disk \
                  change-policy";
-    for step in steps.split(' ') {
-        assert!(counts.contains(&format!("{step:?}")), "{step}: {counts}");
-    }
+    step_coverage::check(plan, "snapshot workload", steps);
 }
 
 #[test]
